@@ -45,7 +45,7 @@ fuzz_target!(|bytes: &[u8]| {
 
 fn apply(exchange: &mut Exchange, command: &Command) {
     let context = Context::alone(Sequence(1), Timestamp(1), SessionId(1), ClientSequence(1));
-    let context = context.with_version(2).with_identity(OPERATOR.parse().expect("a valid name"));
+    let context = context.with_version(3).with_identity(OPERATOR.parse().expect("a valid name"));
     let mut encoded = Vec::new();
     command.encode(&mut encoded).expect("a vector has room");
     exchange.begin();

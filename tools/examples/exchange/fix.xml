@@ -66,6 +66,32 @@
       <component name="Order" required="Y"/>
       <component name="Terms" required="Y"/>
     </message>
+    <message name="OrderStatusRequest" msgtype="H" msgcat="app">
+      <field name="ClOrdID" required="Y"/>
+      <field name="OrderID" required="N"/>
+      <field name="OrdStatusReqID" required="N"/>
+      <field name="Symbol" required="Y"/>
+      <field name="Side" required="Y"/>
+      <field name="Account" required="N"/>
+      <component name="Parties" required="N"/>
+    </message>
+    <message name="OrderMassStatusRequest" msgtype="AF" msgcat="app">
+      <field name="MassStatusReqID" required="Y"/>
+      <field name="MassStatusReqType" required="Y"/>
+      <field name="Symbol" required="N"/>
+      <field name="Side" required="N"/>
+      <field name="Account" required="N"/>
+      <component name="Parties" required="N"/>
+    </message>
+    <message name="OrderMassCancelRequest" msgtype="q" msgcat="app">
+      <field name="ClOrdID" required="Y"/>
+      <field name="MassCancelRequestType" required="Y"/>
+      <field name="TransactTime" required="Y"/>
+      <field name="Symbol" required="N"/>
+      <field name="Side" required="N"/>
+      <field name="Account" required="N"/>
+      <field name="Text" required="N"/>
+    </message>
     <message name="BusinessMessageReject" msgtype="j" msgcat="app">
       <field name="RefMsgType" required="Y"/>
       <field name="BusinessRejectReason" required="Y"/>
@@ -83,6 +109,9 @@
       <field name="OrderQty" required="N"/>
       <field name="Account" required="N"/>
       <field name="Text" required="N"/>
+      <component name="Parties" required="N"/>
+    </component>
+    <component name="Parties">
       <group name="NoPartyIDs" required="N">
         <field name="PartyID" required="N"/>
         <field name="PartyIDSource" required="N"/>
@@ -147,8 +176,12 @@
     <field number="448" name="PartyID" type="STRING"/>
     <field number="452" name="PartyRole" type="INT"/>
     <field number="453" name="NoPartyIDs" type="NUMINGROUP"/>
+    <field number="530" name="MassCancelRequestType" type="CHAR"/>
     <field number="553" name="Username" type="STRING"/>
     <field number="554" name="Password" type="STRING"/>
+    <field number="584" name="MassStatusReqID" type="STRING"/>
+    <field number="585" name="MassStatusReqType" type="INT"/>
     <field number="789" name="NextExpectedMsgSeqNum" type="SEQNUM"/>
+    <field number="790" name="OrdStatusReqID" type="STRING"/>
   </fields>
 </fix>

@@ -23,7 +23,7 @@ use self::ouch::{Report, Request, Symbol, Token, code};
 use self::wire::{OnWire, U48};
 
 pub(crate) const FEED: StreamName = StreamName::public("itch");
-/// The identity that may list symbols and close the market.
+/// The identity that may list symbols, grant drop copies and close the market.
 pub(crate) const OPERATOR: &str = "operator";
 
 const ACCOUNTS_MAX: usize = 1024;
@@ -49,6 +49,18 @@ pub(crate) enum Command {
     Ignore(Request),
     #[cfg(feature = "fix")]
     Fix(quorate::fix::Input),
+    /// Sends `reader` a copy of each later report on the orders of `trader`. From then on, `reader`
+    /// can never trade.
+    #[cfg(feature = "fix")]
+    GrantDropCopy {
+        reader: IdentityName,
+        trader: IdentityName,
+    },
+    #[cfg(feature = "fix")]
+    RevokeDropCopy {
+        reader: IdentityName,
+        trader: IdentityName,
+    },
 }
 
 /// Why a command had no effect. An invalid order is not an error: it gets an OUCH rejection.
@@ -66,6 +78,10 @@ pub(crate) enum Error {
     MarketNotOpen,
     /// An account uses either OUCH or FIX.
     OtherProtocol,
+    /// An identity either trades or reads drop copies.
+    OtherRole,
+    TooManyDropCopies,
+    NoSuchDropCopy,
 }
 
 /// A resting order, as the feed shows it.
@@ -123,9 +139,10 @@ type Context<'a> = Cx<'a, Exchange>;
 
 impl Machine for Exchange {
     const NAME: &'static str = "exchange";
-    /// Version 2 adds FIX.
+    /// Version 2 adds FIX. Version 3 follows its order state matrices, and adds status requests, mass
+    /// cancels and drop copies.
     #[cfg(feature = "fix")]
-    const VERSIONS: RangeInclusive<u32> = 1..=2;
+    const VERSIONS: RangeInclusive<u32> = 1..=3;
     type Command = Command;
     type Reply = ();
     type Error = Error;
@@ -147,6 +164,10 @@ impl Machine for Exchange {
             Command::Ignore(_) => Ok(()),
             _ if sender.as_str() != OPERATOR => Err(Error::OperatorRequired),
             Command::List(symbol) => self.list(cx, &symbol),
+            #[cfg(feature = "fix")]
+            Command::GrantDropCopy { reader, trader } => self.grant_drop_copy(cx, reader, trader),
+            #[cfg(feature = "fix")]
+            Command::RevokeDropCopy { reader, trader } => self.revoke_drop_copy(reader, trader),
             Command::Close if *self.phase.get() != Phase::Open => Err(Error::MarketNotOpen),
             Command::Close => {
                 self.phase.set(Phase::Closing);
@@ -159,7 +180,11 @@ impl Machine for Exchange {
 
     #[cfg(feature = "fix")]
     fn introduced_in(command: &Command) -> u32 {
-        if matches!(command, Command::Fix(_)) { 2 } else { 1 }
+        match command {
+            Command::GrantDropCopy { .. } | Command::RevokeDropCopy { .. } => 3,
+            Command::Fix(_) => 2,
+            _ => 1,
+        }
     }
 
     #[cfg(feature = "fix")]
@@ -167,8 +192,13 @@ impl Machine for Exchange {
         quorate::fix::session_closed(self, cx);
     }
 
-    fn timer(&mut self, cx: &mut Context<'_>, _: u64) {
-        self.expire(cx);
+    fn timer(&mut self, cx: &mut Context<'_>, id: u64) {
+        if id == TIMER {
+            self.expire(cx);
+        } else {
+            #[cfg(feature = "fix")]
+            self.fix.resume_sending(cx);
+        }
     }
 
     fn query(&self, symbol: String) -> Option<Vec<Quote>> {

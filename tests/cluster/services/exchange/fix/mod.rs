@@ -2,11 +2,14 @@
 
 mod acceptance;
 mod delivery;
+mod desk;
 mod dictionary;
 mod gateway;
+mod matrices;
 mod orders;
 mod peer;
 mod quickfixj;
+mod reconcile;
 mod released;
 mod rollback;
 mod session;

@@ -50,7 +50,7 @@ fn fix_order_trades_with_ouch_and_is_replaced_and_canceled() {
     market.send("D", 2, &order("a", 1, 50, "10.0"), &["150=0|151=50", "150=F|39=1|32=10|31=10"]);
     let id = last_field(&market, "37");
     let replace = |quantity, price| format!("41=a|{}", order("b", 1, quantity, price));
-    market.send("G", 3, &replace(10, "11"), &["35=9|434=2|102=0|39=1"]);
+    market.send("G", 3, &replace(1_000_000, "11"), &["35=9|434=2|102=99|39=1"]);
     market.send("G", 4, &replace(30, "0"), &["35=9|102=99"]);
     let replaced = format!("150=5|11=b|41=a|37={id}|151=20");
     let reports = [&replaced, "150=F|11=b|31=10.25|14=20|151=10|6=10.125"];
@@ -77,7 +77,7 @@ fn every_order_gets_a_final_report() {
     let long = format!("11={}", "x".repeat(41));
     let cases: [(_, _, &[_]); 10] = [
         ("11=b", "11=a", &["150=8|103=6"]),
-        ("11=b", "97=Y|11=a", &[]),
+        ("11=b", "97=Y|11=a", &["150=I|39=0"]),
         ("11=b", &long, &["150=8|103=99"]),
         ("ACME", "NONE", &["150=8|103=1"]),
         ("38=5", "38=5.5", &["150=8|103=13"]),
@@ -92,7 +92,7 @@ fn every_order_gets_a_final_report() {
     }
     let operator = market.exchange.open(Some("operator"));
     market.exchange.execute(operator, &Command::Close).unwrap();
-    market.expect(&["11=a|150=C|39=C"]);
+    market.expect(&["11=a|150=3|39=3"]);
 }
 
 /// Sends a request with one more field, which a fuller dictionary admits.

@@ -40,7 +40,7 @@ impl Market {
         market.send("D", 2, &order("a", 1, 5, "1"), &["150=0"]);
         let operator = market.exchange.open(Some("operator"));
         market.exchange.execute(operator, &Command::Close).unwrap();
-        market.expect(&["34=3|150=C"]);
+        market.expect(&["34=3|150=3"]);
         market
     }
 

@@ -1,18 +1,33 @@
 //! FIX order entry. Each message becomes an OUCH request, and each OUCH report an ExecutionReport, so
 //! both protocols share the book and its rules.
 
+mod drop_copy;
+mod labels;
+mod mass;
+mod outbox;
 mod reports;
 mod requests;
+mod status;
 
-use quorate::fix::{self, BusinessReject, Message, tag};
+use quorate::fix::{self, BusinessReject, Message, Version, tag};
 use quorate::service::IdentityName;
 use quorate::typed::prelude::*;
 
+use self::drop_copy::DropCopies;
+use self::labels::Labels;
+use self::mass::{MassCancel, Scope};
+use self::outbox::Outbox;
+use self::requests::DUPLICATE;
 use super::ouch::{Symbol, Token};
 use super::wire::Text;
 use super::{Command, Context, Error, Exchange};
 
 const PRICE_PLACES: u8 = 4;
+
+/// Whether the rules of service version 2 apply. They remain so that old logs give the same results.
+fn has_old_rules(cx: &Context<'_>) -> bool {
+    cx.version() < 3
+}
 
 state! {
     pub(super) struct Fix {
@@ -23,14 +38,25 @@ state! {
         ids: OrderedMap<(u32, ClientId), u64>,
         /// By account and `OrderID`.
         open: OrderedMap<(u32, u64), Order>,
-        /// The last `OrdStatus` of the other orders.
+        /// The other orders, with their last `OrdStatus`.
+        ended: OrderedMap<(u32, u64), (Order, char)>,
+        /// The last `OrdStatus` of the orders that ended under service version 2.
         closed: OrderedMap<u64, char>,
+        /// By `OrderID`, for the orders that have any.
+        labels: OrderedMap<u64, Labels>,
+        /// The `ClOrdID` of each rejected cancel or replacement, with the `OrderID` and the number of
+        /// replacements that the order had then. The trader may have named it in its next request.
+        refused: OrderedMap<(u32, ClientId), (u64, u32)>,
+        mass_cancels: OrderedMap<(u32, ClientId), MassCancel>,
+        drop_copies: DropCopies,
+        outbox: Outbox,
         /// The last `OrderID` or `ExecID`.
         last_id: Cell<u64>,
     }
 }
 
-/// A `ClOrdID` of up to 40 bytes, padded with zeros. Words hash and compare faster than bytes.
+/// A `ClOrdID` or another name of up to 40 bytes that the trader has chosen, padded with zeros. Words
+/// hash and compare faster than bytes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 struct ClientId([u64; 5]);
 
@@ -42,8 +68,14 @@ impl ClientId {
     }
 
     fn write(self, tag: u32, message: &mut fix::Outgoing) {
-        let words = self.0.map(u64::to_be_bytes);
-        message.field(tag, words.as_flattened().split(|&byte| byte == 0).next());
+        if !self.is_empty() {
+            let words = self.0.map(u64::to_be_bytes);
+            message.field(tag, words.as_flattened().split(|&byte| byte == 0).next());
+        }
+    }
+
+    fn is_empty(self) -> bool {
+        self.0[0] == 0
     }
 }
 
@@ -91,6 +123,22 @@ impl Fix {
         self.accounts.contains_key(&account)
     }
 
+    fn owner(&self, account: u32) -> IdentityName {
+        *self.accounts.get(&account).expect("accounts are never removed")
+    }
+
+    /// The `OrderID` of the order to which the `ClOrdID` in the field `tag` belongs.
+    fn order_named(&self, account: u32, request: Message<'_>, tag: u32) -> Option<u64> {
+        let key = (account, ClientId::read(request, tag)?);
+        self.ids.get(&key).copied().or_else(|| Some(self.refused.get(&key)?.0))
+    }
+
+    /// An open or ended order, with its `OrdStatus`.
+    fn order(&self, account: u32, id: u64) -> Option<(Order, char)> {
+        let open = self.open.get(&(account, id)).map(|order| (*order, order.status()));
+        open.or_else(|| self.ended.get(&(account, id)).copied())
+    }
+
     /// Ids follow the cluster time, because a counter would repeat those that a recovery has lost.
     fn next_id(&mut self, cx: &Context<'_>) -> u64 {
         self.last_id.update(|last| *last = cx.time.0.max(*last + 1));
@@ -99,23 +147,28 @@ impl Fix {
 }
 
 impl Exchange {
-    /// An identity's first login decides its protocol.
     pub(super) fn apply_fix(
         &mut self,
         cx: &mut Context<'_>,
         sender: IdentityName,
         input: &fix::Input,
     ) -> Result<(), Error> {
-        match self.account(sender) {
-            Some(account) if self.fix.serves(account) => {}
-            Some(_) => return Err(Error::OtherProtocol),
-            None => {
-                self.fix.accounts.insert(self.accounts.len() as u32, sender);
-                self.login(cx, sender)?;
-            }
-        }
+        self.fix_account(cx, sender)?;
         fix::apply(self, cx, input);
         Ok(())
+    }
+
+    /// Opens the account unless it exists. An identity's first login decides its protocol.
+    fn fix_account(&mut self, cx: &mut Context<'_>, name: IdentityName) -> Result<u32, Error> {
+        match self.account(name) {
+            Some(account) if self.fix.serves(account) => Ok(account),
+            Some(_) => Err(Error::OtherProtocol),
+            None => {
+                let account = self.accounts.len() as u32;
+                self.fix.accounts.insert(account, name);
+                self.login(cx, name).map(|()| account)
+            }
+        }
     }
 }
 
@@ -136,18 +189,40 @@ impl fix::Application for Exchange {
     ) -> Result<(), BusinessReject> {
         let account = self.account(from).expect("`apply_fix` has opened the account");
         let is_known = |id| self.fix.ids.contains_key(&(account, id));
+        let is_old = has_old_rules(cx);
+        let has_mass_requests = || !is_old && self.fix.sessions.version(from) > Version::Fix42;
         match message.kind() {
+            "H" if !is_old => {
+                let trader = self.subject(account, message)?;
+                self.fix.order_status(cx, from, trader, message)?;
+            }
+            "AF" if has_mass_requests() => {
+                let trader = self.subject(account, message)?;
+                self.mass_status(cx, from, trader, message)?;
+            }
+            _ if self.fix.drop_copies.is_reader(account) => {
+                return Err(self.fix.not_authorized(from, "A drop-copy session cannot trade"));
+            }
+            "q" if has_mass_requests() => self.mass_cancel(cx, account, message),
             "D" | "F" | "G"
                 if message.flag(tag::POSS_RESEND)
-                    && ClientId::read(message, tag::CL_ORD_ID).is_some_and(is_known) => {}
-            "D" => {
-                if let Err(refusal) = self.enter(cx, account, message) {
-                    self.fix.reject_order(cx, from, message, refusal);
+                    && ClientId::read(message, tag::CL_ORD_ID).is_some_and(is_known) =>
+            {
+                if !is_old {
+                    self.fix.order_status(cx, from, account, message)?;
                 }
             }
+            "D" => match self.enter(cx, account, message) {
+                Ok(()) => {}
+                Err(DUPLICATE) if !is_old => self.fix.reject_duplicate(cx, account, message)?,
+                Err(refusal) => self.fix.reject_order(cx, from, message, refusal),
+            },
             "F" | "G" => {
                 if let Err(refusal) = self.change(cx, account, message) {
-                    self.fix.reject_change(cx, (account, from), message, refusal);
+                    self.fix.reject_change(cx, account, message, refusal);
+                    if !is_old {
+                        self.remember_refused(account, message);
+                    }
                 }
             }
             _ => return Err(BusinessReject::UNSUPPORTED),
@@ -156,13 +231,8 @@ impl fix::Application for Exchange {
     }
 
     fn cancel_orders(&mut self, cx: &mut Context<'_>, party: IdentityName) {
-        let Some(account) = self.account(party) else { return };
-        let first = |exchange: &Self| {
-            let (_, order) = exchange.fix.open.range((account, 0)..=(account, u64::MAX)).next()?;
-            exchange.live(account, order.token())
-        };
-        while let Some(order) = first(self) {
-            self.cancel(cx, &order, order.terms.shares, b'S');
+        if let Some(account) = self.account(party) {
+            self.cancel_all(cx, account, Scope::default());
         }
     }
 }

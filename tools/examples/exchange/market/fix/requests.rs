@@ -7,17 +7,18 @@ use super::super::ouch::{
 };
 use super::super::wire::Text;
 use super::super::{Context, Exchange, TOKENS_PER_ACCOUNT_MAX};
-use super::{ClientId, Order, PRICE_PLACES};
+use super::labels::Labels;
+use super::{ClientId, Order, PRICE_PLACES, has_old_rules};
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Refusal {
-    /// The value of `OrdRejReason` or `CxlRejReason`.
+    /// The value of `OrdRejReason`, `CxlRejReason` or `MassCancelRejectReason`.
     pub(super) reason: u32,
     /// The text, and a tag to append to it.
     pub(super) text: (&'static str, Option<u32>),
 }
 
-const fn refusal(reason: u32, text: &'static str) -> Refusal {
+pub(super) const fn refusal(reason: u32, text: &'static str) -> Refusal {
     Refusal { reason, text: (text, None) }
 }
 
@@ -35,13 +36,18 @@ const HONOURED: [u32; 9] = [
 /// `Account`, `HandlInst`, `Text`, `TransactTime`, `PositionEffect`, `EncodedText` and its length,
 /// `ComplianceID`, `SolicitedFlag`, `NoPartyIDs`, `SecondaryClOrdID`, `OrderCapacity`, `AccountType`.
 const INFORMATIVE: [u32; 13] = [1, 21, 58, 60, 77, 354, 355, 376, 377, 453, 526, 528, 581];
+/// `Rule80A`, `ExecBroker` and `ClientID`, which only FIX 4.2 has.
+const INFORMATIVE_IN_4_2: [u32; 3] = [47, 76, 109];
 const OTHER: u32 = 99;
 const UNSUPPORTED: u32 = 11;
-const SYMBOL: Refusal = refusal(1, "Unknown symbol");
+pub(super) const DUPLICATE: Refusal = refusal(6, "Duplicate ClOrdID");
+pub(super) const SYMBOL: Refusal = refusal(1, "Unknown symbol");
 const QUANTITY: Refusal = refusal(13, "OrderQty must be a whole number from 1 to 999999");
 const PRICE: Refusal =
     refusal(OTHER, "Price must be from 0.0001 to 199999.99, with at most 4 decimals");
 const LIMIT: Refusal = refusal(3, "The account has too many orders");
+const LABELS: Refusal =
+    refusal(OTHER, "Account, SenderSubID and TargetSubID must have at most 40 characters");
 const CONDITIONS: Conditions =
     Conditions { capacity: code(b'P'), sweep: code(b'N'), minimum: 0, cross: code(b'N') };
 
@@ -53,7 +59,7 @@ impl Exchange {
         message: Message<'_>,
     ) -> Result<(), Refusal> {
         let client_id = self.unused_id(account, message)?;
-        let (mut terms, side) = self.terms(account, message, self.book.count(account))?;
+        let (mut terms, side) = self.terms(cx, account, message, self.book.count(account))?;
         let order = Order {
             id: self.fix.next_id(cx),
             replacements: 0,
@@ -68,6 +74,7 @@ impl Exchange {
         };
         terms.token = order.token();
         let request = Request::Enter { terms, conditions: CONDITIONS, customer: None };
+        self.fix.label(order.id, Labels::of(cx, message));
         self.submit(cx, account, &order, &request);
         Ok(())
     }
@@ -80,10 +87,16 @@ impl Exchange {
         message: Message<'_>,
     ) -> Result<(), Refusal> {
         let client_id = self.unused_id(account, message)?;
-        let id = self.fix.order_id(account, message).ok_or(refusal(1, "Unknown order"))?;
+        let id = self.fix.order_named(account, message, tag::ORIG_CL_ORD_ID);
+        let id = id.ok_or(refusal(1, "Unknown order"))?;
         let old =
             *self.fix.open.get(&(account, id)).ok_or(refusal(0, "The order is no longer open"))?;
-        if ClientId::read(message, tag::ORIG_CL_ORD_ID) != Some(old.client_id) {
+        // A trader names its previous request before it knows whether that was accepted.
+        let is_latest = |named| {
+            named == old.client_id
+                || self.fix.refused.get(&(account, named)) == Some(&(id, old.replacements))
+        };
+        if !ClientId::read(message, tag::ORIG_CL_ORD_ID).is_some_and(is_latest) {
             return Err(refusal(OTHER, "OrigClOrdID has been replaced"));
         }
         if message.get(tag::ORDER_ID).is_some() && message.number(tag::ORDER_ID) != Some(id) {
@@ -95,10 +108,21 @@ impl Exchange {
         }
         let mut order = Order { client_id, previous_id: Some(old.client_id), ..old };
         let mut request = Request::Cancel { token: old.token(), shares: 0 };
-        if message.kind() == "G" {
-            let (terms, _) =
-                self.terms(account, message, 0).map_err(|why| Refusal { reason: OTHER, ..why })?;
+        let mut labels = self.fix.labels_of(id).answering(cx, message);
+        let is_executed = |shares| (0..=i64::from(old.executed)).contains(&shares);
+        if message.kind() == "G"
+            && !has_old_rules(cx)
+            && message.decimal(tag::ORDER_QTY, 0).is_some_and(is_executed)
+        {
+            // Nothing is left to trade, so the other terms cannot be a reason to keep the order.
+            if old.executed > 0 {
+                order.quantity = old.executed;
+            }
+        } else if message.kind() == "G" {
+            let terms = self.terms(cx, account, message, 0);
+            let (terms, _) = terms.map_err(|why| Refusal { reason: OTHER, ..why })?;
             let Terms { shares, price, time_in_force, display, .. } = terms;
+            // Only the old rules get here with such a quantity.
             if shares <= old.executed {
                 return Err(refusal(0, "OrderQty must exceed the executed quantity"));
             }
@@ -106,9 +130,33 @@ impl Exchange {
             let (token, Conditions { sweep, minimum, .. }) = (order.token(), CONDITIONS);
             let new = Replacement { token, shares, price, time_in_force, display, sweep, minimum };
             request = Request::Replace { old: old.token(), new };
+            labels = Labels::of(cx, message).or(labels);
         }
+        self.fix.label(id, labels);
         self.submit(cx, account, &order, &request);
         Ok(())
+    }
+
+    /// Links the `ClOrdID` of a rejected cancel or replacement to its order.
+    pub(super) fn remember_refused(&mut self, account: u32, request: Message<'_>) {
+        let id = self.fix.order_named(account, request, tag::ORIG_CL_ORD_ID);
+        if let Some((order, _)) = id.and_then(|id| self.fix.order(account, id))
+            && let Ok(client_id) = self.unused_id(account, request)
+            && self.take_token(account)
+        {
+            self.fix.refused.insert((account, client_id), (order.id, order.replacements));
+        }
+    }
+
+    /// Counts a stored request against the account's limit. Returns false if that has been reached.
+    pub(super) fn take_token(&mut self, account: u32) -> bool {
+        let has_room = self.tokens_used(account) < TOKENS_PER_ACCOUNT_MAX;
+        self.accounts.update(&account, |account| account.tokens += u32::from(has_room));
+        has_room
+    }
+
+    pub(super) fn tokens_used(&self, account: u32) -> u32 {
+        self.accounts.get(&account).map_or(0, |account| account.tokens)
     }
 
     fn submit(&mut self, cx: &mut Context<'_>, account: u32, order: &Order, request: &Request) {
@@ -117,19 +165,23 @@ impl Exchange {
         self.handle(cx, account, request).expect("`terms` has checked the limit of tokens");
     }
 
-    fn unused_id(&self, account: u32, message: Message<'_>) -> Result<ClientId, Refusal> {
-        match ClientId::read(message, tag::CL_ORD_ID) {
-            None => Err(refusal(OTHER, "ClOrdID must have 1 to 40 characters")),
-            Some(id) if self.fix.ids.contains_key(&(account, id)) => {
-                Err(refusal(6, "Duplicate ClOrdID"))
-            }
-            Some(id) => Ok(id),
+    pub(super) fn unused_id(
+        &self,
+        account: u32,
+        message: Message<'_>,
+    ) -> Result<ClientId, Refusal> {
+        let id = ClientId::read(message, tag::CL_ORD_ID);
+        let key = (account, id.ok_or(refusal(OTHER, "ClOrdID must have 1 to 40 characters"))?);
+        if self.fix.ids.contains_key(&key) || self.fix.mass_cancels.contains_key(&key) {
+            return Err(DUPLICATE);
         }
+        Ok(key.1)
     }
 
     /// Returns valid terms without a token, and the value of `Side`.
     fn terms(
         &self,
+        cx: &Context<'_>,
         account: u32,
         message: Message<'_>,
         resting: u32,
@@ -137,9 +189,10 @@ impl Exchange {
         if message.get(tag::ORD_TYPE) != Some(b"2") {
             return Err(refusal(UNSUPPORTED, "OrdType must be 2"));
         }
-        if let Some(field) = message.fields().find(|field| !is_supported(*field)) {
-            let text = ("Unsupported field or value: tag ", Some(field.tag));
-            return Err(Refusal { reason: UNSUPPORTED, text });
+        let is_old = has_old_rules(cx);
+        check_fields(message, if is_old { &[] } else { &INFORMATIVE_IN_4_2 })?;
+        if !is_old && !Labels::fit(message) {
+            return Err(LABELS);
         }
         let (side, letter) = match message.get(tag::SIDE) {
             Some(b"1") => ('1', b'B'),
@@ -165,9 +218,8 @@ impl Exchange {
             firm: Text(*b"    "),
             display: code(b'Y'),
         };
-        let tokens = self.accounts.get(&account).map_or(0, |account| account.tokens);
         match self.check(&terms, CONDITIONS, resting) {
-            Ok(_) if tokens < TOKENS_PER_ACCOUNT_MAX => Ok((terms, side)),
+            Ok(_) if self.tokens_used(account) < TOKENS_PER_ACCOUNT_MAX => Ok((terms, side)),
             Err(b'C') => Err(refusal(2, "The market is closed")),
             Err(b'S') => Err(SYMBOL),
             Err(b'X') => Err(PRICE),
@@ -175,6 +227,16 @@ impl Exchange {
             _ => Err(LIMIT),
         }
     }
+}
+
+/// Refuses a message with a field that is neither supported nor among `others`.
+pub(super) fn check_fields(message: Message<'_>, others: &[u32]) -> Result<(), Refusal> {
+    let found =
+        message.fields().find(|field| !is_supported(*field) && !others.contains(&field.tag));
+    found.map_or(Ok(()), |field| {
+        let text = ("Unsupported field or value: tag ", Some(field.tag));
+        Err(Refusal { reason: UNSUPPORTED, text })
+    })
 }
 
 /// Whether the exchange honours a field of an order, or the field cannot change the order's terms.
@@ -193,6 +255,6 @@ fn is_supported(field: Field<'_>) -> bool {
     }
 }
 
-fn symbol(message: Message<'_>) -> Option<Symbol> {
+pub(super) fn symbol(message: Message<'_>) -> Option<Symbol> {
     Symbol::new(message.text(tag::SYMBOL)?)
 }
