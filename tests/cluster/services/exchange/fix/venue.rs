@@ -49,6 +49,10 @@ impl Venue {
 
     /// The arguments are lines of the gateway file.
     pub(super) fn command(&self, general: &str, alice: &str) -> Command {
+        self.command_at(&self.group.free_address(), general, alice)
+    }
+
+    fn command_at(&self, address: &str, general: &str, alice: &str) -> Command {
         let config = format!(
             "client = 'client.toml'\ncomp_id = 'VENUE'\ndictionary = 'fix.xml'\n{general}\n\
              [[counterparty]]\ncomp_id = 'BOB'\ncredential = 'a-long-name.credential'\npassword = 'secret'\n\
@@ -57,15 +61,22 @@ impl Venue {
         let (file, mut gateway) = (self.group.path().join("fix.toml"), EXCHANGE.command());
         fs::write(&file, config).unwrap();
         gateway.args(["fix-gateway", "--metrics", "127.0.0.1:0", "--config"]).arg(file);
-        gateway.args(["--listen", &self.group.free_address()]);
+        gateway.args(["--listen", address]);
         gateway.env("EXCHANGE_PARENT", std::process::id().to_string());
         gateway
     }
 
     pub(super) fn gateway(&self, general: &str, alice: &str) -> Gateway {
+        self.gateway_at(&self.group.free_address(), general, alice)
+    }
+
+    pub(super) fn gateway_at(&self, address: &str, general: &str, alice: &str) -> Gateway {
         let log = File::options().create(true).append(true).open(self.group.path().join("fix.err"));
-        let spawned =
-            self.command(general, alice).stdout(Stdio::piped()).stderr(log.unwrap()).spawn();
+        let spawned = self
+            .command_at(address, general, alice)
+            .stdout(Stdio::piped())
+            .stderr(log.unwrap())
+            .spawn();
         let mut process = Process(spawned.unwrap());
         let mut lines =
             BufReader::new(process.0.stdout.take().unwrap()).lines().map(Result::unwrap);
