@@ -34,17 +34,17 @@ fuzz_target!(|bytes: &[u8]| {
     }
 
     let mut exchange = Exchange::default();
-    apply(&mut exchange, &Command::List("ACME".into()));
-    for line in bytes.split(|&byte| byte == b'\n') {
+    apply(&mut exchange, 1, &Command::List("ACME".into()));
+    for (sequence, line) in (2..).zip(bytes.split(|&byte| byte == b'\n')) {
         // The holder of a credential can bypass the gateway.
         if let Some(input) = Input::from_body(&DICTIONARY, line).or_else(|| Input::decode(line)) {
-            apply(&mut exchange, &Command::Fix(input));
+            apply(&mut exchange, sequence, &Command::Fix(input));
         }
     }
 });
 
-fn apply(exchange: &mut Exchange, command: &Command) {
-    let context = Context::alone(Sequence(1), Timestamp(1), SessionId(1), ClientSequence(1));
+fn apply(exchange: &mut Exchange, sequence: u64, command: &Command) {
+    let context = Context::alone(Sequence(sequence), Timestamp(1), SessionId(1), ClientSequence(1));
     let context = context.with_version(3).with_identity(OPERATOR.parse().expect("a valid name"));
     let mut encoded = Vec::new();
     command.encode(&mut encoded).expect("a vector has room");

@@ -172,7 +172,7 @@ const MATRICES: &[(&str, Script<'static>)] = &[
 
 const LABELS: Script<'static> = &[
     ("D|50=desk|57=floor|11=x|38=100|1=fund", &["150=0|57=desk|50=floor|1=fund|!527"]),
-    ("sell 10", &["150=F|57=desk|50=floor|1=fund|527=1"]),
+    ("sell 10", &["150=F|57=desk|50=floor|1=fund|527=1|!880"]),
     ("G|11=y|41=x|38=90|44=0", &["35=9|57=desk|50=floor|1=fund"]),
     ("G|11=y|41=x|38=90|1=trust", &["150=5|57=desk|50=floor|1=trust"]),
     ("sell 10", &["150=F|1=trust|527=2"]),
@@ -210,6 +210,16 @@ fn reports_in_fix_4_2_have_that_versions_fields_and_values() {
         ("D|11=a|38=0", &["20=0|150=8|39=8|103=0"]),
         ("H|11=a", &["20=3|150=8|39=8|103=5"]),
         ("q|11=b|530=7", &["35=j|380=3"]),
+    ]);
+}
+
+#[test]
+fn reports_in_fix_5_0_sp2_have_that_versions_ids() {
+    let xml = XML.replace(r#"major="4" minor="4""#, r#"major="5" minor="0" servicepack="2""#);
+    Desk::of(Harness::new(Exchange::default()), &xml).run(&[
+        NEW,
+        ("sell 10", &["150=F|527=1|880=1|!20"]),
+        ("q|11=y|530=7", &["35=r|531=7|1369=*", "150=4"]),
     ]);
 }
 
