@@ -112,7 +112,8 @@ impl Sessions {
         to: IdentityName,
     ) {
         let Some(ledger) = self.unconfirmed.ledger(to) else { return };
-        if ledger.phase == Phase::Open && !self.unconfirmed.is_settled(to) {
+        let has_question = ledger.may_have_missed_reset || !self.unconfirmed.is_settled(to);
+        if ledger.phase == Phase::Open && has_question {
             let id = ((REQUEST_PREFIX, ledger.round), ('-', self.next_outbound(to)));
             self.append(cx, to, Outgoing::new("1").field(tag::TEST_REQ_ID, id));
             self.unconfirmed.update(to, |ledger| ledger.unasked = 0);
@@ -185,6 +186,12 @@ impl<A: Application> Turn<'_, '_, A> {
         {
             sessions.unconfirmed.confirm(name, last + 1);
             sessions.unconfirmed.update(name, |ledger| ledger.may_have_missed_reset = false);
+            // It has gone past messages that it never got, so it will not request them.
+            if sessions.unconfirmed.has_any_before(name, last + 1) {
+                sessions.unconfirmed.void_numbers(name, self.cx.time);
+                self.report_losses();
+                self.catch_up();
+            }
         }
     }
 }

@@ -281,7 +281,7 @@ mod tests {
         }
 
         fn orders(&self) -> u32 {
-            self.desk.state().orders.get()
+            *self.desk.state().orders.get()
         }
     }
 
@@ -354,11 +354,11 @@ mod tests {
         terms.policy.cancel_on_disconnect = true;
         assert_has(&alice.amend(&terms), &hour(30).0.to_string());
         assert_has(&alice.at(20).send("D", 2, ORDER), "35=8");
-        assert_eq!(alice.desk.state().cancellations.get(), 0);
+        assert_eq!(*alice.desk.state().cancellations.get(), 0);
         terms.schedule = open(&[(0, 19)]).schedule;
         assert_has(&alice.amend(&terms), "58=The session is closed");
         alice.request(Request::Disconnect);
-        assert_eq!(alice.desk.state().cancellations.get(), 1);
+        assert_eq!(*alice.desk.state().cancellations.get(), 1);
     }
 
     #[test]

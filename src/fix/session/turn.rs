@@ -91,7 +91,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 .field(tag::TEXT, reject.text)
                 .field(tag::REF_MSG_TYPE, message.kind())
                 .field(tag::BUSINESS_REJECT_REF_ID, id)
-                .field(tag::BUSINESS_REJECT_REASON, reject.reason);
+                .field(tag::BUSINESS_REJECT_REASON, reason);
             // After a reset, only the id can tell which message was rejected.
             self.service.sessions().send_with(self.cx, self.name, &answer, id.is_some());
         }

@@ -84,7 +84,7 @@ impl Unconfirmed {
 
     /// Whether the counterparty has nothing to confirm.
     pub(super) fn is_settled(&self, name: IdentityName) -> bool {
-        self.ledger(name).is_none_or(|ledger| ledger.copies == 0 && !ledger.may_have_missed_reset)
+        self.ledger(name).is_none_or(|ledger| ledger.copies == 0)
             && !self.displaced.contains_key(&name)
             && !self.notices.contains_key(&name)
     }
@@ -223,11 +223,22 @@ impl Unconfirmed {
         }
     }
 
+    /// Whether an application message before `next` is still unconfirmed.
+    pub(super) fn has_any_before(&self, name: IdentityName, next: u64) -> bool {
+        let displaced = self.displaced.get(&name).map(|range| range.first);
+        self.next_copy(name, 0).into_iter().chain(displaced).any(|number| number < next)
+    }
+
     /// A gateway has been told to resend the messages from `first` to `last`.
     pub(super) fn resent(&mut self, name: IdentityName, first: u64, last: u64, round: u64) {
         self.update(name, |ledger| {
             ledger.round = round;
-            if let Some((_, end)) = ledger.missed.filter(|it| (first..=last).contains(&it.0)) {
+            if ledger.phase.has_sent_logout() {
+                // The resend follows the Logout, which QuickFIX counts as message `first`.
+                let (start, end) = ledger.missed.unwrap_or((first, first));
+                ledger.missed = Some((start.min(first), end.max(first)));
+            } else if let Some((_, end)) = ledger.missed.filter(|it| (first..=last).contains(&it.0))
+            {
                 ledger.missed = (last < end).then_some((last + 1, end));
             }
         });

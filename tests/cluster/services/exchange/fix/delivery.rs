@@ -158,6 +158,19 @@ fn echo_after_a_resend_request_confirms_nothing() {
 }
 
 #[test]
+fn report_that_an_engine_skips_because_of_a_logout_is_sent_again() {
+    let mut alice = Alice::with_report();
+    alice.be_logged_out();
+    alice.send("2", 3, "7=2|16=0", &["#resend*"]);
+    alice.send("5", 4, "", &["#close*"]);
+    alice.send("A", 5, LOGON, &["#open*", "35=A|34=5"]);
+    alice.send("2", 6, "7=3|16=0", &["#resend*"]);
+    alice.send("0", 7, "369=5", &["34=6|97=Y|17=1"]);
+    alice.send("5", 8, "369=6", &["35=5", "#close*"]);
+    alice.reset(&[]);
+}
+
+#[test]
 fn stated_numbers_confirm_reports() {
     let mut alice = Alice::with_report();
     alice.send("5", 3, "369=2", &["35=5", "#close*"]);
