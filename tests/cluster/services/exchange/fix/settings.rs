@@ -1,9 +1,14 @@
 //! Reloads of the gateway file, schedules and throttles, with a real gateway.
 
 use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use quorate::fix::{self, GatewayConfig};
 
 use super::super::EXCHANGE;
-use super::peer::time;
+use super::super::market::Exchange;
+use super::peer::{Peer, connect, time};
 use super::venue::{Gateway, PATIENT, Venue, wait_until};
 use super::{LOGON, TIME, assert_has, order, value};
 use crate::group::send_signal;
@@ -67,6 +72,37 @@ fn counterparties_are_added_changed_and_removed_while_others_stay_connected() {
     gateway.log_on("ALICE", 4, LOGON).expect_end(&[]);
     bob.send("1", "112=x");
     bob.expect(&["35=0|34=2|112=x"]);
+}
+
+#[test]
+fn embedded_gateway_takes_new_settings_through_its_handle() {
+    let venue = Venue::open(1, &[]);
+    // Only the file that this writes is needed.
+    drop(venue.command(PATIENT, ""));
+    let both = GatewayConfig::load(venue.group.path().join("fix.toml")).unwrap();
+    let (mut only_bob, mut renamed) = (both.clone(), both.clone());
+    only_bob.counterparties.pop();
+    renamed.comp_id = "OTHER".to_owned();
+    let address = "127.0.0.1:0".parse().unwrap();
+    let gateway = fix::Gateway::bind::<Exchange>(address, only_bob.clone()).unwrap();
+    let (handle, address) = (gateway.handle(), gateway.address().to_string());
+    let stop = Arc::new(AtomicBool::new(false));
+    let running = std::thread::spawn({
+        let stop = Arc::clone(&stop);
+        move || gateway.run(&stop)
+    });
+
+    handle.reload(both).unwrap();
+    let error = handle.reload(renamed).unwrap_err().to_string();
+    assert!(error.starts_with("comp_id: a change needs a restart"), "{error}");
+    let mut alice = Peer::new(connect(&address), "ALICE", 1);
+    alice.send("A", &format!("{LOGON}|554=secret"));
+    alice.expect(&["35=A|49=VENUE"]);
+    handle.reload(only_bob).unwrap();
+    alice.expect(&["35=5|58=The session has been removed"]);
+    drop(alice);
+    stop.store(true, Relaxed);
+    running.join().unwrap().unwrap();
 }
 
 fn in_three_days() -> String {
