@@ -130,7 +130,9 @@ impl Index {
     }
     /// Removes all keys.
     pub fn clear(&mut self) {
-        self.entries.fill(Entry { key: 0, value: VACANT });
+        if self.count > 0 {
+            self.entries.fill(Entry { key: 0, value: VACANT });
+        }
         self.count = 0;
     }
 

@@ -162,9 +162,10 @@ pub(super) const fn chunks_of(length: usize) -> usize {
 /// Chunks for the bytes of all replies. Which chunk holds what is of no consequence: only how many are free is.
 #[derive(Clone, Debug)]
 pub(super) struct Arena {
-    /// One chunk after the other. The host gives the memory when a chunk is first used.
-    memory: Box<[u8]>,
-    links: Box<[u32]>,
+    /// One chunk after the other. Both vectors are allocated in full, but a chunk is initialised only
+    /// at its first use: each snapshot creates two arenas, and clearing them would be wasted work.
+    memory: Vec<u8>,
+    links: Vec<u32>,
     /// Released chunks, the last released first: still in the cache.
     released: u32,
     /// Chunks from here on were never used.
@@ -184,8 +185,8 @@ impl Arena {
         let count = bytes / REPLY_CHUNK_BYTES;
         assert!(count < NONE as usize, "chunks are numbered with 32 bits");
         Self {
-            memory: vec![0; count * REPLY_CHUNK_BYTES].into_boxed_slice(),
-            links: vec![0; count].into_boxed_slice(),
+            memory: Vec::with_capacity(count * REPLY_CHUNK_BYTES),
+            links: Vec::with_capacity(count),
             released: NONE,
             untouched: 0,
             limit: count,
@@ -201,7 +202,7 @@ impl Arena {
     /// Sets how much of the memory replies may use. It must hold those that are kept.
     pub(super) fn set_limit(&mut self, bytes: usize) {
         let limit = bytes / REPLY_CHUNK_BYTES;
-        assert!(limit <= self.links.len(), "a limit stays within the room");
+        assert!(limit <= self.links.capacity(), "a limit stays within the room");
         (self.free, self.limit) = (limit - self.charged(), limit);
     }
     /// The chunks that replies are charged for.
@@ -297,6 +298,9 @@ impl Arena {
     #[inline(always)]
     fn take(&mut self) -> u32 {
         if self.released == NONE {
+            if self.untouched as usize == self.links.len() {
+                self.initialise_chunk();
+            }
             self.untouched += 1;
             self.untouched - 1
         } else {
@@ -304,6 +308,13 @@ impl Arena {
             self.released = self.links[chunk as usize];
             chunk
         }
+    }
+    /// Does not allocate, because replies are charged against a limit within the capacity.
+    #[cold]
+    #[inline(never)]
+    fn initialise_chunk(&mut self) {
+        self.memory.extend_from_slice(&[0; REPLY_CHUNK_BYTES]);
+        self.links.push(NONE);
     }
 }
 
@@ -333,6 +344,18 @@ mod tests {
             arena.release(&[kept]);
             assert_eq!(arena.free, 100);
         }
+    }
+
+    #[test]
+    fn only_used_chunks_are_initialised_and_the_memory_never_moves() {
+        let mut arena = Arena::new(64 * 8);
+        let start = (arena.memory.as_ptr(), arena.links.as_ptr());
+        keep(&mut arena, &[1; 100]);
+        assert_eq!(arena.memory.len(), 128);
+        arena.clear();
+        let full = keep(&mut arena, &[2; 512]);
+        assert_eq!(joined(&arena, &full), [2; 512]);
+        assert_eq!((arena.memory.as_ptr(), arena.links.as_ptr()), start);
     }
 
     #[test]

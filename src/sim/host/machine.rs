@@ -78,8 +78,7 @@ pub(crate) const SESSIONS_MAX: usize = 32;
 const CHANNEL_POOL_BYTES: (usize, usize) = (2 * 1024 * 1024, 256 * 1024);
 const COMMAND_BYTES_MAX: usize = 8192;
 const REPLY_BYTES_MAX: usize = 64;
-/// Room for the longest replies to all unanswered commands of a guest's clients. Each snapshot clears
-/// an index of this space twice, so the default would waste time.
+/// Room for the longest replies to all unanswered commands of a guest's clients.
 const GUEST_REPLY_SPACE_BYTES: usize = 36 << 20;
 /// Capacity for timers and for events in short runs. Nodes restart so often there that clearing
 /// larger tables would dominate the run time.
