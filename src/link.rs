@@ -171,6 +171,8 @@ pub enum ControlToCore {
     RaiseLevel(u64),
     /// The identity handler has sent something on its own channels.
     Identities,
+    /// The handler of FIX sessions has sent an operation on its own channel.
+    FixOperations,
     /// Step down at once, so that another node can be elected. Clients are refused meanwhile.
     GiveUp,
     /// Start a log transfer from another node. Its first step is [`TransferNotice::Asks`].

@@ -27,11 +27,14 @@ pub(crate) enum Instruction<'a> {
     },
     /// The Logon cannot replace the current connection, for this reason.
     Busy(&'a [u8]),
-    /// Send these messages again. Message N is stored at stream number `base + N` or later.
+    /// Send these messages again. Message N is stored at stream number `base + N - deficit` or later.
     Resend {
         base: u64,
         first: u64,
         last: u64,
+        /// 0 unless an operator has set a number above the stream's. Release 0.1.2 ignores it, and
+        /// then reports the messages as lost.
+        deficit: u64,
     },
     /// Tell the operator that messages are lost.
     Lost(&'a [u8]),
@@ -46,8 +49,9 @@ impl<'a> Instruction<'a> {
         match self {
             Self::Open { reset_at } => line("#open ", &reset_at.map(|time| time.0)),
             Self::Busy(text) => line("#busy ", &text),
-            Self::Resend { base, first, last } => {
-                line("#resend ", &(base, ((" ", first), (" ", last))))
+            Self::Resend { base, first, last, deficit } => {
+                let deficit = (deficit > 0).then_some((" ", deficit));
+                line("#resend ", &((base, ((" ", first), (" ", last))), deficit))
             }
             Self::Lost(text) => line("#lost ", &text),
             Self::Ending(text) => line("#ending ", &text),
@@ -63,7 +67,12 @@ impl<'a> Instruction<'a> {
         let instruction = match verb {
             b"open" => Self::Open { reset_at: next().map(Timestamp) },
             b"busy" => Self::Busy(rest),
-            b"resend" => Self::Resend { base: next()?, first: next()?, last: next()? },
+            b"resend" => Self::Resend {
+                base: next()?,
+                first: next()?,
+                last: next()?,
+                deficit: next().unwrap_or(0),
+            },
             b"lost" => Self::Lost(rest),
             b"ending" => Self::Ending(rest),
             b"close" => Self::Close(rest),

@@ -15,6 +15,7 @@ pub mod check;
 pub mod controls;
 pub mod crc;
 pub mod entry_id;
+pub mod fix_operation;
 mod header;
 pub mod holder;
 pub mod identities;

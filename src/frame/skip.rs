@@ -5,6 +5,7 @@ use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligne
 
 use super::controls::Who;
 use super::entry_id::EntryId;
+use super::fix_operation::Operation;
 use super::payload::GroupSetting;
 use super::{FrameHeader, Kind};
 use crate::limits::WHO_BYTES_MAX;
@@ -78,12 +79,12 @@ impl Resolution {
     }
 }
 
-/// Whether an entry of this kind still makes sense without its call of the service.
-pub(crate) const fn is_skippable(kind: Kind) -> bool {
+/// Whether an entry still makes sense without its call of the service.
+pub(crate) fn is_skippable(kind: Kind, payload: &[u8]) -> bool {
     matches!(
         kind,
         Kind::Command | Kind::CommandBatch | Kind::Timer | Kind::SessionOpen | Kind::SessionClose
-    )
+    ) || kind == Kind::GroupSetting && Operation::read(payload).is_some()
 }
 
 /// The entries that committed skip records name. Only its creation allocates.

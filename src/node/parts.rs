@@ -24,6 +24,7 @@ use crate::link::{ControlLink, CoreWakers, EventSender, ListInForce, Shared};
 use crate::replica::alone::agreed;
 use crate::replica::apply::output::OutputTap;
 use crate::replica::clients::identities::IdentityLink;
+use crate::replica::cluster::fix_sessions::FixLink;
 use crate::replica::maintenance::skip_files::StoredPause;
 use crate::replica::members::in_force;
 use crate::replica::{Core, Start};
@@ -60,6 +61,7 @@ pub(crate) struct Connections {
     /// Receives the replay hashes.
     pub(crate) recorder: Option<Sender<Checkpoint>>,
     pub(crate) identities: Option<IdentityLink>,
+    pub(crate) fix: Option<FixLink>,
 }
 
 /// The state machines of the core, sync, segment allocator and control threads.
@@ -95,7 +97,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         connections: Connections,
     ) -> Self {
         let RecoveredLog { disk, hot, store, mut recovered, markers } = log;
-        let Connections { shared, wakers, outlet, output, recorder, identities } = connections;
+        let Connections { shared, wakers, outlet, output, recorder, identities, fix } = connections;
         let (log, views) = settings.hot_log(&mut recovered);
         let mut controller = controller_settings(settings, &recovered, &mut replayed, &markers);
         let ReplayedState { state, applied, .. } = replayed;
@@ -124,6 +126,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
             CoreParts::connect(core_settings, network, log, state, shared, wakers, start);
         core.pause_before(controller.skips.pause());
         core.set_outlet(outlet);
+        core.link_fix_sessions(fix);
         core.share_usage(Arc::clone(&controller.limits.usage));
         if let Some(output) = output {
             core.set_output(output);

@@ -239,6 +239,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_counters();
         self.publish_service_counters();
         self.publish_usage(now);
+        self.publish_fix_sessions(now);
         self.publish_old_clients();
         self.take_key_census();
         self.report_held_hash();
@@ -398,6 +399,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
             ControlToCore::Resolve(record) => self.resolve(record),
             ControlToCore::Identities => self.on_identity_message(now),
+            ControlToCore::FixOperations => self.append_fix_operations(now),
             ControlToCore::GiveUp => self.give_up(),
             ControlToCore::Weigh { node, to_vote } => self.report_member_progress(node, to_vote),
             ControlToCore::Set { control, value, by } => self.set_control(control, value, by, now),

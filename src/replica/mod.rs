@@ -107,7 +107,7 @@
 
 pub(crate) mod apply;
 pub(crate) mod clients;
-mod cluster;
+pub(crate) mod cluster;
 mod compat;
 mod core;
 mod counters;

@@ -12,6 +12,8 @@ pub mod describe;
 #[doc(hidden)]
 pub mod effects;
 #[doc(hidden)]
+pub mod fix_acceptor;
+#[doc(hidden)]
 pub mod hash;
 #[doc(hidden)]
 pub mod identities;
@@ -184,6 +186,11 @@ pub trait Service: Send {
     /// Of a typed service: the faults of the types that its state holds now.
     #[doc(hidden)]
     fn faults_in_use(&self) -> Option<schema::TypeFaults> {
+        None
+    }
+    /// Of a typed service that accepts FIX sessions: the operators' access to them.
+    #[doc(hidden)]
+    fn as_fix_acceptor(&mut self) -> Option<&mut dyn fix_acceptor::FixAcceptor> {
         None
     }
     /// The gate of a built-in service's new command form.

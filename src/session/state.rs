@@ -4,6 +4,7 @@
 //! logs use this one type, so "the same log gives the same state" is true by construction.
 
 mod commands;
+mod fix_operations;
 mod limits;
 
 use core::cell::{Ref, RefCell};
@@ -19,6 +20,7 @@ use super::schema::RecordedSchema;
 use super::table::{SessionLimits, Sessions, Verdict};
 use crate::frame::capacity::{LimitId, PerLimit};
 use crate::frame::controls::{GroupControl, InForce, Who};
+use crate::frame::fix_operation::Operation;
 use crate::frame::holder::HolderRecord;
 use crate::frame::identities::{Change, SessionCredential};
 use crate::frame::levels::{
@@ -333,7 +335,7 @@ impl<S: Service> State<S> {
     pub fn into_service(self) -> S {
         self.service
     }
-    /// The service, for tests that make it behave otherwise.
+    /// The service, for tests that make it behave otherwise, and for calls that change nothing.
     #[cfg(any(test, feature = "typed"))]
     pub(crate) fn service_mut(&mut self) -> &mut S {
         &mut self.service
@@ -636,7 +638,7 @@ impl<S: Service> State<S> {
                 }
                 Err(_) => Outcome::Malformed,
             },
-            Kind::GroupSetting => self.set(payload),
+            Kind::GroupSetting => self.set(payload, skip),
         }
     }
     /// Fingerprint of all of it: equal on all nodes at one sequence.
@@ -825,7 +827,7 @@ impl<S: Service> State<S> {
     }
 
     /// What says again what holds already changes nothing: neither who wanted it, nor when.
-    fn set(&mut self, payload: &[u8]) -> Outcome {
+    fn set(&mut self, payload: &[u8], skip: bool) -> Outcome {
         let Ok((setting, who)) = GroupSetting::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
@@ -841,6 +843,11 @@ impl<S: Service> State<S> {
             && let Some(id) = LimitId::of_key(setting.key.get())
         {
             return self.raise_limit(id, value);
+        }
+        if self.feature_level >= LEVEL_5
+            && let Some(operation) = Operation::read(payload).filter(|_| !skip)
+        {
+            self.operate_fix_session(&operation);
         }
         if setting.key.get() == SETTING_SERVICE_VERSION {
             let Ok(version) = u32::try_from(value) else { return Outcome::Malformed };

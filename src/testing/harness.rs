@@ -9,6 +9,7 @@ use super::probe::{Probe, downcast};
 use super::step::{Action, Entry, Rejected, Step, decode, decode_all, encode, published};
 use crate::frame::Kind;
 use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};
+use crate::service::fix_acceptor::{Operation, Row, Table};
 use crate::service::{CloseReason, IdentityName, Published, Rejection, Service, StreamName};
 use crate::session::{SessionInfo, StateLimits};
 use crate::typed::{Machine, Message};
@@ -275,6 +276,21 @@ impl<S: Service + Clone + 'static> Harness<S> {
         self.append(&entries::raise_version(version));
         self.instance.state.record_schema_in_place();
         Ok(())
+    }
+
+    /// Applies an operator's entry for a FIX session, and returns that session afterwards.
+    #[doc(hidden)]
+    pub fn operate_fix_session(&mut self, operation: &Operation) -> Option<Row> {
+        self.append(&(Kind::GroupSetting, operation.payload().to_vec()));
+        self.fix_session(operation.party)
+    }
+
+    /// Returns a FIX session as `fix list` shows it.
+    #[doc(hidden)]
+    pub fn fix_session(&mut self, party: IdentityName) -> Option<Row> {
+        let mut table = Table::default();
+        self.instance.state.list_fix_sessions(&mut table);
+        table.rows.into_iter().find(|row| row.party == party)
     }
 
     fn append(&mut self, draft: &Draft) {

@@ -5,6 +5,7 @@ use core::mem;
 use core::ops::RangeInclusive;
 use std::io::{self, Read, Write};
 
+use crate::service::fix_acceptor::FixAcceptor;
 use crate::service::schema::TypeFaults;
 use crate::service::{
     Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
@@ -68,6 +69,9 @@ impl Service for Probe {
     }
     fn faults_in_use(&self) -> Option<TypeFaults> {
         self.inner.faults_in_use()
+    }
+    fn as_fix_acceptor(&mut self) -> Option<&mut dyn FixAcceptor> {
+        self.inner.as_fix_acceptor()
     }
     fn begin(&mut self) {
         if self.tests_rollback {

@@ -8,9 +8,10 @@ use std::io::{self, ErrorKind, Read, Write};
 
 use super::review::Review;
 use super::schema::build::{Build, faults_in_use};
-use super::schema::{Types, may_publish, schema};
+use super::schema::{Types, may_publish, registry, schema};
 use super::{Message, Replicated};
 use crate::limits::{EVENT_BYTES_MAX, MESSAGE_BYTES_MAX, NESTING_MAX};
+use crate::service::fix_acceptor::FixAcceptor;
 use crate::service::schema::{BuildSchema, TypeFaults};
 use crate::service::{
     CloseReason, Context, MessageKind, QueryContext, Rejection, Reply, Service, StreamName,
@@ -136,6 +137,30 @@ impl<'a, M: Machine> Cx<'a, M> {
         }
     }
 
+    /// Runs `change` as a transaction. If it meets an engine limit, everything that the entry has
+    /// done is rolled back.
+    #[cfg(feature = "fix")]
+    pub(crate) fn transaction(
+        machine: &mut M,
+        context: &'a Context<'a>,
+        change: impl FnOnce(&mut M, &mut Self),
+    ) -> Result<(), Rejection> {
+        let mut cx = Self::new(context);
+        Replicated::keep(machine);
+        change(machine, &mut cx);
+        let result = cx.failure.map_or(Ok(()), Err).and_then(|()| {
+            let reviewed = machine.review_changes(Review::of::<M>(context));
+            reviewed.map_err(|_| Rejection::UNSTORABLE_VALUE)
+        });
+        if result.is_ok() {
+            Replicated::keep(machine);
+        } else {
+            Replicated::roll_back(machine);
+            context.restart_transaction();
+        }
+        result
+    }
+
     /// Emits an event. See [`Context::emit`].
     pub fn emit(&mut self, event: &M::Event) {
         let mut buffer = [0; EVENT_BYTES_MAX];
@@ -218,6 +243,9 @@ impl<M: Machine> Service for M {
     }
     fn faults_in_use(&self) -> Option<TypeFaults> {
         Some(faults_in_use(self))
+    }
+    fn as_fix_acceptor(&mut self) -> Option<&mut dyn FixAcceptor> {
+        registry::as_acceptor(self)
     }
     // Commits what a constructor or a hook changed outside a transaction.
     #[inline]

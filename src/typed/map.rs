@@ -315,6 +315,12 @@ impl<K: Value + Ord + Hash, V: Value> Map<K, V> {
         self.reserved = self.reserved.max(self.entries.len() + additional);
     }
 
+    /// Iterates without allocating. The order differs between nodes, so no result may depend on it.
+    #[cfg(feature = "fix")]
+    pub(crate) fn unordered(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.entries.iter()
+    }
+
     /// Iterates over the entries in key order. Each call sorts them.
     #[must_use]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {

@@ -186,6 +186,17 @@ macro_rules! state {
                 },
             }
         }
+
+        $crate::typed::schema::registry::submit! {
+            $crate::typed::schema::registry::AcceptorEntry {
+                id: ::core::any::TypeId::of::<$name>,
+                cast: |state| {
+                    #[allow(unused_imports)]
+                    use $crate::typed::schema::registry::{Acceptor as _, NoAcceptor as _};
+                    (&::core::marker::PhantomData::<$name>).cast_acceptor(state)
+                },
+            }
+        }
     };
 }
 

@@ -6,6 +6,7 @@ use zerocopy::FromBytes;
 use quorate::frame::Kind;
 use quorate::frame::capacity::LimitId;
 use quorate::frame::controls::{GroupControl, Who};
+use quorate::frame::fix_operation::{self, Operation};
 use quorate::frame::holder::HolderRecord;
 use quorate::frame::identities::{Action, Change, SessionCredential};
 use quorate::frame::locations::Record;
@@ -267,6 +268,9 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
             ("client", json!(format!("{:x}", record.client()))),
         ]);
     }
+    if let Some(operation) = Operation::read(payload) {
+        return Some(fix_session_change(&operation));
+    }
     if key == SETTING_FEATURE_LEVEL {
         return Some(vec![("key", json!("feature-level")), ("value", json!(value))]);
     }
@@ -287,6 +291,19 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
         fields.push(("by", json!(Who::new(who).to_string())));
     }
     Some(fields)
+}
+
+fn fix_session_change(Operation { party, action, ticket, by }: &Operation) -> Fields {
+    let mut fields = vec![
+        ("key", json!(format!("fix-{}", action.name()))),
+        ("identity", json!(party.as_str())),
+        ("revision", json!(ticket.revision)),
+    ];
+    if let fix_operation::Action::SetNumbers { inbound, outbound } = action {
+        fields.extend([("inbound", json!(inbound)), ("outbound", json!(outbound))]);
+    }
+    fields.push(("by", json!(by.to_string())));
+    fields
 }
 
 /// Bytes as text if they are printable, else as hexadecimal digits.

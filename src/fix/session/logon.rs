@@ -11,7 +11,7 @@ use crate::fix::terms::Terms;
 use crate::fix::value::{Buffer, to_buffer};
 use crate::fix::{Message, Outgoing, tag};
 
-const RECOVERED: &str =
+pub(super) const RECOVERED: &str =
     "Orders and reports may have been lost in a recovery of the cluster. Reconcile your orders";
 pub(super) const DISCARDED: &str =
     "Orders or reports may have been lost in a sequence reset. Reconcile your orders";
@@ -35,7 +35,7 @@ impl<A: Application> Turn<'_, '_, A> {
             party.unconfirmed_reset = is_unconfirmed.then_some(now);
         }
         let (since, refusal) = (logon.time(tag::SENDING_TIME), refusal(received, &party));
-        let closed = self.refusal_by_schedule(terms);
+        let closed = self.refusal_by_operator().or(self.refusal_by_schedule(terms));
         let (is_closed, refusal) = (closed.is_some(), closed.or(refusal));
         let is_recovered = party.generation != self.cx.stream_generation();
         // A bad Logon, or one that a stalled gateway has delayed, must not disturb a working connection.

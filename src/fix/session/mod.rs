@@ -9,6 +9,8 @@ mod hours;
 mod inbound;
 mod logon;
 mod logout;
+mod operate;
+mod renumber;
 #[cfg(all(test, feature = "sim"))]
 mod tests;
 mod turn;
@@ -19,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use self::delivery::Delivery;
 use self::hours::Hours;
 use self::logout::Phase;
+use self::operate::Control;
 use self::turn::Turn;
 use self::unconfirmed::Unconfirmed;
 use super::input::{Input, Received, Request, is_session_message};
@@ -57,7 +60,12 @@ pub trait Application: Machine {
 
     /// Called when a connection of a counterparty with `cancel_on_disconnect` ends for any reason,
     /// including a Logout and a newer Logon.
-    fn cancel_orders(&mut self, _cx: &mut Cx<'_, Self>, _party: IdentityName) {}
+    ///
+    /// The operator's commands `fix cancel` and `fix kill` call it too, for any identity and without
+    /// a client session. They report a failure unless you implement this method.
+    fn cancel_orders(&mut self, _cx: &mut Cx<'_, Self>, party: IdentityName) {
+        self.sessions().cannot_cancel(party);
+    }
 }
 
 /// A rule that a test disables, to show that its checks notice. It needs the feature `sim`.
@@ -108,6 +116,7 @@ crate::state! {
         terms: Map<IdentityName, Terms>,
         unconfirmed: Unconfirmed,
         hours: Map<IdentityName, Hours>,
+        controls: Map<IdentityName, Control>,
     }
 }
 

@@ -61,8 +61,9 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Has the gateway resend the messages from `first` to `last`.
     pub(super) fn instruct_resend(&mut self, first: u64, last: u64) {
-        let base = self.party().base;
-        self.instruct(Instruction::Resend { base, first, last });
+        if let Some(instruction) = self.plan_resend(first, last) {
+            self.instruct(instruction);
+        }
         let record = self.cx.last_published(StreamName::private(self.name));
         self.update(|party| party.delivery.queued(record));
         self.service.sessions().unconfirmed.resent(self.name, first, last, record);

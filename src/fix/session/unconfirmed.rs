@@ -82,6 +82,12 @@ impl Unconfirmed {
         self.ledgers.update(&name, change);
     }
 
+    /// The unconfirmed messages. Those without a copy are counted by the range of their numbers.
+    pub(super) fn backlog(&self, name: IdentityName) -> Option<u64> {
+        let displaced = self.displaced.get(&name).map(|it| (it.last + 1).saturating_sub(it.first));
+        Some(self.ledger(name)?.copies + displaced.unwrap_or(0))
+    }
+
     /// Whether the counterparty has nothing to confirm.
     pub(super) fn is_settled(&self, name: IdentityName) -> bool {
         self.ledger(name).is_none_or(|ledger| ledger.copies == 0)

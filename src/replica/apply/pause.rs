@@ -52,12 +52,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if pause.resolved || from >= end || self.link.to_control.len() > BACKLOG_MAX {
             return applied;
         }
-        let Some((position, header, _)) = self.log.frames(applied, end).next() else {
+        let Some((position, header, payload)) = self.log.frames(applied, end).next() else {
             return applied;
         };
         if !pause.entry.is_in(position, &header) {
             return applied;
         }
+        let skippable = header.kind().is_some_and(|kind| is_skippable(kind, payload));
         let (mut searched, mut found) = (from, None);
         for (position, header, payload) in self.log.frames(from, end).take(FRAMES_MAX) {
             found = Resolution::read(&header, payload).filter(|found| {
@@ -70,7 +71,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         (pause.searched, pause.resolved) = (Some(searched), found.is_some());
         self.applier.pause = Some(pause);
-        let skippable = header.kind().is_some_and(is_skippable);
         self.notify_control(
             found.map_or(CoreToControl::Paused { searched, skippable }, CoreToControl::Resolved),
         );

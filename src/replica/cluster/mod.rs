@@ -1,8 +1,9 @@
 //! Cluster configuration that is replicated through the log: the member list, the cluster settings,
-//! the feature level, the limits and the edge locations.
+//! the feature level, the limits, the edge locations, and operators' commands for FIX sessions.
 
 pub mod designated_primary;
 mod feature_level;
+pub(crate) mod fix_sessions;
 mod limits;
 mod locations;
 pub mod members;
@@ -11,6 +12,7 @@ mod schema;
 pub mod settings;
 
 use self::feature_level::Levels;
+use self::fix_sessions::FixSessions;
 use self::limits::RaisedLimits;
 use self::locations::Placed;
 use self::members::Listed;
@@ -36,6 +38,7 @@ pub(super) struct ClusterConfig {
     pub(super) levels: Levels,
     limits: RaisedLimits,
     old_clients: OldClients,
+    fix: FixSessions,
 }
 
 impl ClusterConfig {
@@ -54,6 +57,7 @@ impl ClusterConfig {
             levels: Levels::default(),
             limits: RaisedLimits::new(settings, state),
             old_clients: OldClients::default(),
+            fix: FixSessions::default(),
         }
     }
 }

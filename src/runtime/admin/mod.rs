@@ -5,6 +5,7 @@ pub(crate) mod channel;
 pub(crate) mod client;
 #[cfg(feature = "main")]
 pub(crate) mod deadline;
+pub(crate) mod fix_sessions;
 pub(crate) mod forward;
 pub(crate) mod group;
 pub(crate) mod health_socket;

@@ -6,6 +6,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use crate::service::built_in::feature_gate::FeatureGate;
+use crate::service::fix_acceptor::FixAcceptor;
 use crate::service::schema::TypeFaults;
 use crate::service::{
     Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
@@ -69,6 +70,7 @@ impl Service for AnyService {
         fn session_closed(context: &Context<'_>, why: CloseReason);
         fn timer(context: &Context<'_>, id: u64) -> Result<(), Rejection>;
         fn role_changed(role: Role);
+        fn as_fix_acceptor() -> Option<&mut dyn FixAcceptor>;
         fn restore(reader: &mut dyn Read) -> io::Result<()>;
     }
 }

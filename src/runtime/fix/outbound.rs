@@ -97,12 +97,13 @@ impl<'a> Outbound<'a> {
                     thread::sleep(TICK);
                     state.retries_logon.store(true, Relaxed);
                 }
-                Some(Instruction::Resend { base, first, last }) => {
+                Some(Instruction::Resend { base, first, last, deficit }) => {
                     counters.resends.increment();
                     state.has_sent.store(true, Relaxed);
                     self.flush(&mut out)?;
                     let resend = Resend::new(self.route, first, last);
-                    let (records, generation) = (base + first..number, record.generation);
+                    let (records, generation) =
+                        ((base + first).saturating_sub(deficit)..number, record.generation);
                     let node = subscriber.node();
                     if let Some(lost) = self.resend(resend, records, generation, node, &mut out)? {
                         self.log_out_for(lost);

@@ -24,6 +24,7 @@ use crate::runtime::admin::vitals::{Phase, Vitals};
 use crate::runtime::security::certificates::Credentials;
 use crate::runtime::subscription::roster::Roster;
 use crate::runtime::telemetry::event_sink::EventSink;
+use crate::service::fix_acceptor::Row;
 
 /// Jobs that wait for the control thread.
 const JOBS_MAX: usize = 64;
@@ -52,6 +53,7 @@ pub(crate) struct Sample {
     pub(crate) members: Members,
     /// The ownership of each location.
     pub(crate) locations: Vec<Assigned>,
+    pub(crate) fix_sessions: Arc<[Row]>,
 }
 
 /// Each stream with the number of its next message, and the subscribers.

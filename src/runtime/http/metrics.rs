@@ -11,6 +11,7 @@ use crate::runtime::admin::sites::Site;
 use crate::runtime::admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
 use crate::runtime::admin::upgrade::UpgradeState;
 use crate::runtime::edge::api::views::ownership;
+use crate::service::fix_acceptor::Row;
 
 /// The label of each reason for refusing a client, and its counter.
 const REFUSALS: [(&str, &str); 9] = [
@@ -44,6 +45,7 @@ pub(super) fn render(
     network(&mut page, status);
     storage(&mut page, status);
     locations(&mut page, sample);
+    fix_sessions(&mut page, &sample.fix_sessions);
     page.metric("http_refusals_total", "Refused HTTP requests and connections.")
         .by("reason", http_refusals.iter().copied());
     page.text
@@ -302,6 +304,27 @@ fn storage(page: &mut Page, status: &Status) {
         .value(history.lost);
     page.metric("output_filled_messages_total", "Missing output messages that were restored.")
         .value(history.filled);
+}
+
+fn fix_sessions(page: &mut Page, all: &[Row]) {
+    let mut by_party = |name: &'static str, help: &str, value: fn(&Row) -> u64| {
+        page.metric(name, help).by("identity", all.iter().map(|it| (it.party.as_str(), value(it))));
+    };
+    by_party("fix_session_logged_on", "1 if the counterparty has a connection.", |it| {
+        it.is_logged_on.into()
+    });
+    by_party("fix_session_suspended", "1 while an operator has suspended the session.", |it| {
+        it.suspension.is_some().into()
+    });
+    by_party("fix_session_next_inbound", "The next number from the counterparty.", |it| {
+        it.next_inbound
+    });
+    by_party("fix_session_next_outbound", "The next number to the counterparty.", |it| {
+        it.next_outbound
+    });
+    by_party("fix_session_backlog_messages", "Reports that are not known to have arrived.", |it| {
+        it.backlog
+    });
 }
 
 fn locations(page: &mut Page, sample: &Sample) {

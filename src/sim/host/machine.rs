@@ -556,6 +556,7 @@ impl Machine {
             output: tap,
             recorder: checkpoints,
             identities,
+            fix: None,
         };
         let started_at = self.clock.choice_time(boot_time);
         let settings = NodeSettings { started_at, ..self.settings(plan, seed) };

@@ -299,7 +299,7 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
             None if link.is_open => self.write(session, record.clone()),
             Some((owner, instruction)) if owner == session => match instruction {
                 Instruction::Open { .. } => link.is_open = true,
-                Instruction::Resend { base, first, last } => {
+                Instruction::Resend { base, first, last, .. } => {
                     let stored = self.stream[base as usize..at].iter();
                     let stored = stored.filter(|it| !it.kind().is_empty());
                     let wanted = stored.filter(|it| (first..=last).contains(&it.number("34")));

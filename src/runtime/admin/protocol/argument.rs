@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::request::{Addresses, Hex, MemberAction, MemberRequest, Owner, Setting};
 use crate::frame::controls::GroupControl;
 use crate::frame::entry_id::EntryId;
+use crate::frame::fix_operation::Ticket;
 use crate::frame::locations::{RecordId, is_id};
 use crate::frame::members::sites::SiteName;
 use crate::frame::output::IdentityName;
@@ -125,6 +126,19 @@ impl Argument for Setting {
     }
     fn write(&self) -> String {
         format!("{} {}", self.control.name(), self.control.text(self.value))
+    }
+}
+
+impl Argument for Ticket {
+    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+        let parts: Vec<_> = words.word()?.split(':').collect();
+        let [id, revision, next_inbound] = parts[..] else {
+            return Err("a ticket is ID:REVISION:NEXT_INBOUND".to_owned());
+        };
+        Ok(Self { id: hex(id)?.0, revision: parse(revision)?, next_inbound: parse(next_inbound)? })
+    }
+    fn write(&self) -> String {
+        format!("{}:{}:{}", Hex(self.id), self.revision, self.next_inbound)
     }
 }
 

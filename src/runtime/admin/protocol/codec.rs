@@ -170,6 +170,7 @@ fn encode_response(response: &Response) -> Value {
         Response::Identity(state) => to_json(state),
         Response::Credential(credential) => to_json(credential),
         Response::IdentityAccepted(change) => to_json(change),
+        Response::FixSessions(page) => to_json(page),
         Response::Started => json!({"asked": true}),
         Response::LocationProposed { warnings } => json!({"asked": true, "warnings": warnings}),
         Response::LocationChanged(entry) => json!({"entry": entry.0}),

@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::argument::{Argument, Words};
 use crate::frame::controls::GroupControl;
 use crate::frame::entry_id::EntryId;
+use crate::frame::fix_operation::Ticket;
 use crate::frame::locations::RecordId;
 use crate::frame::members::sites::SiteName;
 use crate::frame::output::IdentityName;
@@ -153,6 +154,21 @@ requests! {
     Grant(name: IdentityName, owner: Owner) = "identity grant NAME OWNER", Operate, Leader, audited;
     Withdraw(name: IdentityName, owner: Owner)
         = "identity withdraw NAME OWNER", Operate, Leader, audited;
+
+    ListFix(after: Option<IdentityName>) = "fix list [AFTER]", View, Local;
+    ShowFix(name: String) = "fix show NAME", View, Any;
+    LogOutFix(name: IdentityName, ticket: Ticket)
+        = "fix logout NAME TICKET", Operate, Leader, audited;
+    SuspendFix(name: IdentityName, ticket: Ticket)
+        = "fix suspend NAME TICKET", Operate, Leader, audited;
+    ResumeFix(name: IdentityName, ticket: Ticket)
+        = "fix resume NAME TICKET", Operate, Leader, audited;
+    CancelFix(name: IdentityName, ticket: Ticket)
+        = "fix cancel NAME TICKET", Operate, Leader, audited;
+    KillFix(name: IdentityName, ticket: Ticket) = "fix kill NAME TICKET", Operate, Leader, audited;
+    /// A number of 0 stays as it is. Other numbers can skip orders, or have them applied again.
+    SetFixNumbers(name: IdentityName, inbound: u64, outbound: u64, ticket: Ticket)
+        = "fix set-numbers NAME INBOUND OUTBOUND TICKET", Unsafe, Leader, audited;
 
     /// The node that receives this or another request with a `NODE` passes it to that member.
     ShowRotation(node: NodeId) = "rotate show NODE", View, Any;

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::request::{Hex, Setting};
+use crate::runtime::admin::fix_sessions::FixPage;
 use crate::runtime::admin::group::GroupStatus;
 use crate::runtime::admin::members::{ChangeAccepted, Members};
 use crate::runtime::admin::recovery::{Plan, Progress, SurplusState};
@@ -53,7 +54,8 @@ pub(crate) enum Response {
     Identity(IdentityState),
     Credential(DerivedCredential),
     IdentityAccepted(IdentityAccepted),
-    /// A task, a change of a location's owner, or a step of a rotation has begun.
+    FixSessions(FixPage),
+    /// A task, a change of a location's owner or of a FIX session, or a step of a rotation has begun.
     Started,
     LocationProposed {
         warnings: Vec<String>,

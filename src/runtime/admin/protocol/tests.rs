@@ -45,6 +45,14 @@ identity replace ann 00000000000000ff 0000000000000001
 identity revoke ann
 identity grant ann *
 identity withdraw ann bob
+fix list ann
+fix show ann
+fix logout ann 00000000000000ff:0:1
+fix suspend ann 00000000000000ff:1:2
+fix resume ann 00000000000000ff:2:3
+fix cancel ann 00000000000000ff:3:4
+fix kill ann 00000000000000ff:4:5
+fix set-numbers ann 7 0 00000000000000ff:5:6
 rotate show 1
 rotate finish 1 2
 certificate trust 1 MIIB

@@ -20,6 +20,7 @@ pub(super) fn find(path: &str) -> Option<(&'static str, &'static str)> {
         "/console/chart.js" => (SCRIPT, include_str!("web/chart.js")),
         "/console/dialog.js" => (SCRIPT, include_str!("web/dialog.js")),
         "/console/dom.js" => (SCRIPT, include_str!("web/dom.js")),
+        "/console/fix.js" => (SCRIPT, include_str!("web/fix.js")),
         "/console/format.js" => (SCRIPT, include_str!("web/format.js")),
         "/console/group.js" => (SCRIPT, include_str!("web/group.js")),
         "/console/history.js" => (SCRIPT, include_str!("web/history.js")),

@@ -51,6 +51,7 @@ pub(crate) struct ConsoleState {
     survey: Cache<Survey>,
     locations: Cache<Vec<Value>>,
     output: Cache<Value>,
+    fix: Cache<Value>,
     events: Mutex<RecentEvents>,
 }
 
@@ -72,6 +73,7 @@ impl ConsoleState {
         state["locations"] = json!(located.as_slice());
         state["output"] =
             Value::clone(&*cached(&self.output, super::streams::collect(bridge)).await?);
+        state["fix"] = Value::clone(&*cached(&self.fix, fix_sessions(bridge)).await?);
         let events = self.events.lock().await.read(data_dir.to_owned()).await;
         state["events"] = match events {
             Ok(events) => events.into(),
@@ -145,6 +147,12 @@ async fn locations(bridge: &Bridge) -> Result<Vec<Value>, BridgeError> {
         location["spans"] = bridge.ask(&viewer, &line).await?["record"]["spans"].clone();
     }
     Ok(locations)
+}
+
+/// The first page of the FIX sessions, or null if the service has none.
+async fn fix_sessions(bridge: &Bridge) -> Result<Value, BridgeError> {
+    let answer = bridge.ask(&viewer(), &Request::ListFix(None).to_string()).await?;
+    Ok(codec::decode(answer).unwrap_or_default())
 }
 
 /// The cause of a failure can name files, so it needs a login.

@@ -16,6 +16,7 @@ use super::thread::ControlThread;
 use crate::control::catch_up::{CatchUpRequest, RangeRequest};
 use crate::control::election::CoreStatus;
 use crate::frame::controls::Who;
+use crate::frame::fix_operation::Action;
 use crate::frame::identities::Change;
 use crate::frame::levels::LEVEL_4;
 use crate::frame::skip::Resolution;
@@ -59,7 +60,9 @@ impl ControlThread {
                 let records =
                     records.filter(|kept| kept.record.kind() == Some(RecordKind::Location));
                 let locations = records.map(|kept| kept.assigned).collect();
-                let _ = reply.send(Sample { status, members, locations });
+                let fix_sessions =
+                    self.fix.as_ref().map(|fix| fix.rows.clone()).unwrap_or_default();
+                let _ = reply.send(Sample { status, members, locations, fix_sessions });
             }
             Some(Job::Streams { reply }) if !reply.is_closed() => {
                 let streams = self.admin.http.as_ref().map(|http| http.output.streams());
@@ -262,6 +265,19 @@ impl ControlThread {
             }
             Request::Withdraw(name, owner) => {
                 self.change_identity(by, &|all| identities::withdraw(all, name, owner))
+            }
+
+            Request::ListFix(after) => self.list_fix_sessions(after, now),
+            Request::ShowFix(name) => self.show_fix_session(&name, now),
+            Request::LogOutFix(name, ticket) => self.operate_fix(name, Action::LogOut, ticket, by),
+            Request::SuspendFix(name, ticket) => {
+                self.operate_fix(name, Action::Suspend, ticket, by)
+            }
+            Request::ResumeFix(name, ticket) => self.operate_fix(name, Action::Resume, ticket, by),
+            Request::CancelFix(name, ticket) => self.operate_fix(name, Action::Cancel, ticket, by),
+            Request::KillFix(name, ticket) => self.operate_fix(name, Action::Kill, ticket, by),
+            Request::SetFixNumbers(name, inbound, outbound, ticket) => {
+                self.operate_fix(name, Action::SetNumbers { inbound, outbound }, ticket, by)
             }
 
             Request::ShowRotation(node)

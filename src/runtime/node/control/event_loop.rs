@@ -7,7 +7,7 @@
 //! 3. The wall clock, which must be checked before the core is told to lead.
 //! 4. The reports of the other threads, and the core's notifications.
 //! 5. The monitors, so that admin commands see the result of all that input.
-//! 6. Catch-up traffic, client identities and the limit on intake.
+//! 6. Catch-up traffic, client identities, FIX sessions and the limit on intake.
 //! 7. The commands at the admin socket.
 //! 8. The controller's timers, and then all its outputs.
 //! 9. One job of the HTTP thread, which must not delay the outputs of an election.
@@ -108,6 +108,9 @@ impl ControlThread {
         self.monitor.observe(now, words, &self.controller, addresses, &mut self.events);
         self.receive_from_catch_up(now);
         self.share_identities();
+        if let Some(fix) = &mut self.fix {
+            fix.poll();
+        }
         self.limit_intake(now);
         sources.serve_admin(|peer, line| self.answer(Sender::User(peer), line, now).to_string());
         self.run_timers(sources, now);

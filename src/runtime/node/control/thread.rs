@@ -6,6 +6,7 @@ use std::sync::atomic::AtomicBool;
 use super::admin::Admin;
 use super::cluster::Cluster;
 use super::core_link::CoreLink;
+use super::fix_sessions::FixHandler;
 use super::monitor::Monitor;
 use super::security::Security;
 use super::storage::NodeStorage;
@@ -31,6 +32,8 @@ pub(crate) struct ControlThread {
     pub(crate) core: CoreLink,
     pub(crate) catch_up: CatchUpHandler,
     pub(crate) locations: LocationHandler,
+    /// `None` if the service does not accept FIX sessions.
+    pub(crate) fix: Option<FixHandler>,
     /// `None` if the node serves no output streams.
     pub(crate) subscribers: Option<SubscriberHandler>,
     pub(crate) shared: Shared,

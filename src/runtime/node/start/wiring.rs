@@ -43,6 +43,7 @@ use crate::runtime::node::control::cluster::overwrite::OverwriteHandler;
 use crate::runtime::node::control::cluster::settings::ClusterSettings;
 use crate::runtime::node::control::cluster::skip::SkipHandler;
 use crate::runtime::node::control::core_link::CoreLink;
+use crate::runtime::node::control::fix_sessions::FixHandler;
 use crate::runtime::node::control::monitor::Monitor;
 use crate::runtime::node::control::monitor::clock::ClockMonitor;
 use crate::runtime::node::control::monitor::network::NetworkMonitor;
@@ -107,7 +108,7 @@ pub(crate) fn wire(
         front,
         bells,
         assemble,
-        replayed,
+        mut replayed,
         snapshotter,
         newest,
         records,
@@ -117,6 +118,7 @@ pub(crate) fn wire(
     } = ready;
     let Opened { lock, disk, hot, store, recovered, shared, forced, monitoring, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
+    let (fix, fix_link) = FixHandler::new(&mut replayed.state).unzip();
     let state = &replayed.state;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let identity = identity(settings, state.service().name(), multicast);
@@ -161,6 +163,7 @@ pub(crate) fn wire(
         output: Some(output.tap),
         recorder: Some(recorder),
         identities: Some(identity_link),
+        fix: fix_link,
     };
     let Assembled { core, syncer, allocator, mut control } =
         assemble(settings, &node, Inputs { log, replayed, network, connections });
@@ -231,6 +234,7 @@ pub(crate) fn wire(
         core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1) },
         catch_up: transfers,
         locations,
+        fix,
         subscribers,
         shared,
         events,

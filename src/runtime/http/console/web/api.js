@@ -103,6 +103,7 @@
  * @property {Member[]} members
  * @property {Load} load
  * @property {import("./streams.js").Output} [output] Present after a login.
+ * @property {import("./fix.js").FixPage | null} [fix] Present after a login, if the service accepts FIX sessions.
  * @property {NodeEvent[] | string} [events] Newest first.
  * @property {Location[] | string} [locations]
  */

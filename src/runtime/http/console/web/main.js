@@ -5,6 +5,7 @@ import { Unauthorized, fetchState, logIn, logOut } from "./api.js";
 import { drawChart } from "./chart.js";
 import { ask } from "./dialog.js";
 import { actionButton, badge, byId, html, placeholder, render } from "./dom.js";
+import { fixView } from "./fix.js";
 import { clock, duration, shortCount } from "./format.js";
 import { health, membersView, nameOf, summaryView } from "./group.js";
 import { History } from "./history.js";
@@ -118,6 +119,8 @@ function draw() {
   byId("sites-panel").hidden = shown.status.sites.length === 0;
   render(byId("sites"), sitesView(status, (node) => nameOf(shown, node)));
   render(byId("members"), membersView(shown));
+  byId("fix-panel").hidden = !shown.fix;
+  render(byId("fix"), ...(shown.fix ? fixView(shown.fix) : []));
   render(byId("streams"), ...streamsView(shown));
   render(byId("subscribers"), ...subscribersView(shown));
   drawPrivate("locations", shown.locations, (locations) => [locationsView(locations)]);
@@ -127,7 +130,8 @@ function draw() {
 /** @returns {void} */
 function forgetLogin() {
   logOut();
-  if (state) state = { ...state, operator: undefined, events: undefined, locations: undefined, output: undefined };
+  if (!state) return;
+  state = { ...state, operator: undefined, events: undefined, locations: undefined, output: undefined, fix: null };
 }
 
 /** @returns {Promise<void>} */

@@ -1,0 +1,74 @@
+//! The core's part in operating FIX sessions: it appends operators' entries, and copies the sessions
+//! for the control thread.
+
+use crossbeam_channel::{Receiver, Sender};
+
+use crate::frame::Kind;
+use crate::frame::levels::LEVEL_5;
+use crate::journal::SegmentMemory;
+use crate::link::mail;
+use crate::replica::core::{Core, Now, Work};
+use crate::service::Service;
+use crate::service::fix_acceptor::{Operation, Table};
+use crate::stream::transport::network::Network;
+use crate::types::{Nanos, Sequence};
+
+/// The time between two copies, ns.
+const COPY_INTERVAL_NS: u64 = 100 * Nanos::MILLISECOND;
+/// What each session adds to that time, so that copying takes a bounded share of the core, ns.
+const INTERVAL_PER_SESSION_NS: u64 = 25_000;
+
+/// The core's channels to the control thread's handler. After it has sent an operation, the handler
+/// sends [`ControlToCore::FixOperations`](crate::link::ControlToCore::FixOperations).
+#[derive(Debug)]
+pub(crate) struct FixLink {
+    pub(crate) operations: Receiver<Operation>,
+    /// One table travels back and forth, so that the core neither allocates nor locks.
+    pub(crate) spare: Receiver<Table>,
+    pub(crate) copies: Sender<Table>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct FixSessions {
+    /// `None` if the service does not accept FIX sessions.
+    link: Option<FixLink>,
+    /// The last entry that the control thread's copy includes.
+    copied: Sequence,
+    copy_due: Nanos,
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    #[cfg(any(test, feature = "io", feature = "sim"))]
+    pub(crate) fn link_fix_sessions(&mut self, link: Option<FixLink>) {
+        self.cluster.fix.link = link;
+    }
+
+    /// An operation that cannot be appended is dropped, and the operator's program sends it again.
+    #[cold]
+    pub(in crate::replica) fn append_fix_operations(&mut self, now: Now) {
+        while let Some(operation) =
+            self.cluster.fix.link.as_ref().and_then(|link| mail(&link.operations))
+        {
+            let is_ready = matches!(&self.work, Work::Leader(leading)
+                if leading.opened && !leading.pauses() && leading.accepts(now.at));
+            if is_ready && self.state.feature_level() >= LEVEL_5 {
+                self.append_entry(now, Kind::GroupSetting, &[&operation.payload()]);
+            }
+        }
+    }
+
+    pub(in crate::replica) fn publish_fix_sessions(&mut self, now: Now) {
+        let fix = &mut self.cluster.fix;
+        if let Some(link) = &fix.link
+            && now.at >= fix.copy_due
+            && self.state.sequence() != fix.copied
+            && let Some(mut table) = mail(&link.spare)
+        {
+            self.state.list_fix_sessions(&mut table);
+            let interval = COPY_INTERVAL_NS + table.rows.len() as u64 * INTERVAL_PER_SESSION_NS;
+            (fix.copied, fix.copy_due) = (self.state.sequence(), now.at.plus(interval));
+            // The channel has room for the only table. It fails only after control has ended.
+            let _ = link.copies.try_send(table);
+        }
+    }
+}
