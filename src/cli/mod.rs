@@ -7,6 +7,7 @@ mod data;
 mod demo;
 mod edge;
 pub mod failure;
+mod fix;
 mod flags;
 pub mod follow;
 pub mod launcher;
@@ -53,7 +54,7 @@ const GROUPS: Groups = &[
         ],
     ),
     ("Configure", &["config", "set", "members", "member", "site", "readdress"]),
-    ("Maintain", &["transfer", "step-down", "upgrade", "snapshot"]),
+    ("Maintain", &["transfer", "step-down", "upgrade", "snapshot", "fix"]),
     ("Read the log", &["tail", "replay", "schema"]),
     ("Recover", &["restore", "recover", "skip"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
@@ -101,6 +102,7 @@ enum Command {
     Site(site::Args),
     Readdress(readdress::Args),
     Upgrade(upgrade::Args),
+    Fix(fix::Args),
     Location(location::Args),
     Edge(agent::Args),
     #[command(subcommand)]
@@ -189,6 +191,7 @@ fn run(
         Command::Site(args) => site::run(&args),
         Command::Readdress(args) => readdress::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
+        Command::Fix(args) => fix::run(&args, own_service()),
         Command::Location(args) => location::run(&args),
         Command::Edge(args) => agent::run(&args),
         Command::Client(args) => client::run(&args),

@@ -144,7 +144,8 @@ impl Codec {
         }
     }
 
-    fn custom_text(self, kind: MessageKind, bytes: &[u8]) -> Option<String> {
+    /// The service's own text for a message. It is not escaped.
+    pub(crate) fn custom_text(self, kind: MessageKind, bytes: &[u8]) -> Option<String> {
         self.with_text_form(|form| form.describe(kind, bytes)).flatten()
     }
 }

@@ -7,6 +7,8 @@ mod dictionary;
 mod engines;
 mod gateway;
 mod matrices;
+mod operate;
+mod operations;
 mod orders;
 mod peer;
 mod reconcile;

@@ -1,0 +1,104 @@
+//! Turns log entries and the records of a counterparty's stream into lines of FIX text.
+
+use std::collections::HashSet;
+
+use quorate::frame::Kind;
+use quorate::frame::fix_operation::{Action, Operation};
+use quorate::frame::identities::SessionCredential;
+use quorate::frame::payload::{CommandPrefix, SessionOpen};
+use quorate::log::Found;
+use quorate::service::IdentityName;
+use quorate::text::escape;
+use serde_json::Value;
+use zerocopy::FromBytes;
+
+/// One message, or a note on what happened to the session.
+pub(super) struct Line {
+    pub(super) entry: u64,
+    /// Cluster time.
+    pub(super) time_ns: u64,
+    /// `in`, `out` or `note`.
+    pub(super) direction: &'static str,
+    /// Safe to print.
+    pub(super) text: String,
+}
+
+pub(super) struct Transcript {
+    pub(super) party: IdentityName,
+    /// The client sessions that gateways have opened for the counterparty.
+    sessions: HashSet<u64>,
+}
+
+impl Transcript {
+    pub(super) fn new(party: IdentityName) -> Self {
+        Self { party, sessions: HashSet::new() }
+    }
+
+    /// Describes a record of the stream: a message, or an instruction such as `#open SESSION`.
+    pub(super) fn outbound(&mut self, entry: u64, time_ns: u64, record: &[u8]) -> Line {
+        let fields = record.split(|&byte| byte == 1).map(|field| field.escape_ascii().to_string());
+        let text = fields.collect::<Vec<_>>().join("|");
+        // The log may no longer have the entry that opened the session.
+        let session = text.strip_prefix("#open ").and_then(|rest| rest.split(' ').next());
+        self.sessions.extend(session.and_then(|session| session.parse::<u64>().ok()));
+        let direction = if record.starts_with(b"35=") { "out" } else { "note" };
+        Line { entry, time_ns, direction, text }
+    }
+
+    /// Describes an entry of the log, if it concerns the counterparty. `describe` turns a command
+    /// into JSON.
+    pub(super) fn inbound(
+        &mut self,
+        found: &Found<'_>,
+        describe: impl Fn(&[u8]) -> Option<String>,
+    ) -> Option<Line> {
+        let (entry, time_ns) = (found.header.sequence().0, found.header.timestamp().0);
+        let (direction, text) = match found.header.kind()? {
+            Kind::SessionOpen => {
+                let (_, credential) = SessionOpen::ref_from_prefix(found.payload).ok()?;
+                let (name, _) = SessionCredential::read(credential)?;
+                self.sessions.extend((name == self.party).then_some(entry));
+                return None;
+            }
+            Kind::GroupSetting => {
+                let operation =
+                    Operation::read(found.payload).filter(|it| it.party == self.party)?;
+                ("note", operation_text(&operation))
+            }
+            Kind::Command => {
+                let (prefix, command) = CommandPrefix::ref_from_prefix(found.payload).ok()?;
+                self.sessions.get(&prefix.session.get())?;
+                let command: Value = serde_json::from_str(&describe(command)?).ok()?;
+                ("in", received(&command)?.to_owned())
+            }
+            _ => return None,
+        };
+        Some(Line { entry, time_ns, direction, text })
+    }
+}
+
+fn operation_text(Operation { action, by, .. }: &Operation) -> String {
+    let numbers = match action {
+        Action::SetNumbers { inbound, outbound } => format!(" {inbound} {outbound}"),
+        _ => String::new(),
+    };
+    format!("fix {}{numbers} by {}", action.name(), escape::text(by.bytes()))
+}
+
+/// Finds the message in a service's command, which may wrap its `fix::Input` in any way. The names
+/// of the keys are part of the released schema.
+fn received(command: &Value) -> Option<&str> {
+    let input = find(command, &|it| it.get("transmitted").and(it.get("request")).is_some())?;
+    // This request repeats a message whose first command was rolled back.
+    let request = Some(&input["request"]).filter(|request| request.get("Failed").is_none())?;
+    find(request, &|it| it["fields"].is_string())?["fields"].as_str()
+}
+
+fn find<'a>(value: &'a Value, is_wanted: &dyn Fn(&Value) -> bool) -> Option<&'a Value> {
+    match value {
+        _ if is_wanted(value) => Some(value),
+        Value::Array(items) => items.iter().find_map(|item| find(item, is_wanted)),
+        Value::Object(members) => members.values().find_map(|member| find(member, is_wanted)),
+        _ => None,
+    }
+}
