@@ -485,6 +485,53 @@ tests:
             exp_annotations:
               summary: "ALICE has not been logged on for 10 minutes of an open period."
               runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
+  - name: FixMessagesLost
+    interval: 10s
+    input_series:
+      - {series: 'quorate_fix_losses_total{job="quorate-fix",instance="a",counterparty="ALICE"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QuorateFixMessagesLost}
+      - eval_time: 7m
+        alertname: QuorateFixMessagesLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate-fix, instance: a, counterparty: ALICE}
+            exp_annotations:
+              summary: "FIX messages of ALICE may be lost. Reconcile its orders."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratefixmessageslost"
+  - name: FixBacklog, which a connection or a stale node does not raise
+    interval: 10s
+    input_series:
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_ready{job="quorate",instance="b"}', values: 0x120}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="a",identity="alice"}', values: 3x120}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="a",identity="alice"}', values: 0x120}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="a",identity="bob"}', values: 3x120}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="a",identity="bob"}', values: 1x120}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="b",identity="bob"}', values: 3x120}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="b",identity="bob"}', values: 0x120}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: QuorateFixBacklog}
+      - eval_time: 18m
+        alertname: QuorateFixBacklog
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, identity: alice}
+            exp_annotations:
+              summary: "alice is not logged on, and may lack FIX reports."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratefixbacklog"
+  - name: FixSuspended
+    interval: 10s
+    input_series:
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_fix_session_suspended{job="quorate",instance="a",identity="alice"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: QuorateFixSuspended}
+      - eval_time: 12m
+        alertname: QuorateFixSuspended
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, identity: alice}
+            exp_annotations:
+              summary: "The FIX session of alice is suspended."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratefixsuspended"
   - name: OutputLost
     interval: 10s
     input_series:

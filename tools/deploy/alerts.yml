@@ -241,6 +241,28 @@ groups:
         annotations:
           summary: "{{ $labels.counterparty }} has not been logged on for 10 minutes of an open period."
           runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
+      - alert: QuorateFixMessagesLost
+        expr: increase(quorate_fix_losses_total[15m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "FIX messages of {{ $labels.counterparty }} may be lost. Reconcile its orders."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratefixmessageslost"
+      - alert: QuorateFixBacklog
+        expr: >
+          max by (job, identity) (quorate_fix_session_backlog_messages > 0 and quorate_fix_session_logged_on == 0
+          and ignoring (identity) quorate_ready == 1)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.identity }} is not logged on, and may lack FIX reports."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratefixbacklog"
+      - alert: QuorateFixSuspended
+        expr: max by (job, identity) (quorate_fix_session_suspended == 1 and ignoring (identity) quorate_ready == 1)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The FIX session of {{ $labels.identity }} is suspended."
+          runbook: "docs/how-to/respond-to-alerts.md#quoratefixsuspended"
       - alert: QuorateOutputLost
         expr: quorate_output_lost_messages > 0
         for: 1m

@@ -61,7 +61,7 @@ fn kill_holds_on_another_gateway_after_a_failover_and_a_lone_node_warns() {
     let [survivor, other] = [1, 2].map(|step| (leader + step) % 3);
     wait_for_alice(&venue, survivor, |alice| alice["suspended"].is_object());
     let second = venue.gateway(PATIENT, "");
-    second.log_on("ALICE", 4, LOGON).expect(&["35=5|58=The session is suspended*"]);
+    second.log_on("ALICE", 4, LOGON).expect_end(&["58=The session is suspended*"]);
     assert_says(&fix(&venue, survivor, "resume alice --wait 60"), 0, "resumed alice");
     wait_for_alice(&venue, survivor, |alice| alice["logged_on"] == false);
     second.log_on("ALICE", 4, LOGON).expect(&["35=A"]);

@@ -148,6 +148,8 @@ impl<S: fix::Application<Command = fix::Input> + Clone + Default> Desk<S> {
 }
 
 const SUSPENDED: &str = "35=5|58=The session is suspended*";
+/// The refusal of a Logon while reports wait. It uses no sequence number.
+const TURNED_AWAY: &str = "35=B|34=0|58=The session is suspended*";
 
 #[test]
 fn suspension_rejects_orders_in_flight_and_refuses_logons_until_it_is_resumed() {
@@ -157,11 +159,11 @@ fn suspension_rejects_orders_in_flight_and_refuses_logons_until_it_is_resumed() 
     desk.send("D", 4, &order("c", 1, 5, "1"), &["35=j|379=c|380=6"]);
     desk.send("5", 5, "", &["#close*"]);
     desk.harness.restart().unwrap();
-    desk.log_on(6, &[SUSPENDED, "#close*"]);
+    desk.log_on(6, &[TURNED_AWAY, "#close*"]);
     // The Logon of a gateway of release 0.1.2.
     let old = desk.harness.open(Some("alice"));
     desk.harness.execute(old, &input_at(TIME, "A", 6, LOGON)).unwrap();
-    desk.expect(&["#open*", SUSPENDED, "#close*"]);
+    desk.expect(&["#open*", TURNED_AWAY, "#close*"]);
     assert_eq!(*desk.harness.state().orders.get(), 2);
     desk.operate(Action::Resume, Ending::Done, &[]);
     desk.log_on(6, &["35=A"]);
