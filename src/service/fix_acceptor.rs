@@ -58,6 +58,23 @@ pub struct Row {
     pub last: (u64, Ending),
 }
 
+impl Row {
+    /// The session of an identity that has never logged on.
+    #[must_use]
+    pub fn new(party: IdentityName) -> Self {
+        Self {
+            party,
+            is_logged_on: false,
+            next_inbound: 1,
+            next_outbound: 1,
+            backlog: 0,
+            suspension: None,
+            revision: 0,
+            last: (0, Ending::Done),
+        }
+    }
+}
+
 /// A copy of all sessions. Only its creation allocates.
 #[derive(Debug)]
 pub struct Table {

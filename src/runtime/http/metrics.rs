@@ -45,9 +45,9 @@ pub(super) fn render(
     network(&mut page, status);
     storage(&mut page, status);
     locations(&mut page, sample);
-    fix_sessions(&mut page, &sample.fix_sessions);
     page.metric("http_refusals_total", "Refused HTTP requests and connections.")
         .by("reason", http_refusals.iter().copied());
+    fix_sessions(&mut page, &sample.fix_sessions);
     page.text
 }
 

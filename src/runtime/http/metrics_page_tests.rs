@@ -9,18 +9,20 @@ use super::bridge::{Sample, SharedState};
 use super::{metrics, outage};
 use crate::runtime::admin::status::Health;
 use crate::runtime::admin::vitals::{Phase, Reading};
+use crate::service::fix_acceptor::Row;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md");
 const END_OF_TABLES: &str = "<!-- End of the generated tables -->";
 
 /// The first metric of each section, and the section's heading.
-const SECTIONS: [(&str, &str); 6] = [
+const SECTIONS: [(&str, &str); 7] = [
     ("quorate_phase", "Node"),
     ("quorate_role", "Consensus"),
     ("quorate_commands_total", "Clients and service"),
     ("quorate_network_bytes_total", "Network"),
     ("quorate_sync_duration_seconds", "Storage"),
     ("quorate_locations", "Edge locations and HTTP"),
+    ("quorate_fix_session_logged_on", "FIX sessions"),
 ];
 
 #[test]
@@ -58,6 +60,7 @@ fn served() -> String {
         status: serde_json::from_value(status).unwrap(),
         members: serde_json::from_value(members).unwrap(),
         locations: Vec::new(),
+        fix_sessions: [Row::new("alice".parse().unwrap())].into(),
     };
     let vitals = Reading {
         phase: Phase::Running,

@@ -12,7 +12,7 @@ use crate::replica::cluster::fix_sessions::FixLink;
 use crate::runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
 use crate::service::fix_acceptor::{
-    Action, Ending, Operation, Row, SEQUENCE_NUMBER_MAX, Table, Ticket, Who,
+    Action, Operation, Row, SEQUENCE_NUMBER_MAX, Table, Ticket, Who,
 };
 use crate::service::{IdentityName, Service};
 use crate::session::State;
@@ -153,25 +153,12 @@ impl ControlThread {
                 return Ok(rows[index]);
             }
             if contents.registry.find(party).is_some() {
-                return Ok(new_session(party));
+                return Ok(Row::new(party));
             }
         }
         let issued = contents.registry.credentials().iter().map(|issued| issued.name.as_str());
         let known = rows.iter().map(|row| row.party.as_str()).chain(issued);
         Err(Refusal::Declined(unknown_name(name, known)))
-    }
-}
-
-fn new_session(party: IdentityName) -> Row {
-    Row {
-        party,
-        is_logged_on: false,
-        next_inbound: 1,
-        next_outbound: 1,
-        backlog: 0,
-        suspension: None,
-        revision: 0,
-        last: (0, Ending::Done),
     }
 }
 
