@@ -32,7 +32,7 @@ pub(super) struct Args {
     /// Use this file from `quorate config client` instead of a node's configuration
     #[arg(long, value_name = "FILE")]
     client: Option<PathBuf>,
-    /// Log in with this file from `quorate identity issue` [default: use the key file]
+    /// Log in with this file from `quorate identity issue` [default: that of the client file]
     #[arg(long, value_name = "FILE")]
     credential: Option<PathBuf>,
 }
@@ -90,6 +90,12 @@ fn client(common: &super::Args, args: &Args) -> Result<ClientConfig, Failure> {
         })?)
     };
     client.credential_file = args.credential.clone().or(client.credential_file);
+    if client.credential_file.is_none() {
+        return Err(Failure::usage(
+            "`fix messages` needs --credential FILE of an identity that may read all streams; run \
+             `quorate identity issue NAME`, and then `quorate identity grant NAME --all`",
+        ));
+    }
     client.timeout = Duration::from_secs(common.wait);
     Ok(client)
 }

@@ -44,8 +44,8 @@ enum Command {
     },
     /// Print a session's inbound and outbound messages as FIX text
     ///
-    /// Reads the log and the counterparty's stream from the nodes' output addresses. That needs the
-    /// group key, or a credential that may read all streams. Run it with the service's own program.
+    /// Reads the log and the counterparty's stream from the nodes' output addresses. That needs a
+    /// credential that may read all streams. Run it with the service's own program.
     Messages(messages::Args),
     /// Send a Logout and end the connection; the counterparty may log on again
     Logout(Party),

@@ -27,11 +27,13 @@ pub(super) struct Transcript {
     pub(super) party: IdentityName,
     /// The client sessions that gateways have opened for the counterparty.
     sessions: HashSet<u64>,
+    /// The ticket of the last operation. An operator's program may send it several times.
+    ticket: Option<u64>,
 }
 
 impl Transcript {
     pub(super) fn new(party: IdentityName) -> Self {
-        Self { party, sessions: HashSet::new() }
+        Self { party, sessions: HashSet::new(), ticket: None }
     }
 
     /// Describes a record of the stream: a message, or an instruction such as `#open SESSION`.
@@ -63,6 +65,9 @@ impl Transcript {
             Kind::GroupSetting => {
                 let operation =
                     Operation::read(found.payload).filter(|it| it.party == self.party)?;
+                if self.ticket.replace(operation.ticket.id) == Some(operation.ticket.id) {
+                    return None;
+                }
                 ("note", operation_text(&operation))
             }
             Kind::Command => {

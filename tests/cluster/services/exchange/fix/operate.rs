@@ -130,7 +130,11 @@ fn remote_commands_need_their_roles_are_audited_and_show_in_messages_and_metrics
         |line: &str| line.contains("Q-1140") && line.contains("fix set-numbers alice 70");
     assert!(events.lines().any(is_audit), "{events}");
 
-    let transcript = fix(&venue, 0, &format!("messages alice --set {}", settings[1]));
+    let messages = format!("messages alice --set {}", settings[1]);
+    assert_says(&fix(&venue, 0, &messages), 2, "needs --credential");
+    EXCHANGE.ok(&venue.group, 0, &["identity", "grant", "operator", "--all"], "");
+    let transcript =
+        fix(&venue, 0, &format!("{messages} --credential {folder}/operator.credential"));
     assert_says(&transcript, 0, "note fix set-numbers 70 900 by unsafe");
     let transcript = out(&transcript);
     let messages = transcript.lines().filter_map(|line| line.split_once(' ')).map(|it| it.1);

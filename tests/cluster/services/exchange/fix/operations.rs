@@ -188,7 +188,7 @@ fn repeated_or_delayed_operation_has_no_effect() {
     assert_eq!(desk.harness.operate_fix_session(&resume), Some(suspended));
 
     let late = desk.draft(Action::SetNumbers { inbound: 2, outbound: 0 });
-    desk.send("5", 4, "", &["#close*"]);
+    desk.send("5", 4, "", &["#close*", "150=4"]);
     let row = desk.harness.operate_fix_session(&late).unwrap();
     assert_eq!((row.last.1, row.next_inbound), (Ending::NumbersMoved, 5));
 }
