@@ -64,11 +64,11 @@ impl Timetable {
         let zone = find_zone(name).ok_or_else(|| wrong("time_zone", name, expected))?;
         let reset = match (&party.daily_reset, &party.weekly_reset) {
             (Some(_), Some(_)) => return Err("set only one of daily_reset and weekly_reset".into()),
-            (Some(text), None) => Some(Reset::daily(text, &zone).ok_or_else(|| {
+            (Some(text), None) => Some(Reset::daily(&plain(text), &zone).ok_or_else(|| {
                 let expected = "a time and a known zone, such as \"17:00 America/New_York\"";
                 wrong("daily_reset", text, expected)
             })?),
-            (None, Some(text)) => Some(Reset::weekly(text, &zone).ok_or_else(|| {
+            (None, Some(text)) => Some(Reset::weekly(&plain(text), &zone).ok_or_else(|| {
                 wrong("weekly_reset", text, "a weekday and a time, such as \"Sat 12:00\"")
             })?),
             (None, None) => None,
@@ -137,13 +137,17 @@ impl Timetable {
     }
 }
 
+/// Undoes the dashes and non-breaking spaces of a text that was copied from a document.
+fn plain(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ").replace('\u{2013}', "-")
+}
+
 fn entries(key: &str, texts: &[String]) -> Result<Vec<Entry>, String> {
     if texts.len() > ENTRIES_MAX {
         return Err(format!("{key} has {} entries; the limit is {ENTRIES_MAX}", texts.len()));
     }
     let entry = |text: &String| {
-        // Word processors turn the hyphen into a dash.
-        Entry::parse(text.replace('\u{2013}', "-").trim()).ok_or_else(|| {
+        Entry::parse(&plain(text)).ok_or_else(|| {
             let examples = r#""Mon-Fri 08:00-17:00", "Sun 17:00-Fri 17:00" or "2027-01-01""#;
             format!("{key} has {}; expected a period such as {examples}", quoted(text))
         })
@@ -295,7 +299,7 @@ mod tests {
 
     #[test]
     fn period_that_contains_a_clock_change_ends_at_its_local_time() {
-        let keys = format!("{NEW_YORK}open = ['sat 22:00 \u{2013} 6:00']");
+        let keys = format!("{NEW_YORK}open = ['sat\u{a0}22:00 \u{2013} 6:00']");
         assert_periods(&keys, "03-07T12:00", &["03-08T03:00 03-08T10:00"]);
         assert_periods(&keys, "10-31T12:00", &["11-01T02:00 11-01T11:00"]);
         // The first is skipped altogether, and the second occurs twice.

@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use super::super::EXCHANGE;
@@ -33,13 +34,15 @@ impl Drop for Process {
 pub(super) struct Venue {
     pub(super) group: Group,
     outputs: Vec<String>,
+    /// How many gateways were started. Each has its own file, because it would reload a shared one.
+    started: AtomicUsize,
 }
 
 impl Venue {
     pub(super) fn open(nodes: u16, set: &[&str]) -> Self {
         let (group, outputs) = open_market(nodes, set);
         fs::write(group.path().join("fix.xml"), XML).unwrap();
-        Self { group, outputs }
+        Self { group, outputs, started: AtomicUsize::new(0) }
     }
 
     pub(super) fn start_node(&mut self, node: usize) {
@@ -58,7 +61,11 @@ impl Venue {
              [[counterparty]]\ncomp_id = 'BOB'\ncredential = 'a-long-name.credential'\npassword = 'secret'\n\
              [[counterparty]]\ncomp_id = 'ALICE'\ncredential = 'alice.credential'\npassword = 'secret'\n{alice}"
         );
-        let (file, mut gateway) = (self.group.path().join("fix.toml"), EXCHANGE.command());
+        let name = match self.started.load(Relaxed) {
+            0 => "fix.toml".to_owned(),
+            count => format!("{count}-fix.toml"),
+        };
+        let (file, mut gateway) = (self.group.path().join(name), EXCHANGE.command());
         fs::write(&file, config).unwrap();
         gateway.args(["fix-gateway", "--metrics", "127.0.0.1:0", "--config"]).arg(file);
         gateway.args(["--listen", address]);
@@ -77,6 +84,7 @@ impl Venue {
             .stdout(Stdio::piped())
             .stderr(log.unwrap())
             .spawn();
+        self.started.fetch_add(1, Relaxed);
         let mut process = Process(spawned.unwrap());
         let mut lines =
             BufReader::new(process.0.stdout.take().unwrap()).lines().map(Result::unwrap);
