@@ -282,7 +282,12 @@ impl<'a> Inbound<'a> {
         if stop.load(Relaxed) {
             return self.leave("The gateway is stopping".to_owned());
         }
-        match self.changes.next(self.has_terms)? {
+        let (limit, change) = (self.changes.limit(), self.changes.next(self.has_terms)?);
+        if limit != self.changes.limit() {
+            // A flood that is under way gets no credit for the time before its new throttle.
+            self.gate.idle(self.changes.limit());
+        }
+        match change {
             Some(Request::Logout(text)) => return self.leave(text),
             Some(amendment) => self.send(amendment)?,
             None => {}
