@@ -223,6 +223,9 @@ impl Unconfirmed {
                 self.displaced.update(&name, |range| (range.first, range.first_id) = (next, None));
             }
         }
+        if missed.is_some_and(|(_, last)| last < next) && !self.has_any_before(name, next) {
+            self.update(name, |ledger| ledger.missed = None);
+        }
         if let Some(mut notices) = self.notices.remove(&name) {
             notices.retain(|notice| notice.number.is_none_or(|number| number >= next));
             self.set_notices(name, notices);
