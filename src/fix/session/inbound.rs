@@ -148,9 +148,21 @@ impl<A: Application> Turn<'_, '_, A> {
         }
     }
 
+    /// Records which messages a reset would lose, if it came before the gap up to `number` is filled.
+    pub(super) fn note_gap(&mut self, number: u64, is_application: bool) {
+        let last = match self.service.sessions().unconfirmed.ledger(self.name) {
+            Some(_) if is_application => number,
+            // The number may continue those from before the reset, and then nothing is missing.
+            Some(ledger) if ledger.may_have_missed_reset => 0,
+            _ => number.saturating_sub(1),
+        };
+        self.update(|party| party.skipped = party.skipped.max(last));
+    }
+
     /// Keeps a message that arrived after a gap, and requests the missing ones.
     pub(super) fn hold(&mut self, number: u64, received: Option<&Received>) {
-        self.update(|party| party.skipped = party.skipped.max(number - 1));
+        let kind = received.map(|received| received.message().kind());
+        self.note_gap(number, kind.is_some_and(|kind| !is_session_message(kind.as_bytes())));
         let keys = self.early_keys();
         let early = &mut self.service.sessions().early;
         if early.range(keys).count() < EARLY_MESSAGES_MAX

@@ -91,10 +91,8 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn receive_logout(&mut self, number: u64, message: Message<'_>, party: &Party) {
         let (phase, expected) = (self.phase(), party.received + 1);
         self.consume(number);
-        self.update(|party| {
-            party.delivery.flushed();
-            party.skipped = party.skipped.max(number.saturating_sub(1));
-        });
+        self.update(|party| party.delivery.flushed());
+        self.note_gap(number, false);
         if number == expected {
             self.take_evidence(message);
         }

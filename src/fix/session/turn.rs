@@ -6,7 +6,6 @@ use super::logout::Phase;
 use super::{Application, BusinessReject, Party, publish};
 use crate::fix::input::{Fault, Reason, THROTTLED};
 use crate::fix::record::Instruction;
-use crate::fix::terms::Terms;
 use crate::fix::value::to_buffer;
 use crate::fix::{FieldValue, Message, Outgoing, Version, tag};
 use crate::service::{IdentityName, StreamName};
@@ -36,11 +35,6 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn party(&mut self) -> Party {
         let known = self.service.sessions().parties.get(&self.name).copied();
         known.unwrap_or_else(|| Party::new(self.cx, self.name))
-    }
-
-    /// Returns the terms of the last accepted `Open`. With them, the rules of feature level 5 apply.
-    pub(super) fn terms(&mut self) -> Option<&Terms> {
-        self.service.sessions().terms.get(&self.name)
     }
 
     pub(super) fn version(&mut self) -> Version {

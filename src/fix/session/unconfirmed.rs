@@ -314,7 +314,7 @@ impl Ledger {
 }
 
 pub(super) fn never_arrived(first: u64, last: u64) -> impl FieldValue {
-    (("Inbound messages ", first), ((" to ", last), " did not reach the venue"))
+    (("Inbound messages ", first), ((" to ", last), " were not processed"))
 }
 
 /// Serde would encode and hash a `Vec<u8>` one byte at a time.

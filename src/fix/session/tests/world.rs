@@ -57,6 +57,8 @@ pub(super) struct World<'a, D> {
     /// No faults occur while the counterparty catches up.
     is_calm: bool,
     has_lost_inbound: bool,
+    /// The number of reports that there would be if each order had been handled.
+    reports_due: u64,
     /// The venue has reset its numbers, or will, and the counterparty has not decided to follow.
     owes_reset: bool,
     /// The reports that may have been caused since the counterparty last caught up.
@@ -81,6 +83,7 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
             is_diligent: rng.one_in(2),
             is_calm: false,
             has_lost_inbound: false,
+            reports_due: 0,
             owes_reset: false,
             exposure: 0,
             totals,
@@ -95,6 +98,9 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
         }
         self.cluster.restart().unwrap();
         self.catch_up()?;
+        let reports = self.stream.iter().filter(|it| it.kind() == "8").map(|it| it.number("17"));
+        self.has_lost_inbound |= reports.max().unwrap_or(0) < self.reports_due
+            || self.stream.iter().any(|it| it.0.ends_with("not completed in time"));
         let outcome = Outcome {
             stream: &self.stream,
             peer: &self.peer,
@@ -116,11 +122,13 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
                 self.expose(1)?;
                 if self.socket.is_some() && self.peer.is_logged_on {
                     self.peer.send("D", "11=order");
+                    self.reports_due += 1;
                 }
             }
             8..20 => {
                 let count = if self.rng.one_in(8) { COPIES_MAX - 2 } else { 1 };
                 self.expose(count)?;
+                self.reports_due += count;
                 (0..count).for_each(|_| self.execute(self.operator, &Command::Fill));
             }
             20..38 => _ = self.submit(link),

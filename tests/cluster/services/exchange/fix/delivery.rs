@@ -192,6 +192,15 @@ fn logout_after_a_gap_is_confirmed_when_the_gap_is_filled() {
 }
 
 #[test]
+fn reset_names_the_inbound_messages_that_were_not_processed() {
+    let mut alice = Alice::with_report();
+    alice.send("0", 3, "369=2", &[]);
+    alice.send("D", 6, &order("b", 1, 1, "1"), &["35=2|7=4"]);
+    let news = "35=B|58=Inbound messages 4 to 6 were not processed*";
+    alice.send("A", 1, RESET, &["35=A", "#lost*", news, "35=1"]);
+}
+
+#[test]
 fn no_message_is_handled_after_the_deadline_of_a_logout() {
     let mut alice = Alice::with_report();
     alice.be_logged_out();
