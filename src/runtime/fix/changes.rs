@@ -16,8 +16,9 @@ use crate::service::StreamName;
 /// The cluster knows the open periods of the coming days only.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);
 const REMOVED: &str = "The session has been removed";
-pub(super) const NEEDS_LEVEL_5: &str =
-    "needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`";
+/// The cluster refuses the new requests until it has recorded this build's schema.
+pub(super) const NEEDS_LEVEL_5: &str = "needs a finalized upgrade (feature level 5); run `quorate \
+    upgrade finalize`, and raise the service version if the new build adds one";
 
 /// The latest settings that a connection has taken up.
 pub(super) struct Changes<'a> {
