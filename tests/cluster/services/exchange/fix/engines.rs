@@ -351,19 +351,16 @@ fn trade(engines: &[Engine], first_day: SignedDuration) -> bool {
     bob.expect(&["35=A"]);
 
     let is_trading = |it: &Trader| it.fills > 0 && it.orders[..2].iter().all(|it| it.is_accepted);
-    loop {
-        traders.poll(true);
-        if Timestamp::now() >= end {
-            return false;
-        }
-        if traders.0.iter().all(is_trading) {
-            break;
-        }
+    let mut have_traded = false;
+    while Timestamp::now() < end {
+        have_traded = traders.0.iter().all(is_trading);
+        // Orders of the quick engines would slow down those that are still starting.
+        let have_started = traders.0.iter().all(|it| it.day != Day::NotStarted);
+        traders.poll(have_started);
         std::thread::sleep(std::time::Duration::from_millis(20));
     }
-    while Timestamp::now() < end {
-        traders.poll(true);
-        std::thread::sleep(std::time::Duration::from_millis(20));
+    if !have_traded {
+        return false;
     }
     traders.trade_until("the end of the day", |it| !it.is_logged_on || it.day != Day::First);
     traders.sell_to(&mut bob, "NIGHT");
@@ -423,7 +420,7 @@ fn each_engine_gets_each_report_once_across_a_reset_and_through_kills() {
     let engines = engines();
     // An engine needs the time of the reset before it starts, and nothing says how long it takes to
     // start. So a first day that was too short for this host is followed by a longer one.
-    let mut first_days = [10, 30, 90].into_iter().map(SignedDuration::from_secs);
+    let mut first_days = [10, 30, 90, 270].into_iter().map(SignedDuration::from_secs);
     assert!(
         engines.is_empty() || first_days.any(|first_day| trade(&engines, first_day)),
         "the engines do not trade"

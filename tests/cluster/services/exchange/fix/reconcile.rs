@@ -132,7 +132,7 @@ fn only_the_operator_grants_drop_copies_and_only_to_identities_that_do_not_trade
 
 #[test]
 fn reports_beyond_the_limit_of_a_transaction_arrive_whole_and_in_order() {
-    const ORDERS: usize = 10_000;
+    const ORDERS: usize = 2500;
     #[track_caller]
     fn assert_lists_all(reports: &[String], pattern: &str) {
         assert_eq!(reports.len(), ORDERS);
@@ -148,21 +148,27 @@ fn reports_beyond_the_limit_of_a_transaction_arrive_whole_and_in_order() {
     desk.receive("alice");
 
     desk.perform(&format!("AF|584={long}|585=7"));
-    desk.perform("AF|584=again|585=7");
     desk.exchange.advance(Duration::ZERO).unwrap();
-    let (busy, reports): (Vec<_>, Vec<_>) =
-        desk.receive("alice").into_iter().partition(|it| it.starts_with("35=j"));
-    assert_has(&busy[0], "380=4");
-    assert!(reports.iter().map(String::len).sum::<usize>() + 16 * ORDERS > 4 << 20);
-    assert_lists_all(&reports, &format!("150=I|584={long}"));
+    assert_lists_all(&desk.receive("alice"), &format!("150=I|584={long}"));
 
     // A session's hook cannot be rolled back, so there the engine would drop what does not fit.
-    operate(&mut desk, &grant("risk", "alice")).unwrap();
+    let readers = ["risk", "second", "third", "fourth"];
+    for reader in readers {
+        operate(&mut desk, &grant(reader, "alice")).unwrap();
+    }
+    desk.log_on("risk", XML);
     desk.perform("disconnect");
     assert_eq!(desk.exchange.query(desk.operator, &"ACME".into()), Ok(Some(Vec::new())));
+    desk.send("risk", "AF|584=early|585=7|453=1|448=alice");
     desk.exchange.restart().unwrap();
     desk.exchange.advance(Duration::ZERO).unwrap();
-    for name in ["alice", "risk"] {
-        assert_lists_all(&desk.receive(name), "150=4");
+    let (mut bytes, mut rejects) = (0, Vec::new());
+    for name in readers.into_iter().chain(["alice"]) {
+        let mut reports = desk.receive(name);
+        rejects.extend(reports.extract_if(.., |it| it.starts_with("35=j")));
+        assert_lists_all(&reports, "150=4");
+        bytes += reports.iter().map(String::len).sum::<usize>();
     }
+    assert!(bytes > 4 << 20, "{bytes} bytes fit into one transaction");
+    assert_has(&rejects.concat(), "380=4");
 }
