@@ -42,7 +42,8 @@ pub(super) fn run(common: &super::Args, args: &Args, service: Option<Codec>) -> 
         Failure::usage("only the service's own program can decode its FIX messages; run that")
     })?;
     let (client, party) = (client(common, args)?, party(common, args)?);
-    let since = args.since.map_or(0, |time| u64::try_from(time.as_nanosecond()).unwrap_or(0));
+    let since =
+        args.since.map_or(0, |time| u64::try_from(time.as_nanosecond().max(0)).unwrap_or(u64::MAX));
     let stream = subscribe(&client, StreamName::private(party), Start::Oldest)?;
     let transcript = Transcript::new(party);
     let mut merge = Merge { stream, transcript, waiting: VecDeque::new(), since, start: None };

@@ -133,8 +133,10 @@ fn remote_commands_need_their_roles_are_audited_and_show_in_messages_and_metrics
     let messages = format!("messages alice --set {}", settings[1]);
     assert_says(&fix(&venue, 0, &messages), 2, "needs --credential");
     EXCHANGE.ok(&venue.group, 0, &["identity", "grant", "operator", "--all"], "");
-    let transcript =
-        fix(&venue, 0, &format!("{messages} --credential {folder}/operator.credential"));
+    let messages = format!("{messages} --credential {folder}/operator.credential");
+    let future = fix(&venue, 0, &format!("{messages} --since 2999-01-01T00:00:00Z"));
+    assert_eq!((future.status.code(), out(&future)), (Some(0), String::new()), "{future:?}");
+    let transcript = fix(&venue, 0, &messages);
     assert_says(&transcript, 0, "note fix set-numbers 70 900 by unsafe");
     let transcript = out(&transcript);
     let messages = transcript.lines().filter_map(|line| line.split_once(' ')).map(|it| it.1);
