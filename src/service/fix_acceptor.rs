@@ -22,8 +22,6 @@ pub trait FixAcceptor {
 
 /// How an operation has ended. Snapshots store it, so variants may only be appended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[cfg_attr(feature = "typed", derive(serde::Serialize, serde::Deserialize))]
-#[cfg_attr(feature = "typed", serde(rename_all = "snake_case"))]
 #[non_exhaustive]
 pub enum Ending {
     /// It has had its whole effect.

@@ -3,6 +3,7 @@
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use crate::service::fix_acceptor::Ending;
 use crate::service::{CloseReason, IdentityName, StreamName};
 use crate::types::{ClientSequence, Sequence, SessionId, Timestamp};
 
@@ -69,5 +70,29 @@ impl Serialize for CloseReason {
 impl<'de> Deserialize<'de> for CloseReason {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         StoredReason::deserialize(deserializer)
+    }
+}
+
+/// Stored values depend on this order, and admin answers on these names.
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Ending", rename = "Ending", rename_all = "snake_case")]
+enum StoredEnding {
+    Done,
+    NotLoggedOn,
+    LoggedOn,
+    NumbersMoved,
+    CannotCancel,
+    Failed(u16),
+}
+
+impl Serialize for Ending {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        StoredEnding::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Ending {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        StoredEnding::deserialize(deserializer)
     }
 }

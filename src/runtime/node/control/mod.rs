@@ -26,6 +26,7 @@ pub(crate) mod core_link;
 mod datagrams;
 mod ended;
 mod event_loop;
+mod fix_commands;
 pub(crate) mod fix_sessions;
 pub(crate) mod monitor;
 mod outputs;
