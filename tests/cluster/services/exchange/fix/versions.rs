@@ -138,5 +138,6 @@ fn gateway_file_sets_the_version_and_the_strictness_of_each_counterparty() {
         peer.send("D", &format!("7777=x|{}", order("a", 1, 5, "1")));
     }
     alice.expect(&["35=A", "35=3|371=7777"]);
-    bob.expect(&["35=A", "35=8|150=0"]);
+    // The order has reached the service, which decides about the extra field.
+    bob.expect(&["35=A", "35=8|11=a"]);
 }
