@@ -68,6 +68,7 @@ fn engines() -> Vec<Engine> {
 }
 
 #[derive(Default)]
+#[allow(clippy::struct_excessive_bools)] // each is a separate fact
 struct Order {
     fields: String,
     is_accepted: bool,
@@ -382,7 +383,7 @@ fn trade(engines: &[Engine], first_day: SignedDuration) -> bool {
 
     wait_until("every report", || {
         traders.poll(false);
-        traders.0.iter().all(|it| it.flow % 2 == 0 && it.unsettled() == 0)
+        traders.0.iter().all(|it| it.flow.is_multiple_of(2) && it.unsettled() == 0)
     });
     let node = venue.group.runs().next().unwrap();
     wait_until("an empty book", || {
