@@ -256,7 +256,11 @@ impl Unconfirmed {
     /// The counterparty can no longer be relied on to request a message by its number.
     pub(super) fn void_numbers(&mut self, name: IdentityName, now: Timestamp) {
         self.announce_displaced(name, now);
-        self.notices.update(&name, |all| all.iter_mut().for_each(|notice| notice.number = None));
+        self.notices.update(&name, |all| {
+            for notice in all {
+                notice.number = None;
+            }
+        });
         self.update(name, |ledger| {
             (ledger.must_carry, ledger.missed, ledger.round) = (true, None, 0);
         });

@@ -24,7 +24,8 @@ impl Outcome<'_> {
         }
         for alarm in self.alarms.iter().chain(&self.peer.news) {
             let is_inbound = alarm.starts_with("Inbound");
-            if if is_inbound { !self.has_lost_inbound } else { self.is_diligent } {
+            let is_false = if is_inbound { !self.has_lost_inbound } else { self.is_diligent };
+            if is_false {
                 return Err(format!("false alarm: {alarm}"));
             }
         }
