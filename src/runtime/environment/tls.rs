@@ -6,7 +6,9 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
-use rustls::{AlertDescription, ClientConnection, Connection, Error, ServerConnection};
+use rustls::{
+    AlertDescription, ClientConnection, Connection, Error, PeerIncompatible, ServerConnection,
+};
 
 use crate::io::process::background;
 use crate::runtime::environment::catch_up::{CatchUpNet, CatchUpStream, TcpCatchUp};
@@ -34,6 +36,8 @@ pub(crate) enum TlsFault {
     Certificate(String),
     /// The peer rejects this node's certificate.
     Refuses(String),
+    /// The peer offers only versions of TLS that are not enabled.
+    OldVersion,
     /// The peer violated the protocol, or the bytes were altered in transit.
     Garbled(String),
 }
@@ -50,6 +54,7 @@ impl fmt::Display for TlsFault {
             ),
             Self::Certificate(why) => write!(f, "presented an unacceptable certificate: {why}"),
             Self::Refuses(why) => write!(f, "rejected this node's certificate: {why}"),
+            Self::OldVersion => f.write_str("offers only an old version of TLS"),
             Self::Garbled(why) => write!(f, "violated the TLS protocol: {why}"),
         }
     }
@@ -236,6 +241,11 @@ impl TlsStream {
             Error::InvalidCertificate(_) | Error::NoCertificatesPresented => {
                 TlsFault::Certificate(explain(error))
             }
+            Error::PeerIncompatible(
+                PeerIncompatible::Tls12NotOffered
+                | PeerIncompatible::Tls12NotOfferedOrEnabled
+                | PeerIncompatible::SupportedVersionsExtensionRequired,
+            ) => TlsFault::OldVersion,
             Error::InvalidMessage(_) if self.tls.is_handshaking() => TlsFault::WithoutTls,
             error => TlsFault::Garbled(error.to_string()),
         }

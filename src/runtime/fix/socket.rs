@@ -13,7 +13,7 @@ use rustls::{ServerConfig, ServerConnection};
 
 use super::{Result, TICK, wall_time};
 use crate::fix::wire::restamp;
-use crate::runtime::environment::tls::TlsStream;
+use crate::runtime::environment::tls::{TlsFault, TlsStream};
 
 /// How long a counterparty may take to accept one batch of messages.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -114,6 +114,6 @@ impl Socket {
 
 /// Whether rustls has refused a client because of its TLS versions.
 fn is_old_tls(error: &io::Error) -> bool {
-    let text = error.to_string();
-    ["SupportedVersionsExtensionRequired", "Tls12NotOffered"].iter().any(|it| text.contains(it))
+    error.get_ref().and_then(|inner| inner.downcast_ref::<TlsFault>())
+        == Some(&TlsFault::OldVersion)
 }

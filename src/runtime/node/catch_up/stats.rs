@@ -67,7 +67,7 @@ impl From<&TlsFault> for Refused {
         match fault {
             TlsFault::WithoutTls | TlsFault::WithTls | TlsFault::Silent => Self::Tls,
             TlsFault::Certificate(_) | TlsFault::Refuses(_) => Self::Certificate,
-            TlsFault::Garbled(_) => Self::Garbage,
+            TlsFault::OldVersion | TlsFault::Garbled(_) => Self::Garbage,
         }
     }
 }
