@@ -101,7 +101,7 @@ impl<A: Application> Turn<'_, '_, A> {
             "2" => self.resend(message),
             "4" => self.skip(message),
             _ => {
-                let open = self.check_suspension().and_then(|()| self.check_hours(message));
+                let open = self.check_suspension(message).and_then(|()| self.check_hours(message));
                 let applied = open.and_then(|()| self.service.message(self.cx, self.name, message));
                 if let Err(reject) = applied {
                     self.reject_business(message, reject);

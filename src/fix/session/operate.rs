@@ -9,14 +9,16 @@ use super::renumber::Jump;
 use super::turn::Turn;
 use super::{Application, BusinessReject, Sessions};
 use crate::fix::input::{Input, Request};
+use crate::fix::throttle::Class;
 use crate::fix::value::{Buffer, to_buffer};
-use crate::fix::{Outgoing, tag};
+use crate::fix::{self, Outgoing, tag};
 use crate::service::fix_acceptor::{Action, Ending, FixAcceptor, Operation, Row, Who};
 use crate::service::{Context, IdentityName};
 use crate::typed::{Cx, Message};
 use crate::types::Timestamp;
 
 const SUSPENDED: &str = "The session is suspended by the venue";
+const STALE: &str = "The message was first sent before the suspension ended";
 const LOGGED_OUT: &str = "The venue has logged the session out";
 
 /// What operators have done to one session.
@@ -29,9 +31,18 @@ pub(super) struct Control {
     ending: Ending,
     /// The time, and the words of the operator's name.
     suspension: Option<(Timestamp, [u64; 4])>,
+    /// Resent orders are refused if they were first sent from the one time until the other.
+    stale: Option<(Timestamp, Timestamp)>,
     /// Set while an operation calls the service, unless that has no `cancel_orders` of its own.
     is_cancelling: bool,
     pub(super) jump: Option<Jump>,
+}
+
+impl Control {
+    /// Lets the orders from before a suspension be applied again, as a lower inbound number demands.
+    pub(super) fn allow_replay(&mut self) {
+        self.stale = self.suspension.map(|(since, _)| (since, since));
+    }
 }
 
 impl<A: Application> FixAcceptor for A {
@@ -116,8 +127,24 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     /// Refuses an application message that arrives between a suspension and the end of the Logout.
-    pub(super) fn check_suspension(&mut self) -> Result<(), BusinessReject> {
-        if self.is_suspended() { Err(BusinessReject::new(6, SUSPENDED)) } else { Ok(()) }
+    /// Also refuses an order that an engine has kept meanwhile, and resends after its next Logon.
+    pub(super) fn check_suspension(
+        &mut self,
+        message: fix::Message<'_>,
+    ) -> Result<(), BusinessReject> {
+        let Some(control) = self.service.sessions().controls.get(&self.name) else { return Ok(()) };
+        let is_stale = |(from, until): (Timestamp, Timestamp)| {
+            message.time(tag::ORIG_SENDING_TIME).is_some_and(|sent| (from..until).contains(&sent))
+        };
+        if control.suspension.is_some() {
+            Err(BusinessReject::new(6, SUSPENDED))
+        } else if control.stale.is_some_and(is_stale)
+            && Class::of(message.kind(), false) == Class::Order
+        {
+            Err(BusinessReject::new(6, STALE))
+        } else {
+            Ok(())
+        }
     }
 
     pub(super) fn change_control(&mut self, change: impl FnOnce(&mut Control)) {
@@ -128,13 +155,16 @@ impl<A: Application> Turn<'_, '_, A> {
     fn record(&mut self, &Operation { action, ticket, by, .. }: &Operation) {
         let (party, mut control) = (self.party(), self.service.sessions().control(self.name));
         (control.revision, control.id) = (control.revision + 1, ticket.id);
-        control.suspension = match action {
-            Action::Suspend | Action::Kill => {
-                control.suspension.or(Some((self.cx.time, by.words())))
+        match (action, control.suspension) {
+            (Action::Suspend | Action::Kill, None) => {
+                (control.suspension, control.stale) = (Some((self.cx.time, by.words())), None);
             }
-            Action::Resume => None,
-            _ => control.suspension,
-        };
+            (Action::Resume, Some(_)) => {
+                let from = control.stale.map_or(Timestamp(0), |(from, _)| from);
+                (control.suspension, control.stale) = (None, Some((from, self.cx.time)));
+            }
+            _ => {}
+        }
         self.service.sessions().parties.insert(self.name, party);
         self.service.sessions().controls.insert(self.name, control);
     }

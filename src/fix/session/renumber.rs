@@ -6,6 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::logon::RECOVERED;
+use super::operate::Control;
 use super::turn::Turn;
 use super::{Application, publish, store};
 use crate::fix::record::Instruction;
@@ -39,6 +40,9 @@ impl<A: Application> Turn<'_, '_, A> {
             self.service.sessions().reset(self.cx, self.name);
         }
         let [inbound, outbound] = [inbound, outbound].map(|next| next.min(SEQUENCE_NUMBER_MAX));
+        if (1..seen).contains(&inbound) {
+            self.change_control(Control::allow_replay);
+        }
         if inbound > 0 {
             self.update(|party| {
                 // A gap that was filled must not look open under a lower number.

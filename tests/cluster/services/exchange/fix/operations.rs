@@ -1,5 +1,7 @@
 //! The rules for operators' commands, in a harness.
 
+use std::time::Duration;
+
 use quorate::SessionId;
 use quorate::fix::{self, BusinessReject, message_text, tag};
 use quorate::service::fix_acceptor::{Action, Ending, Operation, Row, Ticket, Who};
@@ -167,6 +169,33 @@ fn suspension_rejects_orders_in_flight_and_refuses_logons_until_it_is_resumed() 
     assert_eq!(*desk.harness.state().orders.get(), 2);
     desk.operate(Action::Resume, Ending::Done, &[]);
     desk.log_on(6, &["35=A"]);
+}
+
+#[test]
+fn order_that_an_engine_kept_during_a_suspension_is_rejected() {
+    const STALE: &str = "35=j|380=6|58=The message was first sent before the suspension ended";
+    // The harness starts in 2030, and the suspension lasts for its first hour.
+    let resent = |time| format!("43=Y|122={time}|{}", order("c", 1, 5, "1"));
+    let send = |desk: &mut Desk<NeverCancels>, kind, number, fields: &str, answer| {
+        let input = input_at("20300101-02:00:00", kind, number, fields);
+        desk.harness.execute(desk.connection, &input).unwrap();
+        desk.expect(&[answer]);
+    };
+    // A lower inbound number asks for the orders from before the suspension.
+    for (inbound, earlier_order) in [(5, STALE), (2, "35=8")] {
+        let mut desk = Desk::<NeverCancels>::trading();
+        desk.operate(Action::Suspend, Ending::Done, &[SUSPENDED, "#ending*"]);
+        desk.send("5", 4, "", &["#close*"]);
+        desk.operate(Action::SetNumbers { inbound, outbound: 0 }, Ending::Done, &[]);
+        desk.harness.advance(Duration::from_secs(3600)).unwrap();
+        desk.operate(Action::Resume, Ending::Done, &[]);
+        desk.log_on(9, &["35=A", "35=2"]);
+        let cancel = format!("43=Y|122=20300101-00:30:00|11=d|41=a|55=ACME|54=1|60={TIME}");
+        send(&mut desk, "D", inbound, &resent("20291231-23:59:59"), earlier_order);
+        send(&mut desk, "D", inbound + 1, &resent("20300101-00:30:00"), STALE);
+        send(&mut desk, "F", inbound + 2, &cancel, "35=8");
+        send(&mut desk, "D", inbound + 3, &resent("20300101-01:00:01"), "35=8");
+    }
 }
 
 #[test]
