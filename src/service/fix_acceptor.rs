@@ -46,6 +46,8 @@ pub struct Row {
     pub is_logged_on: bool,
     pub next_inbound: u64,
     pub next_outbound: u64,
+    /// When both numbers return to 1, if there is no connection. See [`Row::at`].
+    pub reset_at: Option<Timestamp>,
     /// Reports that the counterparty is not known to have received.
     pub backlog: u64,
     /// Since when the session is suspended, and by whom.
@@ -65,10 +67,21 @@ impl Row {
             is_logged_on: false,
             next_inbound: 1,
             next_outbound: 1,
+            reset_at: None,
             backlog: 0,
             suspension: None,
             revision: 0,
             last: (0, Ending::Done),
+        }
+    }
+
+    /// The session at the time `now`. The state takes up a reset only when the session is next used.
+    #[must_use]
+    pub fn at(self, now: Timestamp) -> Self {
+        if self.reset_at.is_some_and(|due| due <= now) {
+            Self { next_inbound: 1, next_outbound: 1, ..self }
+        } else {
+            self
         }
     }
 }

@@ -148,6 +148,7 @@ mod tests {
     use crate::fix::input::{Input, Request};
     use crate::fix::{self, Dictionary, Sessions};
     use crate::service::IdentityName;
+    use crate::service::fix_acceptor::{Action, Ending, Operation, Ticket, Who};
     use crate::testing::Harness;
     use crate::typed::{Cell, Cx, Machine};
     use crate::types::{Nanos, SessionId};
@@ -381,6 +382,22 @@ mod tests {
             assert_has(&records, "35=A");
             assert_eq!(alice.next_inbound(), number + 1);
         }
+    }
+
+    #[test]
+    fn operator_sees_and_changes_the_numbers_that_follow_a_reset() {
+        let (mut alice, party) = (Alice::new(), "alice".parse().unwrap());
+        alice.log_on(1, Some(&reset_at([0, 24, 48, 72])));
+        alice.request(Request::Disconnect);
+        let row = alice.at(25).desk.fix_session(party).unwrap();
+        let numbers = [23, 25].map(|time| row.at(hour(time)));
+        assert_eq!(numbers.map(|it| (it.next_inbound, it.next_outbound)), [(2, 2), (1, 1)]);
+
+        let action = Action::SetNumbers { inbound: 0, outbound: 7 };
+        let ticket = Ticket { id: 9, revision: 0, next_inbound: 1 };
+        let operation = Operation { party, action, ticket, by: Who::new(b"ann") };
+        let row = alice.desk.operate_fix_session(&operation).unwrap().at(hour(25));
+        assert_eq!((row.last.1, row.next_inbound, row.next_outbound), (Ending::Done, 1, 7));
     }
 
     #[test]

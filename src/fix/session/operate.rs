@@ -87,6 +87,7 @@ impl<A: Application> FixAcceptor for A {
                 is_logged_on: party.connection.is_some(),
                 next_inbound: party.received + 1,
                 next_outbound: party.sent + 1,
+                reset_at: party.reset_at.filter(|_| party.connection.is_none()),
                 backlog: sessions.unconfirmed.backlog(name).unwrap_or(estimate),
                 suspension: control.suspension.map(|(since, by)| (since, Who::of_words(by))),
                 revision: control.revision,

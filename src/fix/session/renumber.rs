@@ -32,12 +32,12 @@ impl<A: Application> Turn<'_, '_, A> {
         if party.connection.is_some() {
             return Ending::LoggedOn;
         }
-        if party.received + 1 != seen {
-            return Ending::NumbersMoved;
-        }
         // Otherwise the next Logon would start that reset, and undo the change.
         if party.is_reset_due(self.cx.time) {
             self.service.sessions().reset(self.cx, self.name);
+        }
+        if self.party().received + 1 != seen {
+            return Ending::NumbersMoved;
         }
         let [inbound, outbound] = [inbound, outbound].map(|next| next.min(SEQUENCE_NUMBER_MAX));
         if (1..seen).contains(&inbound) {

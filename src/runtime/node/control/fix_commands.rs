@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use super::fix_sessions::FixHandler;
 use super::thread::ControlThread;
 use crate::frame::levels::LEVEL_5;
+use crate::io::clock::wall_time;
 use crate::link::ControlToCore;
 use crate::runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
 use crate::runtime::admin::protocol::{Answer, Refusal, Response};
@@ -77,7 +78,7 @@ impl ControlThread {
     fn fix_page(&self, rows: &[Row], more: usize, now: Nanos) -> Answer {
         let handler = self.fix_handler()?;
         Ok(Response::FixSessions(FixPage {
-            sessions: rows.iter().map(FixSession::from).collect(),
+            sessions: rows.iter().map(|row| FixSession::from(&row.at(wall_time()))).collect(),
             more: more as u64,
             omitted: handler.omitted,
             entry: handler.entry.0,

@@ -1,7 +1,5 @@
 //! This node's copy of the FIX sessions, and the channel for operators' commands to the core.
 
-use std::sync::Arc;
-
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use crate::replica::cluster::fix_sessions::FixLink;
@@ -17,7 +15,7 @@ const OPERATIONS_MAX: usize = 64;
 #[derive(Debug)]
 pub(crate) struct FixHandler {
     /// In the order of their names.
-    pub(super) rows: Arc<[Row]>,
+    pub(super) rows: Vec<Row>,
     pub(super) omitted: u64,
     pub(super) entry: Sequence,
     pub(super) accepts_fix: bool,
@@ -32,7 +30,7 @@ impl FixHandler {
         state.service_mut().as_fix_acceptor()?;
         let (operations, spare, copies) = (bounded(OPERATIONS_MAX), bounded(1), bounded(1));
         let mut handler = Self {
-            rows: Arc::default(),
+            rows: Vec::new(),
             omitted: 0,
             entry: Sequence(0),
             accepts_fix: false,
@@ -55,7 +53,7 @@ impl FixHandler {
 
     fn adopt(&mut self, mut table: Table) {
         table.rows.sort_unstable_by_key(|row| row.party);
-        self.rows = table.rows.as_slice().into();
+        self.rows.clone_from(&table.rows);
         (self.omitted, self.entry) = (table.omitted, table.entry);
         self.accepts_fix = table.accepts_fix;
         // The channel has room for the only table.
