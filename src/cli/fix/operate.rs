@@ -35,6 +35,15 @@ pub(super) fn run(args: &Args, name: &str, action: Action) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
     let leader = Leader { node: target.admin(), deadline: &deadline, show: show(name)? };
     let mut session = only_session(current(&deadline, || leader.ask(&leader.show))?)?;
+    // The Logout of a suspension ends within seconds.
+    while matches!(action, Action::SetNumbers { .. })
+        && session.suspended.is_some()
+        && session.logged_on
+        && !deadline.has_passed()
+    {
+        sleep(POLL_INTERVAL);
+        session = only_session(leader.ask(&leader.show)?)?;
+    }
     let next_inbound = session.next_inbound;
     let ending = loop {
         let ticket = Ticket { id: random_u64(), revision: session.revision, next_inbound };

@@ -155,6 +155,17 @@ fn remote_commands_need_their_roles_are_audited_and_show_in_messages_and_metrics
 }
 
 #[test]
+fn numbers_can_be_set_right_after_a_suspension() {
+    let venue = Venue::open(1, &[]);
+    let gateway = venue.gateway(PATIENT, "");
+    let mut alice = gateway.log_on("ALICE", 1, LOGON);
+    expect(&mut alice, &["35=A"]);
+    // Alice does not answer the Logout, so her connection outlasts this command.
+    assert_says(&fix(&venue, 0, "suspend alice --wait 60"), 0, "suspended alice");
+    assert_says(&fix(&venue, 0, "set-numbers alice --inbound 9 --wait 60"), 0, "next inbound 9");
+}
+
+#[test]
 fn service_without_fix_refuses_the_commands() {
     let group = Group::start(1, "echo", &[]);
     assert_says(&group.run(0, "fix", &["list"]), 1, "has no FIX sessions");
