@@ -10,6 +10,7 @@ use quorate::io::random::random_u64;
 use quorate::runtime::admin::deadline::Deadline;
 use quorate::runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
 use quorate::runtime::admin::protocol::{Hex, Refusal, Request, Route};
+use quorate::runtime::terminal::complain;
 use quorate::service::fix_acceptor::{Action, Ending, Ticket};
 use quorate::service::{IdentityName, Rejection};
 use quorate::text::escape;
@@ -58,6 +59,13 @@ pub(super) fn run(args: &Args, name: &str, action: Action) -> Outcome {
         }
     };
     let result = describe(&session, action, ending);
+    if matches!(action, Action::Suspend | Action::Kill) && next_inbound == 1 {
+        complain(&format_args!(
+            "warning: {} has sent no FIX message under its current numbers; if it uses another \
+             protocol, revoke the identity to stop it",
+            session.identity
+        ));
+    }
     if args.json {
         let error = result.as_ref().err();
         let object = json!({"action": action.name(), "error": error, "session": session});

@@ -66,10 +66,15 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     fn jump_to(&mut self, first: u64) {
-        // No gateway has this session. The record separates this base from that of any later reset.
-        let note = Instruction::Close(b"An operator has set the outbound number");
-        publish(self.cx, self.name, &note.encode(SessionId(0)));
-        let (record, time) = (self.cx.last_published(StreamName::private(self.name)), self.cx.time);
+        // Only in an empty stream would this base equal that of a later reset. Another stream may
+        // carry a different protocol, so it gets no record.
+        let stream = StreamName::private(self.name);
+        if self.cx.last_published(stream) == 0 {
+            // No gateway has this session.
+            let note = Instruction::Close(b"An operator has set the outbound number");
+            publish(self.cx, self.name, &note.encode(SessionId(0)));
+        }
+        let (record, time) = (self.cx.last_published(stream), self.cx.time);
         self.change_control(|control| control.jump = Some(Jump { record, first, time }));
         self.update(|party| {
             (party.sent, party.base) = (first - 1, record.saturating_sub(first - 1));

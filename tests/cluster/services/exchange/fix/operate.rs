@@ -89,7 +89,7 @@ fn remote_commands_need_their_roles_are_audited_and_show_in_messages_and_metrics
     expect(&mut alice, &["35=5"]);
     alice.send("5", "");
     wait_for_alice(&venue, 0, |alice| alice["logged_on"] == false);
-    assert_says(&fix(&venue, 0, "suspend a-long-name"), 0, "suspended a-long-name");
+    assert_says(&fix(&venue, 0, "suspend a-long-name"), 0, "a-long-name has sent no FIX message");
 
     // The number exceeds the length of the stream, in which the gateway must still find it.
     assert_says(&fix(&venue, 0, "set-numbers alice --outbound 500"), 0, "next outbound 500");

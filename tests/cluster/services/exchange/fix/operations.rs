@@ -245,13 +245,21 @@ fn kill_that_cannot_cancel_says_so_and_still_suspends() {
 }
 
 #[test]
+fn numbers_can_be_set_before_the_first_logon() {
+    let mut desk = Desk::<NeverCancels>::new();
+    desk.operate(Action::SetNumbers { inbound: 70, outbound: 80 }, Ending::Done, &["#close 0*"]);
+    desk.log_on(70, &["35=A|34=80"]);
+    desk.send("2", 71, "7=1|16=0", &["35=4|34=1|36=80", "#resend*"]);
+}
+
+#[test]
 fn new_outbound_number_carries_unconfirmed_reports_and_resends_only_later_messages() {
     for next in [2, 3, 900] {
         let mut desk = Desk::<NeverCancels>::trading();
         let numbers = Action::SetNumbers { inbound: 50, outbound: next };
         desk.operate(numbers, Ending::LoggedOn, &[]);
         desk.send("5", 4, "", &["35=5", "#close*"]);
-        let row = desk.operate(numbers, Ending::Done, &["#close 0*"]);
+        let row = desk.operate(numbers, Ending::Done, &[]);
         assert_eq!((row.next_inbound, row.next_outbound, row.backlog), (50, next, 2));
         let marker = desk.harness.messages().last().unwrap().number;
         let [logon, a, b] = [(0, "35=A"), (1, "97=Y|11=a"), (2, "97=Y|11=b")]

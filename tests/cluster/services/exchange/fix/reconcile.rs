@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use quorate::service::fix_acceptor::{Action, Operation, Ticket, Who};
 use quorate::testing::Rejected;
 
 use super::super::market::{Command, Error};
@@ -65,6 +66,30 @@ fn mass_cancel_ends_the_selected_orders_of_its_sender_once() {
         ("AF|584=s|585=7", &["11=later|911=1"]),
     ]);
     desk.expect("bob", &["150=0"]);
+}
+
+#[test]
+fn operator_cancels_the_orders_of_an_ouch_account_and_leaves_its_stream_readable() {
+    let mut desk = Desk::open();
+    desk.run(&[("D|11=a|38=1|44=9", &["150=0"]), ("sell 3", &[]), ("sell 4", &[])]);
+    let (party, before) = ("seller".parse().unwrap(), desk.exchange.messages().len());
+    for (revision, action) in
+        [(0, Action::Kill), (1, Action::SetNumbers { inbound: 0, outbound: 9 })]
+    {
+        let ticket = Ticket { id: revision, revision, next_inbound: 1 };
+        desk.exchange.operate_fix_session(&Operation {
+            party,
+            action,
+            ticket,
+            by: Who::new(b"ann"),
+        });
+    }
+    let new = desk.exchange.messages()[before..].iter();
+    let kinds: Vec<_> =
+        new.filter(|it| it.stream.as_str() == "@seller").map(|it| it.bytes[0]).collect();
+    assert_eq!(kinds, b"CC");
+    let book = desk.exchange.query(desk.operator, &"ACME".into()).unwrap().unwrap();
+    assert_eq!(book.iter().map(|quote| quote.buy).collect::<Vec<_>>(), [true]);
 }
 
 #[test]

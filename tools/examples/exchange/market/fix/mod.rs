@@ -158,6 +158,15 @@ impl Exchange {
         Ok(())
     }
 
+    /// An operator may name any identity, and is then told that all its orders are cancelled.
+    fn cancel_ouch_orders(&mut self, cx: &mut Context<'_>, account: u32) {
+        let tokens = self.tokens.range((account, Text([0; 14]))..=(account, Text([u8::MAX; 14])));
+        let resting: Vec<_> = tokens.filter_map(|(_, place)| self.book.get(place)).collect();
+        for order in &resting {
+            self.cancel(cx, order, order.terms.shares, b'S');
+        }
+    }
+
     /// Opens the account unless it exists. An identity's first login decides its protocol.
     fn fix_account(&mut self, cx: &mut Context<'_>, name: IdentityName) -> Result<u32, Error> {
         match self.account(name) {
@@ -231,8 +240,12 @@ impl fix::Application for Exchange {
     }
 
     fn cancel_orders(&mut self, cx: &mut Context<'_>, party: IdentityName) {
-        if let Some(account) = self.account(party) {
-            self.cancel_all(cx, account, Scope::default());
+        match self.account(party) {
+            Some(account) if self.fix.serves(account) => {
+                self.cancel_all(cx, account, Scope::default());
+            }
+            Some(account) => self.cancel_ouch_orders(cx, account),
+            None => {}
         }
     }
 }
