@@ -1,7 +1,7 @@
 //! Decides what happens to each message of a counterparty that has a throttle.
 
 use super::input::is_session_message;
-use crate::types::Nanos;
+use crate::types::{Nanos, Timestamp};
 
 /// The largest rate and the largest burst.
 pub(crate) const MESSAGES_MAX: u32 = 1_000_000;
@@ -133,6 +133,12 @@ impl Throttle {
     }
 }
 
+/// Returns the time with which to compare a `SendingTime`. While the throttle holds messages back,
+/// one may have arrived at any time since `held_since`.
+pub(crate) fn arrival(sent: Timestamp, held_since: Timestamp, now: Timestamp) -> Timestamp {
+    sent.max(held_since).min(now)
+}
+
 fn excess(limit: Limit) -> Limit {
     let rate = limit.rate.max(EXCESS_RATE_MIN);
     Limit { rate, burst: limit.burst.max(EXCESS_S * rate) }
@@ -147,6 +153,13 @@ mod tests {
 
     fn at(ms: u64) -> Nanos {
         Nanos((1_000_000 + ms) * Nanos::MILLISECOND)
+    }
+
+    #[test]
+    fn time_in_the_queue_does_not_count_against_the_senders_clock() {
+        let arrivals =
+            [50, 150, 950].map(|sent| arrival(Timestamp(sent), Timestamp(100), Timestamp(900)).0);
+        assert_eq!(arrivals, [100, 150, 900]);
     }
 
     fn rested() -> Throttle {

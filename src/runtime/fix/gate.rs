@@ -4,11 +4,12 @@ use std::sync::{MutexGuard, PoisonError};
 
 use super::changes::NEEDS_LEVEL_5;
 use super::connection::Link;
-use crate::fix::throttle::{Class, Limit, Throttle, Verdict};
+use super::wall_time;
+use crate::fix::throttle::{Class, Limit, Throttle, Verdict, arrival};
 use crate::fix::{Message, tag};
 use crate::io::clock::SystemClock;
 use crate::runtime::telemetry::event_sink::EventCode;
-use crate::types::Nanos;
+use crate::types::{Nanos, Timestamp};
 
 pub(super) const FLOOD: &str = "Too many messages exceeded the throttle";
 /// Between two events of one connection.
@@ -18,12 +19,14 @@ pub(super) struct Gate<'a> {
     link: &'a Link<'a>,
     /// The last verdict was to wait, so the next one is for the same message.
     is_waiting: bool,
+    /// When a message first had to wait, unless the socket has been empty since.
+    held_since: Option<Timestamp>,
     reported_at: Option<Nanos>,
 }
 
 impl<'a> Gate<'a> {
     pub(super) fn new(link: &'a Link<'a>) -> Self {
-        let gate = Self { link, is_waiting: false, reported_at: None };
+        let gate = Self { link, is_waiting: false, held_since: None, reported_at: None };
         gate.idle(link.party.limit());
         gate
     }
@@ -33,6 +36,19 @@ impl<'a> Gate<'a> {
     }
 
     /// Notes that the socket was empty.
+    pub(super) fn drained(&mut self, limit: Option<Limit>) {
+        self.held_since = None;
+        self.idle(limit);
+    }
+
+    /// Returns the time with which to compare the message's `SendingTime`.
+    pub(super) fn arrival(&self, message: Message<'_>) -> Timestamp {
+        let now = wall_time();
+        let earlier = |since| Some(arrival(message.time(tag::SENDING_TIME)?, since, now));
+        self.held_since.and_then(earlier).unwrap_or(now)
+    }
+
+    /// Limits the allowances to the burst.
     pub(super) fn idle(&self, limit: Option<Limit>) {
         if let Some(limit) = limit {
             self.throttle().idle(limit, SystemClock.now());
@@ -49,6 +65,9 @@ impl<'a> Gate<'a> {
         let (now, counters) = (SystemClock.now(), self.link.counters);
         let verdict = self.throttle().admit(class, limit, can_reject, now);
         let was_waiting = core::mem::replace(&mut self.is_waiting, verdict == Verdict::Wait);
+        if self.is_waiting {
+            self.held_since.get_or_insert_with(wall_time);
+        }
         let (counter, effect, cause) = match verdict {
             Verdict::Pass => return verdict,
             Verdict::Wait if was_waiting => return verdict,

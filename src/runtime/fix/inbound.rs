@@ -167,7 +167,7 @@ impl<'a> Inbound<'a> {
                         return Ok(Request::Disconnect);
                     }
                     if reader.has_waited {
-                        self.gate.idle(self.changes.limit());
+                        self.gate.drained(self.changes.limit());
                     }
                     continue;
                 }
@@ -242,7 +242,8 @@ impl<'a> Inbound<'a> {
     fn submit(&mut self, mut received: Received) -> Result {
         let Link { config, party, counters, .. } = self.link;
         counters.received.increment();
-        received.check_header(&party.comp_id, &config.comp_id, wall_time());
+        let arrival = self.gate.arrival(received.message());
+        received.check_header(&party.comp_id, &config.comp_id, arrival);
         let message = received.message();
         if matches!(message.kind(), "3" | "j") {
             counters.rejects_received.increment();
