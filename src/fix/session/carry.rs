@@ -179,7 +179,9 @@ impl<A: Application> Turn<'_, '_, A> {
             let (round, number) = split_once(id.strip_prefix(REQUEST_PREFIX.as_bytes())?, b'-')?;
             value::number(number).filter(|_| value::number(round) == Some(ledger.round))
         });
-        let is_sure = !ledger.may_have_missed_reset;
+        // When QuickFIX/J confirms a Logout, it states that Logout's number, even during a gap.
+        let is_confirmation = message.kind() == "5" && ledger.phase.has_sent_logout();
+        let is_sure = !ledger.may_have_missed_reset && !is_confirmation;
         let stated = message.number(LAST_MSG_SEQ_NUM_PROCESSED).filter(|_| is_sure);
         if let Some(last) = echoed.max(stated).filter(|&last| last <= sent)
             && !is_planted::<A>(PlantedBug::IgnoreEvidence)

@@ -183,6 +183,14 @@ fn stated_numbers_confirm_reports() {
 }
 
 #[test]
+fn number_in_the_answer_to_a_logout_confirms_nothing() {
+    let mut alice = Alice::with_report();
+    alice.be_logged_out();
+    alice.send("5", 3, "369=4", &["#close*"]);
+    alice.reset(&["34=2|97=Y|17=1"]);
+}
+
+#[test]
 fn logout_after_a_gap_is_confirmed_when_the_gap_is_filled() {
     let mut alice = Alice::with_report();
     alice.send("5", 4, "", &["#ending*", "35=2|7=3"]);
