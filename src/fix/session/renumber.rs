@@ -75,13 +75,17 @@ impl<A: Application> Turn<'_, '_, A> {
             publish(self.cx, self.name, &note.encode(SessionId(0)));
         }
         let (record, time) = (self.cx.last_published(stream), self.cx.time);
+        let is_lower = first <= self.party().sent;
         self.change_control(|control| control.jump = Some(Jump { record, first, time }));
         self.update(|party| {
             (party.sent, party.base) = (first - 1, record.saturating_sub(first - 1));
             party.delivery.reset();
         });
         if self.phase().is_some() {
-            self.service.sessions().unconfirmed.void_numbers(self.name, time);
+            let unconfirmed = &mut self.service.sessions().unconfirmed;
+            unconfirmed.void_numbers(self.name, time);
+            // An engine that keeps its higher number takes the renumbered messages for old ones.
+            unconfirmed.update(self.name, |ledger| ledger.may_have_missed_reset |= is_lower);
         }
     }
 

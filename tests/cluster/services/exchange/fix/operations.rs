@@ -253,6 +253,16 @@ fn numbers_can_be_set_before_the_first_logon() {
 }
 
 #[test]
+fn engine_that_misses_a_lower_outbound_number_gets_its_reports_at_each_logon() {
+    let mut desk = Desk::<NeverCancels>::trading();
+    desk.send("5", 4, "", &["35=5", "#close*"]);
+    desk.operate(Action::SetNumbers { inbound: 0, outbound: 1 }, Ending::Done, &[]);
+    desk.log_on(5, &["35=A|34=1", "97=Y|11=a", "97=Y|11=b"]);
+    desk.send("5", 6, "58=MsgSeqNum too low", &["35=5", "#close*"]);
+    desk.log_on(7, &["35=A|34=5", "97=Y|11=a", "97=Y|11=b"]);
+}
+
+#[test]
 fn new_outbound_number_carries_unconfirmed_reports_and_resends_only_later_messages() {
     for next in [2, 3, 900] {
         let mut desk = Desk::<NeverCancels>::trading();
