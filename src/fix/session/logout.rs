@@ -76,8 +76,14 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn abort(&mut self, text: impl FieldValue) {
         if !self.phase().is_some_and(Phase::has_sent_logout) {
             self.send(Outgoing::new("5").field(tag::TEXT, &text));
+            self.doubt_earlier_connections();
         }
         self.close(text);
+    }
+
+    pub(super) fn doubt_earlier_connections(&mut self) {
+        let sent = self.party().sent;
+        self.service.sessions().unconfirmed.doubt_earlier_connections(self.name, sent);
     }
 
     /// Ends the connection without further waiting. A Logout of the counterparty is still answered.

@@ -105,6 +105,9 @@ impl<A: Application> Turn<'_, '_, A> {
         publish(self.cx, self.name, &close);
         self.service.sessions().owners.remove(&connection.session);
         self.update(|party| party.connection = None);
+        if self.phase().is_some_and(Phase::has_sent_logout) {
+            self.doubt_earlier_connections();
+        }
         self.set_phase(Phase::Closed);
         self.forget_gap();
         connection.cancels_orders

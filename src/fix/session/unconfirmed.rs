@@ -48,8 +48,11 @@ pub(super) struct Ledger {
     /// Part of each such `TestReqID`. A Logon, a resend and a reset change it, because an answer to
     /// an earlier request then proves nothing.
     pub(super) round: u64,
-    /// The first and last message that were stored without a connection, until they are resent.
+    /// The first and last message that only a resend can deliver. They were stored without a
+    /// connection, or a Logout may have made the counterparty skip them.
     missed: Option<(u64, u64)>,
+    /// The last message before the answer to the latest accepted Logon.
+    pub(super) sent_before_logon: u64,
     /// The counterparty has not shown that its numbers agree with ours since the last reset.
     pub(super) may_have_missed_reset: bool,
     /// The latest `SendingTime` of an accepted Logon.
@@ -136,7 +139,7 @@ impl Unconfirmed {
             }
             ledger.unasked += 1;
             if ledger.phase == Phase::Closed {
-                ledger.missed = Some((ledger.missed.map_or(number, |(first, _)| first), number));
+                ledger.miss(number, number);
             }
             *ledger
         };
@@ -234,8 +237,22 @@ impl Unconfirmed {
 
     /// Whether an application message before `next` is still unconfirmed.
     pub(super) fn has_any_before(&self, name: IdentityName, next: u64) -> bool {
+        self.oldest(name).is_some_and(|number| number < next)
+    }
+
+    fn oldest(&self, name: IdentityName) -> Option<u64> {
         let displaced = self.displaced.get(&name).map(|range| range.first);
-        self.next_copy(name, 0).into_iter().chain(displaced).any(|number| number < next)
+        self.next_copy(name, 0).into_iter().chain(displaced).min()
+    }
+
+    /// The venue has ended a connection with its own Logout, after `sent` messages. QuickFIX counts a
+    /// Logout as the message that it expects, which may be a report that an earlier connection lost.
+    pub(super) fn doubt_earlier_connections(&mut self, name: IdentityName, sent: u64) {
+        let Some(ledger) = self.ledger(name).filter(|ledger| !ledger.must_carry) else { return };
+        let last = if ledger.phase == Phase::Closed { sent } else { ledger.sent_before_logon };
+        if let Some(first) = self.oldest(name).filter(|&first| first <= last) {
+            self.update(name, |ledger| ledger.miss(first, last));
+        }
     }
 
     /// A gateway has been told to resend the messages from `first` to `last`.
@@ -244,11 +261,13 @@ impl Unconfirmed {
             ledger.round = round;
             if ledger.phase.has_sent_logout() {
                 // The resend follows the Logout, which QuickFIX counts as message `first`.
-                let (start, end) = ledger.missed.unwrap_or((first, first));
-                ledger.missed = Some((start.min(first), end.max(first)));
-            } else if let Some((_, end)) = ledger.missed.filter(|it| (first..=last).contains(&it.0))
-            {
-                ledger.missed = (last < end).then_some((last + 1, end));
+                ledger.miss(first, first);
+            } else if let Some((start, end)) = ledger.missed {
+                if (first..=last).contains(&start) {
+                    ledger.missed = (last < end).then_some((last + 1, end));
+                } else if (first..=last).contains(&end) {
+                    ledger.missed = Some((start, first - 1));
+                }
             }
         });
     }
@@ -312,6 +331,11 @@ impl Unconfirmed {
 }
 
 impl Ledger {
+    fn miss(&mut self, first: u64, last: u64) {
+        let (start, end) = self.missed.unwrap_or((first, last));
+        self.missed = Some((start.min(first), end.max(last)));
+    }
+
     fn is_over_limit(&self) -> bool {
         self.copies > COPIES_MAX || self.copy_bytes > COPY_BYTES_MAX
     }

@@ -185,8 +185,11 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
             self.connect();
             self.transmit();
             self.drain();
-            self.request(Request::Confirm);
-            self.drain();
+            // The first confirmation may only cause skipped reports to be sent again.
+            for _ in 0..2 {
+                self.request(Request::Confirm);
+                self.drain();
+            }
             if self.socket.is_some() && self.peer.is_logged_on {
                 (self.is_calm, self.exposure) = (false, 0);
                 return Ok(());

@@ -171,6 +171,33 @@ fn report_that_an_engine_skips_because_of_a_logout_is_sent_again() {
 }
 
 #[test]
+fn report_of_an_earlier_connection_is_sent_again_if_a_logout_may_have_taken_its_place() {
+    let interruptions: [fn(&mut Alice); 3] = [
+        |alice| drop(alice.send("A", 4, "98=0|108=9999", &["#open*", "35=5", "#close*"])),
+        |alice| {
+            alice.send("A", 4, LOGON, &["#open*", "35=A"]);
+            alice.send("0", 1, "", &["35=5", "#close*"]);
+        },
+        |alice| {
+            alice.send("A", 4, LOGON, &["#open*", "35=A"]);
+            alice.be_logged_out();
+            alice.send("5", 5, "", &["#close*"]);
+        },
+    ];
+    for interrupt in interruptions {
+        for (first, repeated) in [(3, &["97=Y|17=1"][..]), (2, &[])] {
+            let mut alice = Alice::with_report();
+            alice.send("5", 3, "", &["35=5", "#close*"]);
+            interrupt(&mut alice);
+            let next = alice.desk.state().sessions.next_inbound("alice".parse().unwrap());
+            alice.send("A", next, LOGON, &["#open*", "35=A"]);
+            alice.send("2", next + 1, &format!("7={first}|16=0"), &["#resend*"]);
+            alice.send("0", next + 2, "369=4", repeated);
+        }
+    }
+}
+
+#[test]
 fn stated_numbers_confirm_reports() {
     let mut alice = Alice::with_report();
     alice.send("5", 3, "369=2", &["35=5", "#close*"]);

@@ -100,6 +100,8 @@ struct Trader {
     lines: Receiver<String>,
     day: Day,
     is_logged_on: bool,
+    /// The venue has sent a Logout on the second day, so it may repeat unconfirmed reports.
+    was_logged_out: bool,
     /// The index is the `ClOrdID`.
     orders: Vec<Order>,
     /// The orders in ACME, which buy and sell in turn.
@@ -136,6 +138,7 @@ impl Trader {
             lines,
             day: Day::NotStarted,
             is_logged_on: false,
+            was_logged_out: false,
             orders: Vec::new(),
             flow: 0,
             reports: HashMap::new(),
@@ -194,6 +197,7 @@ impl Trader {
                 println!("{} was told: {message}", self.name);
                 self.orders.iter_mut().for_each(|order| order.is_excused = order.is_from_first_day);
             }
+            ("in", Some("5")) if self.day == Day::Second => self.was_logged_out = true,
             (_, Some("0" | "1" | "2" | "4" | "5" | "A")) => {}
             _ => panic!("{}: unexpected {line}", self.name),
         }
@@ -239,7 +243,8 @@ impl Trader {
             self.name
         );
         if !self.executions.insert(execution.to_owned()) {
-            assert!(self.orders[id].is_from_first_day, "{} got {report} twice", self.name);
+            let is_expected = self.orders[id].is_from_first_day || self.was_logged_out;
+            assert!(is_expected, "{} got {report} twice", self.name);
             return assert_has(report, "97=Y");
         }
         self.resent += usize::from(value(report, "43") == Some("Y"));
