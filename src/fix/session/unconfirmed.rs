@@ -20,6 +20,8 @@ use crate::types::Timestamp;
 /// The limits on one counterparty's copies. Unit tests reach the first one with few messages.
 pub(super) const COPIES_MAX: u64 = if cfg!(test) { 16 } else { 4096 };
 const COPY_BYTES_MAX: u64 = 1 << 20;
+/// The size of a copy at which both limits are reached together.
+const COPY_BYTES_USUAL: usize = 256;
 const NOTICES_MAX: usize = 16;
 /// A longer `ExecID` is left out of a notice.
 const ID_BYTES_MAX: usize = 64;
@@ -43,7 +45,8 @@ pub(super) struct Ledger {
     pub(super) copy_bytes: u64,
     /// The copies' numbers are void, so they must be sent again before any other application message.
     pub(super) must_carry: bool,
-    /// The number of messages since the last TestRequest that asked for confirmation.
+    /// The number of messages since the last TestRequest that asked for confirmation. A large
+    /// message counts as several.
     pub(super) unasked: u64,
     /// Part of each such `TestReqID`. A Logon, a resend and a reset change it, because an answer to
     /// an earlier request then proves nothing.
@@ -137,7 +140,7 @@ impl Unconfirmed {
                 ledger.copies += 1;
                 ledger.copy_bytes += fields.len() as u64;
             }
-            ledger.unasked += 1;
+            ledger.unasked += fields.len().div_ceil(COPY_BYTES_USUAL) as u64;
             if ledger.phase == Phase::Closed {
                 ledger.miss(number, number);
             }

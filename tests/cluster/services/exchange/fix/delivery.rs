@@ -55,13 +55,15 @@ impl fix::Application for Desk {
         from: IdentityName,
         order: fix::Message<'_>,
     ) -> Result<(), BusinessReject> {
-        if order.get(tag::CL_ORD_ID) == Some(b"bad") {
+        let id = order.get(tag::CL_ORD_ID);
+        if id == Some(b"bad") {
             return Err(BusinessReject::UNSUPPORTED);
         }
         for _ in 0..order.number(tag::ORDER_QTY).unwrap() {
             self.reports.update(|count| *count += 1);
             let mut report = Outgoing::new("8");
-            self.sessions.send(cx, from, report.field(tag::EXEC_ID, *self.reports.get()));
+            report.field(tag::EXEC_ID, *self.reports.get()).field(tag::CL_ORD_ID, id);
+            self.sessions.send(cx, from, &report);
         }
         Ok(())
     }
@@ -185,7 +187,7 @@ fn report_of_an_earlier_connection_is_sent_again_if_a_logout_may_have_taken_its_
         },
     ];
     for interrupt in interruptions {
-        for (first, repeated) in [(3, &["97=Y|17=1"][..]), (2, &[])] {
+        for (first, repeated) in [(3, &["97=Y|17=1"][..]), (2, &[][..])] {
             let mut alice = Alice::with_report();
             alice.send("5", 3, "", &["35=5", "#close*"]);
             interrupt(&mut alice);
@@ -261,6 +263,17 @@ fn reports_beyond_the_limit_are_named_to_both_sides_until_the_notice_is_confirme
     }
     alice.send("0", 2, &echo(&last), &[]);
     alice.send("A", 1, RESET, &["35=A"]);
+}
+
+#[test]
+fn confirmation_is_requested_before_large_reports_exceed_the_limit() {
+    let mut alice = Alice::with_report();
+    let large = order(&"x".repeat(1000), 1, 1500, "1");
+    let found = alice.answers(&input_at(TIME, "D", 3, &large));
+    let request = found.iter().rfind(|it| it.starts_with("35=1|")).unwrap();
+    alice.send("0", 4, &echo(request), &[]);
+    let found = alice.answers(&input_at(TIME, "A", 1, RESET));
+    assert!(found[1].starts_with("35=8|"), "{}", found[1]);
 }
 
 #[test]
