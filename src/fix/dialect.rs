@@ -116,6 +116,10 @@ mod tests {
                     "9001=hush",
                     "9002=10|9003=x|554=hush",
                     "58=refused: 35=A!554=a!hush",
+                    "58=554=hush",
+                    "58=refused: 35=A^A554=hush^A",
+                    "58=refused: 35=BE 925=hush 554=hush",
+                    r"58=refused: 35=A\001554=hush",
                 ] {
                     let text = format!("35={kind}|{HEADER}|553=user|{fields}");
                     let stored = format!("{:?}", validate(&dialect, &text).0);

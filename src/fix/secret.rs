@@ -35,3 +35,11 @@ pub(super) fn mask(value: &mut [u8]) {
         value[start..].fill(b'*');
     }
 }
+
+/// As [`mask`], for free text. Engines quote a password after any separator, such as `^A` or `\001`.
+pub(super) fn mask_text(value: &mut [u8]) {
+    mask(value);
+    if let Some(at) = value.windows(4).position(|found| matches!(found, b"554=" | b"925=")) {
+        value[at + 4..].fill(b'*');
+    }
+}

@@ -53,8 +53,10 @@ impl Dictionary {
         for &Token { tag, value, flags, depth, is_secret, .. } in &walk.tokens {
             let (Ok(tag), false) = (u32::try_from(tag), is_secret) else { continue };
             fields.push(tag, value, flags, depth);
-            if tag == tag::TEXT || flags & DATA != 0 {
-                let start = fields.0.len() - value.len();
+            let start = fields.0.len() - value.len();
+            if tag == tag::TEXT {
+                secret::mask_text(&mut fields.0[start..]);
+            } else if flags & DATA != 0 {
                 secret::mask(&mut fields.0[start..]);
             }
         }
