@@ -12,7 +12,7 @@ use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use rustls::version::{TLS12, TLS13};
 use rustls::{
     CertificateError, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
@@ -62,7 +62,13 @@ pub(crate) enum Expected {
 
 impl Expected {
     pub(crate) fn pinned(path: &Path) -> Result<Self, String> {
-        read(path, |all| Ok(Self::Pinned(all)))
+        read(path, |all| {
+            // The handshake would refuse such a certificate at every connection.
+            match all.iter().find_map(|it| ParsedCertificate::try_from(it).err()) {
+                Some(error) => Err(ContentError::Unsupported(describe(&error))),
+                None => Ok(Self::Pinned(all)),
+            }
+        })
     }
 
     pub(crate) fn issued(authorities: &Path, name: &str) -> Result<Self, String> {
@@ -105,7 +111,16 @@ fn describe(error: &Error) -> String {
         Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => {
             "it lacks the extended key usage clientAuth".to_owned()
         }
-        error => explain(error),
+        error => match explain(error) {
+            text if text == "CaUsedAsEndEntity" => {
+                "it is an authority's certificate, as a self-signed one usually is".to_owned()
+            }
+            text if text == "UnsupportedCertVersion" => {
+                "the certificate is not X.509 version 3; ask for one with a subjectAltName"
+                    .to_owned()
+            }
+            text => text,
+        },
     }
 }
 

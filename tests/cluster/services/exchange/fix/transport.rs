@@ -100,6 +100,7 @@ fn pinned_certificate_and_tls_1_2_are_accepted_only_as_configured() {
     let [own, other, expired] =
         [4000, 4000, 2001].map(|year| issue(&secure.authority, "alice.example", year));
     secure.write("alice.pem", &(expired.certificate.pem() + &own.certificate.pem()));
+    secure.write("broken.pem", "-----BEGIN CERTIFICATE-----\nMAA=\n-----END CERTIFICATE-----\n");
     let (tls, pin) =
         (format!("{PATIENT}\ncertificate = 'tls.pem'"), "client_certificate = 'alice.pem'");
     for (general, alice, reason) in [
@@ -107,6 +108,7 @@ fn pinned_certificate_and_tls_1_2_are_accepted_only_as_configured() {
         ("", pin, "ALICE: a client certificate is required"),
         (tls.as_str(), "client_authority = 'authority.pem'", "client_authority and client_name"),
         (tls.as_str(), "client_certificate = 'fix.xml'", "the file has no certificate"),
+        (tls.as_str(), "client_certificate = 'broken.pem'", "broken.pem: "),
     ] {
         let output = secure.venue.command(general, alice).output().unwrap();
         assert!(!output.status.success() && err(&output).contains(reason), "{}", err(&output));
