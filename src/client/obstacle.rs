@@ -102,8 +102,8 @@ impl fmt::Display for Obstacle {
                  reload` on each, or restart the client with the cluster's current client key file",
             ),
             Self::SessionsFull => f.write_str(
-                "the session table is full (group.sessions_max): close other clients, or wait for \
-                 their sessions to expire",
+                "the session table is full (sessions_max): close other clients, wait for their \
+                 sessions to expire, or raise that limit",
             ),
             Self::Bootstrapping { absent } => {
                 f.write_str(

@@ -2,7 +2,7 @@
 //! them.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -15,6 +15,8 @@ use crate::journal::DurableFile;
 
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;
+/// The most versions of one file that are set aside.
+const REPLACED_MAX: u32 = 1000;
 /// The archive counts as hung after this long without progress.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
 /// How often a caller that waits for the archive may give up.
@@ -33,8 +35,10 @@ impl ArchiveFolder {
         Self { path: path.to_owned() }
     }
 
-    /// Copies `file` into the archive as `name`, replacing any earlier copy. `pace` is called with
-    /// the size of each piece. It may block, or return an error to abort the copy.
+    /// Copies `file` into the archive as `name`. An earlier file of that name with other contents moves
+    /// into a folder `replaced-N`, because after a restore it may be the only record of the undone
+    /// commands. `pace` is called with the size of each piece. It may block, or return an error to
+    /// abort the copy.
     ///
     /// # Errors
     /// Any I/O error, or the error of `pace`. An incomplete copy never gets the final name.
@@ -50,10 +54,20 @@ impl ArchiveFolder {
         // No truncation on opening: an abandoned attempt that resumes here must not empty a later copy.
         options.write(true).create(true).truncate(false).mode(0o600);
         let mut copy = options.open(&part)?;
-        let mut piece = vec![0; PIECE_BYTES];
-        let mut offset = 0;
+        let mut earlier = match File::open(self.path.join(name)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
+            opened => Some(opened?),
+        };
+        let (mut piece, mut compared) = (vec![0; PIECE_BYTES], Vec::new());
+        let (mut offset, mut differs) = (0, false);
         loop {
             let read = file.read_at(&mut piece, offset)?;
+            if let Some(earlier) = earlier.as_mut().filter(|_| !differs) {
+                compared.clear();
+                // At the end of `file`, one more byte shows whether the earlier file is longer.
+                earlier.take(read.max(1) as u64).read_to_end(&mut compared)?;
+                differs = !piece[..read].starts_with(&compared);
+            }
             if read == 0 {
                 break;
             }
@@ -63,8 +77,25 @@ impl ArchiveFolder {
         }
         copy.set_len(offset)?;
         copy.sync_all()?;
+        if differs {
+            self.set_aside(name)?;
+        }
         fs::rename(&part, self.path.join(name))?;
         File::open(&self.path)?.sync_all()
+    }
+
+    /// Moves `name` into the first folder `replaced-N` that does not have such a file.
+    fn set_aside(&self, name: &str) -> io::Result<()> {
+        for number in 1..=REPLACED_MAX {
+            let folder = self.path.join(format!("replaced-{number}"));
+            if !folder.join(name).try_exists()? {
+                fs::create_dir_all(&folder)?;
+                fs::rename(self.path.join(name), folder.join(name))?;
+                File::open(&folder)?.sync_all()?;
+                return File::open(&self.path)?.sync_all();
+            }
+        }
+        Err(io::Error::other(format!("the archive has {REPLACED_MAX} replaced versions of {name}")))
     }
 }
 
@@ -206,6 +237,21 @@ mod tests {
         drop(resume);
         keep(&mut archiver).unwrap();
         assert_eq!(fs::read(directory.path().join("a")).unwrap(), [7]);
+    }
+
+    #[test]
+    fn file_with_other_contents_is_set_aside() {
+        let directory = TestDirectory::new("archive-replaced");
+        let disk = FileDisk::open(&directory.path().join("data")).unwrap();
+        let path = directory.path().join("archive");
+        for (number, bytes) in ["ol", "old", "old", "new", "ne"].into_iter().enumerate() {
+            let mut file = disk.create(&number.to_string()).unwrap();
+            file.write_at(bytes.as_bytes(), 0).unwrap();
+            ArchiveFolder::new(&path).keep("a", &file, &mut |_| Ok(())).unwrap();
+        }
+        let kept = ["a", "replaced-1/a", "replaced-2/a", "replaced-3/a"]
+            .map(|name| fs::read_to_string(path.join(name)).unwrap_or_default());
+        assert_eq!(kept, ["ne", "old", "new", ""]);
     }
 
     #[test]

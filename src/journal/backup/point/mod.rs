@@ -158,8 +158,8 @@ impl<'a, D: Disk> Plan<'a, D> {
         let bases = names.iter().filter_map(|name| parse_segment_name(name));
         if let Some(base) = bases.filter(|base| *base >= from).min() {
             let what = format!(
-                "this is retention.archive_dir, and the restored node will overwrite its segments \
-                 from {} on; move it away before you start the node",
+                "this is retention.archive_dir, and the restored node will replace its segments \
+                 from {} on, and mix two histories there; move it away before you start the node",
                 segment_name(base)
             );
             // Only the first warnings are printed.
