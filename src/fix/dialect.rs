@@ -99,6 +99,25 @@ mod tests {
     }
 
     #[test]
+    fn raw_data_reaches_the_service_in_a_message_that_defines_it() {
+        let message = |kind: &str| {
+            format!(
+                r#"<message name="{kind}" msgtype="{kind}" msgcat="app">
+                <field name="RawDataLength" required="N"/><field name="RawData" required="N"/></message>"#
+            )
+        };
+        let xml =
+            XML.replace("<messages>", &format!("<messages>{}{}", message("C"), message("BE")));
+        let fields = r#"<fields><field number="95" name="RawDataLength" type="LENGTH"/>
+            <field number="96" name="RawData" type="DATA"/>"#;
+        let dialect = dialect(Version::Fix44, &xml.replace("<fields>", fields), false);
+        for (kind, expected) in [("C", [Some("4"), Some("file")]), ("BE", [None, None])] {
+            let (received, _) = validate(&dialect, &format!("35={kind}|{HEADER}|95=4|96=file"));
+            assert_eq!([95, 96].map(|tag| received.message().text(tag)), expected);
+        }
+    }
+
+    #[test]
     fn no_message_keeps_a_password() {
         let custom = r#"<fields><field number="9001" name="DeskPassword" type="STRING"/>
             <field number="9002" name="Size" type="LENGTH"/>

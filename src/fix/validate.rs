@@ -51,6 +51,7 @@ impl Dictionary {
         let password = if kind == b"A" { self.password(&walk.tokens) } else { &[] };
         let mut fields = Fields::default();
         for &Token { tag, value, flags, depth, is_secret, .. } in &walk.tokens {
+            let is_secret = is_secret && !self.is_attachment(kind, tag);
             let (Ok(tag), false) = (u32::try_from(tag), is_secret) else { continue };
             fields.push(tag, value, flags, depth);
             let start = fields.0.len() - value.len();
@@ -62,6 +63,15 @@ impl Dictionary {
         }
         let fault = checked.and_then(|()| check_duplicate(fields.message())).err();
         Some((Received { fields, fault }, password))
+    }
+
+    /// `RawData` is a credential, except where an application message such as News defines it.
+    fn is_attachment(&self, kind: &[u8], tag: i64) -> bool {
+        let raw_data = i64::from(tag::RAW_DATA);
+        (tag == raw_data || tag == raw_data - 1)
+            && !is_session_message(kind)
+            && kind != b"BE"
+            && self.messages.get(kind).is_some_and(|body| body.members.contains_key(&raw_data))
     }
 
     fn password<'a>(&self, logon: &[Token<'a>]) -> &'a [u8] {
