@@ -89,8 +89,8 @@ impl Expected {
             }
             Self::Pinned(_) => Err("it is not in the file client_certificate".to_owned()),
             Self::Issued(verifier, name) => {
-                let verified = verifier.verify_client_cert(own, intermediates, UnixTime::now());
-                verified.map_err(|error| describe(&error))?;
+                let chain = verifier.verify_client_cert(own, intermediates, UnixTime::now());
+                chain.map_err(|error| describe(&error))?;
                 // A wildcard must not stand for several counterparties.
                 let names = Chain::new(own.clone(), Vec::new()).dns_names();
                 if names.iter().any(|found| found.eq_ignore_ascii_case(name)) {
