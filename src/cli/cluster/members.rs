@@ -62,6 +62,7 @@ pub(crate) struct ChangeArgs {
 }
 
 #[derive(Subcommand)]
+#[allow(clippy::large_enum_variant)] // a process has only one
 enum MemberCommand {
     /// Show the members, as `quorate members` does
     List,

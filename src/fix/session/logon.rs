@@ -74,7 +74,7 @@ impl<A: Application> Turn<'_, '_, A> {
             self.start_period(terms);
             let known = &mut self.service.sessions().terms;
             match terms {
-                Some(terms) => drop(known.insert(self.name, terms.clone())),
+                Some(terms) => known.insert(self.name, terms.clone()),
                 None => drop(known.remove(&self.name)),
             }
         }

@@ -72,6 +72,8 @@ impl Dialects {
     }
 }
 
+type OwnDictionaries = (Vec<Arc<Dictionary>>, Option<Arc<Dictionary>>);
+
 const NO_TRANSPORT: &str = r#"expected a file that starts with <fix type="FIXT">"#;
 
 struct Library<'a> {
@@ -121,10 +123,7 @@ impl<'a> Library<'a> {
     }
 
     /// Returns the counterparty's application dictionaries, and its transport dictionary.
-    fn own_dictionaries(
-        &mut self,
-        party: &'a Counterparty,
-    ) -> Result<(Vec<Arc<Dictionary>>, Option<Arc<Dictionary>>), String> {
+    fn own_dictionaries(&mut self, party: &'a Counterparty) -> Result<OwnDictionaries, String> {
         let mut by_version = BTreeMap::new();
         for path in party.dictionary.iter().chain(&party.transport_dictionary) {
             let dictionary = self.load(path)?;

@@ -152,7 +152,7 @@ fn build_that_lacks_a_recorded_declaration_gives_the_same_results() {
 
 #[test]
 fn build_that_cannot_tell_a_wrong_type_from_a_renamed_one_stops() {
-    machine!(Greeter { unused: Cell<u8> } u8, |_, _, _| (),
+    machine!(Greeter { unused: Cell<u8> } u8, |_, _, _| {},
         fn upgrade(&mut self, cx: &mut Cx<'_, Self>, _: u32) {
             publish(cx, 0);
         }

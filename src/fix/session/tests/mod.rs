@@ -1,6 +1,6 @@
 //! A seeded simulation of delivery. A counterparty trades across resets, misses some of them, and
 //! closes without reading at any moment, while gateways die and messages are garbled.
-#![allow(clippy::struct_excessive_bools)]
+#![allow(clippy::struct_excessive_bools, clippy::unwrap_used)]
 
 mod checker;
 mod peer;

@@ -22,7 +22,7 @@ fn assert_says(output: &Output, code: i32, wanted: &str) {
     assert!(output.status.code() == Some(code) && text.contains(wanted), "{output:?}");
 }
 
-/// Passes over TestRequests, which a gateway may send at any time to ask for confirmation.
+/// Passes over each TestRequest, which a gateway may send at any time to ask for confirmation.
 #[track_caller]
 fn expect(peer: &mut Peer, patterns: &[&str]) {
     for pattern in patterns {

@@ -137,7 +137,7 @@ impl<S: fix::Application<Command = fix::Input> + Clone + Default> Desk<S> {
         row
     }
 
-    /// Leaves out TestRequests, which only ask for confirmation.
+    /// Leaves out each TestRequest, which only asks for confirmation.
     #[track_caller]
     fn expect(&mut self, patterns: &[&str]) {
         let new = self.harness.messages()[self.read..].iter();
