@@ -101,7 +101,13 @@ impl Completions {
         let name = command.get_name().to_owned();
         // The generator panics on a write error, such as a closed pipe.
         let mut script = Vec::new();
-        clap_complete::generate(self.shell, &mut command, name, &mut script);
+        clap_complete::generate(self.shell, &mut command, &name, &mut script);
+        if self.shell == Shell::Bash {
+            // The generator spells a hyphen in the program's name in two ways, and its script then
+            // completes nothing after a subcommand.
+            let [wrong, right] = ["__subcmd__", "__"].map(|hyphen| name.replace('-', hyphen));
+            script = String::from_utf8_lossy(&script).replace(&wrong, &right).into_bytes();
+        }
         with_stdout(|out| out.write_all(&script).map(|()| EXIT_DONE))
     }
 }

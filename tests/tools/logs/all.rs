@@ -203,7 +203,8 @@ fn completions_and_man_pages_cover_every_subcommand() {
     let page = out(&log(&["man"]));
     assert!(page.starts_with(".ie") && page.contains(".TH quorate-log 1"), "{page}");
     for verb in verbs() {
-        assert!(bash.contains(&format!("quorate__log__subcmd__{verb}")), "{verb}: {bash}");
+        assert!(bash.contains(&format!("cmd=\"quorate__log__subcmd__{verb}\"")), "{verb}: {bash}");
+        assert!(bash.contains(&format!(" quorate__log__subcmd__{verb})")), "{verb}: {bash}");
         assert!(page.contains(&format!("quorate\\-log\\-{verb}(1)")), "{verb}: {page}");
         let own = out(&log(&["man", &verb]));
         assert!(own.contains(&format!(".TH quorate-log-{verb} 1")), "{own}");
