@@ -1,6 +1,6 @@
 //! Checks that need no peer: this node's addresses, files and kernel limits.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::time::SystemTime;
@@ -93,8 +93,8 @@ pub(super) fn certificate(settings: &Settings, members: &[Peer]) -> (Check, Opti
     (check, Some(credentials))
 }
 
-/// Checks that this host has the node's addresses.
-pub(super) fn addresses(settings: &Settings, own: &Peer) -> Result<Check, Check> {
+/// Checks that this host has the node's addresses, and that the other members could reach them.
+pub(super) fn addresses(settings: &Settings, own: &Peer, others: &[Peer]) -> Result<Check, Check> {
     const NAME: &str = "addresses";
     if let Some(check) = unresolved(own) {
         return Err(Check { name: NAME, ..check });
@@ -108,7 +108,23 @@ pub(super) fn addresses(settings: &Settings, own: &Peer) -> Result<Check, Check>
         })?;
     }
     let [data, control, catch_up] = sockets(settings, own).map(|(_, address)| address);
+    let peers = others.iter().map(|peer| peer.data.ip());
+    if let Some(host) = own.host.as_deref().filter(|host| is_cut_off(host, data.ip(), peers)) {
+        let detail = format!("{host} resolves to {}, which other hosts cannot reach", data.ip());
+        return Ok(Check::finding(
+            NAME,
+            detail,
+            "give that name its network address in /etc/hosts",
+        ));
+    }
     Ok(Check::good(NAME, format!("data {data}, control {control}, catch-up {catch_up}")))
+}
+
+/// Debian's installer maps a host's own name to 127.0.1.1, where no member on another host finds it.
+fn is_cut_off(host: &str, own: IpAddr, mut peers: impl Iterator<Item = IpAddr>) -> bool {
+    host != "localhost"
+        && own.is_loopback()
+        && peers.any(|peer| !peer.is_loopback() && !peer.is_unspecified())
 }
 
 /// A finding if the member's DNS name has no address.
@@ -142,4 +158,22 @@ pub(super) fn stopped_node(settings: &Settings, own: &Peer) -> Check {
 fn sockets(settings: &Settings, own: &Peer) -> [(Protocol, SocketAddr); 3] {
     [(Protocol::Udp, own.data), (Protocol::Udp, own.control), (Protocol::Tcp, own.catch_up)]
         .map(|(protocol, address)| (protocol, settings.bound(address)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_cut_off;
+
+    #[test]
+    fn own_name_on_loopback_is_a_fault_only_beside_a_remote_member() {
+        for (own, peer, expected) in [
+            ("127.0.1.1", "10.0.0.2", true),
+            ("127.0.1.1", "127.0.0.2", false),
+            ("127.0.1.1", "0.0.0.0", false),
+            ("10.0.0.1", "10.0.0.2", false),
+        ] {
+            let peers = [peer.parse().unwrap()].into_iter();
+            assert_eq!(is_cut_off("a", own.parse().unwrap(), peers), expected, "{own} {peer}");
+        }
+    }
 }

@@ -66,7 +66,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     checks.extend(local::subscribers(settings));
     let (keys_check, keys) = local::keys(settings);
     let (certificate_check, credentials) = local::certificate(settings, &members);
-    let addresses = local::addresses(settings, own);
+    let addresses = local::addresses(settings, own, others);
     let on_own_host = addresses.is_ok();
     checks.extend([keys_check, certificate_check, addresses.unwrap_or_else(|finding| finding)]);
     match keys {
