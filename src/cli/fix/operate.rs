@@ -102,7 +102,7 @@ impl Leader<'_> {
         }
     }
 
-    /// Returns the session once it has left the ticket's revision.
+    /// Returns the session once its revision differs from the ticket's.
     fn apply(&self, operation: &Request, ticket: Ticket) -> Result<FixSession, Failure> {
         self.ask::<Value>(operation)?;
         let (mut sent_at, mut cause) = (Instant::now(), None);
