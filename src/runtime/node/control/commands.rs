@@ -20,7 +20,6 @@ use crate::frame::fix_operation::Action;
 use crate::frame::identities::Change;
 use crate::frame::levels::LEVEL_4;
 use crate::frame::skip::Resolution;
-use crate::io::clock::wall_time;
 use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
 use crate::link::{Layout, Purpose, SharedWords};
 use crate::runtime::admin::authorization::{Condition, Role, short_name};
@@ -62,7 +61,8 @@ impl ControlThread {
                     records.filter(|kept| kept.record.kind() == Some(RecordKind::Location));
                 let locations = records.map(|kept| kept.assigned).collect();
                 let rows = self.fix.iter().flat_map(|fix| fix.rows.iter());
-                let fix_sessions = rows.map(|row| row.at(wall_time())).collect();
+                let time = crate::io::clock::wall_time();
+                let fix_sessions = rows.map(|row| row.at(time)).collect();
                 let _ = reply.send(Sample { status, members, locations, fix_sessions });
             }
             Some(Job::Streams { reply }) if !reply.is_closed() => {

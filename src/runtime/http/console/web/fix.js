@@ -16,7 +16,7 @@ import { count } from "./format.js";
  */
 
 /**
- * The first sessions by name, as the serving node knows them.
+ * The first sessions in alphabetical order, as the serving node knows them.
  * @typedef {object} FixPage
  * @property {FixSession[]} sessions
  * @property {number} more

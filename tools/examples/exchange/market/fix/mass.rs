@@ -70,7 +70,7 @@ impl Exchange {
             return Err(BUSY);
         }
         let (total, mut first) = (fix.select(account, scope, 0).count(), 0);
-        // Without any order, one report says so.
+        // Without any order, one report states that.
         for number in 1..=total.max(1) {
             let mut report = if let Some(order) = fix.next_selected(account, scope, first) {
                 first = order.id + 1;
