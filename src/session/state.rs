@@ -450,6 +450,7 @@ impl<S: Service> State<S> {
     pub fn locations(&self) -> &Locations {
         &self.locations
     }
+    #[cfg(feature = "io")]
     pub(crate) fn schema(&self) -> &RecordedSchema {
         &self.schema
     }
