@@ -100,8 +100,9 @@ struct Trader {
     lines: Receiver<String>,
     day: Day,
     is_logged_on: bool,
-    /// The venue has sent a Logout on the second day, so it may repeat unconfirmed reports.
-    was_logged_out: bool,
+    /// The venue may repeat the second day's unconfirmed reports, because it has sent a Logout, or
+    /// because that day's first Logon did not get through, which looks like a missed reset.
+    expects_repeats: bool,
     /// The index is the `ClOrdID`.
     orders: Vec<Order>,
     /// The orders in ACME, which buy and sell in turn.
@@ -138,7 +139,7 @@ impl Trader {
             lines,
             day: Day::NotStarted,
             is_logged_on: false,
-            was_logged_out: false,
+            expects_repeats: false,
             orders: Vec::new(),
             flow: 0,
             reports: HashMap::new(),
@@ -192,12 +193,13 @@ impl Trader {
             ("out", Some("A")) if self.day == Day::First && value(message, "34") == Some("1") => {
                 self.day = Day::Changing;
             }
+            ("out", Some("A")) if self.day == Day::Changing => self.expects_repeats = true,
             ("in", Some("8")) => self.report(message),
             ("in", Some("B")) if self.day == Day::Second => {
                 println!("{} was told: {message}", self.name);
                 self.orders.iter_mut().for_each(|order| order.is_excused = order.is_from_first_day);
             }
-            ("in", Some("5")) if self.day == Day::Second => self.was_logged_out = true,
+            ("in", Some("5")) if self.day == Day::Second => self.expects_repeats = true,
             (_, Some("0" | "1" | "2" | "4" | "5" | "A")) => {}
             _ => panic!("{}: unexpected {line}", self.name),
         }
@@ -243,7 +245,7 @@ impl Trader {
             self.name
         );
         if !self.executions.insert(execution.to_owned()) {
-            let is_expected = self.orders[id].is_from_first_day || self.was_logged_out;
+            let is_expected = self.orders[id].is_from_first_day || self.expects_repeats;
             assert!(is_expected, "{} got {report} twice", self.name);
             return assert_has(report, "97=Y");
         }
