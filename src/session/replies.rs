@@ -160,7 +160,7 @@ pub(super) const fn chunks_of(length: usize) -> usize {
 }
 
 /// Chunks for the bytes of all replies. Which chunk holds what is of no consequence: only how many are free is.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(super) struct Arena {
     /// One chunk after the other. Both vectors are allocated in full, but a chunk is initialised only
     /// at its first use: each snapshot creates two arenas, and clearing them would be wasted work.
@@ -178,6 +178,17 @@ pub(super) struct Arena {
     pub(super) long_replies: u32,
     /// Whether replies get the cheaper digests of feature level 4.
     pub(super) level_4: bool,
+}
+
+/// A derived copy would lose the spare capacity, which is the arena's room.
+impl Clone for Arena {
+    fn clone(&self) -> Self {
+        let Self { mut memory, mut links, .. } =
+            Self::new(self.links.capacity() * REPLY_CHUNK_BYTES);
+        memory.extend_from_slice(&self.memory);
+        links.extend_from_slice(&self.links);
+        Self { memory, links, ..*self }
+    }
 }
 
 impl Arena {
@@ -356,6 +367,15 @@ mod tests {
         let full = keep(&mut arena, &[2; 512]);
         assert_eq!(joined(&arena, &full), [2; 512]);
         assert_eq!((arena.memory.as_ptr(), arena.links.as_ptr()), start);
+    }
+
+    #[test]
+    fn copy_has_the_replies_and_the_room_of_the_original() {
+        let mut arena = Arena::new(64 * 8);
+        let kept = keep(&mut arena, &[1; 100]);
+        let mut copy = arena.clone();
+        copy.set_limit(64 * 8);
+        assert_eq!((joined(&copy, &kept), copy.free), (vec![1; 100], arena.free));
     }
 
     #[test]
