@@ -156,7 +156,7 @@ impl<A: Application> Turn<'_, '_, A> {
         }
     }
 
-    /// Sends what a reset has left to do: the unconfirmed messages, and the News of losses.
+    /// Sends the unconfirmed messages and the News of losses that are due after a reset.
     pub(super) fn catch_up(&mut self) {
         let (sessions, name) = (self.service.sessions(), self.name);
         sessions.carry(self.cx, name);
