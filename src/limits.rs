@@ -163,6 +163,8 @@ pub(crate) const RAISED_TIMERS_MAX: usize = 256 * 1024;
 pub(crate) const RAISED_UNIT_TIMERS_MAX: usize = 2 * RAISED_TIMERS_MAX;
 /// Events of a service that may wait for delivery; beyond, the command that would emit another is rejected.
 pub const EVENTS_MAX: usize = 4096;
+/// Replaces [`EVENTS_MAX`] from feature level 5.
+pub(crate) const RAISED_EVENTS_MAX: usize = 64 * 1024;
 /// Largest event of a service, in bytes.
 pub const EVENT_BYTES_MAX: usize = 256;
 /// Largest message of an output stream, in bytes.

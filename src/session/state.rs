@@ -371,6 +371,12 @@ impl<S: Service> State<S> {
     pub(crate) fn timer_failures(&self) -> TimerFailures {
         self.timer_failures
     }
+    /// Sets the limits on timers and events that belong to the feature level.
+    fn select_limits_of_effects(&mut self) {
+        let effects = self.effects.get_mut();
+        effects.timers.use_raised_limits(self.feature_level >= LEVEL_4);
+        effects.outbox.use_raised_limit(self.feature_level >= LEVEL_5);
+    }
     /// See [`Outbox::take_burst`](crate::service::outbox::Outbox::take_burst).
     pub(crate) fn take_event_burst(&mut self) -> u64 {
         self.effects.get_mut().outbox.take_burst()
@@ -801,7 +807,7 @@ impl<S: Service> State<S> {
             self.sessions.restore_takeovers(reader)?;
         }
         self.verifier.restored(self.sequence, self.sessions.all_replies());
-        self.effects.get_mut().timers.use_raised_limits(self.feature_level >= LEVEL_4);
+        self.select_limits_of_effects();
         self.effects.get_mut().restore(reader)?;
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
@@ -906,7 +912,7 @@ impl<S: Service> State<S> {
     fn raise_level(&mut self, level: u64, generation: Generation) {
         let before = self.feature_level;
         self.feature_level = before.max(switched_level(level));
-        self.effects.get_mut().timers.use_raised_limits(self.feature_level >= LEVEL_4);
+        self.select_limits_of_effects();
         if before < OUTPUT_LEVEL && self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().start(self.sequence, generation);
         }

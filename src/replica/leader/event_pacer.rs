@@ -5,8 +5,10 @@
 //! leader must know before it appends a command that the queue will have room, and estimates this
 //! from the most events that a recent entry has emitted. It aims at a half-full queue, which leaves
 //! room for an entry that emits more. Without a recent estimate it assumes a moderate one, so that
-//! the first events after a pause are paced too.
+//! the first events after a pause are paced too. From feature level 5 the queue is large enough to
+//! absorb the very first events, so a service that has never emitted is not held back.
 
+use crate::limits::RAISED_EVENTS_MAX;
 use crate::types::Nanos;
 
 /// A consumer that acknowledges nothing for this long no longer holds commands back, ns.
@@ -78,9 +80,11 @@ impl EventPacer {
         let may_emit = load.last > 0 || load.applied < SLOW_START_ENTRIES;
         let room = burst.max(load.capacity / 2).saturating_sub(load.last - load.cursor);
         self.largest_burst = self.largest_burst.max(burst);
+        let is_raised = load.capacity >= RAISED_EVENTS_MAX as u64;
         match room.checked_div(burst) {
             Some(window) => window,
             None if may_emit && seen < SLOW_START_ENTRIES => FIRST_WINDOW + seen,
+            None if load.has_consumer && load.last == 0 && is_raised => load.capacity,
             None if load.has_consumer => {
                 room / self.largest_burst.clamp(ASSUMED_BURST.0, ASSUMED_BURST.1)
             }
@@ -132,6 +136,24 @@ mod tests {
         for (epochs, budget) in [(1, 64), (2, 128), (3, 128)] {
             assert_eq!(pacer.budget(Nanos(0), &idle(6000 + epochs * EPOCH_ENTRIES)), budget);
         }
+    }
+
+    #[test]
+    fn with_the_raised_queue_only_a_service_that_has_emitted_is_held_back() {
+        let capacity = RAISED_EVENTS_MAX as u64;
+        let quiet = |last, applied| EventLoad {
+            capacity,
+            last,
+            cursor: last,
+            taken: last,
+            has_consumer: true,
+            burst: 0,
+            applied,
+            appended: applied,
+        };
+        let mut pacer = EventPacer::default();
+        assert_eq!(pacer.budget(Nanos(0), &quiet(0, 5000)), capacity);
+        assert_eq!(pacer.budget(Nanos(0), &quiet(1, 9000)), capacity / 8);
     }
 
     #[test]

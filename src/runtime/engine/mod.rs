@@ -452,7 +452,7 @@ impl<E: Environment> Engine<E> {
     /// The leader delivers them in order and at least once. Acknowledge them with
     /// [`EventReceiver::taken_through`]; the next leader delivers unacknowledged events again. The leader
     /// takes commands only as fast as events are acknowledged. If none is for a second, it continues,
-    /// and rejects a command that would exceed 4,096 unacknowledged events.
+    /// and rejects a command that would exceed 65,536 unacknowledged events.
     #[must_use]
     pub fn service_events(&self) -> EventReceiver {
         self.service_events.clone()

@@ -13,7 +13,6 @@ use crate::group::ports::Ports;
 use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
 use quorate::client::Outcome;
-use quorate::limits::EVENTS_MAX;
 use quorate::link::EventReceiver;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
 use quorate::runtime::{ConnectOptions, EngineBuilder, ExecuteError, UdpClient};
@@ -110,11 +109,12 @@ fn events_that_were_not_taken_and_a_timer_survive_a_restart() {
 
 #[test]
 fn without_anybody_to_take_events_a_command_that_emits_is_rejected_by_name() {
+    const EVENTS_MAX: usize = 65_536;
     let folder = Folder::new();
     let engine = folder.open();
-    let batch: Vec<Vec<u8>> = (0..64).map(|number| say(&number.to_string())).collect();
+    let batch: Vec<Vec<u8>> = (0..1024).map(|number| say(&number.to_string())).collect();
     let batch: Vec<&[u8]> = batch.iter().map(Vec::as_slice).collect();
-    for _ in 0..EVENTS_MAX / 64 {
+    for _ in 0..EVENTS_MAX / 1024 {
         engine.execute_batch(&batch, PATIENCE).unwrap();
     }
     match engine.execute(&say("one too many"), PATIENCE).unwrap_err() {
