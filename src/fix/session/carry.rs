@@ -126,7 +126,6 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn weigh_logon(&mut self, logon: Message<'_>) {
         let (name, now) = (self.name, self.cx.time);
         let round = self.cx.last_published(StreamName::private(name)) + 1;
-        let sent = self.party().sent;
         let unconfirmed = &mut self.service.sessions().unconfirmed;
         let Some(&ledger) = unconfirmed.ledger(name) else { return };
         let logon_at = logon.time(tag::SENDING_TIME);
@@ -140,7 +139,7 @@ impl<A: Application> Turn<'_, '_, A> {
             unconfirmed.confirm(name, next);
         }
         unconfirmed.update(name, |ledger| {
-            (ledger.phase, ledger.round, ledger.sent_before_logon) = (Phase::Open, round, sent);
+            (ledger.phase, ledger.round) = (Phase::Open, round);
             ledger.may_have_missed_reset = is_in_doubt;
             ledger.logon_at = logon_at.max(ledger.logon_at);
         });

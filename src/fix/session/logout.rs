@@ -49,7 +49,7 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().unconfirmed.ledger(self.name).map(|ledger| ledger.phase)
     }
 
-    pub(super) fn set_phase(&mut self, phase: Phase) {
+    fn set_phase(&mut self, phase: Phase) {
         self.service.sessions().unconfirmed.update(self.name, |ledger| ledger.phase = phase);
     }
 
@@ -61,7 +61,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 // The Logout that follows proves nothing. It may be the counterparty's own, which has
                 // crossed ours, and engines also confirm a Logout that arrives after a gap.
                 self.service.sessions().ask_for_confirmation(self.cx, self.name);
-                self.send(Outgoing::new("5").field(tag::TEXT, &text));
+                self.send_logout(Some(&text));
                 self.begin_ending(
                     Ending { since: self.cx.time, has_sent: true, theirs: None },
                     text,
@@ -75,21 +75,24 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Sends a Logout and ends the connection, because its messages can no longer be handled.
     pub(super) fn abort(&mut self, text: impl FieldValue) {
         if !self.phase().is_some_and(Phase::has_sent_logout) {
-            self.send(Outgoing::new("5").field(tag::TEXT, &text));
-            self.doubt_earlier_connections();
+            self.send_logout(Some(&text));
         }
         self.close(text);
     }
 
-    pub(super) fn doubt_earlier_connections(&mut self) {
-        let sent = self.party().sent;
-        self.service.sessions().unconfirmed.doubt_earlier_connections(self.name, sent);
+    /// Sends a Logout, and records that the counterparty may count it as a missing message.
+    pub(super) fn send_logout(&mut self, text: Option<impl FieldValue>) {
+        self.send(Outgoing::new("5").field(tag::TEXT, text));
+        if !is_planted::<A>(PlantedBug::ForgetLogout) {
+            let number = Some(self.party().sent);
+            self.service.sessions().unconfirmed.update(self.name, |ledger| ledger.logout = number);
+        }
     }
 
     /// Ends the connection without further waiting. A Logout of the counterparty is still answered.
     pub(super) fn disconnect(&mut self, reason: impl FieldValue) {
         if matches!(self.phase(), Some(Phase::Ending(Ending { has_sent: false, .. }))) {
-            self.send(&Outgoing::new("5"));
+            self.send_logout(None::<&str>);
         }
         self.close(reason);
     }
@@ -126,7 +129,7 @@ impl<A: Application> Turn<'_, '_, A> {
             }
         }
         if !phase.is_some_and(Phase::has_sent_logout) {
-            self.send(&Outgoing::new("5"));
+            self.send_logout(None::<&str>);
         }
         self.close(reason);
     }

@@ -80,6 +80,7 @@ pub enum PlantedBug {
     IgnoreMissedReset,
     IgnoreEvidence,
     HideLoss,
+    ForgetLogout,
 }
 
 fn is_planted<A: Application>(bug: PlantedBug) -> bool {

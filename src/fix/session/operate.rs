@@ -11,7 +11,7 @@ use super::{Application, BusinessReject, Sessions};
 use crate::fix::input::{Input, Request};
 use crate::fix::throttle::Class;
 use crate::fix::value::{Buffer, to_buffer};
-use crate::fix::{self, Outgoing, tag};
+use crate::fix::{self, tag};
 use crate::service::fix_acceptor::{Action, Ending, FixAcceptor, Operation, Row, Who};
 use crate::service::{Context, IdentityName};
 use crate::typed::{Cx, Message};
@@ -65,7 +65,7 @@ impl<A: Application> FixAcceptor for A {
             turn.record(operation);
             turn.change_control(|control| control.ending = Ending::Failed(rejection.0));
             if turn.is_suspended() && turn.party().connection.is_some() {
-                turn.send(Outgoing::new("5").field(tag::TEXT, SUSPENDED));
+                turn.send_logout(Some(SUSPENDED));
                 turn.detach(SUSPENDED);
             }
         });

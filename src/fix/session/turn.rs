@@ -2,7 +2,7 @@
 
 use core::ops::RangeInclusive;
 
-use super::logout::Phase;
+use super::unconfirmed::Ledger;
 use super::{Application, BusinessReject, Party, publish};
 use crate::fix::input::{Fault, Reason, THROTTLED};
 use crate::fix::record::Instruction;
@@ -105,10 +105,7 @@ impl<A: Application> Turn<'_, '_, A> {
         publish(self.cx, self.name, &close);
         self.service.sessions().owners.remove(&connection.session);
         self.update(|party| party.connection = None);
-        if self.phase().is_some_and(Phase::has_sent_logout) {
-            self.doubt_earlier_connections();
-        }
-        self.set_phase(Phase::Closed);
+        self.service.sessions().unconfirmed.update(self.name, Ledger::end_connection);
         self.forget_gap();
         connection.cancels_orders
     }

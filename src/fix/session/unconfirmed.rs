@@ -54,8 +54,11 @@ pub(super) struct Ledger {
     /// The first and last message that only a resend can deliver. They were stored without a
     /// connection, or a Logout may have made the counterparty skip them.
     missed: Option<(u64, u64)>,
-    /// The last message before the answer to the latest accepted Logon.
-    pub(super) sent_before_logon: u64,
+    /// The number of the Logout that the venue has sent on the current connection.
+    pub(super) logout: Option<u64>,
+    /// How many connections have ended with a Logout of the venue since the counterparty last showed
+    /// which message it expects, and the number of the last such Logout.
+    past_logouts: (u64, u64),
     /// The counterparty has not shown that its numbers agree with ours since the last reset.
     pub(super) may_have_missed_reset: bool,
     /// The latest `SendingTime` of an accepted Logon.
@@ -205,6 +208,7 @@ impl Unconfirmed {
 
     /// Takes evidence for all messages before `next`. It cannot cover one that was never transmitted.
     pub(super) fn confirm(&mut self, name: IdentityName, next: u64) {
+        self.doubt_skipped(name, next);
         let Some(&Ledger { missed, must_carry: false, .. }) = self.ledger(name) else { return };
         let (mut from, mut copies, mut bytes) = (0, 0, 0);
         while let Some(number) = self.next_copy(name, from).filter(|&number| number < next) {
@@ -229,43 +233,54 @@ impl Unconfirmed {
                 self.displaced.update(&name, |range| (range.first, range.first_id) = (next, None));
             }
         }
+        if let Some(mut notices) = self.notices.remove(&name) {
+            let is_missed = |number| missed.is_some_and(|it| (it.0..=it.1).contains(&number));
+            notices.retain(|it| it.number.is_none_or(|number| number >= next || is_missed(number)));
+            self.set_notices(name, notices);
+        }
         if missed.is_some_and(|(_, last)| last < next) && !self.has_any_before(name, next) {
             self.update(name, |ledger| ledger.missed = None);
-        }
-        if let Some(mut notices) = self.notices.remove(&name) {
-            notices.retain(|notice| notice.number.is_none_or(|number| number >= next));
-            self.set_notices(name, notices);
         }
     }
 
     /// Whether an application message before `next` is still unconfirmed.
     pub(super) fn has_any_before(&self, name: IdentityName, next: u64) -> bool {
-        self.oldest(name).is_some_and(|number| number < next)
+        self.oldest_from(name, 0).is_some_and(|number| number < next)
     }
 
-    fn oldest(&self, name: IdentityName) -> Option<u64> {
-        let displaced = self.displaced.get(&name).map(|range| range.first);
-        self.next_copy(name, 0).into_iter().chain(displaced).min()
+    /// The first unconfirmed application message whose number is at least `from`.
+    fn oldest_from(&self, name: IdentityName, from: u64) -> Option<u64> {
+        let displaced = self.displaced.get(&name).filter(|range| range.last >= from);
+        let notices = self.notices.get(&name).into_iter().flatten().filter_map(|it| it.number);
+        let others = displaced.map(|range| range.first.max(from)).into_iter().chain(notices);
+        others.filter(|&number| number >= from).chain(self.next_copy(name, from)).min()
     }
 
-    /// The venue has ended a connection with its own Logout, after `sent` messages. QuickFIX counts a
-    /// Logout as the message that it expects, which may be a report that an earlier connection lost.
-    pub(super) fn doubt_earlier_connections(&mut self, name: IdentityName, sent: u64) {
-        let Some(ledger) = self.ledger(name).filter(|ledger| !ledger.must_carry) else { return };
-        let last = if ledger.phase == Phase::Closed { sent } else { ledger.sent_before_logon };
-        if let Some(first) = self.oldest(name).filter(|&first| first <= last) {
-            self.update(name, |ledger| ledger.miss(first, last));
-        }
+    /// The counterparty has shown that it expects message `next`.
+    ///
+    /// QuickFIX counts any Logout as the message that it expects, even during a gap. So if it is still
+    /// behind the venue's last Logout, each Logout may have taken the place of one message before `next`.
+    fn doubt_skipped(&mut self, name: IdentityName, next: u64) {
+        let Some(&Ledger { past_logouts: (count @ 1.., last), must_carry, .. }) = self.ledger(name)
+        else {
+            return;
+        };
+        let first = self.oldest_from(name, next.saturating_sub(count));
+        self.update(name, |ledger| {
+            ledger.past_logouts = (0, 0);
+            if let Some(first) = first.filter(|&first| first < next && next <= last && !must_carry)
+            {
+                ledger.miss(first, next - 1);
+            }
+        });
     }
 
     /// A gateway has been told to resend the messages from `first` to `last`.
     pub(super) fn resent(&mut self, name: IdentityName, first: u64, last: u64, round: u64) {
+        self.doubt_skipped(name, first);
         self.update(name, |ledger| {
             ledger.round = round;
-            if ledger.phase.has_sent_logout() {
-                // The resend follows the Logout, which QuickFIX counts as message `first`.
-                ledger.miss(first, first);
-            } else if let Some((start, end)) = ledger.missed {
+            if let Some((start, end)) = ledger.missed {
                 if (first..=last).contains(&start) {
                     ledger.missed = (last < end).then_some((last + 1, end));
                 } else if (first..=last).contains(&end) {
@@ -285,6 +300,7 @@ impl Unconfirmed {
         });
         self.update(name, |ledger| {
             (ledger.must_carry, ledger.missed, ledger.round) = (true, None, 0);
+            (ledger.logout, ledger.past_logouts) = (None, (0, 0));
         });
     }
 
@@ -334,6 +350,13 @@ impl Unconfirmed {
 }
 
 impl Ledger {
+    pub(super) fn end_connection(&mut self) {
+        self.phase = Phase::Closed;
+        if let Some(number) = self.logout.take() {
+            self.past_logouts = (self.past_logouts.0 + 1, number);
+        }
+    }
+
     fn miss(&mut self, first: u64, last: u64) {
         let (start, end) = self.missed.unwrap_or((first, last));
         self.missed = Some((start.min(first), end.max(last)));

@@ -123,6 +123,7 @@ fn checker_finds_planted_bugs() {
         simulate!(Some(PlantedBug::TrustLogout)),
         simulate!(Some(PlantedBug::IgnoreMissedReset)),
         simulate!(Some(PlantedBug::HideLoss)),
+        simulate!(Some(PlantedBug::ForgetLogout)),
         simulate!(Some(PlantedBug::IgnoreEvidence)),
     ] {
         // A bug can have both effects, and the run ends at the first.

@@ -36,6 +36,8 @@ pub(super) struct Peer {
     needs_reset: bool,
     /// Sends `NextExpectedMsgSeqNum` and `LastMsgSeqNumProcessed`.
     pub(super) states_numbers: bool,
+    /// Counts a Logout as the message that it expects, even during a gap.
+    pub(super) miscounts_logouts: bool,
     pub(super) output: Vec<Text>,
     pub(super) reports: BTreeSet<u64>,
     pub(super) news: BTreeSet<String>,
@@ -79,7 +81,8 @@ impl Peer {
     pub(super) fn receive(&mut self, message: Text) {
         let (number, expected) = (message.number("34"), self.received + 1);
         if message.kind() == "5" {
-            self.received += u64::from(number == expected);
+            self.received +=
+                u64::from(number == expected || number > expected && self.miscounts_logouts);
             self.needs_reset |= message.get("58").is_some_and(|text| text.contains("too low"));
             self.log_out();
             self.has_closed = true;

@@ -71,6 +71,7 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
         let (mut rng, mut cluster) = (Rng::new(seed), Harness::new(D::default()));
         let mut peer = Peer::default();
         peer.states_numbers = rng.one_in(4);
+        peer.miscounts_logouts = seed.is_multiple_of(2);
         Self {
             operator: cluster.open(Some("operator")),
             cluster,

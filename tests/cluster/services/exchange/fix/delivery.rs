@@ -173,6 +173,18 @@ fn report_that_an_engine_skips_because_of_a_logout_is_sent_again() {
 }
 
 #[test]
+fn report_is_sent_again_if_the_answer_to_a_logout_may_have_taken_its_place() {
+    // The report is message 2, and the answer is message 3.
+    for (expected, repeated) in [(2, &[][..]), (3, &["97=Y|17=1"][..]), (4, &[][..])] {
+        let mut alice = Alice::with_report();
+        alice.send("5", 3, "", &["35=5|34=3", "#close*"]);
+        alice.send("A", 4, LOGON, &["#open*", "35=A|34=4"]);
+        alice.send("2", 5, &format!("7={expected}|16=0"), &["#resend*"]);
+        alice.send("0", 6, "369=4", repeated);
+    }
+}
+
+#[test]
 fn report_of_an_earlier_connection_is_sent_again_if_a_logout_may_have_taken_its_place() {
     let interruptions: [fn(&mut Alice); 3] = [
         |alice| drop(alice.send("A", 4, "98=0|108=9999", &["#open*", "35=5", "#close*"])),
