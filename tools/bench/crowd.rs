@@ -1,6 +1,7 @@
 //! A closed-loop load generator: many sessions on one thread, which take turns at being active.
 
 mod gateway;
+mod script;
 mod sockets;
 
 use std::collections::VecDeque;
@@ -9,16 +10,18 @@ use std::thread;
 use std::time::Duration;
 
 use quorate::cli::failure::Failure;
-use quorate::client::{Answer, Outcome, Refusal};
+use quorate::client::{Outcome, Refusal};
 use quorate::frame::levels::GATEWAY_LEVEL;
 use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::limits::SESSION_IN_FLIGHT_MAX;
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
+use quorate::service::Rejection;
 use quorate::types::{ClientSequence, Nanos};
 
 use self::gateway::SharedChannel;
+pub(crate) use self::script::Script;
 use self::sockets::Sockets;
 use crate::commit::failed;
 use crate::distribution::Distribution;
@@ -61,7 +64,7 @@ pub(crate) fn deep(payload: usize, active: usize) -> usize {
 /// Open sessions, however they reach the cluster.
 trait Sessions {
     /// Times the replies that have arrived, and refills the active sessions. Returns the amount of work done.
-    fn turn(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure>;
+    fn turn(&mut self, script: &mut Script, times: &mut Distribution) -> Result<usize, Failure>;
     /// Stops refilling. Returns whether all commands are answered.
     fn wind_down(&mut self) -> bool;
     /// Datagrams sent and received so far.
@@ -70,8 +73,8 @@ trait Sessions {
 
 pub(crate) struct Crowd {
     sessions: Box<dyn Sessions>,
-    /// What every session sends, and expects back.
-    pub(crate) command: Vec<u8>,
+    /// What the sessions send, and expect back. At first it is filler for the echo service.
+    pub(crate) script: Script,
 }
 
 impl Crowd {
@@ -81,17 +84,36 @@ impl Crowd {
         load: Workload,
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
-        let until = SystemClock.now().plus(PATIENCE_NS);
-        while !has_final_level(node) {
-            keep_waiting(until, stop, || "the cluster did not reach its feature level".to_owned())?;
-            thread::sleep(Duration::from_millis(5));
-        }
+        wait_for_final_level(node, stop)?;
         let sessions: Box<dyn Sessions> = if load.gateway {
             Box::new(SharedChannel::open(node, load, stop)?)
         } else {
             Box::new(Sockets::open(node, load, stop)?)
         };
-        Ok(Self { sessions, command: (0..load.payload).map(|place| (place % 251) as u8).collect() })
+        let filler = (0..load.payload).map(|place| (place % 251) as u8).collect();
+        Ok(Self { sessions, script: Script::echoed(filler) })
+    }
+
+    /// Sends each command once, in order, and waits until all are applied.
+    pub(crate) fn send_once(
+        node: &Settings,
+        commands: &[Vec<u8>],
+        stop: &AtomicBool,
+    ) -> Result<(), Failure> {
+        let in_flight = SESSION_IN_FLIGHT_MAX;
+        let load = Workload { payload: 0, sessions: 1, active: 1, in_flight, gateway: false };
+        let mut crowd = Self::open(node, load, stop)?;
+        crowd.script = Script::once(commands.to_vec());
+        let (mut answered, mut until) = (0, SystemClock.now().plus(PATIENCE_NS));
+        while answered < commands.len() as u64 {
+            keep_waiting(until, stop, || format!("only {answered} commands were answered"))?;
+            let count = crowd.send_for(Nanos::MILLISECOND, stop)?.count();
+            if count > 0 {
+                answered += count;
+                until = SystemClock.now().plus(PATIENCE_NS);
+            }
+        }
+        Ok(())
     }
 
     /// Sends for `ns` nanoseconds, or until the first reply if that is later. Returns the latencies of all replies.
@@ -100,7 +122,7 @@ impl Crowd {
         let end =
             |times: &Distribution| until.plus(if times.count() == 0 { OVERTIME_NS } else { 0 });
         while SystemClock.now() < end(&times) && !stop.load(Ordering::Relaxed) {
-            if self.sessions.turn(&self.command, &mut times)? == 0 {
+            if self.sessions.turn(&mut self.script, &mut times)? == 0 {
                 thread::yield_now();
             }
         }
@@ -121,6 +143,16 @@ impl Crowd {
     pub(crate) fn datagrams(&self) -> u64 {
         self.sessions.datagrams()
     }
+}
+
+/// Waits until the cluster of `node` accepts runs.
+pub(crate) fn wait_for_final_level(node: &Settings, stop: &AtomicBool) -> Result<(), Failure> {
+    let until = SystemClock.now().plus(PATIENCE_NS);
+    while !has_final_level(node) {
+        keep_waiting(until, stop, || "the cluster did not reach its feature level".to_owned())?;
+        thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
 }
 
 /// A new cluster raises its feature level after the first election. Another release (`--program`) may never reach ours.
@@ -147,13 +179,12 @@ fn datagrams(network: &UdpNetwork) -> u64 {
     counters.datagrams_sent + counters.datagrams_received
 }
 
-#[inline]
-fn is_echo(answer: &Answer<'_>, command: &[u8]) -> bool {
-    answer.outcome == Outcome::Applied && answer.reply == command
-}
-
 fn wrong_reply(outcome: Outcome) -> Failure {
-    failed(format!("a command failed or got the wrong reply (outcome {outcome:?})"))
+    failed(match outcome {
+        Outcome::Applied => "a command got the wrong reply".to_owned(),
+        Outcome::Rejected { code } => format!("a command was {}", Rejection(code)),
+        _ => format!("a command failed (outcome {outcome:?})"),
+    })
 }
 
 /// A session's unanswered commands, by batch: when it was sent, and how many remain. Timing whole batches keeps the

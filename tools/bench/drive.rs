@@ -1,9 +1,9 @@
 //! `drive`: an open-loop load on a cluster that is already running, reached through a client file.
 
-mod commands;
-mod generator;
-mod measured;
-mod tally;
+pub(crate) mod commands;
+pub(crate) mod generator;
+pub(crate) mod measured;
+pub(crate) mod tally;
 
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,9 +26,9 @@ use crate::report::{Validity, heading};
 use crate::settings::{RATE_MAX, distinct, seconds, within};
 
 /// Most rates in one run, which keeps all their histograms.
-const RATES_MAX: u64 = 32;
+pub(crate) const RATES_MAX: u64 = 32;
 /// Most sessions. One thread polls all their sockets.
-const SESSIONS_MAX: u64 = 256;
+pub(crate) const SESSIONS_MAX: u64 = 256;
 
 #[derive(Clone, Debug, clap::Args)]
 #[command(after_help = "\
@@ -71,7 +71,7 @@ pub(crate) struct DriveArgs {
 
 /// Runs the subcommand. Returns whether the run is valid.
 pub(crate) fn run(args: &DriveArgs, stop: &AtomicBool) -> Result<bool, Failure> {
-    let (paces, config, commands) = (args.paces()?, args.config()?, args.commands.load()?);
+    let (paces, config, commands) = (args.paces()?, args.config()?, args.commands.load(None)?);
     args.output.prepare()?;
     let environment = Environment::read();
     let DriveArgs { sessions, seconds, .. } = *args;

@@ -161,6 +161,7 @@ impl FailoverArgs {
         Ok(GroupSettings {
             program: self.program.clone().map_or_else(program_beside, Ok)?,
             node_program: None,
+            service: Some("echo".to_owned()),
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
             nodes: self.nodes,
             hosts: self.hosts.as_ref().map(|name| Hosts::existing(name, self.nodes)),

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::fs::{self, File};
+use std::net::{Ipv4Addr, TcpListener};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -47,6 +48,8 @@ pub(crate) struct GroupSettings {
     pub(crate) program: PathBuf,
     /// The program that runs the nodes, if it is not `program`.
     pub(crate) node_program: Option<PathBuf>,
+    /// The built-in service; with `None`, the program runs its own or its default.
+    pub(crate) service: Option<String>,
     /// Parent directory of the temporary data directories.
     pub(crate) dir: PathBuf,
     pub(crate) nodes: usize,
@@ -206,6 +209,15 @@ pub(crate) fn program_beside() -> Result<PathBuf, Failure> {
     Err(Failure::usage(text))
 }
 
+/// The entry of [`GroupSettings::each`] that lets every node serve subscribers on a free port.
+pub(crate) fn output_addresses(nodes: usize) -> Result<(&'static str, Vec<String>), Failure> {
+    let listeners: Vec<_> =
+        (0..nodes).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0))).collect();
+    let addresses = listeners.into_iter().map(|one| Ok(one?.local_addr()?.to_string()));
+    let addresses: std::io::Result<_> = addresses.collect();
+    Ok(("output.listen", addresses.map_err(Failure::host("finding a port"))?))
+}
+
 /// The process of [`BECOME`]. Returns only on failure.
 pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
     let [program, arguments @ ..] = &args.command[..] else {
@@ -227,7 +239,10 @@ pub(crate) fn run_become(args: &BecomeArgs) -> Failure {
 fn found(settings: &GroupSettings, dir: &Path) -> Result<(), Failure> {
     let [leader, follower] = &settings.durability;
     let mut command = launcher::command(&settings.program);
-    command.args(["init", "--service", "echo"]);
+    command.arg("init");
+    if let Some(service) = &settings.service {
+        command.args(["--service", service]);
+    }
     match &settings.hosts {
         Some(hosts) => {
             let list = dir.join("members.csv");

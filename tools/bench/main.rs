@@ -64,6 +64,7 @@ mod rounds;
 mod run_file;
 mod schedule;
 mod scratch;
+mod service;
 mod settings;
 mod shared_memory;
 mod soak;
@@ -91,6 +92,7 @@ use journal::JournalArgs;
 use page::ReportArgs;
 use ping_pong::StreamArgs;
 use publish::PublishArgs;
+use service::ServiceArgs;
 use settings::{LoadArgs, RttArgs};
 use soak::SoakArgs;
 use sustain::SustainArgs;
@@ -100,7 +102,7 @@ use tag::TagArgs;
 const GROUPS: Groups = &[
     ("Check the host", &["doctor", "jitter", "clock", "floor"]),
     ("Measure a cluster", &["rtt", "sweep", "capacity", "sustain", "publish", "failover", "soak"]),
-    ("Measure your deployment", &["drive"]),
+    ("Measure your service or deployment", &["service", "drive"]),
     ("Measure a component", &["stream", "flood", "journal", "tag"]),
     ("Analyse saved runs", &["compare", "report"]),
     ("Shell and manual", &["completions", "man"]),
@@ -142,6 +144,10 @@ Examples:
     Sustain(SustainArgs),
     /// Measure output streams: the cost of publishing, live latency and replay speed
     Publish(PublishArgs),
+    /// Measure your own service in a temporary cluster with default settings
+    ///
+    /// Each load runs in a new cluster: first the full rate, then each of `--rates`.
+    Service(ServiceArgs),
     /// Send commands to a running cluster at fixed rates, and measure their latency
     ///
     /// The cluster applies the commands and keeps them in its log.
@@ -206,6 +212,7 @@ fn run(verb: &Verb) -> Outcome {
         Verb::Capacity(args) => capacity::run(args, &*stop_on_signal()?),
         Verb::Sustain(args) => sustain::run(args, &*stop_on_signal()?),
         Verb::Publish(args) => publish::run(args, &*stop_on_signal()?),
+        Verb::Service(args) => service::run(args, &*stop_on_signal()?),
         Verb::Drive(args) => drive::run(args, &*stop_on_signal()?),
         Verb::Failover(args) => failover::run(args, &*stop_on_signal()?),
         Verb::Soak(args) => soak::run(args, &*stop_on_signal()?),

@@ -5,7 +5,6 @@ mod live;
 mod replay;
 pub(crate) mod service;
 
-use std::net::{Ipv4Addr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -19,11 +18,11 @@ use serde_json::{Map, json};
 
 use self::service::{MESSAGE_BYTES, STREAM, command};
 use crate::commit::failed;
-use crate::crowd::{Crowd, Workload};
+use crate::crowd::{Crowd, Script, Workload};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::faults::settings_of;
-use crate::group::{Group, GroupSettings};
+use crate::group::{Group, GroupSettings, output_addresses};
 use crate::output::{Recorded, Round, When};
 use crate::report::{Validity, figures_text};
 use crate::rounds::Plan;
@@ -135,14 +134,10 @@ impl Cluster {
         work: impl FnOnce(&Self) -> Result<T, Failure>,
     ) -> Result<T, Failure> {
         let this = std::env::current_exe().map_err(Failure::host("finding this program"))?;
-        let listeners = (0..settings.nodes).map(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-        let listeners: Vec<_> = listeners.collect();
-        let addresses = listeners.into_iter().map(|one| Ok(one?.local_addr()?.to_string()));
-        let addresses: std::io::Result<Vec<_>> = addresses.collect();
         let mut group = Group::start(&GroupSettings {
             node_program: Some(this),
             also: vec![("snapshot.interval_bytes", "0".to_owned())],
-            each: vec![("output.listen", addresses.map_err(Failure::host("finding a port"))?)],
+            each: vec![output_addresses(settings.nodes)?],
             ..settings.clone()
         })?;
         let result = work(&Self { nodes: settings_of(&group, settings.nodes)? });
@@ -159,7 +154,7 @@ impl Cluster {
     ) -> Result<(f64, u64), Failure> {
         let command = command(publishes).to_vec();
         let mut crowd = Crowd::open(&self.nodes[0], Workload::saturating(command.len()), stop)?;
-        crowd.command = command;
+        crowd.script = Script::echoed(command);
         crowd.send_for(plan.warm_up_ns, stop)?;
         let begin = Instant::now();
         let commands = crowd.send_for(plan.measure_ns, stop)?.count();

@@ -115,6 +115,7 @@ impl GroupArgs {
             hosts: None,
             program: self.program.clone().map_or_else(program_beside, Ok)?,
             node_program: None,
+            service: Some("echo".to_owned()),
             dir: self.dir.clone().unwrap_or_else(std::env::temp_dir),
             nodes,
             transport: self.transport.clone(),

@@ -2,6 +2,9 @@
 #![cfg(feature = "io")]
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
+#[path = "../../cluster/services/example.rs"]
+#[allow(dead_code)] // only the programs' paths are needed here
+mod example;
 #[path = "../../support/group.rs"]
 mod group;
 #[path = "../../support/log_files/program.rs"]
@@ -20,6 +23,7 @@ mod processes;
 mod publish;
 mod rtt;
 mod runs;
+mod service;
 mod soak;
 mod stream;
 mod sweep;

@@ -157,6 +157,7 @@ const QUICK: &[(&str, &str)] = &[
     ("journal", "--rounds 1"),
     ("publish", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("rtt", "--rounds 1 --seconds 0.1 --warm-up-ms 20"),
+    ("service", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("soak", "--minutes 0.04 --interval 1 --kinds calm"),
     ("stream", "--rounds 1 --seconds 0.05 --warm-up-ms 10"),
     ("sustain", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1 --long-seconds 1"),
@@ -172,6 +173,7 @@ fn every_subcommand_has_two_working_examples() {
     let group = crate::group::Group::start(1, "echo", &[]);
     fs::write(folder.path().join("client.toml"), crate::drive::client_file(&group)).unwrap();
     fs::write(folder.path().join("commands.hex"), "6869\n").unwrap();
+    crate::service::prepare(folder.path());
     let help = out(&shell(folder.path(), "quorate-bench --help"));
     let verbs = help.lines().skip_while(|line| !line.starts_with("Usage:"));
     let verbs = verbs.take_while(|line| *line != "Options:");

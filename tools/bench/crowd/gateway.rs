@@ -12,7 +12,7 @@ use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
 
 use super::{
-    Batches, PATIENCE_NS, Sessions, Workload, datagrams, is_echo, keep_waiting, wrong_reply,
+    Batches, PATIENCE_NS, Script, Sessions, Workload, datagrams, keep_waiting, wrong_reply,
 };
 use crate::commit::failed;
 use crate::distribution::Distribution;
@@ -72,11 +72,11 @@ impl SharedChannel {
 }
 
 impl Sessions for SharedChannel {
-    fn turn(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
+    fn turn(&mut self, script: &mut Script, times: &mut Distribution) -> Result<usize, Failure> {
         let Self { host: UdpGateway { gateway, .. }, all, in_flight, ready, waiting } = self;
         let mut result = Ok(());
         let work = gateway.poll(SystemClock.now(), |key, event| match event {
-            SessionEvent::Answer(answer) if is_echo(&answer, command) => {
+            SessionEvent::Answer(answer) if script.accepts(&answer) => {
                 let answers = &mut all[key.index()].answers;
                 if *answers == 0 {
                     ready.push(key.index());
@@ -100,7 +100,7 @@ impl Sessions for SharedChannel {
             }
             let Member { key, sent, .. } = &mut all[*number];
             let room = in_flight.saturating_sub(gateway.unanswered(*key));
-            sent.fill(now, room, || gateway.send(*key, command))?;
+            sent.fill(now, room, || script.send(|command| gateway.send(*key, command)))?;
         }
         ready.retain(|number| all[*number].sent.is_empty());
         gateway.flush(now);

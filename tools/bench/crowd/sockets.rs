@@ -12,7 +12,7 @@ use quorate::runtime::config::Settings;
 use quorate::types::Nanos;
 
 use super::{
-    Batches, PATIENCE_NS, Sessions, Workload, datagrams, is_echo, keep_waiting, wrong_reply,
+    Batches, PATIENCE_NS, Script, Sessions, Workload, datagrams, keep_waiting, wrong_reply,
 };
 use crate::commit::connect;
 use crate::distribution::Distribution;
@@ -73,11 +73,11 @@ impl Sockets {
     fn serve(
         &mut self,
         place: usize,
-        command: &[u8],
+        script: &mut Script,
         times: &mut Distribution,
     ) -> Result<usize, Failure> {
         let mut number = self.active[place];
-        let work = self.all[number].receive(command, times)?;
+        let work = self.all[number].receive(script, times)?;
         if let Some(&next) = self.waiting.front() {
             if !self.all[number].sent.is_empty() {
                 return Ok(work);
@@ -87,21 +87,21 @@ impl Sockets {
             self.waiting.push_back(number);
             (self.active[place], number) = (next, next);
         }
-        self.all[number].send(command, self.each)?;
+        self.all[number].send(script, self.each)?;
         Ok(work)
     }
 }
 
 impl Sessions for Sockets {
-    fn turn(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
+    fn turn(&mut self, script: &mut Script, times: &mut Distribution) -> Result<usize, Failure> {
         let mut work = 0;
         for place in 0..self.active.len() {
-            work += self.serve(place, command, times)?;
+            work += self.serve(place, script, times)?;
         }
         let now = SystemClock.now();
         while let Some(&(number, _)) = self.settling.front().filter(|(_, at)| now >= *at) {
             self.settling.pop_front();
-            self.all[number].receive(command, times)?;
+            self.all[number].receive(script, times)?;
         }
         Ok(work)
     }
@@ -117,11 +117,11 @@ impl Sessions for Sockets {
 }
 
 impl Member {
-    fn receive(&mut self, command: &[u8], times: &mut Distribution) -> Result<usize, Failure> {
+    fn receive(&mut self, script: &mut Script, times: &mut Distribution) -> Result<usize, Failure> {
         let (mut answers, mut wrong) = (0_usize, None);
         let work = self.client.poll(SystemClock.now(), |answer| {
             answers += 1;
-            if !is_echo(&answer, command) {
+            if !script.accepts(&answer) {
                 wrong = Some(answer.outcome);
             }
         });
@@ -129,9 +129,9 @@ impl Member {
         wrong.map_or(Ok(work), |outcome| Err(wrong_reply(outcome)))
     }
 
-    fn send(&mut self, command: &[u8], in_flight: usize) -> Result<(), Failure> {
+    fn send(&mut self, script: &mut Script, in_flight: usize) -> Result<(), Failure> {
         let (now, room) = (SystemClock.now(), in_flight.saturating_sub(self.client.unanswered()));
-        self.sent.fill(now, room, || self.client.send(command))?;
+        self.sent.fill(now, room, || script.send(|command| self.client.send(command)))?;
         self.client.flush(now);
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! The commands that `drive` sends: filler bytes, or the user's own from a file.
+//! The commands that `drive` and `service` send: filler bytes, or the user's own from a file.
 
 use std::error::Error;
 use std::fs::File;
@@ -9,6 +9,7 @@ use quorate::cli::failure::Failure;
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::service::built_in::book::text::encode_command;
 use quorate::text::{Lines, escape};
+use quorate::typed::Schema;
 
 use crate::settings::within;
 
@@ -16,7 +17,7 @@ use crate::settings::within;
 const INPUT_BYTES_MAX: usize = 1 << 30;
 
 #[derive(Clone, Debug, clap::Args)]
-pub(super) struct CommandArgs {
+pub(crate) struct CommandArgs {
     /// Send this many filler bytes as each command
     #[arg(long, default_value_t = 32, conflicts_with_all = ["payload_file", "input"])]
     payload: usize,
@@ -43,18 +44,32 @@ enum Format {
 }
 
 impl CommandArgs {
-    /// Returns at least one command.
-    pub(super) fn load(&self) -> Result<Vec<Vec<u8>>, Failure> {
-        let (path, commands) = match (&self.payload_file, &self.input) {
-            (Some(path), _) => (path, whole_file(path).map(|command| vec![command])),
-            (_, Some(path)) => (path, lines(path, self.format)),
+    /// Returns at least one command. With a `schema`, lines of text are JSON.
+    pub(crate) fn load(&self, schema: Option<&Schema>) -> Result<Vec<Vec<u8>>, Failure> {
+        match (&self.payload_file, &self.input) {
+            (Some(path), _) => {
+                whole_file(path).map(|one| vec![one]).map_err(|why| unusable(path, &*why))
+            }
+            (_, Some(path)) => self.load_lines(path, schema),
             (None, None) => {
                 within("--payload", self.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
-                return Ok(vec![(0..self.payload).map(|index| (index % 251) as u8).collect()]);
+                Ok(vec![(0..self.payload).map(|index| (index % 251) as u8).collect()])
             }
-        };
-        commands.map_err(|why| Failure::usage(format!("{}: {why}", escape::path(path))))
+        }
     }
+
+    /// Reads a file that has the format of `--input`.
+    pub(crate) fn load_lines(
+        &self,
+        path: &Path,
+        schema: Option<&Schema>,
+    ) -> Result<Vec<Vec<u8>>, Failure> {
+        lines(path, self.format, schema).map_err(|why| unusable(path, &*why))
+    }
+}
+
+fn unusable(path: &Path, why: &dyn Error) -> Failure {
+    Failure::usage(format!("{}: {why}", escape::path(path)))
 }
 
 fn whole_file(path: &Path) -> Result<Vec<u8>, Box<dyn Error>> {
@@ -64,12 +79,16 @@ fn whole_file(path: &Path) -> Result<Vec<u8>, Box<dyn Error>> {
     Ok(command)
 }
 
-fn lines(path: &Path, format: Format) -> Result<Vec<Vec<u8>>, Box<dyn Error>> {
+fn lines(
+    path: &Path,
+    format: Format,
+    schema: Option<&Schema>,
+) -> Result<Vec<Vec<u8>>, Box<dyn Error>> {
     // A byte takes up to two digits and a space.
     let mut lines = Lines::text(File::open(path)?, 3 * COMMAND_BYTES_MAX);
     let (mut commands, mut bytes) = (Vec::new(), 0);
     while let Some((number, line)) = lines.next_line()? {
-        let Some(command) = format.encode(number, line)? else { continue };
+        let Some(command) = format.encode(number, line, schema)? else { continue };
         check_length(&command).map_err(|why| format!("line {number}: {why}"))?;
         bytes += size_of::<Vec<u8>>() + command.len();
         if bytes > INPUT_BYTES_MAX {
@@ -87,12 +106,26 @@ fn check_length(command: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
+fn from_json(schema: &Schema, line: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
+    Ok(schema.encode(&schema.command, str::from_utf8(line)?)?)
+}
+
 impl Format {
     /// `None` for a line without a command.
-    fn encode(self, number: u64, line: &[u8]) -> Result<Option<Vec<u8>>, Box<dyn Error>> {
+    fn encode(
+        self,
+        number: u64,
+        line: &[u8],
+        schema: Option<&Schema>,
+    ) -> Result<Option<Vec<u8>>, Box<dyn Error>> {
         Ok(match self {
             _ if line.trim_ascii().is_empty() => None,
-            Self::Text => Some(line.to_vec()),
+            Self::Text => Some(match schema {
+                Some(schema) => {
+                    from_json(schema, line).map_err(|why| format!("line {number}: {why}"))?
+                }
+                None => line.to_vec(),
+            }),
             Self::Hex => {
                 let text = String::from_utf8_lossy(line);
                 let words = text.split_whitespace();

@@ -18,7 +18,7 @@ const CONNECT_STEP_NS: u64 = 100 * Nanos::MILLISECOND;
 const CLOSE_NS: u64 = Nanos::SECOND;
 
 /// Open sessions, which are closed on drop.
-pub(super) struct Generator {
+pub(crate) struct Generator {
     sessions: Vec<UdpClient>,
     commands: Vec<Vec<u8>>,
     /// Commands sent at earlier rates. The next rate continues the input from there.
@@ -29,7 +29,7 @@ pub(super) struct Generator {
 }
 
 impl Generator {
-    pub(super) fn connect(
+    pub(crate) fn connect(
         config: &ClientConfig,
         sessions: usize,
         commands: Vec<Vec<u8>>,
@@ -67,7 +67,7 @@ impl Generator {
     }
 
     /// Runs one rate. After an aborted one, commands may be in flight, so no other rate may follow.
-    pub(super) fn measure(&mut self, pace: Pace, stop: &AtomicBool) -> Result<Measured, Failure> {
+    pub(crate) fn measure(&mut self, pace: Pace, stop: &AtomicBool) -> Result<Measured, Failure> {
         let (mut tally, mut effort) = (Tally::new(pace, self.sessions.len()), Effort::default());
         let channels = self.channels();
         let begin = SystemTime::now() + Duration::from_nanos(pace.warm_up_ns);

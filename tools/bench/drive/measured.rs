@@ -43,7 +43,7 @@ impl Effort {
     }
 }
 
-pub(super) struct Measured {
+pub(crate) struct Measured {
     pub(super) tally: Tally,
     /// The end of the warm-up.
     pub(super) begin: SystemTime,
@@ -56,7 +56,7 @@ pub(super) struct Measured {
 
 impl Measured {
     /// The reasons why this result is invalid.
-    pub(super) fn faults(&self, allow_rejections: bool) -> Vec<String> {
+    pub(crate) fn faults(&self, allow_rejections: bool) -> Vec<String> {
         let Counts { rejected, unanswered, unsent, .. } = &self.tally.counts;
         let [busy, paused] = self.effort.percents();
         let mut faults = Vec::from_iter(self.aborted.clone());
@@ -100,7 +100,7 @@ impl Measured {
         self.tally.intervals.iter().map(Distribution::count).sum()
     }
 
-    fn rejected(&self) -> u64 {
+    pub(crate) fn rejected(&self) -> u64 {
         self.tally.counts.rejected.values().sum()
     }
 
@@ -113,11 +113,11 @@ impl Measured {
         self.effort.total_ns.clamp(1, self.tally.pace.measure_ns)
     }
 
-    fn per_second(&self) -> f64 {
+    pub(crate) fn per_second(&self) -> f64 {
         self.tally.replies as f64 * 1e9 / self.lasted_ns() as f64
     }
 
-    fn latencies(&self) -> Distribution {
+    pub(crate) fn latencies(&self) -> Distribution {
         Distribution::merged(&self.tally.intervals.iter().collect::<Vec<_>>())
     }
 

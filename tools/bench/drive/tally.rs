@@ -17,11 +17,11 @@ const ABANDONED_SAMPLES_MAX: u64 = 10_000;
 
 /// A fixed rate and its duration. The limits of the flags keep their product within `u64`.
 #[derive(Clone, Copy)]
-pub(super) struct Pace {
+pub(crate) struct Pace {
     /// Commands per second.
-    pub(super) rate: u64,
-    pub(super) warm_up_ns: u64,
-    pub(super) measure_ns: u64,
+    pub(crate) rate: u64,
+    pub(crate) warm_up_ns: u64,
+    pub(crate) measure_ns: u64,
 }
 
 impl Pace {

@@ -1,0 +1,68 @@
+//! `quorate-bench service` as a program.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::example::Example;
+use crate::program::{err, out, shell};
+
+const PAYMENTS: &str = "--program ./payments --input transfers.jsonl";
+
+/// Puts the `payments` example and the files of the documented workloads into `folder`.
+pub(crate) fn prepare(folder: &Path) {
+    symlink(Example("payments").path(), folder.join("payments")).unwrap();
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tools/bench/workload");
+    for file in ["accounts.jsonl", "transfers.jsonl", "orders.txt"] {
+        let (name, _) = file.split_once('.').unwrap();
+        let printed = Command::new(&script).arg(name).output().unwrap();
+        fs::write(folder.join(file), printed.stdout).unwrap();
+    }
+}
+
+fn service(arguments: &str) -> Output {
+    let folder = TempDir::new().unwrap();
+    prepare(folder.path());
+    let quick = "--nodes 1 --seconds 0.3 --warm-up-ms 10 --json";
+    shell(folder.path(), &format!("quorate-bench service {quick} {arguments}"))
+}
+
+fn report(arguments: &str) -> Value {
+    let output = service(arguments);
+    let text = out(&output);
+    let last = text.lines().last().unwrap_or_else(|| panic!("{}", err(&output)));
+    serde_json::from_str(last).unwrap()
+}
+
+#[test]
+fn typed_service_is_compared_with_echo() {
+    let report = report(&format!("{PAYMENTS} --setup accounts.jsonl --rates 500 --against-echo"));
+    assert_eq!(report["settings"]["payload_bytes"], 20, "the JSON is encoded: {report}");
+    let [full, fixed] = [0, 1].map(|index| &report["loads"][index]);
+    let [own, echo, ratio] =
+        ["service", "baseline", "ratio"].map(|row| full[row]["per_second"].as_f64().unwrap());
+    assert!(own > 0.0 && (own / echo - ratio).abs() < 1e-6, "{report}");
+    assert_eq!(fixed["offered_per_second"], 500, "{report}");
+    assert!(fixed["service"]["p50_us"].is_number(), "{report}");
+    assert_eq!(fixed["service"]["rejected"], 0.0, "{report}");
+}
+
+#[test]
+fn rejected_commands_end_the_run_unless_they_are_allowed() {
+    let refused = service(PAYMENTS);
+    assert!(err(&refused).contains("a command was rejected"), "{}", err(&refused));
+    let report = report(&format!("{PAYMENTS} --allow-rejections --subscribe paid"));
+    assert!(report["loads"][0]["service"]["rejected"].as_f64() > Some(0.0), "{report}");
+    assert!(report["why"].to_string().contains("the subscriber received no message"), "{report}");
+}
+
+#[test]
+fn line_that_is_no_command_of_the_service_is_named() {
+    let output = service("--program ./payments --input orders.txt");
+    assert_eq!(output.status.code(), Some(2), "{}", err(&output));
+    assert!(err(&output).contains("orders.txt: line 1: "), "{}", err(&output));
+}
