@@ -2,8 +2,8 @@
 
 use std::fmt::Write as _;
 
-const WIDTH: f64 = 900.0;
-const HEIGHT: f64 = 340.0;
+pub(crate) const WIDTH: f64 = 900.0;
+pub(crate) const HEIGHT: f64 = 340.0;
 /// The plot area: left, right, top, bottom.
 const FRAME: [f64; 4] = [70.0, 700.0, 30.0, 290.0];
 /// Most marks that get a visible label. More would overlap, so they only get tooltips.
@@ -35,6 +35,8 @@ pub(crate) struct Area {
 pub(crate) struct Axis {
     pub(crate) label: String,
     pub(crate) is_logarithmic: bool,
+    /// A logarithmic axis also has ticks at 2 and 5 times each power of ten.
+    pub(crate) is_fine: bool,
     /// Values that the axis must include.
     pub(crate) holds: Vec<f64>,
 }
@@ -45,6 +47,18 @@ impl Axis {
     }
     pub(crate) fn logarithmic(label: &str) -> Self {
         Self { is_logarithmic: true, ..Self::linear(label) }
+    }
+    fn ticks(&self, range: &Range) -> Vec<f64> {
+        let factors: &[f64] =
+            if self.is_logarithmic && self.is_fine { &[1.0, 2.0, 5.0] } else { &[1.0] };
+        let mut ticks: Vec<f64> = range
+            .ticks()
+            .into_iter()
+            .flat_map(|tick| factors.iter().map(move |factor| tick * factor))
+            .collect();
+        // The last power of ten ends the axis.
+        ticks.truncate((ticks.len() + 1).saturating_sub(factors.len()));
+        ticks
     }
 }
 
@@ -79,7 +93,7 @@ impl Chart {
             title = escape(&self.title),
         );
         // Writing to a `String` cannot fail.
-        for tick in x.ticks() {
+        for tick in self.x.ticks(&x) {
             let (at, text) = (x.place(tick), number(tick));
             let _ = writeln!(
                 svg,
@@ -88,7 +102,7 @@ impl Chart {
                 bottom + 16.0
             );
         }
-        for tick in y.ticks() {
+        for tick in self.y.ticks(&y) {
             let (at, text) = (y.place(tick), number(tick));
             let _ = writeln!(
                 svg,
@@ -241,6 +255,8 @@ mod tests {
     fn logarithmic_axes_have_whole_powers_of_ten() {
         let range = range(&[25.0, 800.0], true);
         assert_eq!(range.ticks(), [10.0, 100.0, 1000.0]);
+        let fine = Axis { is_fine: true, ..Axis::logarithmic("") };
+        assert_eq!(fine.ticks(&range), [10.0, 20.0, 50.0, 100.0, 200.0, 500.0, 1000.0]);
         assert!((range.place(100.0) - 50.0).abs() < 1e-9);
         assert_eq!(range.place(0.0).to_string(), "0", "what is too small lies at the edge");
     }

@@ -5,6 +5,7 @@ import io.aeron.driver.ThreadingMode;
 import io.aeron.logbuffer.BufferClaim;
 import io.aeron.logbuffer.Header;
 import java.io.File;
+import java.nio.ByteBuffer;
 import java.util.Arrays;
 import java.util.Locale;
 import java.util.concurrent.BlockingQueue;
@@ -13,17 +14,25 @@ import java.util.concurrent.TimeUnit;
 import org.agrona.DirectBuffer;
 import org.agrona.concurrent.AgentInvoker;
 import org.agrona.concurrent.NoOpLock;
+import org.agrona.concurrent.UnsafeBuffer;
 import org.agrona.concurrent.YieldingIdleStrategy;
 
 /**
  * The load generator. It runs its media driver on its own thread, which saves two context switches per command.
  *
  * <p>Arguments: directory, ingress endpoints. Each order is answered with one line of JSON:
- * {@code latency MS}, {@code throughput MS IN_FLIGHT}, and {@code failover PID...} with the members' process ids.
+ * {@code latency MS}, {@code throughput MS IN_FLIGHT BYTES}, {@code rate WARM_UP_MS MS PER_SECOND GATHER_US}, and
+ * {@code failover PID...} with the members' process ids.
  */
 final class Client {
     private static final int COMMAND_BYTES = 32;
-    private static final int SAMPLES_MAX = 4_000_000;
+    private static final int MESSAGE_BYTES_MAX = 65_536;
+    /** A message of up to this size fits every configuration's datagrams, so it can be written in place. */
+    private static final int CLAIM_BYTES_MAX = 1_024;
+    /** An open loop may have as many commands in flight as one Quorate session. */
+    private static final int IN_FLIGHT_MAX = 8_192;
+    /** How long an open loop that has fallen behind goes on after its end. */
+    private static final long OVERTIME_NS = TimeUnit.MILLISECONDS.toNanos(250);
     private static final long PATIENCE_NS = TimeUnit.SECONDS.toNanos(60);
     /** The failover load is 1,000 commands a second, as in {@code quorate-bench failover}. */
     private static final long INTERVAL_NS = TimeUnit.MILLISECONDS.toNanos(1);
@@ -35,7 +44,9 @@ final class Client {
     private final AgentInvoker conductor;
     private final AeronCluster cluster;
     private final BufferClaim claim = new BufferClaim();
-    private final long[] samples = new long[SAMPLES_MAX];
+    private final UnsafeBuffer large = new UnsafeBuffer(ByteBuffer.allocateDirect(MESSAGE_BYTES_MAX));
+    private final Latencies latencies = new Latencies();
+    private int messageBytes = COMMAND_BYTES;
     private long sent;
     private long answered;
     /** Aeron Cluster does not resend the commands that were in flight during a failover. */
@@ -86,18 +97,20 @@ final class Client {
             long[] numbers = Arrays.stream(words).skip(1).mapToLong(Long::parseLong).toArray();
             System.out.println(switch (words[0]) {
                 case "latency" -> latency(TimeUnit.MILLISECONDS.toNanos(numbers[0]));
-                case "throughput" -> throughput(TimeUnit.MILLISECONDS.toNanos(numbers[0]), numbers[1]);
+                case "throughput" -> throughput(TimeUnit.MILLISECONDS.toNanos(numbers[0]), numbers[1], numbers[2]);
+                case "rate" -> rate(
+                    new Schedule(numbers[0], numbers[1], numbers[2]), TimeUnit.MICROSECONDS.toNanos(numbers[3]));
                 case "failover" -> failover(numbers);
                 default -> throw new IllegalArgumentException("unknown order: " + order);
             });
         }
     }
 
-    /** Sends one command at a time. A percentile is null unless ten samples lie above it. */
+    /** Sends one command at a time. */
     private String latency(long durationNs) {
-        int count = 0;
+        latencies.clear();
         long begin = System.nanoTime();
-        for (long now = begin; now - begin < durationNs && count < SAMPLES_MAX; ) {
+        for (long now = begin; now - begin < durationNs && latencies.hasRoom(); ) {
             long sentAt = now;
             while (!trySend()) {
                 check(sentAt);
@@ -105,20 +118,55 @@ final class Client {
             }
             drain();
             now = System.nanoTime();
-            samples[count++] = now - sentAt;
+            latencies.add(now - sentAt);
         }
-        Arrays.sort(samples, 0, count);
-        return String.format("{\"p50\":%s,\"p99\":%s,\"p99_9\":%s}",
-            microseconds(count, 2), microseconds(count, 100), microseconds(count, 1_000));
+        return "{" + latencies.percentiles() + "}";
     }
 
-    /** The sample that one in {@code oneIn} exceeds. */
-    private Double microseconds(int count, int oneIn) {
-        return count < 10 * oneIn ? null : samples[count - count / oneIn] / 1e3;
+    /**
+     * An open loop. Latency counts from the time at which each command was due, as in {@code quorate-bench drive}.
+     *
+     * <p>The client sends at once when nothing is unanswered. Otherwise it gathers commands until {@code gatherNs} have
+     * passed since its last send, so that they share a datagram.
+     */
+    private String rate(Schedule schedule, long gatherNs) {
+        latencies.clear();
+        long base = sent;
+        long timely = 0;
+        long lastSend = 0;
+        long now = 0;
+        long begin = System.nanoTime();
+        while (answered - base < schedule.commands() && now < schedule.endNs() + OVERTIME_NS) {
+            if (sent == answered || now - lastSend >= gatherNs) {
+                lastSend = sendUpTo(Math.min(base + schedule.dueBy(now), answered + IN_FLIGHT_MAX)) ? now : lastSend;
+            }
+            long before = answered;
+            poll();
+            now = System.nanoTime() - begin;
+            timely += schedule.isMeasured(now) ? answered - before : 0;
+            schedule.record(before - base, answered - base, now, latencies);
+        }
+        // Leaving out the commands that still wait would make an overloaded cluster look fast.
+        schedule.record(answered - base, schedule.commands(), now, latencies);
+        boolean complete = answered - base == schedule.commands();
+        drain();
+        return String.format(Locale.ROOT, "{\"per_second\":%.0f,\"complete\":%b,%s}",
+            schedule.perSecond(timely), complete, latencies.percentiles());
+    }
+
+    /** Sends until {@code limit} messages have been sent in all, or one is refused. Returns whether it sent any. */
+    private boolean sendUpTo(long limit) {
+        long before = sent;
+        boolean accepted = true;
+        while (accepted && sent < limit) {
+            accepted = trySend();
+        }
+        return sent > before;
     }
 
     /** Starts the clock once the pipeline is full, as {@code quorate-bench} does. */
-    private String throughput(long durationNs, long inFlight) {
+    private String throughput(long durationNs, long inFlight, long bytes) {
+        messageBytes = Math.toIntExact(bytes);
         long started = System.nanoTime();
         for (long full = answered + inFlight; answered < full; ) {
             check(started);
@@ -132,14 +180,12 @@ final class Client {
         }
         double perSecond = (answered - before) * 1e9 / (now - begin);
         drain();
+        messageBytes = COMMAND_BYTES;
         return String.format(Locale.ROOT, "{\"per_second\":%.0f}", perSecond);
     }
 
     private void refill(long inFlight) {
-        boolean accepted = true;
-        while (accepted && sent - answered < inFlight) {
-            accepted = trySend();
-        }
+        sendUpTo(answered + inFlight);
         poll();
     }
 
@@ -181,7 +227,13 @@ final class Client {
     }
 
     private boolean trySend() {
-        if (cluster.tryClaim(COMMAND_BYTES, claim) < 0) {
+        if (messageBytes > CLAIM_BYTES_MAX) {
+            large.putLong(0, sent);
+            boolean accepted = cluster.offer(large, 0, messageBytes) > 0;
+            sent += accepted ? 1 : 0;
+            return accepted;
+        }
+        if (cluster.tryClaim(messageBytes, claim) < 0) {
             return false;
         }
         claim.buffer().putLong(claim.offset() + AeronCluster.SESSION_HEADER_LENGTH, sent++);
@@ -191,7 +243,7 @@ final class Client {
 
     private void onReply(long session, long timestamp, DirectBuffer buffer, int offset, int length, Header header) {
         long number = buffer.getLong(offset);
-        if (length != COMMAND_BYTES || (number != answered && !mayLose)) {
+        if (length != messageBytes || (number != answered && !mayLose)) {
             System.err.println("expected reply " + answered + ", got " + number + " with " + length + " bytes");
             System.exit(1);
         }

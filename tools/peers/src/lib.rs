@@ -9,11 +9,11 @@ use serde_json::Value;
 pub struct Bench(PathBuf);
 
 impl Bench {
-    /// The program at `path`, or the release build of this repository.
+    /// The program at or in `path`, or the release build of this repository.
     pub fn find(path: Option<PathBuf>) -> Result<Self, String> {
-        let built =
-            Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/release/quorate-bench");
+        let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/release");
         let path = path.unwrap_or(built);
+        let path = if path.is_file() { path } else { path.join("quorate-bench") };
         if path.is_file() {
             return Ok(Self(path));
         }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::hosts::{OwnedHosts, address};
-use crate::settings::{MEMORY_DIR, Settings};
+use crate::settings::{MEMORY_DIR, Settings, Syncing};
 use crate::tuning::Tuning;
 
 const MEMBERS: usize = 3;
@@ -27,6 +27,10 @@ const JVM_OPTIONS: &[&str] = &[
     "--add-opens=java.base/java.util.zip=ALL-UNNAMED",
     "-XX:+UseParallelGC",
     "-XX:-UsePerfData",
+    "-XX:+UnlockExperimentalVMOptions",
+    "-XX:+TrustFinalNonStaticFields",
+    "-XX:+UnlockDiagnosticVMOptions",
+    "-XX:GuaranteedSafepointInterval=300000",
     "-Xms256m",
     "-Xmx256m",
     "-Dagrona.disable.bounds.checks=true",
@@ -118,11 +122,26 @@ impl Jvm {
     }
 
     /// Deletes the recorded log, which nothing replays. In memory it would grow by gigabytes, and never reuse a page.
+    /// The newest file stays: it is open, and the member would free it during a later measurement.
     fn purge(&self) -> io::Result<()> {
         let files = fs::read_dir(&self.archive)?.flatten().map(|entry| entry.path());
-        files
-            .filter(|file| file.extension().is_some_and(|end| end == "rec"))
-            .try_for_each(fs::remove_file)
+        let files = files.filter(|file| file.extension().is_some_and(|end| end == "rec"));
+        let mut files: Vec<_> = files.collect();
+        // A name is the recording's number and the file's position in it.
+        files.sort_by_key(|file| (file.as_os_str().len(), file.clone()));
+        files.pop();
+        files.into_iter().try_for_each(fs::remove_file)
+    }
+
+    /// The IDs of the archive's own threads.
+    fn archive_threads(&self) -> Vec<String> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.process.id()));
+        let is_archive = |thread: &fs::DirEntry| {
+            let name = fs::read_to_string(thread.path().join("comm"));
+            name.is_ok_and(|name| name.starts_with("archive-"))
+        };
+        let threads = threads.into_iter().flatten().flatten().filter(is_archive);
+        threads.map(|thread| thread.file_name().to_string_lossy().into_owned()).collect()
     }
 
     fn errors(&self) -> String {
@@ -160,11 +179,9 @@ impl Cluster {
     ) -> Result<Self, String> {
         let mut options: Vec<_> =
             tuning.properties.concat().into_iter().map(String::from).collect();
-        if settings.sync {
-            options.extend(SYNC.map(String::from));
-        }
-        if tuning.merges {
-            // Quorate's first node leads too, so both leaders get the same CPU.
+        if tuning.merges || settings.syncing == Syncing::Leader {
+            // Quorate's first node leads too, so both leaders get the same CPU. Aeron's sync level belongs to a member,
+            // and does not follow the leadership.
             options.push("aeron.cluster.appointed.leader.id=0".to_owned());
         }
         if let Some(timeout) = leader_timeout_ms {
@@ -187,6 +204,13 @@ impl Cluster {
             free_endpoints().map_err(|error| format!("no free UDP port: {error}"))?
         };
         let start = |host, class, arguments: &[&str]| {
+            let syncs = match settings.syncing {
+                Syncing::Nobody => false,
+                Syncing::Leader => host == 0,
+                Syncing::All => true,
+            };
+            let sync = SYNC.into_iter().filter(|_| syncs).map(String::from);
+            let options: Vec<_> = sync.chain(options.iter().cloned()).collect();
             java.start(hosts.as_ref().zip(Some(host)), &settings.dir, &options, class, arguments)
         };
         let each = || endpoints.chunks(ENDPOINTS).enumerate();
@@ -197,7 +221,8 @@ impl Cluster {
         };
         let members = each().map(member).collect::<Result<_, _>>()?;
         let client = start(MEMBERS, "Client", &[&ingress.join(",")])?;
-        let mut cluster = Self { client, members, syncs: settings.sync, _hosts: hosts };
+        let syncs = settings.syncing != Syncing::Nobody;
+        let mut cluster = Self { client, members, syncs, _hosts: hosts };
         if tuning.merges {
             // Members can merge only after the session is open.
             cluster.ask("latency 200")?;
@@ -206,15 +231,13 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Assigns the allowed CPUs round robin, starting with the client, as `quorate-bench` does.
-    pub(crate) fn pin(&self) -> Result<(), String> {
-        let cpus = core_affinity::get_core_ids().ok_or("cannot read the allowed CPUs")?;
+    /// Assigns the allowed CPUs round robin, starting with the client, as `quorate-bench` does. An archive's own
+    /// thread stays free, like Quorate's sync thread.
+    pub(crate) fn pin(&self, cpus: &[String]) -> Result<(), String> {
         for (jvm, cpu) in [&self.client].into_iter().chain(&self.members).zip(cpus.iter().cycle()) {
-            let mut taskset = Command::new("taskset");
-            taskset.args(["-a", "-p", "-c", &cpu.id.to_string(), &jvm.process.id().to_string()]);
-            let output = taskset.output().map_err(|error| format!("taskset: {error}"))?;
-            if !output.status.success() {
-                return Err(String::from_utf8_lossy(&output.stderr).trim().to_owned());
+            taskset(&["-a", "-p", "-c", cpu, &jvm.process.id().to_string()])?;
+            for thread in jvm.archive_threads() {
+                taskset(&["-p", "-c", &cpus.join(","), &thread])?;
             }
         }
         Ok(())
@@ -224,15 +247,13 @@ impl Cluster {
     pub(crate) fn measure(&mut self, orders: &[String]) -> Result<Value, String> {
         self.members.iter_mut().for_each(|member| member.order("run"));
         thread::sleep(WAKE);
-        let mut result = Value::Null;
-        for order in orders {
-            result = self.ask(order)?;
-        }
+        let result = orders.iter().try_fold(Value::Null, |_, order| self.ask(order));
+        self.members.iter_mut().for_each(|member| member.order("rest"));
+        let result = result?;
         for member in &mut self.members {
             if let Ok(Some(status)) = member.process.try_wait() {
                 return Err(format!("an Aeron member exited ({status}){}", member.errors()));
             }
-            member.order("rest");
         }
         // On a disk, the deletion would slow the next measurement's syncs.
         if !self.syncs {
@@ -258,6 +279,15 @@ impl Cluster {
             format!("Aeron's client failed at `{order}`{}{errors}", self.client.errors())
         })
     }
+}
+
+fn taskset(arguments: &[&str]) -> Result<(), String> {
+    let output = Command::new("taskset").args(arguments).output();
+    let output = output.map_err(|error| format!("taskset: {error}"))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
 fn unique_name() -> String {

@@ -2,90 +2,44 @@
 //!
 //! This program only starts others, so it needs no optimised build.
 
+mod chart;
 mod cluster;
 #[path = "../../../../bench/hosts.rs"]
 #[allow(dead_code)] // no path is cut here
 mod hosts;
+mod load;
 mod results;
 mod settings;
+#[path = "../../../../bench/svg.rs"]
+mod svg;
+mod trials;
 mod tuning;
 
-use std::env;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
+use std::{env, fs};
 
-use quorate_peers::median;
 use serde_json::{Value, json};
 
 use cluster::{Cluster, Java};
+use load::Load;
 use results::Results;
-use settings::{SESSIONS, Settings};
-use tuning::{FAILOVER, Tuning};
+use settings::{Settings, Syncing};
+use trials::{Candidate, choose, drop_losers};
+use tuning::FAILOVER;
 
-/// Commands in flight for the first throughput figure.
-const IN_FLIGHT: u64 = 1024;
 /// Unmeasured load before each measurement, as in `quorate-bench`.
 const LEAD_IN_MS: u64 = 300;
-/// Measurements by which each configuration is ranked.
-const TRIALS: usize = 3;
 /// A cluster with short timeouts can fail to form while its JVMs start.
 const FAILOVER_ATTEMPTS: usize = 3;
-/// What `--sync` adds to the arguments of `quorate-bench`.
-const SYNC: &str = " --durability disk/disk";
-
-/// A closed loop that both systems run.
-struct Load {
-    in_flight: u64,
-    /// Each figure's key in the report, in Quorate's result and in Aeron's. The first ranks the configurations.
-    keys: &'static [[&'static str; 3]],
-}
-
-impl Load {
-    fn all(settings: &Settings) -> [Self; 3] {
-        let latencies = &[
-            ["p50_us", "p50_us", "p50"],
-            ["p99_us", "p99_us", "p99"],
-            ["p99_9_us", "p99_9_us", "p99_9"],
-        ];
-        [
-            Self { in_flight: 1, keys: latencies },
-            Self { in_flight: IN_FLIGHT, keys: &[["per_second"; 3]] },
-            Self {
-                in_flight: settings.deep,
-                keys: &[["deep_per_second", "per_second", "per_second"]],
-            },
-        ]
-    }
-
-    /// The order for Aeron's client.
-    fn order(&self, ms: u64) -> String {
-        match self.in_flight {
-            1 => format!("latency {ms}"),
-            in_flight => format!("throughput {ms} {in_flight}"),
-        }
-    }
-
-    /// The arguments of `quorate-bench`.
-    fn line(&self, settings: &Settings) -> String {
-        let sessions = self.in_flight.min(SESSIONS);
-        format!(
-            "capacity --no-floor --rounds 1 --seconds {} --sessions {sessions} --in-flight {}{}{}",
-            settings.turn_ms as f64 / 1e3,
-            self.in_flight / sessions,
-            if settings.sync { SYNC } else { "" },
-            if settings.namespaces { " --namespaces" } else { "" },
-        )
-    }
-}
-
-/// A warm cluster, and the median of its trials under each load.
-struct Candidate {
-    tuning: &'static Tuning,
-    cluster: Cluster,
-    medians: [f64; 3],
-}
 
 fn main() -> ExitCode {
-    match Settings::read(env::args().skip(1)).and_then(|settings| run(&settings)) {
+    let words: Vec<String> = env::args().skip(1).collect();
+    let is_valid = match &words[..] {
+        [flag, report] if flag == "--draw" => draw(report).map(|()| true),
+        _ => Settings::read(words.into_iter()).and_then(|settings| run(&settings)),
+    };
+    match is_valid {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(why) => {
@@ -95,16 +49,27 @@ fn main() -> ExitCode {
     }
 }
 
+/// Prints the chart of a saved report.
+fn draw(path: &str) -> Result<(), String> {
+    let text = fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+    let report = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
+    print!("{}", chart::draw(&report).ok_or(format!("{path}: the run did not measure `curve`"))?);
+    Ok(())
+}
+
 /// Prints the comparison. Returns whether it is valid.
 fn run(settings: &Settings) -> Result<bool, String> {
     let java = Java::build()?;
     let mut results = Results::new(java.artifact(), settings);
+    results.save()?;
     compare_speed(settings, &java, &mut results)?;
     compare_failover(settings, &java, &mut results)?;
+    results.is_complete = true;
     print!("{results}");
     if settings.json {
         println!("{}", results.to_json());
     }
+    results.save()?;
     Ok(results.doubts.is_empty())
 }
 
@@ -112,75 +77,64 @@ fn run(settings: &Settings) -> Result<bool, String> {
 fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Result<(), String> {
     let mut candidates = Vec::new();
     for tuning in &settings.tunings {
-        let candidate = match try_out(settings, java, tuning) {
-            Ok(candidate) => candidate,
-            Err(why) => {
-                results.doubts.push(format!("configuration {} failed: {why}", tuning.name));
-                continue;
+        eprintln!("trying the configuration {}", tuning.name);
+        match Candidate::try_out(settings, java, tuning) {
+            Ok(candidate) => {
+                results.add_trial(candidate.to_json(&settings.loads));
+                candidates.push(candidate);
+                drop_losers(&mut candidates, &settings.loads);
             }
-        };
-        let [p50, rate, deep] = candidate.medians;
-        eprintln!("trial {:<16} p50 {p50:.0} us, {rate:.0} and {deep:.0} commands/s", tuning.name);
-        results.add_trial(tuning, candidate.medians);
-        candidates.push(candidate);
-        let winners = best(&candidates).map(|index| candidates[index].tuning.name);
-        candidates.retain(|one| winners.contains(&one.tuning.name));
+            Err(why) => results.doubt(format!("configuration {} failed: {why}", tuning.name)),
+        }
+        results.save()?;
     }
     if candidates.is_empty() {
-        return Err(results.doubts.join("\n"));
+        return Err("no configuration of Aeron works".to_owned());
     }
     for round in 1..=settings.rounds {
         eprintln!("latency and throughput, round {round} of {}", settings.rounds);
-        for (load, index) in Load::all(settings).iter().zip(best(&candidates)) {
-            let Candidate { tuning, cluster, .. } = &mut candidates[index];
-            let own = quorate(settings, &load.line(settings), results)?;
-            let other =
-                cluster.measure(&[LEAD_IN_MS, settings.turn_ms].map(|ms| load.order(ms)))?;
-            for [key, own_key, other_key] in load.keys {
-                results.add(key, tuning, &own["cases"][0][own_key], &other[other_key]);
-            }
+        for &load in &settings.loads {
+            compare_load(settings, load, &mut candidates, results);
+            results.save()?;
         }
     }
     Ok(())
 }
 
-/// The indexes of the candidates with the lowest latency, and with the highest throughput at each depth.
-fn best(candidates: &[Candidate]) -> [usize; 3] {
-    [(0, 1.0), (1, -1.0), (2, -1.0)].map(|(load, sign): (usize, f64)| {
-        let cost = |index: &usize| sign * candidates[*index].medians[load];
-        let best = (0..candidates.len()).min_by(|a, b| cost(a).total_cmp(&cost(b)));
-        best.expect("at least one configuration is tried")
-    })
-}
-
-/// Starts a cluster, lets the JIT compilers work under all loads, and measures it.
-fn try_out(settings: &Settings, java: &Java, tuning: &'static Tuning) -> Result<Candidate, String> {
-    let (mut cluster, loads) = (Cluster::start(java, settings, tuning, None)?, Load::all(settings));
-    for _ in 0..2 {
-        cluster.measure(&loads.each_ref().map(|load| load.order(settings.warm_up_ms / 6)))?;
+/// Adds one round of a load. A measurement that fails leaves a gap, and makes the run invalid.
+fn compare_load(
+    settings: &Settings,
+    load: Load,
+    candidates: &mut [Candidate],
+    results: &mut Results,
+) {
+    let own = quorate(settings, &load.line(settings), results);
+    let mut measured = BTreeMap::new();
+    for (figure, (index, variant)) in load.figures().iter().zip(choose(candidates, load)) {
+        let Candidate { tuning, cluster, .. } = &mut candidates[index];
+        let (name, client) = (tuning.name, load.describe(variant));
+        let other = measured.entry((index, variant)).or_insert_with(|| {
+            let result = cluster.measure(&load.orders(variant, LEAD_IN_MS, settings.turn_ms));
+            let mut doubt = |why: &str| results.doubt(format!("Aeron, {}: {why}", figure.key));
+            let result = result.inspect_err(|why| doubt(why)).unwrap_or_default();
+            if result["complete"] == false {
+                doubt("it missed the rate, so its latencies are lower bounds");
+            }
+            result
+        });
+        results.add(&figure.key, name, &client, [figure.of_quorate(&own), figure.of_aeron(other)]);
     }
-    if tuning.merges {
-        cluster.pin()?;
-    }
-    let mut medians = [0.0; 3];
-    for (load, figure) in loads.iter().zip(&mut medians) {
-        let [.., key] = load.keys[0];
-        let trial = |_| cluster.measure(&[load.order(settings.turn_ms)]);
-        let all = (0..TRIALS).map(trial).collect::<Result<Vec<_>, _>>()?;
-        // Only a latency can be missing, if there were too few replies. It then ranks last.
-        *figure = median(all.iter().map(|one| one[key].as_f64())).unwrap_or(f64::INFINITY);
-    }
-    Ok(Candidate { tuning, cluster, medians })
 }
 
 /// Kills the leader of a new cluster of each kind in each round.
 fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> Result<(), String> {
     let (tuning, timeout) = (&FAILOVER, Some(settings.leader_timeout_ms));
     let attempt = || Cluster::start(java, settings, tuning, timeout)?.fail_over();
-    let line = format!("failover --kinds kill --rounds 1{}", if settings.sync { SYNC } else { "" });
+    let sync = if settings.syncing == Syncing::All { " --durability disk/disk" } else { "" };
+    let line = format!("failover --kinds kill --rounds 1{sync}");
     for round in 1..=settings.kills {
         eprintln!("failover, round {round} of {}", settings.kills);
-        let own = quorate(settings, &line, results)?;
+        let own = quorate(settings, &line, results);
         let mut other = attempt();
         for _ in 1..FAILOVER_ATTEMPTS {
             let Err(why) = &other else { break };
@@ -188,14 +142,21 @@ fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> 
             other = attempt();
         }
         let other = other.unwrap_or_else(|why| {
-            results.doubts.push(format!("failover round {round}: {why}"));
+            results.doubt(format!("failover round {round}: {why}"));
             json!({})
         });
-        results.add("outage_ms", tuning, &own["kinds"]["kill"]["each_ms"][0], &other["outage_ms"]);
+        let round = [&own["kinds"]["kill"]["each_ms"][0], &other["outage_ms"]].map(Value::as_f64);
+        results.add("outage_ms", tuning.name, "1,000 a second", round);
+        results.save()?;
     }
     Ok(())
 }
 
-fn quorate(settings: &Settings, line: &str, results: &mut Results) -> Result<Value, String> {
-    settings.bench.run_in(Some(&settings.dir), line, &mut results.doubts)
+/// Returns the report of `quorate-bench`, or null if it failed.
+fn quorate(settings: &Settings, line: &str, results: &mut Results) -> Value {
+    let mut doubts = Vec::new();
+    let report = settings.bench.run_in(Some(&settings.dir), line, &mut doubts);
+    let report = report.map_err(|why| doubts.push(why)).unwrap_or_default();
+    doubts.into_iter().for_each(|why| results.doubt(why));
+    report
 }

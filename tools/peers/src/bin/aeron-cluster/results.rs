@@ -1,24 +1,30 @@
 //! Both systems' figures round by round, as a table and as JSON.
 
-use std::fmt;
+use std::path::PathBuf;
+use std::{fmt, fs};
 
 use quorate_peers::median;
 use serde_json::{Value, json};
 
-use crate::settings::Settings;
-use crate::tuning::Tuning;
+use crate::chart;
+use crate::settings::{Settings, Syncing};
 
 pub(crate) struct Results {
     /// Why the run is invalid.
     pub(crate) doubts: Vec<String>,
+    /// All rounds have been measured.
+    pub(crate) is_complete: bool,
+    out: Option<PathBuf>,
     settings: Value,
     trials: Vec<Value>,
     figures: Vec<Figure>,
 }
 
 struct Figure {
-    key: &'static str,
+    key: String,
     configuration: &'static str,
+    /// How Aeron's client sends.
+    client: String,
     /// Quorate's value and Aeron's.
     rounds: Vec<[Option<f64>; 2]>,
 }
@@ -33,6 +39,7 @@ impl Figure {
 
 impl Results {
     pub(crate) fn new(artifact: &str, settings: &Settings) -> Self {
+        let out = settings.out.clone();
         let settings = json!({
             "aeron": artifact,
             "rounds": settings.rounds,
@@ -41,43 +48,79 @@ impl Results {
             "warm_up_ms": settings.warm_up_ms,
             "aeron_leader_timeout_ms": settings.leader_timeout_ms,
             "deep": settings.deep,
-            "sync": settings.sync,
+            "sync": settings.syncing == Syncing::All,
+            "durability": settings.syncing.durability(),
+            "trials": settings.trials,
+            "trial_ms": settings.trial_ms,
+            "gather_us": settings.gather_us,
             "namespaces": settings.namespaces,
             "properties": settings.properties,
             "dir": settings.dir.to_string_lossy(),
         });
-        Self { doubts: Vec::new(), settings, trials: Vec::new(), figures: Vec::new() }
+        Self {
+            doubts: Vec::new(),
+            is_complete: false,
+            out,
+            settings,
+            trials: Vec::new(),
+            figures: Vec::new(),
+        }
     }
 
-    pub(crate) fn add_trial(&mut self, tuning: &Tuning, [p50_us, per_second, deep]: [f64; 3]) {
-        let Tuning { name, description, .. } = tuning;
-        self.trials.push(json!({
-            "name": name, "description": description, "p50_us": p50_us, "per_second": per_second,
-            "deep_per_second": deep,
-        }));
+    /// Records why the run is invalid.
+    pub(crate) fn doubt(&mut self, why: String) {
+        eprintln!("invalid: {why}");
+        self.doubts.push(why);
     }
 
-    /// Adds one round of a figure.
-    pub(crate) fn add(&mut self, key: &'static str, tuning: &Tuning, own: &Value, other: &Value) {
-        let round = [own.as_f64(), other.as_f64()];
+    pub(crate) fn add_trial(&mut self, trial: Value) {
+        eprintln!("trial: {trial}");
+        self.trials.push(trial);
+    }
+
+    /// Adds one round of a figure: Quorate's value and Aeron's.
+    pub(crate) fn add(
+        &mut self,
+        key: &str,
+        configuration: &'static str,
+        client: &str,
+        round: [Option<f64>; 2],
+    ) {
+        eprintln!("{key:<24}{}{}", cell(round[0], 1), cell(round[1], 1));
         match self.figures.iter_mut().find(|figure| figure.key == key) {
             Some(figure) => figure.rounds.push(round),
             None => {
-                self.figures.push(Figure { key, configuration: tuning.name, rounds: vec![round] });
+                let (key, client) = (key.to_owned(), client.to_owned());
+                self.figures.push(Figure { key, configuration, client, rounds: vec![round] });
             }
         }
     }
 
+    /// Writes the results so far to the directory of `--out`.
+    pub(crate) fn save(&self) -> Result<(), String> {
+        let Some(dir) = &self.out else { return Ok(()) };
+        let report = self.to_json();
+        let write = || {
+            fs::create_dir_all(dir)?;
+            fs::write(dir.join("report.json"), format!("{report:#}\n"))?;
+            fs::write(dir.join("report.txt"), self.to_string())?;
+            chart::draw(&report).map_or(Ok(()), |svg| fs::write(dir.join("latency.svg"), svg))
+        };
+        write().map_err(|error| format!("--out {}: {error}", dir.display()))
+    }
+
     pub(crate) fn to_json(&self) -> Value {
-        let Self { doubts, settings, trials, figures } = self;
+        let Self { doubts, is_complete, settings, trials, figures, .. } = self;
         let mut report = json!({
-            "valid": doubts.is_empty(), "why": doubts, "settings": settings, "trials": trials,
+            "valid": doubts.is_empty(), "why": doubts, "complete": is_complete,
+            "settings": settings, "trials": trials,
         });
         for figure in figures {
             let [own, other, ratio] = figure.medians();
-            report[figure.key] = json!({
+            report[&figure.key] = json!({
                 "quorate": own, "aeron": other, "ratio": ratio,
-                "configuration": figure.configuration, "rounds": figure.rounds,
+                "configuration": figure.configuration, "client": figure.client,
+                "rounds": figure.rounds,
             });
         }
         report
@@ -86,18 +129,21 @@ impl Results {
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Quorate and Aeron Cluster: three members, 32-byte commands over UDP")?;
+        writeln!(f, "Quorate and Aeron Cluster: three members over UDP")?;
         writeln!(f, "settings: {}", self.settings)?;
         self.trials.iter().try_for_each(|trial| writeln!(f, "trial: {trial}"))?;
-        writeln!(f, "{:<16}{:>14}{:>14}{:>14}  configuration", "", "quorate", "aeron", "ratio")?;
+        writeln!(f, "{:<24}{:>14}{:>14}{:>14}  configuration", "", "quorate", "aeron", "ratio")?;
         for figure in &self.figures {
-            write!(f, "{:<16}", figure.key)?;
+            write!(f, "{:<24}", figure.key)?;
             for (value, digits) in figure.medians().into_iter().zip([1, 1, 3]) {
-                let text = value.map_or("-".to_owned(), |value| format!("{value:.digits$}"));
-                write!(f, "{text:>14}")?;
+                f.write_str(&cell(value, digits))?;
             }
-            writeln!(f, "  {}", figure.configuration)?;
+            writeln!(f, "  {}, {}", figure.configuration, figure.client)?;
         }
         self.doubts.iter().try_for_each(|why| writeln!(f, "*** INVALID: {why}"))
     }
+}
+
+fn cell(value: Option<f64>, digits: usize) -> String {
+    format!("{:>14}", value.map_or("-".to_owned(), |value| format!("{value:.digits$}")))
 }

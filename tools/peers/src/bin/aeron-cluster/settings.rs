@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use quorate_peers::Bench;
 
+use crate::load::Load;
 use crate::tuning::{TUNINGS, Tuning};
 
 /// Aeron's term buffers are always here, like Quorate's hot tier.
@@ -12,62 +13,116 @@ pub(crate) const MEMORY_DIR: &str = "/dev/shm";
 /// Quorate's commands in flight are divided among this many sessions.
 pub(crate) const SESSIONS: u64 = 4;
 
+const RATES: [u64; 6] = [10_000, 50_000, 100_000, 250_000, 500_000, 1_000_000];
+const SWITCHES: [&str; 4] = ["--json", "--sync", "--sync-leader", "--namespaces"];
+
 const USAGE: &str = "usage: aeron-cluster [OPTIONS]
+       aeron-cluster --draw REPORT    print the chart of a saved report.json
+  --loads NAMES           measure these, separated by commas [default: all]
+  --rates N,N,...         commands per second of `curve` [default: 10000,50000,100000,250000,500000,1000000]
   --rounds N              rounds of latency and throughput [default: 7]
-  --kills N               rounds of failover, on loopback only; 0 skips them [default: 7]
+  --kills N               rounds of failover; 0, --sync-leader and --namespaces skip them [default: 7]
   --seconds S             length of each measurement [default: 0.5]
   --warm-up S             seconds of load before a new Aeron cluster is measured [default: 10]
-  --deep N                commands in flight for the second throughput figure [default: 16384]
+  --deep N                commands in flight for `deep` and `packed` [default: 16384]
   --sync                  sync the log on every member of both systems
-  --namespaces            use network namespaces with 1,500-byte links; needs root
+  --sync-leader           sync the log on the leader alone, as Quorate does by default
+  --namespaces            use network namespaces with 1,500-byte links; needs root, and skips `curve`
   --configuration NAMES   try these, separated by commas, and use the best [default: all]
+  --gather-us N,N,...     try letting Aeron's client gather commands this long in `curve` [default: 0,50,100]
+  --trials N              measurements by which each configuration is ranked under each load [default: 3]
+  --trial-seconds S       length of each of those [default: 0.3]
   --property KEY=VALUE    set a system property in Aeron's JVMs (repeatable)
   --leader-timeout-ms MS  Aeron's leader timeout for failover; its own default is 10000 [default: 200]
-  --dir DIR               directory for both logs [default: /dev/shm, or /var/tmp with --sync]
-  --bench PROGRAM         an optimised quorate-bench [default: target/release of this repository]
-  --json                  also print the result as one JSON object on the last line";
+  --dir DIR               directory for both logs [default: /dev/shm, or /var/tmp if a member syncs]
+  --bench PATH            an optimised quorate-bench with quorate beside it, or their directory
+                          [default: target/release of this repository]
+  --out DIR               write report.json, report.txt and latency.svg here after each measurement
+  --json                  also print the result as one JSON object on the last line
+loads:
+  single          latency of one 32-byte command at a time
+  throughput      commands per second with 1,024 in flight
+  deep            the same with --deep in flight
+  curve           latency at each of --rates, from the time at which each command was due
+  large           commands of 64 KiB per second
+  packed          as deep, but Aeron's client packs 32 commands into each message";
+
+/// The members that sync their log before they acknowledge.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Syncing {
+    Nobody,
+    Leader,
+    All,
+}
+
+impl Syncing {
+    /// The same in Quorate's terms.
+    pub(crate) const fn durability(self) -> &'static str {
+        match self {
+            Self::Nobody => "memory/memory",
+            Self::Leader => "disk/memory",
+            Self::All => "disk/disk",
+        }
+    }
+}
 
 pub(crate) struct Settings {
+    pub(crate) loads: Vec<Load>,
     pub(crate) rounds: u64,
     pub(crate) kills: u64,
     pub(crate) turn_ms: u64,
     pub(crate) warm_up_ms: u64,
+    pub(crate) trials: u64,
+    pub(crate) trial_ms: u64,
+    pub(crate) gather_us: Vec<u64>,
     pub(crate) leader_timeout_ms: u64,
     pub(crate) dir: PathBuf,
     pub(crate) bench: Bench,
+    pub(crate) out: Option<PathBuf>,
     pub(crate) json: bool,
     pub(crate) deep: u64,
-    pub(crate) sync: bool,
+    pub(crate) syncing: Syncing,
     pub(crate) namespaces: bool,
     pub(crate) tunings: Vec<&'static Tuning>,
     pub(crate) properties: Vec<String>,
+    /// The numbers of the CPUs that this process may use.
+    pub(crate) cpus: Vec<String>,
 }
 
 impl Settings {
     pub(crate) fn read(mut words: impl Iterator<Item = String>) -> Result<Self, String> {
         let (mut rounds, mut kills, mut turn_ms, mut warm_up_ms) = (7, 7, 500, 10_000);
         let (mut leader_timeout_ms, mut deep, mut dir, mut bench) = (200, 16_384, None, None);
+        let (mut trials, mut trial_ms, mut gather_us, mut out) = (3, 300, vec![0, 50, 100], None);
         let (mut tunings, mut properties) = (TUNINGS.iter().collect(), Vec::new());
-        let mut switches = [false; 3];
+        let (mut names, mut rates) = (None, RATES.to_vec());
+        let mut switches = [false; SWITCHES.len()];
         while let Some(flag) = words.next() {
-            if let Some(index) =
-                ["--json", "--sync", "--namespaces"].iter().position(|name| *name == flag)
-            {
+            if let Some(index) = SWITCHES.iter().position(|name| *name == flag) {
                 switches[index] = true;
                 continue;
             }
             let value = words.next().ok_or_else(usage)?;
-            let number = |range: RangeInclusive<f64>, scale: f64| {
-                let number = value.parse().ok().filter(|number| range.contains(number));
+            let parse = |text: &str, range: RangeInclusive<f64>, scale: f64| {
+                let number = text.parse().ok().filter(|number| range.contains(number));
                 let (min, max) = range.into_inner();
-                let wrong = || format!("{flag} {value} is not between {min} and {max}");
+                let wrong = || format!("{flag} {text} is not between {min} and {max}");
                 number.map(|number: f64| (number * scale) as u64).ok_or_else(wrong)
             };
+            let number = |range, scale| parse(&value, range, scale);
+            let list = |range: RangeInclusive<f64>| -> Result<Vec<u64>, String> {
+                value.split(',').map(|text| parse(text, range.clone(), 1.0)).collect()
+            };
             match flag.as_str() {
+                "--loads" => names = Some(value),
+                "--rates" => rates = list(1000.0..=10_000_000.0)?,
                 "--rounds" => rounds = number(1.0..=1000.0, 1.0)?,
                 "--kills" => kills = number(0.0..=1000.0, 1.0)?,
                 "--seconds" => turn_ms = number(0.05..=60.0, 1e3)?,
                 "--warm-up" => warm_up_ms = number(0.0..=600.0, 1e3)?,
+                "--trials" => trials = number(1.0..=100.0, 1.0)?,
+                "--trial-seconds" => trial_ms = number(0.05..=60.0, 1e3)?,
+                "--gather-us" => gather_us = list(0.0..=10_000.0)?,
                 "--leader-timeout-ms" => leader_timeout_ms = number(20.0..=20_000.0, 1.0)?,
                 "--deep" => deep = number(4.0..=32_768.0, 1.0)?.next_multiple_of(SESSIONS),
                 "--configuration" => {
@@ -76,28 +131,65 @@ impl Settings {
                 "--property" if value.contains('=') => properties.push(value),
                 "--dir" => dir = Some(value.into()),
                 "--bench" => bench = Some(value.into()),
+                "--out" => out = Some(value.into()),
                 _ => return Err(format!("{flag} {value} is not valid\n{}", usage())),
             }
         }
-        let bench = Bench::find(bench)?;
-        let [json, sync, namespaces] = switches;
-        let dir = dir.unwrap_or_else(|| if sync { "/var/tmp" } else { MEMORY_DIR }.into());
+        let [json, all_sync, leader_syncs, namespaces] = switches;
+        let syncing = match (all_sync, leader_syncs) {
+            (false, false) => Syncing::Nobody,
+            (false, true) => Syncing::Leader,
+            (true, false) => Syncing::All,
+            (true, true) => return Err("--sync and --sync-leader exclude each other".to_owned()),
+        };
+        let default_dir = if syncing == Syncing::Nobody { MEMORY_DIR } else { "/var/tmp" };
+        let cpus = core_affinity::get_core_ids().ok_or("cannot read the allowed CPUs")?;
         Ok(Self {
+            loads: loads(names.as_deref(), &rates, namespaces)?,
             rounds,
-            kills: if namespaces { 0 } else { kills },
+            kills: if namespaces || leader_syncs { 0 } else { kills },
             turn_ms,
             warm_up_ms,
+            trials,
+            trial_ms,
+            gather_us,
             leader_timeout_ms,
-            dir,
-            bench,
+            dir: dir.unwrap_or_else(|| default_dir.into()),
+            bench: Bench::find(bench)?,
+            out,
             json,
             deep,
-            sync,
+            syncing,
             namespaces,
             tunings,
             properties,
+            cpus: cpus.iter().map(|cpu| cpu.id.to_string()).collect(),
         })
     }
+}
+
+/// The loads of `--loads`, each once.
+fn loads(names: Option<&str>, rates: &[u64], namespaces: bool) -> Result<Vec<Load>, String> {
+    let mut loads = Vec::new();
+    for name in names.unwrap_or("single,throughput,deep,curve,large,packed").split(',') {
+        let named = match name {
+            "single" => vec![Load::Single],
+            "throughput" => vec![Load::Throughput],
+            "deep" => vec![Load::Deep],
+            "curve" if !namespaces => rates.iter().copied().map(Load::Rate).collect(),
+            "curve" if names.is_none() => Vec::new(),
+            "curve" => return Err("--loads curve does not work with --namespaces".to_owned()),
+            "large" => vec![Load::Large],
+            "packed" => vec![Load::Packed],
+            _ => return Err(format!("--loads {name} is not valid\n{}", usage())),
+        };
+        for load in named {
+            if !loads.contains(&load) {
+                loads.push(load);
+            }
+        }
+    }
+    Ok(loads)
 }
 
 fn tuning(name: &str) -> Result<&'static Tuning, String> {
