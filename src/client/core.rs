@@ -9,6 +9,7 @@
 //! |---|---|---|
 //! | Write the first command as an ordinary message | `session.rs` | `claim`, `put` |
 //! | Append each further command to that message | `session.rs` | `continue_run`, `join` |
+//! | In a busy client, keep the run open for a moment | `session.rs` | `gathers_until` |
 //! | End the run, at the next poll or when it is full | `outbox.rs` | `seal` |
 //! | Send it, and keep it until it is answered | `session.rs` | `transmit` |
 //! | Replicate and apply it, on the nodes | `src/replica/mod.rs` | see the table there |
@@ -164,6 +165,24 @@ impl<N: Network> Client<N> {
     pub fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
         self.session.set_members(members);
     }
+    /// Makes a busy client gather commands, so that they travel in fewer and larger runs. It is off by
+    /// default, because the program must then poll by [`Client::deadline`], or call [`Client::flush`]
+    /// before it stops polling.
+    ///
+    /// A command is still transmitted at once if nothing is unanswered. Otherwise [`Client::poll`]
+    /// holds it back until an answer arrives, the run or the window is full, or
+    /// [`GATHER_NS`](super::GATHER_NS) have passed since the last transmission. A query, a batch and
+    /// [`Client::close`] end the wait.
+    pub fn set_gather(&mut self, enabled: bool) {
+        self.session.gather.set_enabled(enabled);
+    }
+    /// Returns the time until which the queued commands wait for more, if they do. A poll at or after
+    /// that time transmits them. See [`Client::set_gather`].
+    #[must_use]
+    #[inline]
+    pub fn gathers_until(&self) -> Option<Nanos> {
+        self.session.gathers_until()
+    }
     /// The network, to change its settings.
     pub fn network_mut(&mut self) -> &mut N {
         &mut self.network
@@ -194,7 +213,7 @@ impl<N: Network> Client<N> {
         self.session.claim(bytes, RequestKind::Command)
     }
     /// Queues a command and returns its client sequence number. The next [`Client::poll`] or
-    /// [`Client::flush`] transmits it.
+    /// [`Client::flush`] transmits it, unless the poll [gathers](Client::set_gather) commands.
     ///
     /// # Errors
     /// A [`Refusal`]; nothing was queued.
@@ -246,8 +265,14 @@ impl<N: Network> Client<N> {
     ///
     /// `now` is a monotonic time. Returns the amount of work done; 0 means idle.
     pub fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Answer<'_>)) -> usize {
-        self.session.seal();
+        if self.session.outbox.has_run() && self.gathers_until().is_none_or(|until| until <= now) {
+            self.session.seal();
+        }
         let work = self.receive(now, |session| session.deliver(now, &mut handler));
+        // An answer or the loss of the channel would have sealed the run.
+        if self.session.outbox.has_run() {
+            return work;
+        }
         work + self.session.tick(now, &mut self.network, &mut handler)
     }
     /// Receives datagrams, and calls `deliver` after each batch. Returns their number.
@@ -271,13 +296,13 @@ impl<N: Network> Client<N> {
         }
         work
     }
-    /// Transmits what is due without receiving.
+    /// Transmits what is due, including gathered commands, without receiving.
     pub fn flush(&mut self, now: Nanos) {
         self.session.seal();
         self.session.transmit(now, &mut self.network);
     }
-    /// Returns the time of the next retransmission or keep-alive. Poll by then, or when a datagram
-    /// arrives. 0 means now.
+    /// Returns when gathered commands, a retransmission or a keep-alive are next due. Poll by then, or
+    /// when a datagram arrives. 0 means now.
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         self.session.deadline()

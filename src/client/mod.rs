@@ -23,6 +23,7 @@ mod answers;
 mod connect;
 mod core;
 mod gateway;
+mod gather;
 mod history;
 mod obstacle;
 mod outbox;
@@ -36,6 +37,7 @@ mod ticket;
 
 pub mod raw;
 
+pub use gather::GATHER_NS;
 #[cfg(any(test, feature = "io", feature = "sim"))]
 pub(crate) use history::SeenHistory;
 pub use obstacle::Obstacle;

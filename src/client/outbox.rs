@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::Request;
+use super::gather::Gathered;
 use crate::frame::run::LENGTH_BYTES;
 use crate::limits::LANE_MESSAGE_ALIGNMENT as ALIGNMENT;
 use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
@@ -135,6 +136,11 @@ impl Outbox {
     #[inline(always)]
     pub(crate) fn has_run(&self) -> bool {
         self.run.end != 0
+    }
+    /// The size of the offered or open run, if it is all that follows `sent`.
+    pub(super) fn run_after(&self, sent: Position) -> Option<Gathered> {
+        let last = self.records.back().filter(|last| self.has_run() && last.start == sent)?;
+        Some(Gathered { commands: 1 + self.run.joined, bytes: self.run.end - last.offset })
     }
     /// Room for a command of `bytes` in the open run.
     #[inline(always)]

@@ -8,7 +8,8 @@
 //!
 //! These clients work only while you poll them, so a session expires if you stop. Each request ends
 //! in one [`Answer`](super::Answer). Commands that are queued between two polls travel in one message,
-//! which is much cheaper. A reader's answer may be stale, and reports by how much.
+//! which is much cheaper. A program that polls often gets larger messages from [`Client::set_gather`]. A
+//! reader's answer may be stale, and reports by how much.
 
 pub use super::core::{Claim, Client};
 pub use super::gateway::{Gateway, SessionEvent, SessionKey, SessionOptions};

@@ -10,6 +10,7 @@ use zerocopy::FromBytes;
 
 use super::connect::{Ask, Search};
 use super::core::Claim;
+use super::gather::Gather;
 use super::history::SeenHistory;
 use super::obstacle::Obstacle;
 use super::outbox::{Outbox, Place};
@@ -84,6 +85,7 @@ pub(super) struct Session {
     in_flight_max: usize,
     /// A leader has announced feature level 4, so every later one takes runs too.
     pub(super) packs: bool,
+    pub(super) gather: Gather,
     /// An answer is due to a session that this channel carries, or to a takeover.
     carries_requests: bool,
     reply_time: ReplyTime,
@@ -127,6 +129,7 @@ impl Session {
             waits_since: Nanos(0),
             probes: None,
             packs: false,
+            gather: Gather::default(),
             carries_requests: false,
             reply_time: ReplyTime::default(),
             asked_at: None,
@@ -204,6 +207,19 @@ impl Session {
         if self.outbox.seal() {
             self.end.set_tail(self.outbox.tail());
         }
+    }
+    /// Until when the run may stay open for more commands. Nothing is transmitted while it is open,
+    /// so it must be the only message that is unsent.
+    #[inline(always)]
+    pub(super) fn gathers_until(&self) -> Option<Nanos> {
+        self.gather.until().filter(|_| self.run_can_grow())
+    }
+    #[inline(never)]
+    fn run_can_grow(&self) -> bool {
+        let unanswered = self.outbox.unanswered();
+        self.outbox.run_after(self.end.sender().next()).is_some_and(|run| {
+            run.can_grow() && run.commands < unanswered && unanswered < self.in_flight_max
+        })
     }
     #[inline(always)]
     fn is_waiting(&self) -> bool {
@@ -441,6 +457,7 @@ impl Session {
 
     /// Looks for the leader, from `begin` on.
     fn search(&mut self, begin: Nanos, preferred: Option<SocketAddr>) {
+        self.seal();
         self.protocol.epoch += 1;
         // A client that could not reach the last leader directly tries forwarding at once.
         let settings = &self.settings;
@@ -530,6 +547,9 @@ impl Session {
 
     #[inline(never)]
     fn transmit_due(&mut self, now: Nanos, network: &mut impl Network) -> usize {
+        if self.gather.is_enabled && self.end.sender().next() < self.end.sender().tail() {
+            self.gather.on_transmission(now);
+        }
         let calls = self.end.transmit(now, network, &self.template, &mut self.outbox);
         usize::from(calls > 0)
     }
@@ -634,6 +654,9 @@ impl Session {
     }
 
     pub(super) fn deadline(&self) -> Nanos {
+        if let Some(until) = self.gathers_until() {
+            return until;
+        }
         let closing = match self.closing {
             Some(since) if self.outbox.unanswered() == 0 => {
                 if self.close_sent {

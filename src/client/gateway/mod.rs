@@ -7,6 +7,7 @@ mod table;
 
 use self::carried::{Carried, Link};
 use self::table::Table;
+use super::gather::Gathered;
 use super::{
     Answer, CLIENT_NAME_BYTES_MAX, Client, ClientCounters, ClientSettings, ClientSettingsError,
     ClientState, CloseCause, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
@@ -93,6 +94,8 @@ pub enum SessionEvent<'a> {
 pub struct Gateway<N> {
     pub(crate) channel: Client<N>,
     sessions: Table,
+    /// The commands that were queued since the sessions last sent.
+    gathered: Gathered,
     shutting_down: bool,
     /// When to ask again whether the group has reached feature level 4.
     ask_at: Nanos,
@@ -109,7 +112,22 @@ impl<N: Network> Gateway<N> {
 
     pub(crate) fn over(mut channel: Client<N>) -> Self {
         channel.session.become_carrier();
-        Self { channel, sessions: Table::default(), shutting_down: false, ask_at: Nanos(0) }
+        let (sessions, gathered) = (Table::default(), Gathered::default());
+        Self { channel, sessions, gathered, shutting_down: false, ask_at: Nanos(0) }
+    }
+
+    /// Makes a busy gateway gather the commands of all its sessions, as [`Client::set_gather`] does. It
+    /// is off by default, because the program must then poll by [`Gateway::deadline`], or call
+    /// [`Gateway::flush`] before it stops polling.
+    pub fn set_gather(&mut self, enabled: bool) {
+        self.channel.set_gather(enabled);
+    }
+
+    /// Returns the time until which the queued commands wait for more, if they do.
+    #[must_use]
+    pub fn gathers_until(&self) -> Option<Nanos> {
+        let is_busy = self.sessions.unanswered() > self.gathered.commands;
+        self.channel.session.gather.until().filter(|_| is_busy && self.gathered.can_grow())
     }
 
     /// Starts opening an anonymous session. [`SessionEvent::Opened`] follows.
@@ -170,10 +188,15 @@ impl<N: Network> Gateway<N> {
         kind: RequestKind,
         parts: &[&[u8]],
     ) -> Result<u64, Refusal> {
-        let channel = &self.channel.session;
-        self.sessions
-            .edit(key, |session| session.submit(channel, kind, parts))
-            .unwrap_or(Err(Refusal::Closed))
+        let channel = &mut self.channel.session;
+        let number = self.sessions.edit(key, |session| session.submit(channel, kind, parts));
+        if let (Some(Ok(_)), RequestKind::Command, [command]) = (number, kind, parts) {
+            self.gathered.commands += 1;
+            self.gathered.bytes += command.len();
+        } else {
+            channel.gather.release();
+        }
+        number.unwrap_or(Err(Refusal::Closed))
     }
 
     /// Closes a session once its requests are answered. [`SessionEvent::Closed`] follows.
@@ -191,6 +214,7 @@ impl<N: Network> Gateway<N> {
     /// Closes all sessions, and then the channel. Poll until [`Gateway::channel_state`] is closed.
     pub fn shut_down(&mut self) {
         self.shutting_down = true;
+        self.channel.session.gather.release();
         self.sessions.close_all();
     }
 
@@ -293,14 +317,21 @@ impl<N: Network> Gateway<N> {
             self.ask_at = now.plus(self.channel.session.settings.end.heartbeat_ns);
             self.channel.session.end.probe();
         }
+        if self.gathers_until().is_none_or(|until| until <= now) {
+            self.send_queued(now);
+        }
         let Client { session, network } = &mut self.channel;
-        self.sessions.send(now, session);
         work + session.tick(now, network, &mut |_| {})
     }
 
-    /// Transmits what is queued, without receiving.
-    pub fn flush(&mut self, now: Nanos) {
+    fn send_queued(&mut self, now: Nanos) {
+        self.gathered = Gathered::default();
         self.sessions.send(now, &mut self.channel.session);
+    }
+
+    /// Transmits what is queued, including gathered commands, without receiving.
+    pub fn flush(&mut self, now: Nanos) {
+        self.send_queued(now);
         self.channel.flush(now);
     }
 
@@ -308,6 +339,8 @@ impl<N: Network> Gateway<N> {
     #[must_use]
     pub fn deadline(&self) -> Nanos {
         let ask_at = if self.awaits_upgrade() { self.ask_at } else { Nanos(u64::MAX) };
-        self.channel.deadline().min(ask_at).min(self.sessions.deadline(&self.channel.session))
+        let sessions =
+            self.gathers_until().unwrap_or_else(|| self.sessions.deadline(&self.channel.session));
+        self.channel.deadline().min(ask_at).min(sessions)
     }
 }

@@ -41,6 +41,10 @@ impl Table {
         self.slots.len() == self.vacant.len()
     }
 
+    pub(super) fn unanswered(&self) -> usize {
+        self.unanswered
+    }
+
     pub(super) fn insert(&mut self, make: impl FnOnce(SessionKey) -> Carried) -> SessionKey {
         let slot = self.vacant.pop().unwrap_or_else(|| {
             self.slots.push(None);

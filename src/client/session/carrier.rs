@@ -21,9 +21,10 @@ impl Session {
     pub(in crate::client) fn renew_carrier(&mut self) {
         let settings =
             ClientSettings { seed: self.random.next_u64(), resume: None, ..self.settings.clone() };
-        let prover = self.protocol.prover;
+        let (prover, gathers) = (self.protocol.prover, self.gather.is_enabled);
         *self = Self { counters: self.counters, seen: self.seen.clone(), ..Self::new(settings) };
         self.protocol.prover = prover;
+        self.gather.set_enabled(gathers);
         self.become_carrier();
     }
 

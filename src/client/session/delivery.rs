@@ -12,6 +12,7 @@ impl Session {
     #[inline(always)]
     pub(in crate::client) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
         while self.is_open() && self.end.has_message() {
+            self.seal();
             match self.deliver_singles(now, handler) {
                 // The node has violated the protocol, so try a new channel.
                 None => self.search(now.plus(self.scout.retry_ns()), None),
@@ -116,6 +117,7 @@ impl Session {
         self.protocol.answered_through =
             ClientSequence(waits.unwrap_or(self.protocol.next_command).0 - 1);
         self.waits_since = now;
+        self.gather.release();
         self.end.consume_burst(now, &mut self.pool, bytes);
         if let Some(asked) = self.asked_at.take() {
             self.reply_time.sample(now.since(asked));

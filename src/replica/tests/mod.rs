@@ -5,6 +5,7 @@ mod clients;
 mod distance;
 mod forward;
 mod gateway;
+mod gather;
 mod generations;
 mod local_reads;
 mod matching;

@@ -28,7 +28,7 @@ pub(super) fn client_settings() -> ClientSettings {
     }
 }
 
-fn connect(world: &mut World, settings: ClientSettings) -> Client<TestNetwork> {
+pub(super) fn connect(world: &mut World, settings: ClientSettings) -> Client<TestNetwork> {
     let mut client = Client::new(settings, network(world)).unwrap();
     assert!(world.run(50_000, |world| {
         client.poll(world.now, |_| {});
@@ -59,7 +59,7 @@ fn collect(world: &mut World, client: &mut Client<TestNetwork>, first: u64) -> u
     next - first
 }
 
-fn runs_in_log(world: &World) -> Vec<u64> {
+pub(super) fn runs_in_log(world: &World) -> Vec<u64> {
     let frames = world.nodes[0].core.log.frames(Position(0), Position(u64::MAX));
     frames.filter(|(_, header, _)| header.is_run()).map(|(_, header, _)| header.entries()).collect()
 }

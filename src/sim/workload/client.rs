@@ -8,7 +8,7 @@ use super::ledger::{Ledger, REFUSED};
 use super::library::{Entry, Library};
 use super::reader::Wrote;
 use crate::client::{
-    ClientSettings, ClientState, Outcome, Refusal, Request, SeenHistory, SessionTicket,
+    ClientSettings, ClientState, GATHER_NS, Outcome, Refusal, Request, SeenHistory, SessionTicket,
 };
 use crate::mutants::Mutant;
 use crate::service::Rejection;
@@ -330,10 +330,26 @@ impl SimClient {
             let burst =
                 if plan.bursts() { 1 + self.random.below(plan.in_flight as u64) } else { 1 };
             self.next_at = now.plus(gap.max((gap * burst / 2).min(BURST_GAP_NS_MAX)));
-            (0..burst).for_each(|_| self.ask(now, plan));
-            self.library.flush(local);
+            for index in 0..burst {
+                self.ask(now, plan);
+                // The rest of the burst then finds a request unanswered, and is gathered.
+                if index == 0 && gathers(self.number, plan) {
+                    self.flush_unless_gathering(local);
+                }
+            }
+            self.flush_unless_gathering(local);
+        }
+        if let Some(until) = self.library.gathers_until() {
+            assert!(until <= local.plus(GATHER_NS), "commands are held back for too long");
+            assert!(self.library.deadline() <= until, "the deadline omits gathered commands");
         }
         self.wake_at = self.clock.world(self.library.deadline()).min(self.next_at);
+    }
+
+    fn flush_unless_gathering(&mut self, local: Nanos) {
+        if self.library.gathers_until().is_none_or(|until| until <= local) {
+            self.library.flush(local);
+        }
     }
 
     fn send(&mut self, number: u64, length: usize) -> Result<ClientSequence, Refusal> {
@@ -389,6 +405,11 @@ impl SimClient {
     }
 }
 
+/// Whether the client with this number gathers commands.
+fn gathers(number: usize, plan: &Plan) -> bool {
+    plan.bursts() && number % 2 == 1
+}
+
 fn command(number: u64, length: usize) -> Vec<u8> {
     let mut command = vec![number as u8; length];
     command[..8].copy_from_slice(&number.to_le_bytes());
@@ -411,12 +432,14 @@ fn library(
     if !plan.forward {
         settings.forward_after_ns = u64::MAX;
     }
-    Library::new(
+    let mut library = Library::new(
         (settings, entry, history),
         network,
         credential.map(|id| prover(plan, number, id)),
         plan.has_gateway(number),
-    )
+    );
+    library.set_gather(gathers(number, plan));
+    library
 }
 
 fn classify_reply(request: Request, number: u64, outcome: Outcome, reply: &[u8]) -> ClientResult {

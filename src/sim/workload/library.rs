@@ -182,6 +182,20 @@ impl Library {
         }
     }
 
+    pub(crate) fn set_gather(&mut self, enabled: bool) {
+        match self {
+            Self::Direct(client) => client.set_gather(enabled),
+            Self::Carried(it) => it.gateway.set_gather(enabled),
+        }
+    }
+
+    pub(crate) fn gathers_until(&self) -> Option<Nanos> {
+        match self {
+            Self::Direct(client) => client.gathers_until(),
+            Self::Carried(it) => it.gateway.gathers_until(),
+        }
+    }
+
     pub(crate) fn close(&mut self, now: Nanos) {
         match self {
             Self::Direct(client) => client.close(now),
