@@ -65,6 +65,9 @@ pub(crate) struct DriveArgs {
     /// Use shared memory instead of UDP if the leader is on this host
     #[arg(long)]
     shared_memory: bool,
+    /// Send each command at once, even while earlier ones are unanswered
+    #[arg(long)]
+    no_gather: bool,
     #[command(flatten)]
     output: Output,
 }
@@ -107,7 +110,7 @@ pub(crate) fn run(args: &DriveArgs, stop: &AtomicBool) -> Result<bool, Failure> 
     let settings = json!({
         "client": args.client.to_string_lossy(), "seconds": seconds, "warm_up_ms": args.warm_up_ms,
         "payload_bytes": bytes, "sessions": sessions, "timeout_s": args.timeout,
-        "in_flight": config.in_flight_max,
+        "in_flight": config.in_flight_max, "gather": config.gathers(),
         "allow_rejections": args.allow_rejections, "shared_memory": args.shared_memory,
     });
     report.insert("settings".to_owned(), settings);
@@ -138,6 +141,9 @@ impl DriveArgs {
         "quorate-bench".clone_into(&mut config.name);
         config.timeout = Duration::from_secs(self.timeout);
         config.shared_memory = self.shared_memory;
+        if self.no_gather {
+            config.set_gather(false);
+        }
         if let Some(in_flight) = self.in_flight {
             within("--in-flight", in_flight as u64, 1, PIPELINE_MAX as u64)?;
             config.in_flight_max = in_flight;

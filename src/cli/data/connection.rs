@@ -89,6 +89,14 @@ impl Connection {
         self.credential.credential.is_some()
     }
 
+    /// Whether commands may be gathered. Only a client file can forbid it.
+    pub(super) fn gathers(&self) -> bool {
+        match &self.source {
+            Source::Client(file) => file.gathers(),
+            Source::Node(_) => true,
+        }
+    }
+
     /// Opens a session, or returns the most specific reason why that failed. A client file has its own `name`.
     pub(super) fn session(
         &self,

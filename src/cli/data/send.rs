@@ -58,6 +58,9 @@ pub(crate) struct Args {
     /// SIGKILL, and removed when every command has a reply.
     #[arg(long, value_name = "FILE", conflicts_with = "query")]
     session: Option<PathBuf>,
+    /// Send each command at once, even while earlier ones are unanswered
+    #[arg(long)]
+    no_gather: bool,
     /// Print one JSON object per reply
     #[arg(long)]
     json: bool,
@@ -66,7 +69,7 @@ pub(crate) struct Args {
 impl Args {
     /// The arguments of `send --query` with its default timeout.
     pub(super) fn queries(client: ClientFlags, input: InputFlags, json: bool) -> Self {
-        Self { client, input, query: true, timeout: 10, session: None, json }
+        Self { client, input, query: true, timeout: 10, session: None, no_gather: false, json }
     }
 }
 
@@ -107,6 +110,7 @@ pub(super) fn run_with(
         input.adopt(None)?;
     }
     let mut client = connected?;
+    client.client.set_gather(connection.gathers() && !args.no_gather);
     let checked = if asks_cluster {
         let learned = match saved.ticket {
             Some(_) => super::schema::of_resumed(connection, &mut client, timeout_ns),

@@ -4,14 +4,18 @@
 
 use std::io;
 use std::os::fd::RawFd;
-use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, Release};
+use std::sync::atomic::{AtomicBool, AtomicU32};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::thread::{self, Thread};
 use std::time::Duration;
 
 use crate::io::process::host_process::{spawn_without_signals, wait_readable};
+
+/// Replaces [`Task::ABSENCE`] after [`Background::stand_by`], for [`SHORT_SLEEPS`] sleeps.
+const SHORT_SLEEP: Duration = Duration::from_micros(500);
+const SHORT_SLEEPS: u32 = 40;
 
 /// A connection that the thread can poll.
 pub(crate) trait Task: Send + 'static {
@@ -33,6 +37,8 @@ pub(crate) enum Next {
 struct Shared<T> {
     task: Mutex<T>,
     was_polled: AtomicBool,
+    /// How many short sleeps the thread has left.
+    short_sleeps: AtomicU32,
     is_handed_over: AtomicBool,
     is_dropped: AtomicBool,
 }
@@ -55,7 +61,12 @@ impl<T: Task> Shared<T> {
             };
             let next = task.map_or(Next::Sleep(T::ABSENCE), |mut task| task.run());
             is_watching = matches!(next, Next::Watch(..));
+            let is_standing_by = self
+                .short_sleeps
+                .fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1))
+                .is_ok();
             match next {
+                Next::Sleep(time) if is_standing_by => thread::park_timeout(time.min(SHORT_SLEEP)),
                 Next::Sleep(time) => thread::park_timeout(time),
                 Next::Watch(descriptor, time) => wait_readable(descriptor, time),
                 Next::Wake(waker) => {
@@ -78,6 +89,7 @@ impl<T: Task> Background<T> {
         let shared = Arc::new(Shared {
             task: Mutex::new(task),
             was_polled: true.into(),
+            short_sleeps: 0.into(),
             is_handed_over: false.into(),
             is_dropped: false.into(),
         });
@@ -98,6 +110,16 @@ impl<T: Task> Background<T> {
         self.lock()
     }
 
+    /// Makes the thread take over within about a millisecond if the program stops polling. Only the
+    /// first of many calls in quick succession wakes the thread.
+    #[inline]
+    pub(crate) fn stand_by(&self) {
+        let left = &self.shared.short_sleeps;
+        if left.load(Relaxed) != SHORT_SLEEPS && left.swap(SHORT_SLEEPS, Relaxed) == 0 {
+            self.thread.unpark();
+        }
+    }
+
     /// Makes the thread take over now.
     pub(crate) fn hand_over(&self) {
         self.shared.is_handed_over.store(true, Release);
@@ -115,4 +137,31 @@ impl<T> Drop for Background<T> {
 /// Converts a timeout, and saturates.
 pub(crate) fn nanoseconds(duration: Duration) -> u64 {
     duration.as_nanos().try_into().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
+    use super::*;
+
+    struct Reporter(Sender<()>);
+
+    impl Task for Reporter {
+        const ABSENCE: Duration = Duration::from_secs(3600);
+
+        fn run(&mut self) -> Next {
+            let _ = self.0.send(());
+            Next::Sleep(Self::ABSENCE)
+        }
+    }
+
+    #[test]
+    fn thread_that_stands_by_takes_over_before_the_usual_absence() {
+        let (sender, runs) = channel();
+        let background = Background::start("test", Reporter(sender)).unwrap();
+        drop(background.lock_to_poll());
+        background.stand_by();
+        runs.recv_timeout(Duration::from_secs(60)).unwrap();
+    }
 }

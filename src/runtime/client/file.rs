@@ -76,6 +76,7 @@ pub struct ClientConfig {
     /// lost with its session. The commands that reach the service are then always a prefix of the
     /// calls. A rejection does not stop the client. The default is `false`.
     pub strict_order: bool,
+    gathers: bool,
     /// Set by the calls that take a session over. It overrides `resume`.
     pub(super) take_over: Option<SessionTicket>,
     path: Option<PathBuf>,
@@ -120,6 +121,7 @@ struct Fields {
     credential_file: Option<String>,
     name: Option<String>,
     shared_memory: Option<bool>,
+    gather: Option<bool>,
     in_flight_max: Option<usize>,
     datagram_bytes: Option<usize>,
 }
@@ -162,6 +164,7 @@ impl ClientConfig {
             resume: None,
             stop_on_expiry: false,
             strict_order: false,
+            gathers: true,
             take_over: None,
             watch: MemberWatch::default(),
             seen: SeenHistory::default(),
@@ -182,6 +185,23 @@ impl ClientConfig {
         Self { members, outputs, ..Self::of(settings) }
     }
 
+    /// Sets whether a busy client gathers commands. While earlier requests are unanswered, a command
+    /// then waits up to [`GATHER_NS`](crate::client::GATHER_NS) for others, which lowers the latency
+    /// under load. The file's optional key is `gather`, and the default is `true`.
+    ///
+    /// It applies to the clients that have a thread. A [`UdpClient`] gathers only after
+    /// [`Client::set_gather`](crate::client::raw::Client::set_gather).
+    pub fn set_gather(&mut self, enabled: bool) -> &mut Self {
+        self.gathers = enabled;
+        self
+    }
+
+    /// Returns whether a busy client gathers commands. See [`ClientConfig::set_gather`].
+    #[must_use]
+    pub fn gathers(&self) -> bool {
+        self.gathers
+    }
+
     /// Returns the text of a client file that names `key_file` as its key.
     #[doc(hidden)]
     #[must_use]
@@ -197,6 +217,7 @@ impl ClientConfig {
             in_flight_max: None,
             // Clients of 0.1.0 reject keys that they do not know.
             shared_memory: (!self.shared_memory).then_some(false),
+            gather: (!self.gathers).then_some(false),
             datagram_bytes: self.datagram_bytes,
         };
         let text = toml::to_string(&fields).expect("all fields are text or numbers");
@@ -267,6 +288,7 @@ impl ClientConfig {
             resume: None,
             stop_on_expiry: false,
             strict_order: false,
+            gathers: fields.gather.unwrap_or(true),
             take_over: None,
             watch: MemberWatch::default(),
             seen: SeenHistory::default(),
@@ -332,6 +354,13 @@ impl ClientConfig {
     /// If no member's name resolves, the key or credential file cannot be read, or the socket cannot be opened.
     pub fn polled_client(&self) -> Result<UdpClient, ConnectError> {
         self.polled_client_with(|_| {})
+    }
+
+    /// A polled client for an owner that polls it by its deadline, and so can let it gather commands.
+    pub(super) fn attended_client(&self) -> Result<UdpClient, ConnectError> {
+        let mut host = self.polled_client()?;
+        host.client.set_gather(self.gathers);
+        Ok(host)
     }
 
     pub(crate) fn polled_client_with(
@@ -445,6 +474,13 @@ mod tests {
             (NodeId(4), Some("b.example"))
         );
         assert_eq!(config.key_file.as_deref(), Some(Path::new("/etc/app/client.key")));
+    }
+
+    #[test]
+    fn gather_is_on_by_default_and_written_only_if_it_is_off() {
+        let mut config = parse("group = '1'\nmembers = ['0=h:1']").unwrap();
+        assert!(config.gathers() && !config.to_toml(None).contains("gather"));
+        assert!(!parse(&config.set_gather(false).to_toml(None)).unwrap().gathers());
     }
 
     #[test]

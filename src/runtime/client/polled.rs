@@ -12,7 +12,7 @@ use super::file::ClientConfig;
 use super::session::{ConnectError, UdpClient};
 use super::stop::StopCause;
 use crate::client::{
-    Answer, ClientState, CloseCause, Outcome, Refusal, Request, SessionTicket, Takeover,
+    Answer, ClientState, CloseCause, GATHER_NS, Outcome, Refusal, Request, SessionTicket, Takeover,
 };
 use crate::types::{ClientSequence, Nanos, Sequence};
 
@@ -26,7 +26,8 @@ const CLOSE_NS: u64 = Nanos::SECOND;
 /// A session for one thread, which does the work in [`poll`](Self::poll) as a [`UdpClient`] does.
 ///
 /// When the program has not polled for 20 ms, a background thread transmits, reconnects and stores
-/// the answers. Dropping the client closes the session, and waits up to 1 s for that.
+/// the answers. If a poll has [gathered](ClientConfig::set_gather) commands, the thread takes over
+/// after about 1 ms. Dropping the client closes the session, and waits up to 1 s for that.
 pub struct PolledClient {
     session: Background<Session>,
     /// Answers that were taken from the session, and are returned one by one.
@@ -106,6 +107,10 @@ impl Session {
 
     /// Polls once, and then while `waits` holds and time is left.
     fn poll_while(&mut self, timeout_ns: u64, waits: impl Fn(&Self) -> bool) {
+        // The program cannot add commands while it waits.
+        if timeout_ns >= GATHER_NS {
+            self.stop_gathering();
+        }
         self.poll(None);
         if timeout_ns == 0 {
             return;
@@ -121,8 +126,24 @@ impl Session {
         self.host.client.state()
     }
 
+    fn flush(&mut self) {
+        let now = self.host.now();
+        self.host.client.flush(now);
+    }
+
+    fn is_gathering(&self) -> bool {
+        self.host.client.gathers_until().is_some()
+    }
+
+    fn stop_gathering(&mut self) {
+        if self.is_gathering() {
+            self.flush();
+        }
+    }
+
     fn give_up(&mut self) {
         if !matches!(self.state(), ClientState::Closed(_)) {
+            self.stop_gathering();
             self.host.client.give_up(|answer| self.answers.store(answer));
         }
     }
@@ -132,6 +153,7 @@ impl Task for Session {
     const ABSENCE: Duration = Duration::from_millis(20);
 
     fn run(&mut self) -> Next {
+        self.stop_gathering();
         let work = self.poll(None);
         let is_busy = self.state() == ClientState::Connecting || self.host.client.unanswered() > 0;
         Next::Sleep(match work {
@@ -148,7 +170,7 @@ impl PolledClient {
     /// # Errors
     /// As for [`ClientConfig::polled_client`].
     pub fn new(config: &ClientConfig) -> Result<Self, ConnectError> {
-        let host = config.polled_client()?;
+        let host = config.attended_client()?;
         let created = host.now();
         let session = Session {
             host,
@@ -208,6 +230,7 @@ impl PolledClient {
         session.poll_while(wait_ns, |session| {
             session.state() != ClientState::Open && session.host.check_credential().is_ok()
         });
+        session.stop_gathering();
         session.host.check_credential()?;
         match session.state() {
             ClientState::Open => Ok(true),
@@ -224,7 +247,8 @@ impl PolledClient {
         self.session.lock().host.diagnosis()
     }
 
-    /// Queues a command. The next [`poll`](Self::poll) or [`flush`](Self::flush) transmits it.
+    /// Queues a command. The next [`poll`](Self::poll) or [`flush`](Self::flush) transmits it. In a
+    /// busy client, a poll that does not wait may [gather](ClientConfig::set_gather) more first.
     ///
     /// # Errors
     /// A [`Refusal`]; nothing was queued.
@@ -270,9 +294,7 @@ impl PolledClient {
 
     /// Transmits the queued requests now, without receiving.
     pub fn flush(&mut self) {
-        let host = &mut self.session.lock().host;
-        let now = host.now();
-        host.client.flush(now);
+        self.session.lock().flush();
     }
 
     /// Returns the next answer. If none is stored, transmits and receives for up to `timeout`; zero
@@ -301,6 +323,9 @@ impl PolledClient {
         session.poll_while(timeout_ns, |session| {
             session.answers.queue.is_empty() && (was_open || session.state() != ClientState::Open)
         });
+        if session.is_gathering() {
+            self.session.stand_by();
+        }
         self.seemed_closed = session.state() != ClientState::Open;
         self.has_reconnected = !was_open && !self.seemed_closed;
         self.answers.replies.clear();

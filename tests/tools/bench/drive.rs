@@ -57,7 +57,8 @@ fn input_continues_across_rates_and_rejections_are_reported() {
     assert_eq!(json!([last["applied"], last["rejected"]]), json!([30, 10]), "{last}");
     assert!(why.contains("200/s: 10 commands were rejected with code"), "{why}");
 
-    let (last, why) = finish(start(&group, &format!("{load} --allow-rejections --out run")));
+    let again = format!("{load} --allow-rejections --no-gather --out run");
+    let (last, why) = finish(start(&group, &again));
     assert!(last["rejected"] == 40 && !why.contains("rejected"), "{last} {why}");
     assert!(group.path().join("run/commit_200.hgrm").is_file());
 }

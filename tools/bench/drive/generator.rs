@@ -45,6 +45,7 @@ impl Generator {
     fn open(&mut self, config: &ClientConfig, stop: &AtomicBool) -> Result<(), Failure> {
         let failed = |what| Failure::during("connecting", what);
         let mut session = config.polled_client().map_err(|error| failed(error.to_string()))?;
+        session.client.set_gather(config.gathers());
         let deadline = SystemClock.now().plus(self.timeout_ns);
         while !stop.load(Ordering::Relaxed) {
             for open in &mut self.sessions {
@@ -95,6 +96,9 @@ impl Generator {
     }
 
     /// Sends what is due and collects the answers. Returns whether there were any of either.
+    ///
+    /// Gathering commands does not count. At a high rate some are due in every turn, so the generator
+    /// would never yield, and a node on the same CPU would wait for the end of its time slice.
     fn turn(&mut self, tally: &mut Tally, start: Nanos) -> Result<bool, Failure> {
         let Self { sessions, commands, sent, outcomes, .. } = self;
         let mut worked = false;
@@ -108,11 +112,12 @@ impl Generator {
             if let Some(refusal @ Refusal::TooLong { .. }) = refusal {
                 return Err(Failure::usage(format!("{refusal} (group.command_bytes_max)")));
             }
-            if queued {
+            let sends = queued && session.client.gathers_until().is_none_or(|until| until <= now);
+            if sends {
                 session.client.flush(now);
             }
             session.poll(|answer| outcomes.push(answer.outcome));
-            worked |= queued || !outcomes.is_empty();
+            worked |= sends || !outcomes.is_empty();
             let now_ns = SystemClock.now().since(start);
             for outcome in outcomes.drain(..) {
                 tally.answer(index, outcome, now_ns);

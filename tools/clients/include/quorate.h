@@ -389,6 +389,10 @@ enum quorate_status quorate_config_set_credential_file(struct quorate_config *co
 // Allows or forbids shared memory while the leader is on the same host.
 enum quorate_status quorate_config_set_shared_memory(struct quorate_config *config, bool enabled);
 
+// Sets whether a busy client gathers commands, as it does by default. While earlier requests are
+// unanswered, a command then waits up to 50 microseconds for others, which lowers the latency under load.
+enum quorate_status quorate_config_set_gather(struct quorate_config *config, bool enabled);
+
 // Sets how many requests of a session may be in flight: up to 8,192, and 256 by default. Their
 // replies must fit into `group.session_reply_bytes`. Connecting checks the range.
 enum quorate_status quorate_config_set_in_flight_max(struct quorate_config *config, size_t requests);
@@ -521,7 +525,8 @@ enum quorate_status quorate_client_take_over(const struct quorate_config *config
                                              struct quorate_takeover **takeover);
 
 // Queues a command, and stores its id in `request` unless that is NULL. Never blocks. The next
-// quorate_client_poll or quorate_client_flush transmits it.
+// quorate_client_poll or quorate_client_flush transmits it. In a busy client, a poll that does not
+// wait may gather more commands first: see quorate_config_set_gather.
 //
 // After QUORATE_OK the client resends the command through failovers, and the group applies it
 // once. Commands are numbered from 1 in each session, and are applied and answered in that order.

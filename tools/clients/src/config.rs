@@ -87,6 +87,16 @@ pub extern "C" fn quorate_config_set_shared_memory(
     })
 }
 
+/// Sets whether a busy client gathers commands, as it does by default. While earlier requests are
+/// unanswered, a command then waits up to 50 microseconds for others, which lowers the latency under load.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_gather(config: Option<&mut Config>, enabled: bool) -> Status {
+    call(|| {
+        required(config, "config")?.0.set_gather(enabled);
+        Ok(())
+    })
+}
+
 /// Sets how many requests of a session may be in flight: up to 8,192, and 256 by default. Their
 /// replies must fit into `group.session_reply_bytes`. Connecting checks the range.
 #[no_mangle]

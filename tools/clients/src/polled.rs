@@ -165,7 +165,8 @@ pub unsafe extern "C" fn quorate_client_take_over(
 }
 
 /// Queues a command, and stores its id in `request` unless that is NULL. Never blocks. The next
-/// quorate_client_poll or quorate_client_flush transmits it.
+/// quorate_client_poll or quorate_client_flush transmits it. In a busy client, a poll that does not
+/// wait may gather more commands first: see quorate_config_set_gather.
 ///
 /// After QUORATE_OK the client resends the command through failovers, and the group applies it
 /// once. Commands are numbered from 1 in each session, and are applied and answered in that order.

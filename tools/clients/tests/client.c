@@ -246,6 +246,7 @@ static void bad_arguments(void) {
     FAILS(quorate_config_set_name(NULL, "name"), QUORATE_INVALID, "`config`");
     FAILS(quorate_config_set_timeout(config, 0), QUORATE_INVALID, "greater than 0");
     FAILS(quorate_config_set_shared_memory(NULL, true), QUORATE_INVALID, "`config`");
+    FAILS(quorate_config_set_gather(NULL, false), QUORATE_INVALID, "`config`");
 
     quorate_client *client;
     quorate_shared *shared;

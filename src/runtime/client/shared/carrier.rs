@@ -78,7 +78,7 @@ impl Direct {
 
 impl Carrier for Direct {
     fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError> {
-        *self = Self { host: Some(config.polled_client()?), line };
+        *self = Self { host: Some(config.attended_client()?), line };
         Ok(())
     }
 

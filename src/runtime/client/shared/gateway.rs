@@ -94,7 +94,7 @@ impl Carrier for Multiplexed {
         }
         let host = match &mut self.host {
             Some(host) => host,
-            absent => absent.insert(self.config.polled_client()?.into_gateway()),
+            absent => absent.insert(self.config.attended_client()?.into_gateway()),
         };
         let (timeout_ns, resume) = (nanoseconds(config.session_timeout), config.resume);
         let (name, take_over) = (config.name.clone(), config.take_over);

@@ -25,6 +25,7 @@ extern "system" fn Java_io_quorate_Native_configNew(
     shared_memory: i32,
     stop_on_expiry: bool,
     strict_order: bool,
+    gather: i32,
 ) -> Option<Box<ClientConfig>> {
     env.call(class, || {
         let loaded = ClientConfig::load(OsString::from_vec(env.bytes(file)));
@@ -46,6 +47,9 @@ extern "system" fn Java_io_quorate_Native_configNew(
         }
         if shared_memory != 0 {
             config.shared_memory = shared_memory > 0;
+        }
+        if gather != 0 {
+            config.set_gather(gather > 0);
         }
         Ok(Some(Box::new(config)))
     })

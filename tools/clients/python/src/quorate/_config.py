@@ -30,6 +30,9 @@ class Config:
     """Raises SessionExpiredError once the cluster has expired the session, instead of opening a new one."""
     strict_order: bool = False
     """Raises StoppedError for every command after one that was not sent, so that the applied commands have no gap."""
+    gather: bool | None = None
+    """Whether a command may wait up to 50 microseconds for others while earlier requests are unanswered. It lowers
+    the latency under load, and is on by default."""
 
 
 def for_later(config: Config | FilePath) -> Config:
@@ -51,6 +54,8 @@ def load(config: Config | FilePath) -> Handle:
         check(lib.quorate_config_set_credential_file(handle, string(config.credential_file, "credential_file")))
     if config.shared_memory is not None:
         check(lib.quorate_config_set_shared_memory(handle, config.shared_memory))
+    if config.gather is not None:
+        check(lib.quorate_config_set_gather(handle, config.gather))
     if config.in_flight_max is not None:
         check(lib.quorate_config_set_in_flight_max(handle, number(config.in_flight_max, "in_flight_max")))
     if config.session_timeout is not None:

@@ -144,6 +144,7 @@ SIGNATURES: dict[str, list[Any]] = {
     "config_set_timeout": [c_void_p, c_uint64],
     "config_set_credential_file": [c_void_p, c_char_p],
     "config_set_shared_memory": [c_void_p, c_bool],
+    "config_set_gather": [c_void_p, c_bool],
     "config_set_in_flight_max": [c_void_p, c_size_t],
     "config_set_session_timeout": [c_void_p, c_uint64],
     "config_set_ticket": [c_void_p, c_char_p],

@@ -19,6 +19,7 @@ public final class Config {
   private long sessionTimeoutNanos;
   private int inFlightMax;
   private int sharedMemory;
+  private int gather;
   private boolean stopOnExpiry;
   private boolean strictOrder;
 
@@ -65,6 +66,15 @@ public final class Config {
   }
 
   /**
+   * Sets whether a busy client gathers commands, as it does by default. While earlier requests are
+   * unanswered, a command then waits up to 50 microseconds for others, which lowers the latency
+   * under load.
+   */
+  public Config withGather(boolean enabled) {
+    return with(copy -> copy.gather = enabled ? 1 : -1);
+  }
+
+  /**
    * Makes a {@link Client} stop when the cluster has expired its session: later requests then fail
    * with {@link SessionExpiredException}. By default the client opens a new session.
    */
@@ -101,6 +111,7 @@ public final class Config {
     copy.sessionTimeoutNanos = sessionTimeoutNanos;
     copy.inFlightMax = inFlightMax;
     copy.sharedMemory = sharedMemory;
+    copy.gather = gather;
     copy.stopOnExpiry = stopOnExpiry;
     copy.strictOrder = strictOrder;
     change.accept(copy);
@@ -126,7 +137,7 @@ public final class Config {
         Native.configNew(
             file, name, credentialFile, ticket,
             timeoutNanos, sessionTimeoutNanos, inFlightMax, sharedMemory,
-            stopOnExpiry, strictOrder);
+            stopOnExpiry, strictOrder, gather);
     try {
       return constructor.apply(config);
     } finally {

@@ -74,7 +74,7 @@ final class Native {
   static native long configNew(
       byte[] file, byte[] name, byte[] credentialFile, byte[] ticket,
       long timeoutNanos, long sessionTimeoutNanos, long inFlightMax, int sharedMemory,
-      boolean stopOnExpiry, boolean strictOrder);
+      boolean stopOnExpiry, boolean strictOrder, int gather);
 
   static native void configFree(long config);
 

@@ -76,7 +76,8 @@ public final class PolledClient implements AutoCloseable {
   }
 
   /**
-   * Queues a copy of a command. Never blocks. The next poll or flush transmits it.
+   * Queues a copy of a command. Never blocks. The next poll or flush transmits it. In a busy
+   * client, a poll that does not wait may {@linkplain Config#withGather gather} more first.
    *
    * @return the positive id that its answer will carry, or {@link #AGAIN}
    * @throws NotSentException if the command exceeds the cluster's size limit
