@@ -19,6 +19,10 @@ pub(crate) struct Delivery {
 pub(crate) struct Overflow(Option<Vec<u8>>);
 
 impl Delivery {
+    pub(crate) fn capacity(&self) -> usize {
+        self.capacity
+    }
+
     /// Returns the length of `bytes`, whether or not they fit.
     #[inline]
     pub(crate) fn put(&mut self, bytes: &[u8], overflow: &mut Overflow) -> isize {

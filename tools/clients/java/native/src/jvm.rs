@@ -4,8 +4,10 @@
 use std::ffi::c_void;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::ptr::null_mut;
+use std::time::Duration;
 
 use jni_sys::{JNIEnv, JNINativeInterface_, jclass, jobject, jsize, jvalue};
+use quorate::client::yield_until;
 
 use crate::failure::{Failure, Kind, Result};
 
@@ -60,10 +62,23 @@ impl Env<'_> {
         }
         // SAFETY: the reference is a live `byte[]`.
         let length = unsafe { jni!(self, GetArrayLength, array.0) };
-        let mut bytes = vec![0u8; length.cast_unsigned() as usize];
-        // SAFETY: the array and the vector both have `length` bytes.
+        // SAFETY: that is the array's length.
+        Some(unsafe { self.sized_bytes(array, length) })
+    }
+
+    /// Copies an array with a single call into the JVM.
+    ///
+    /// # Safety
+    /// The array is not null, and has `length` bytes.
+    #[inline]
+    pub(crate) unsafe fn sized_bytes(self, array: Array, length: jsize) -> Vec<u8> {
+        let count = length.cast_unsigned() as usize;
+        let mut bytes = Vec::<u8>::with_capacity(count);
+        // SAFETY: the array has `length` bytes, and the vector has room for them.
         unsafe { jni!(self, GetByteArrayRegion, array.0, 0, length, bytes.as_mut_ptr().cast()) };
-        (!self.has_exception()).then_some(bytes)
+        // SAFETY: the call has written them. It fails only for a range outside the array.
+        unsafe { bytes.set_len(count) };
+        bytes
     }
 
     pub(crate) fn bytes(self, array: Array) -> Vec<u8> {
@@ -130,4 +145,27 @@ unsafe extern "system" fn Java_io_quorate_Native_address(
 ) -> *mut c_void {
     // SAFETY: Java passes a live direct buffer.
     unsafe { jni!(env, GetDirectBufferAddress, buffer) }
+}
+
+/// Yields the CPU briefly, until `Native.isDone` accepts the future or throws.
+#[unsafe(no_mangle)]
+unsafe extern "system" fn Java_io_quorate_Native_yieldUntilDone(
+    env: Env<'_>,
+    class: Class,
+    future: jobject,
+    timeout_ns: u64,
+) {
+    let (name, signature) = (c"isDone".as_ptr(), c"(Ljava/util/concurrent/Future;)Z".as_ptr());
+    // SAFETY: the class is live, both strings end in NUL, and no exception is pending.
+    let method = unsafe { jni!(env, GetStaticMethodID, class.0, name, signature) };
+    if method.is_null() {
+        return;
+    }
+    let arguments = [jvalue { l: future }];
+    yield_until(Duration::from_nanos(timeout_ns), || {
+        // SAFETY: the method belongs to the class, and Java passes a live future.
+        let done =
+            unsafe { jni!(env, CallStaticBooleanMethodA, class.0, method, arguments.as_ptr()) };
+        env.has_exception() || done != 0
+    });
 }

@@ -1,5 +1,14 @@
 //! The queue behind Java's `Completer`. A client's thread never calls the JVM: it queues the results,
-//! and a Java thread takes them.
+//! and a Java thread takes them in batches.
+//!
+//! A batch is a series of records, with little-endian numbers:
+//!
+//! ```text
+//! token u64 | sequence u64 | length i64 | reply
+//! ```
+//!
+//! Only a plain reply that fits is copied into its record. Any other result has the length -1 and ends
+//! the batch, and Java fetches it with `resultsTake`.
 
 use std::cell::RefCell;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -7,12 +16,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
-use quorate::client::{Collector, Completion, Operation};
+use quorate::client::{Collector, Completion, Operation, yield_until};
 
-use crate::delivery::Delivery;
+use crate::delivery::{Delivery, Overflow};
 use crate::failure::Result;
 use crate::jvm::{Array, Class, Env};
 use crate::takeover;
+
+const RECORD_HEADER_BYTES: usize = 24;
 
 /// A token, and its result if it belongs to a request.
 type Entry = (u64, Option<Completion>);
@@ -25,8 +36,45 @@ pub(crate) struct Results {
 
 struct Outlet {
     queue: Receiver<Entry>,
-    /// It stays until Java says that it has the result, because Java's heap may be full.
-    first: Option<Entry>,
+    batch: Vec<u8>,
+    /// The result that the batch has left out. It stays until the next batch, because Java's heap may
+    /// be full. A failure is unread until Java takes it, so that the library's exit handler reports it
+    /// if the JVM halts first.
+    left_out: Option<Completion>,
+}
+
+impl Outlet {
+    /// Makes a batch of at most `capacity` bytes from the results that have arrived, after a wait for
+    /// the first.
+    fn fill(&mut self, capacity: usize, wait: Duration) {
+        self.batch.clear();
+        self.left_out = None;
+        let mut next = None;
+        // A sleep would cost the client's thread a system call, and end after a single result.
+        yield_until(wait, || {
+            next = self.queue.try_recv().ok();
+            next.is_some()
+        });
+        next = next.or_else(|| self.queue.recv_timeout(wait).ok());
+        while let Some((token, completion)) = next {
+            // There is always room for the header of one more record.
+            let room = capacity.saturating_sub(self.batch.len() + 2 * RECORD_HEADER_BYTES);
+            let response = completion.as_ref().and_then(|it| it.peek().as_ref().ok());
+            let plain = response
+                .filter(|it| it.lag.is_none() && it.takeover.is_none() && it.bytes.len() < room);
+            let (sequence, length) =
+                plain.map_or((0, -1), |it| (it.sequence.0, it.bytes.len().cast_signed()));
+            self.batch.extend_from_slice(&token.to_le_bytes());
+            self.batch.extend_from_slice(&sequence.to_le_bytes());
+            self.batch.extend_from_slice(&length.to_le_bytes());
+            let Some(response) = plain else {
+                self.left_out = completion;
+                return;
+            };
+            self.batch.extend_from_slice(&response.bytes);
+            next = self.queue.try_recv().ok();
+        }
+    }
 }
 
 pub(crate) struct Inlet(Sender<Entry>);
@@ -102,32 +150,29 @@ extern "system" fn Java_io_quorate_Native_resultsNew(
 ) -> Option<Box<Results>> {
     env.call(class, || {
         let (sender, queue) = channel();
-        let outlet = Mutex::new(Outlet { queue, first: None });
+        let outlet = Mutex::new(Outlet { queue, batch: Vec::new(), left_out: None });
         Ok(Some(Box::new(Results { inlet: Arc::new(Inlet(sender)), outlet })))
     })
 }
 
-/// Discards the result of `taken_token`, and returns the token of the next result, or 0. That result
-/// stays unread, so that the library's exit handler reports it if the JVM halts during this wait.
+/// Discards the previous batch, and delivers the next one. Returns its length, which is 0 if nothing
+/// has arrived in time.
 #[unsafe(no_mangle)]
 extern "system" fn Java_io_quorate_Native_resultsAwait(
     env: Env<'_>,
     class: Class,
     results: &Results,
-    taken_token: u64,
+    delivery: &mut Delivery,
     wait_ns: u64,
-) -> u64 {
+) -> isize {
     env.call(class, || {
         let mut outlet = results.outlet();
-        if outlet.first.as_ref().is_none_or(|(token, _)| *token == taken_token) {
-            outlet.first = None;
-            outlet.first = outlet.queue.recv_timeout(Duration::from_nanos(wait_ns)).ok();
-        }
-        Ok(outlet.first.as_ref().map_or(0, |(token, _)| *token))
+        outlet.fill(delivery.capacity(), Duration::from_nanos(wait_ns));
+        Ok(delivery.put(&outlet.batch, &mut Overflow::default()))
     })
 }
 
-/// Returns or throws the result whose token `resultsAwait` has returned.
+/// Returns or throws the result that the last batch has left out.
 #[unsafe(no_mangle)]
 extern "system" fn Java_io_quorate_Native_resultsTake(
     env: Env<'_>,
@@ -137,8 +182,8 @@ extern "system" fn Java_io_quorate_Native_resultsTake(
 ) -> Array {
     env.call(class, || {
         let outlet = results.outlet();
-        let completion = outlet.first.as_ref().and_then(|(_, completion)| completion.as_ref());
-        let response = completion.expect("Java has awaited a result").result().as_ref()?;
+        let completion = outlet.left_out.as_ref().expect("the batch has left a result out");
+        let response = completion.result().as_ref()?;
         let lag = response.lag.as_deref();
         let node = lag.and_then(|lag| lag.node).map_or(u64::MAX, |node| node.0.into());
         let staleness_ns = lag.and_then(|lag| lag.lag_ns).unwrap_or(u64::MAX);

@@ -29,6 +29,8 @@ const TAKE_OVER: i32 = 9;
 
 struct Shared {
     client: quorate::Client,
+    /// The timeout of `client`.
+    timeout: Duration,
     inlet: Arc<Inlet>,
 }
 
@@ -69,18 +71,20 @@ extern "system" fn Java_io_quorate_Native_sharedNew(
             None => quorate::Client::unconnected(config.clone())
                 .map_err(|error| Failure::new(Kind::Other, error))?,
         };
-        Ok(Some(Box::new(Shared { client, inlet: Arc::clone(&results.inlet) })))
+        let inlet = Arc::clone(&results.inlet);
+        Ok(Some(Box::new(Shared { client, timeout: config.timeout, inlet })))
     })
 }
 
 #[unsafe(no_mangle)]
-extern "system" fn Java_io_quorate_Native_sharedSubmit(
+unsafe extern "system" fn Java_io_quorate_Native_sharedSubmit(
     env: Env<'_>,
     class: Class,
     shared: &Shared,
     token: u64,
     operation: i32,
     request: Array,
+    length: i32,
     is_json: bool,
     timeout_ns: u64,
     within_ns: u64,
@@ -89,7 +93,8 @@ extern "system" fn Java_io_quorate_Native_sharedSubmit(
     node: i32,
 ) {
     env.call(class, || {
-        let bytes = env.bytes(request);
+        // SAFETY: Java passes an array and its length.
+        let bytes = unsafe { env.sized_bytes(request, length) };
         let operation = match operation {
             COMMAND => Operation::Command(bytes),
             BATCH => Operation::Batch(batch_items(&bytes).flatten().map(<[u8]>::to_vec).collect()),
@@ -106,7 +111,11 @@ extern "system" fn Java_io_quorate_Native_sharedSubmit(
             TAKE_OVER => Operation::TakeOver(takeover::ticket(&bytes)?),
             other => return Err(Failure::argument("operation", other)),
         };
-        let mut client = shared.client.with_timeout(Duration::from_nanos(timeout_ns));
+        let timeout = Duration::from_nanos(timeout_ns);
+        if timeout == shared.timeout && !is_json && node < 0 {
+            return shared.inlet.submit(&shared.client, operation, token);
+        }
+        let mut client = shared.client.with_timeout(timeout);
         if is_json {
             client = client.with_json();
         }

@@ -16,7 +16,7 @@ import java.util.concurrent.locks.LockSupport;
  * <p>A dependent action that waits for a future may be waiting for its own thread, so a successor
  * thread then takes over.
  *
- * <p>Any step can fail because another part of the program has filled the heap. The native queue
+ * <p>Any step can fail because another part of the program has filled the heap. The queue
  * therefore keeps a result until its task has it, and every step can be repeated.
  */
 final class Completer {
@@ -33,8 +33,8 @@ final class Completer {
 
   /** What to do when a token arrives. The thread repeats a method that has thrown. */
   interface Task {
-    /** Copies the result from the native queue. It runs no code of the program. */
-    void take(long results, Delivery delivery);
+    /** Copies the current result. It runs no code of the program. */
+    void take(Results results);
 
     /** Runs the program's actions. */
     void finish();
@@ -46,7 +46,6 @@ final class Completer {
     void retire();
   }
 
-  private final Delivery delivery = new Delivery();
   private final Map<Long, Task> tasks = new ConcurrentHashMap<>();
   private final AtomicLong lastToken = new AtomicLong();
   private final AtomicInteger threads = new AtomicInteger();
@@ -56,11 +55,8 @@ final class Completer {
   /** The task whose actions are running. The thread that clears it continues with the next one. */
   private final AtomicReference<Task> acting = new AtomicReference<>();
 
-  /** The native queue, which is valid until the last user has called {@link #release}. */
-  final long results = Native.resultsNew();
-
-  /** The last token whose result the native queue may discard. */
-  private long takenToken;
+  /** Its native queue is valid until the last user has called {@link #release}. */
+  final Results results = new Results();
 
   private int users = 1;
   private volatile boolean isStopping;
@@ -91,7 +87,7 @@ final class Completer {
   synchronized void release() {
     if (--users == 0) {
       isStopping = true;
-      Native.resultsWake(results);
+      Native.resultsWake(results.address);
     }
   }
 
@@ -211,10 +207,16 @@ final class Completer {
   }
 
   private Task takeNext() {
-    Long token = Native.resultsAwait(results, takenToken, WAIT_NANOS);
+    if (!results.await(WAIT_NANOS)) {
+      return null;
+    }
+    Long token = results.token();
     Task task = tasks.get(token);
     if (task != null) {
-      task.take(results, delivery);
+      task.take(results);
+    }
+    results.advance();
+    if (task != null) {
       acting.set(task);
       try {
         tasks.remove(token);
@@ -222,7 +224,6 @@ final class Completer {
         // The map allocates only for its size counter, after it has removed the entry.
       }
     }
-    takenToken = token;
     return task;
   }
 
@@ -254,7 +255,7 @@ final class Completer {
     // The last user may still be waking the queue.
     synchronized (this) {
       if (users == 0) {
-        Native.resultsFree(results);
+        Native.resultsFree(results.address);
         users = -1;
       }
     }

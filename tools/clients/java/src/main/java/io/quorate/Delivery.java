@@ -24,7 +24,11 @@ final class Delivery {
   }
 
   Delivery() {
-    grow(0);
+    this(0);
+  }
+
+  Delivery(int capacityBytes) {
+    grow(capacityBytes);
   }
 
   /** Polls once, and returns whether something has arrived. */

@@ -25,7 +25,7 @@ final class EventPump {
     private boolean isOver;
 
     @Override
-    public void take(long results, Delivery unused) {}
+    public void take(Results results) {}
 
     @Override
     public void finish() {

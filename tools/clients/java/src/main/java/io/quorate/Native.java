@@ -3,6 +3,7 @@ package io.quorate;
 import java.lang.ref.Cleaner;
 import java.nio.ByteBuffer;
 import java.util.Optional;
+import java.util.concurrent.Future;
 import java.util.function.LongConsumer;
 
 /** The functions in native/src. They trust the addresses that they get; see {@link Handle}. */
@@ -57,6 +58,11 @@ final class Native {
     }
   }
 
+  /** The native library calls this from {@link #yieldUntilDone}. */
+  private static boolean isDone(Future<?> future) {
+    return future.isDone();
+  }
+
   /** Returns the exception that a native check throws, if any. */
   static Optional<QuorateException> failureOf(LongConsumer check, long address) {
     try {
@@ -70,6 +76,8 @@ final class Native {
   private static native long requestBytesMax();
 
   static native long address(ByteBuffer direct);
+
+  static native void yieldUntilDone(Future<?> future, long timeoutNanos);
 
   static native long configNew(
       byte[] file, byte[] name, byte[] credentialFile, byte[] ticket,
@@ -104,7 +112,7 @@ final class Native {
 
   static native long resultsNew();
 
-  static native long resultsAwait(long results, long takenToken, long waitNanos);
+  static native long resultsAwait(long results, long delivery, long waitNanos);
 
   static native byte[] resultsTake(long results, long delivery);
 
@@ -123,8 +131,8 @@ final class Native {
   static native long sharedNew(long results, long gateway, long config);
 
   static native void sharedSubmit(
-      long client, long token, int operation, byte[] request, boolean isJson, long timeoutNanos,
-      long withinNanos, long atLeast, long waitNanos, int node);
+      long client, long token, int operation, byte[] request, int length, boolean isJson,
+      long timeoutNanos, long withinNanos, long atLeast, long waitNanos, int node);
 
   static native long sharedQueuedRequests(long client);
 

@@ -14,11 +14,11 @@ public final class Reply {
   private final int node;
   private final long stalenessNanos;
 
-  Reply(byte[] bytes, Delivery delivery) {
+  Reply(byte[] bytes, long sequence, int node, long stalenessNanos) {
     this.bytes = bytes;
-    this.sequence = delivery.field(0);
-    this.node = (int) delivery.field(1);
-    this.stalenessNanos = delivery.field(2);
+    this.sequence = sequence;
+    this.node = node;
+    this.stalenessNanos = stalenessNanos;
   }
 
   /** Returns the reply, without copying it. */

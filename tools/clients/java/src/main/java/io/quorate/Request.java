@@ -33,9 +33,9 @@ final class Request extends Stage<Reply> implements Completer.Task {
   }
 
   @Override
-  public void take(long results, Delivery delivery) {
+  public void take(Results results) {
     try {
-      reply = new Reply(Native.resultsTake(results, delivery.address), delivery);
+      reply = results.reply();
     } catch (OutOfMemoryError full) {
       if (heapFullSince == 0) {
         heapFullSince = System.nanoTime();

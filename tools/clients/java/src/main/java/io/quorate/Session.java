@@ -31,7 +31,7 @@ final class Session {
   /** With a {@code gateway} of 0, the client has a socket and a native thread of its own. */
   Session(Completer completer, long gateway, long config) {
     this.completer = completer;
-    address = Native.sharedNew(completer.results, gateway, config);
+    address = Native.sharedNew(completer.results.address, gateway, config);
     completer.retain();
   }
 
@@ -60,7 +60,7 @@ final class Session {
       }
       completer.expect(token, request);
       Native.sharedSubmit(
-          address, token, operation, bytes, isJson, timeoutNanos,
+          address, token, operation, bytes, bytes.length, isJson, timeoutNanos,
           demand.withinNanos, demand.atLeast, demand.waitNanos, demand.node);
       isQueued = true;
     } catch (QuorateException refusal) {
@@ -170,7 +170,7 @@ final class Session {
     lock.lock();
     try {
       if (!isClosed) {
-        submit(Native.CLOSE, null, false, Long.MAX_VALUE, Demand.ANY);
+        submit(Native.CLOSE, new byte[0], false, Long.MAX_VALUE, Demand.ANY);
         isClosed = true;
       }
     } finally {

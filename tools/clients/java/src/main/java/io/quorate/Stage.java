@@ -31,14 +31,14 @@ class Stage<T> extends CompletableFuture<T> {
 
   @Override
   public T join() {
-    beforeWait();
+    beforeWait(Long.MAX_VALUE);
     request.markSeen();
     return super.join();
   }
 
   @Override
   public T get() throws InterruptedException, ExecutionException {
-    beforeWait();
+    beforeWait(Long.MAX_VALUE);
     try {
       return super.get();
     } catch (ExecutionException failure) {
@@ -50,7 +50,7 @@ class Stage<T> extends CompletableFuture<T> {
   @Override
   public T get(long timeout, TimeUnit unit)
       throws InterruptedException, ExecutionException, TimeoutException {
-    beforeWait();
+    beforeWait(unit.toNanos(timeout));
     try {
       return super.get(timeout, unit);
     } catch (ExecutionException failure) {
@@ -138,9 +138,10 @@ class Stage<T> extends CompletableFuture<T> {
     return super.exceptionallyComposeAsync(action, executor);
   }
 
-  private void beforeWait() {
+  private void beforeWait(long timeoutNanos) {
     if (!isDone()) {
       request.session.completer.beforeBlocking();
+      Waits.yieldUntilDone(this, timeoutNanos);
     }
   }
 }

@@ -3,6 +3,7 @@ package io.quorate;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
@@ -63,7 +64,7 @@ final class Waits {
       throw new InterruptedException();
     }
     long nanos = Math.min(timeoutNanos - waitedNanos, SLICE_NANOS);
-    if (nanos == 0 || !IS_VIRTUAL.get(Thread.currentThread().getClass())) {
+    if (nanos == 0 || !isVirtual()) {
       return step.await(address, nanos);
     }
     if (step.await(address, 0)) {
@@ -71,6 +72,20 @@ final class Waits {
     }
     LockSupport.parkNanos(Math.min(nanos, Math.max(waitedNanos / 8, PARK_NANOS_MIN)));
     return false;
+  }
+
+  /**
+   * Yields the CPU briefly, as the Rust client does before it sleeps. Under load the future is then
+   * usually done, and the thread that completes it need not wake the caller.
+   */
+  static void yieldUntilDone(Future<?> future, long timeoutNanos) {
+    if (timeoutNanos > 0 && !isVirtual()) {
+      Native.yieldUntilDone(future, timeoutNanos);
+    }
+  }
+
+  private static boolean isVirtual() {
+    return IS_VIRTUAL.get(Thread.currentThread().getClass());
   }
 
   /** Runs a native constructor, which waits for files and DNS, on a thread of its own. */

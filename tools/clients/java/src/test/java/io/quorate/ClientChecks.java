@@ -18,6 +18,7 @@ import java.nio.ByteBuffer;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.OptionalInt;
@@ -38,6 +39,40 @@ class ClientChecks {
   @Test
   void eachThreadGetsItsOwnReplies() throws Exception {
     share(Executors.newFixedThreadPool(8));
+  }
+
+  @Test
+  void resultsThatPileUpKeepTheirOrderAndContent() throws Throwable {
+    for (boolean gathers : new boolean[] {true, false}) {
+      try (Client client = Client.connect(config().withGather(gathers))) {
+        List<CompletableFuture<Reply>> replies = new ArrayList<>();
+        Fixture.whileFrozen(() -> {
+          // The action holds back all results until the last command has been sent.
+          client.execute(COMMAND).thenRun(() -> {
+            while (client.queuedRequests() > 0) {
+              LockSupport.parkNanos(1_000_000);
+            }
+          });
+          for (int number = 1; number <= 3000; number++) {
+            // The reply to this batch is longer than the buffer for results.
+            replies.add(number % 1000 == 0
+                ? client.executeBatch(Collections.nCopies(1500, new byte[1]))
+                : client.execute(COMMAND));
+          }
+        });
+        long last = 0;
+        for (int number = 1; number <= 3000; number++) {
+          Reply reply = replies.get(number - 1).get();
+          assertTrue(reply.sequence() > last);
+          last = reply.sequence();
+          if (number % 1000 == 0) {
+            assertEquals(1500, reply.items().size());
+          } else {
+            assertEquals(last, reply.buffer().getLong());
+          }
+        }
+      }
+    }
   }
 
   @Test
