@@ -54,8 +54,12 @@ impl Fingerprint {
             state = state.pair(first, second);
         }
         if !rest.is_empty() {
-            let (first, second) = rest.split_at(rest.len().min(8));
-            state = state.pair(padded_word(first), padded_word(second));
+            state = match rest.split_first_chunk() {
+                Some((first, second)) => {
+                    state.pair(u64::from_le_bytes(*first), last_bytes(bytes, second.len()))
+                }
+                None => state.pair(last_bytes(bytes, rest.len()), 0),
+            };
         }
         state
     }
@@ -79,13 +83,14 @@ impl Fingerprint {
     }
 }
 
-/// Up to 8 bytes as a little-endian word, without a copy through memory.
+/// The last `count` bytes, fewer than 8, as a little-endian word, without a copy through memory.
 #[inline]
-fn padded_word(bytes: &[u8]) -> u64 {
-    match bytes.first_chunk() {
-        Some(whole) => u64::from_le_bytes(*whole),
-        None => bytes.iter().rev().fold(0, |word, &byte| word << 8 | u64::from(byte)),
+fn last_bytes(bytes: &[u8], count: usize) -> u64 {
+    if let Some(last) = bytes.last_chunk() {
+        // In two steps, because a shift by 64 overflows.
+        return u64::from_le_bytes(*last) >> 8 >> (56 - 8 * count);
     }
+    bytes.iter().rev().take(count).fold(0, |word, &byte| word << 8 | u64::from(byte))
 }
 
 #[inline]
@@ -133,6 +138,18 @@ mod tests {
         seen.sort_unstable();
         seen.dedup();
         assert_eq!(seen.len(), 35);
+    }
+
+    #[test]
+    fn bytes_are_hashed_in_pairs_of_words_padded_with_zeros() {
+        for length in 0..50_u8 {
+            let mut bytes: Vec<u8> = (1..=length).collect();
+            let found = Fingerprint::new(1).bytes(&bytes);
+            bytes.resize(bytes.len().next_multiple_of(16), 0);
+            let pairs = bytes.as_chunks().0.iter().map(words_of);
+            let start = Fingerprint::new(1).word(length.into());
+            assert_eq!(found, pairs.fold(start, |hash, (a, b)| hash.pair(a, b)), "{length}");
+        }
     }
 
     /// The fingerprint is part of what nodes of different builds compare: its values are fixed.
