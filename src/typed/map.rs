@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, HashMap, btree_map, hash_map};
 use std::io::{self, Read, Write};
 
 use super::hasher::hash;
+use super::key_hasher::KeyHasher;
 use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
 use super::state::{Replicated, Value, read_value, write_value};
@@ -25,12 +26,14 @@ const DRIFT: &str = "a snapshot of a map that was changed through equal keys wit
                      run `quorate upgrade finalize`, and then send any command. If a hand-written \
                      `Replicated` or a raw `Service` holds the map, the command must change that map";
 
+type Table<K, V> = HashMap<K, V, KeyHasher>;
+
 trait Release {
     /// Removes all entries, and frees the memory for more than `capacity` of them.
     fn release(&mut self, capacity: usize);
 }
 
-impl<K: Eq + Hash, V> Release for HashMap<K, V> {
+impl<K: Eq + Hash, V> Release for Table<K, V> {
     fn release(&mut self, capacity: usize) {
         self.clear();
         self.shrink_to(capacity);
@@ -75,7 +78,7 @@ macro_rules! map {
         impl<K, V> Default for $name<K, V> {
             fn default() -> Self {
                 Self {
-                    entries: $store::new(),
+                    entries: $store::default(),
                     undo: Vec::new(),
                     hash: 0,
                     kept_hash: 0,
@@ -300,7 +303,10 @@ map! {
     ///
     /// Growing rehashes all entries within one command. Call [`Map::reserve`] beforehand to avoid
     /// that pause.
-    Map, HashMap, hash_map, Ord + Hash
+    ///
+    /// Keys are placed by a fast hash function with random secrets, which is not cryptographic. Only
+    /// [`OrderedMap`] bounds the time of a lookup whatever keys the clients choose.
+    Map, Table, hash_map, Ord + Hash
 }
 
 map! {

@@ -46,6 +46,7 @@ mod cell;
 mod changed;
 mod engine_types;
 mod hasher;
+mod key_hasher;
 mod machine;
 mod map;
 mod message;

@@ -327,6 +327,7 @@ fn host_uses(source: &Source) -> Vec<String> {
     // The typed layer encodes with serde, and its hash map never exposes its order.
     let exempt = |word: &str| {
         matches!((own, word), ("typed" | "fix", "serde::") | ("typed", "serde_json::" | "HashMap"))
+            || (source.path == "src/typed/key_hasher.rs" && word == "RandomState")
             // Events declare their fields beside their texts. `cargo pure` builds without the fields.
             || (source.path.starts_with("src/control/event/") && word == "serde_json::")
     };
