@@ -14,6 +14,8 @@ use crate::service::StreamName;
 use crate::service::schema::{RecordedLimits, TypeRules};
 use crate::typed::{Machine, Message};
 
+const NAME_BYTES: usize = size_of::<StreamName>();
+
 impl Types {
     /// Declares that the service publishes `T` on the stream `name`. A name that ends in `*` is a
     /// prefix: `@*` stands for all private streams.
@@ -37,28 +39,46 @@ impl Types {
 pub(super) struct Declared {
     pattern: String,
     id: TypeId,
+    /// The padded name or prefix, and the bits of a name that must equal it.
+    name: [u128; 2],
+    mask: [u128; 2],
 }
 
 impl Declared {
+    fn new(pattern: String, id: TypeId) -> Self {
+        let prefix = pattern.strip_suffix('*');
+        let text = prefix.unwrap_or(&pattern).as_bytes();
+        let (mut name, mut mask) = ([0; NAME_BYTES], [u8::MAX; NAME_BYTES]);
+        // A longer prefix leaves a name of zeros, which no stream has.
+        if let Some(start) = name.get_mut(..text.len()) {
+            start.copy_from_slice(text);
+            if prefix.is_some() {
+                mask[text.len()..].fill(0);
+            }
+        }
+        Self { pattern, id, name: halves(&name), mask: halves(&mask) }
+    }
+
     /// Sorts the declarations so that the first match is the one of [`Schema::stream`].
     pub(super) fn in_order(streams: BTreeMap<String, TypeId>) -> Vec<Self> {
         let mut all: Vec<_> =
-            streams.into_iter().map(|(pattern, id)| Self { pattern, id }).collect();
+            streams.into_iter().map(|(pattern, id)| Self::new(pattern, id)).collect();
         all.sort_by_key(|it| (it.pattern.ends_with('*'), Reverse(it.pattern.len())));
         all
     }
 
     /// `name` is padded with zeros.
     #[inline]
-    fn covers(&self, name: &[u8]) -> bool {
-        let pattern = self.pattern.as_bytes();
-        let same = pattern.iter().zip(name).take_while(|(left, right)| left == right).count();
-        match pattern[same..] {
-            [] => name.get(same).is_none_or(|next| *next == 0),
-            [b'*'] => true,
-            _ => false,
-        }
+    fn covers(&self, name: &[u8; NAME_BYTES]) -> bool {
+        let [front, back] = halves(name);
+        [front & self.mask[0], back & self.mask[1]] == self.name
     }
+}
+
+#[inline]
+fn halves(name: &[u8; NAME_BYTES]) -> [u128; 2] {
+    let (halves, _) = name.as_chunks();
+    [u128::from_le_bytes(halves[0]), u128::from_le_bytes(halves[1])]
 }
 
 /// Whether `M` may publish a `T` on `stream`. The declarations that the log has recorded decide, so
@@ -77,7 +97,7 @@ fn fits_own<M: Machine, T: Message>(stream: StreamName) -> bool {
     static VERDICTS: Cache<(TypeId, usize, TypeId), Fit> = Cache::new();
     let (build, name, id) = (Build::of::<M>(), stream.to_bytes(), TypeId::of::<T>());
     let Some(index) = build.streams.iter().position(|it| it.covers(&name)) else { return true };
-    let Declared { pattern, id: declared } = &build.streams[index];
+    let Declared { pattern, id: declared, .. } = &build.streams[index];
     let compare = || fit::<M, T>(&build.schema, pattern);
     *declared == id || *VERDICTS.get((TypeId::of::<M>(), index, id), compare) == Fit::Same
 }
