@@ -193,6 +193,8 @@ pub enum Mutant {
     HashAfterRun,
     /// The output of a partly applied run counts as that of the whole run.
     MarkWholeRun,
+    /// A rolled-back command also discards the messages of the commands before it in its run.
+    RollBackRunOutput,
     /// A leader overlooks the unapplied commands of a session that a gateway resumes.
     ForgetCarriedCommands,
     /// A leader does not close the sessions of a revoked credential.
@@ -338,6 +340,7 @@ impl Mutant {
         (Self::SkipWholeRun, "skip-whole-run", &["skip"]),
         (Self::HashAfterRun, "hash-after-run", &["hash_interval"]),
         (Self::MarkWholeRun, "mark-whole-run", &["output"]),
+        (Self::RollBackRunOutput, "roll-back-run-output", &["output"]),
         (Self::ForgetCarriedCommands, "forget-carried-commands", &["logged_twice"]),
         (Self::KeepRevokedSessions, "keep-revoked-sessions", &["revoked"]),
         (Self::ResumeUnchecked, "resume-unchecked", &["stream_resume", "liveness"]),

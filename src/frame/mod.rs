@@ -12,6 +12,7 @@
 
 pub mod capacity;
 pub mod check;
+pub(crate) mod collected;
 pub mod controls;
 pub mod crc;
 pub mod entry_id;

@@ -7,6 +7,7 @@ use crate::frame::Predecessor;
 use crate::frame::levels::LEVEL_5;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
+use crate::journal::output::Producer;
 use crate::limits::{
     COMMAND_BYTES_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX, WINDOW_BYTES_DEFAULT,
 };
@@ -15,6 +16,7 @@ use crate::link::{
     NoWake, Shared, SharedWords, SyncLink, link,
 };
 use crate::mutants::Mutants;
+use crate::replica::apply::output::OutputTap;
 use crate::replica::{Core, CoreSettings, Peer, Start};
 use crate::service::Service;
 use crate::session::{State, StateLimits};
@@ -72,6 +74,11 @@ impl<N: Network, M: SegmentMemory, S: Service, V> CoreParts<N, M, S, V> {
         let (shared, start) =
             (Arc::new(SharedWords::default()), Start { tail, ..Start::default() });
         Self::connect(settings, network, log, state, shared, wakers, start)
+    }
+
+    /// Makes a core that has applied nothing publish into the queue of an empty output store.
+    pub fn publish_to(&mut self, producer: Producer) {
+        self.core.set_output(OutputTap::new(producer, Generation::default()));
     }
 
     /// Sends what control sends to the core of `own` once `leader` has won a new cluster's first

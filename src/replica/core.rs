@@ -19,7 +19,6 @@ use core::net::SocketAddr;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::apply::Applier;
-#[cfg(any(test, feature = "io", feature = "sim"))]
 use super::apply::output::OutputTap;
 use super::clients::{Clients, Serving};
 use super::cluster::ClusterConfig;
@@ -280,7 +279,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Connects the core to the output store, which must match the state.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn set_output(&mut self, output: OutputTap) {
         self.applier.output = output;
     }

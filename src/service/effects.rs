@@ -29,11 +29,13 @@ impl Effects {
         Self { timers: Timers::new(timers_max), outbox: Outbox::new(events_max) }
     }
     /// A unit begins.
+    #[inline]
     pub fn begin(&mut self) {
         self.timers.begin();
         self.outbox.begin();
     }
     /// The unit stands.
+    #[inline]
     pub fn keep(&mut self) {
         self.timers.keep();
     }
@@ -152,9 +154,10 @@ impl<'a> Context<'a> {
     /// # Errors
     /// [`Rejection::MESSAGE_TOO_LONG`], [`Rejection::OUTPUT_FULL`], [`Rejection::STREAMS_FULL`] or
     /// [`Rejection::STREAM_RESERVED`].
-    #[inline]
+    #[inline(always)]
     pub fn publish(&self, stream: StreamName, message: &[u8]) -> Result<(), Rejection> {
-        self.output.map_or(Ok(()), |output| output.borrow_mut().publish(stream, message))
+        let Some(output) = self.output else { return Ok(()) };
+        output.borrow_mut().publish(stream, message)
     }
     /// Like [`Context::publish`], but the message is published only if the transaction is rolled
     /// back. Call it before returning a [`Rejection`]. Session callbacks and upgrades are never
@@ -174,7 +177,6 @@ impl<'a> Context<'a> {
             effects.begin();
             output.forget_rejections();
             output.roll_back();
-            output.start_entry();
         }
     }
     /// Whether the rules of feature level 4 apply, as they do without an engine.

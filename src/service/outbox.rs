@@ -146,6 +146,7 @@ impl Outbox {
         self.cursor = cursor;
     }
     /// A unit begins.
+    #[inline]
     pub fn begin(&mut self) {
         self.before = (self.last, self.hash);
     }

@@ -166,11 +166,13 @@ impl Timers {
         Ok(true)
     }
     /// A unit begins: what changes from here on may be undone.
+    #[inline]
     pub fn begin(&mut self) {
         self.unit = Some(self.next);
         self.undo.clear();
     }
     /// The unit stands.
+    #[inline]
     pub fn keep(&mut self) {
         self.unit = None;
         self.undo.clear();

@@ -38,5 +38,6 @@ pub(crate) use digest::command_digest;
 pub use locations::{Locations, RecordRefusal};
 pub use replies::{Answer, Chunks, StoredReply};
 pub(crate) use replies::{Kept, SHORT_BYTES};
+pub(crate) use state::Reach;
 pub use state::{Applied, Outcome, State, StateLimits, read_locations, read_schema};
 pub use table::{SessionInfo, SessionLimits, Sessions, SessionsFull, Verdict};

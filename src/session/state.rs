@@ -12,6 +12,7 @@ use std::io::{self, Read, Write};
 
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
+pub(crate) use self::commands::Reach;
 use self::limits::Limits;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
@@ -389,6 +390,11 @@ impl<S: Service> State<S> {
     #[inline]
     pub fn has_published(&mut self) -> bool {
         self.output.get_mut().entry_bytes() > 0
+    }
+    /// Whether any entry of the last call that applied entries has published a message.
+    #[inline]
+    pub(crate) fn has_collected(&mut self) -> bool {
+        self.output.get_mut().exceeds(0)
     }
     /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_5`].
     #[must_use]

@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::Sender;
 
-use super::format::{Span, append_prefix};
+use super::format::{Span, append_message};
 use super::holes::{Holes, total};
 use super::queue::{Consumer, Queue};
 use super::salvage::Salvage;
 use super::scan::Scan;
 use super::{FIRST_FILL, GenerationEnd, Mark, OutputEvent, OutputSettings};
+use crate::frame::collected;
 use crate::frame::lineage::{Fork, Lineage, Stamp, TermRecord};
 use crate::frame::output::StreamName;
 use crate::journal::Disk;
@@ -226,8 +227,8 @@ impl Consumer for Catalog {
         }
     }
 
-    #[inline]
-    fn message(&mut self, index: u32, length: u16) -> &mut Vec<u8> {
+    #[inline(always)]
+    fn message(&mut self, index: u32, bytes: &[u8]) {
         let stream = &mut self.streams[index as usize];
         if stream.unwritten.is_empty() {
             self.unwritten.push(index);
@@ -236,8 +237,17 @@ impl Consumer for Catalog {
             self.changed.push(index);
         }
         stream.next += 1;
-        self.unwritten_bytes += append_prefix(&mut stream.unwritten, self.stamp, length);
-        &mut stream.unwritten
+        self.unwritten_bytes += append_message(&mut stream.unwritten, self.stamp, bytes);
+    }
+
+    fn collected(&mut self, messages: &[u8]) {
+        let first = self.stamp;
+        for (header, bytes) in collected::messages(messages) {
+            if first.is_known() {
+                self.stamp.sequence.0 = first.sequence.0 + u64::from(header.entry.get());
+            }
+            self.message(header.index.get(), bytes);
+        }
     }
 
     fn generation_ended(&mut self, generation: Generation, last_entry: Sequence) {

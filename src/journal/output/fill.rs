@@ -4,7 +4,7 @@
 use std::io;
 
 use super::catalog::Segment;
-use super::format::{BlockBuilder, BlockInfo, Run, append_prefix};
+use super::format::{BlockBuilder, BlockInfo, Run, append_message};
 use super::holes::History;
 use super::maintenance::write_index;
 use super::scan::{Scan, invalid};
@@ -74,8 +74,7 @@ impl Fill {
 
     pub(crate) fn message(&mut self, stream: u32, stamp: Stamp, bytes: &[u8]) {
         let pending = &mut self.streams[stream as usize].bytes;
-        self.pending_bytes += append_prefix(pending, stamp, bytes.len() as u16);
-        pending.extend_from_slice(bytes);
+        self.pending_bytes += append_message(pending, stamp, bytes);
     }
 
     pub(super) fn run(&mut self, run: &Run<'_>) {

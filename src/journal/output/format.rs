@@ -242,16 +242,23 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Appends what precedes a message of `length` bytes, and returns the size of both.
-#[inline]
-pub(super) fn append_prefix(out: &mut Vec<u8>, stamp: Stamp, length: u16) -> usize {
-    let before = out.len();
+/// Appends a message with its prefix, and returns the size of both.
+#[inline(always)]
+pub(super) fn append_message(out: &mut Vec<u8>, stamp: Stamp, bytes: &[u8]) -> usize {
+    const STAMP_BYTES: usize = size_of::<StoredStamp>();
+    let (before, length) = (out.len(), (bytes.len() as u16).to_le_bytes());
     if stamp.is_known() {
         let (sequence, time) = (stamp.sequence.0.into(), stamp.time.0.into());
-        out.extend_from_slice(StoredStamp { marker: STAMP_MARKER, sequence, time }.as_bytes());
+        let mut prefix = [0; STAMP_BYTES + LENGTH_BYTES];
+        prefix[..STAMP_BYTES]
+            .copy_from_slice(StoredStamp { marker: STAMP_MARKER, sequence, time }.as_bytes());
+        prefix[STAMP_BYTES..].copy_from_slice(&length);
+        out.extend_from_slice(&prefix);
+    } else {
+        out.extend_from_slice(&length);
     }
-    out.extend_from_slice(&length.to_le_bytes());
-    out.len() - before + usize::from(length)
+    out.extend_from_slice(bytes);
+    out.len() - before
 }
 
 /// The whole messages at the start of `bytes`.

@@ -1,6 +1,7 @@
 //! The ring buffer that carries messages from the core thread to the catalog.
 //!
 //! Each record starts with a word that holds an argument and either a message length or a tag.
+//! The core passes all messages of a run in one record, whose argument is their size.
 
 use core::array::from_fn;
 use core::sync::atomic::AtomicBool;
@@ -23,10 +24,12 @@ const TAG_GENERATION_END: u32 = u32::MAX - 2;
 const TAG_STAMP: u32 = u32::MAX - 3;
 const TAG_TERM: u32 = u32::MAX - 4;
 const TAG_FORK: u32 = u32::MAX - 5;
+const TAG_COLLECTED: u32 = u32::MAX - 6;
 /// The size of the record that names a new stream.
 pub(super) const NAME_RECORD_BYTES: usize = WORD_BYTES + NAME_BYTES;
-/// Room for a mark, a stamp, a term, a fork and the end of a generation.
-const CLOSING_WORDS: u64 = 24;
+/// Room for the tag of collected messages, a mark, a stamp, a term, a fork and the end of a
+/// generation.
+const CLOSING_WORDS: u64 = 25;
 
 /// The threads that the queue wakes.
 #[derive(Clone, Debug)]
@@ -77,8 +80,10 @@ impl core::fmt::Debug for Queue {
 /// Receives the records of a queue.
 pub(super) trait Consumer {
     fn new_stream(&mut self, name: StreamName);
-    /// Counts a message of `length` bytes, and returns the buffer to append them to.
-    fn message(&mut self, stream: u32, length: u16) -> &mut Vec<u8>;
+    fn message(&mut self, stream: u32, bytes: &[u8]);
+    /// Takes messages in the layout of [`crate::frame::collected`]. The last stamp is that of their
+    /// first entry.
+    fn collected(&mut self, messages: &[u8]);
     fn generation_ended(&mut self, generation: Generation, last_entry: Sequence);
     fn stamp(&mut self, stamp: Stamp);
     fn term(&mut self, term: TermRecord);
@@ -115,10 +120,27 @@ impl Queue {
         &self.words[at as usize & (self.words.len() - 1)]
     }
 
-    /// The `count` words from `at` on, unless they wrap around.
+    /// The `count` words from `at` on. The second part is empty unless they wrap around.
     #[inline]
-    fn adjacent(&self, at: u64, count: usize) -> Option<&[AtomicU64]> {
-        self.words[at as usize & (self.words.len() - 1)..].get(..count)
+    fn span(&self, at: u64, count: usize) -> [&[AtomicU64]; 2] {
+        let rest = &self.words[at as usize & (self.words.len() - 1)..];
+        let adjacent = count.min(rest.len());
+        [&rest[..adjacent], &self.words[..count - adjacent]]
+    }
+
+    /// Copies `length` bytes from the word `at` into `buffer`, and advances `at`.
+    fn read<'a>(
+        &self,
+        at: &mut u64,
+        length: u32,
+        buffer: &'a mut Vec<[u8; WORD_BYTES]>,
+    ) -> &'a [u8] {
+        buffer.clear();
+        for words in self.span(*at, (length as usize).div_ceil(WORD_BYTES)) {
+            buffer.extend(words.iter().map(|word| word.load(Relaxed).to_le_bytes()));
+        }
+        *at += buffer.len() as u64;
+        &buffer.as_flattened()[..length as usize]
     }
 
     pub(super) fn head(&self) -> u64 {
@@ -167,6 +189,7 @@ impl Queue {
             *at += 1;
             self.word(*at - 1).load(Relaxed)
         };
+        let mut buffer = Vec::new();
         while at < head {
             let word = take(&mut at);
             let argument = (word >> 32) as u32;
@@ -194,21 +217,8 @@ impl Queue {
                 }),
                 TAG_TERM => consumer.term(TermRecord::from_words(from_fn(|_| take(&mut at)))),
                 TAG_FORK => consumer.fork(Fork::from_words(from_fn(|_| take(&mut at)))),
-                length => {
-                    let buffer = consumer.message(argument, length as u16);
-                    let (start, length) = (buffer.len(), length as usize);
-                    buffer.resize(start + length.next_multiple_of(WORD_BYTES), 0);
-                    let (chunks, _) = buffer[start..].as_chunks_mut::<WORD_BYTES>();
-                    if let Some(words) = self.adjacent(at, chunks.len()) {
-                        for (chunk, word) in chunks.iter_mut().zip(words) {
-                            *chunk = word.load(Relaxed).to_le_bytes();
-                        }
-                        at += words.len() as u64;
-                    } else {
-                        chunks.fill_with(|| take(&mut at).to_le_bytes());
-                    }
-                    buffer.truncate(start + length);
-                }
+                TAG_COLLECTED => consumer.collected(self.read(&mut at, argument, &mut buffer)),
+                length => consumer.message(argument, self.read(&mut at, length, &mut buffer)),
             }
         }
         self.tail.0.store(head, SeqCst);
@@ -240,6 +250,13 @@ impl Producer {
         self.head <= self.limit || self.look_for_room()
     }
 
+    /// How many bytes of [collected](Producer::collected) messages are known to leave room for
+    /// another entry.
+    #[inline]
+    pub(crate) fn room(&self) -> usize {
+        (self.limit.saturating_sub(self.head) as usize).wrapping_mul(WORD_BYTES)
+    }
+
     #[cold]
     fn look_for_room(&mut self) -> bool {
         self.queue.core_waits.store(true, SeqCst);
@@ -264,16 +281,15 @@ impl Producer {
     #[inline]
     fn push_bytes(&mut self, bytes: &[u8]) {
         let (whole, rest) = bytes.as_chunks::<WORD_BYTES>();
-        if let Some(words) = self.queue.adjacent(self.head, whole.len()) {
-            for (word, chunk) in words.iter().zip(whole) {
+        let [front, back] = self.queue.span(self.head, whole.len());
+        let store = |words: &[AtomicU64], chunks: &[[u8; WORD_BYTES]]| {
+            for (word, chunk) in words.iter().zip(chunks) {
                 word.store(u64::from_le_bytes(*chunk), Relaxed);
             }
-            self.head += whole.len() as u64;
-        } else {
-            for chunk in whole {
-                self.push(u64::from_le_bytes(*chunk));
-            }
-        }
+        };
+        store(front, whole);
+        store(back, &whole[front.len()..]);
+        self.head += whole.len() as u64;
         if !rest.is_empty() {
             self.push(match bytes.last_chunk() {
                 Some(last) => u64::from_le_bytes(*last) >> (8 * (WORD_BYTES - rest.len())),
@@ -295,6 +311,13 @@ impl Producer {
         self.push_bytes(bytes);
     }
 
+    /// Adds messages in the layout of [`crate::frame::collected`].
+    #[inline]
+    pub(crate) fn collected(&mut self, messages: &[u8]) {
+        self.push((messages.len() as u64) << 32 | u64::from(TAG_COLLECTED));
+        self.push_bytes(messages);
+    }
+
     #[inline]
     fn push_record<const WORDS: usize>(&mut self, tag: u32, words: [u64; WORDS]) {
         let (ring, head) = (&*self.queue.words, self.head as usize);
@@ -306,7 +329,7 @@ impl Producer {
         self.head += 1 + WORDS as u64;
     }
 
-    /// Names the entry that publishes the next messages.
+    /// Names the entry that publishes the next messages, or the first of their entries.
     #[inline]
     pub(crate) fn stamp(&mut self, stamp: Stamp) {
         self.push_record(TAG_STAMP, [stamp.sequence.0, stamp.time.0]);

@@ -6,7 +6,7 @@ use crate::frame::FrameHeader;
 use crate::frame::entry_id::EntryId;
 
 use crate::service::Service;
-use crate::session::{Answer, Outcome, State};
+use crate::session::{Answer, Outcome, Reach, State};
 use crate::types::{Chain, ClientSequence, Position, Sequence, SessionId};
 
 /// No entry has sequence 0.
@@ -38,11 +38,11 @@ pub(in crate::replica) fn apply_run<S: Service>(
     position: Position,
     header: &FrameHeader,
     payload: &[u8],
-    through: Sequence,
+    reach: Reach,
     other: &mut Outcome,
 ) -> Option<(SessionId, ClientSequence, Answer)> {
     set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
-    let replied = state.apply_run(header, payload, through, other, |sequence| IN_RUN.set(sequence));
+    let replied = state.apply_run(header, payload, reach, other, |sequence| IN_RUN.set(sequence));
     IN_RUN.set(Sequence(0));
     set(NONE);
     replied

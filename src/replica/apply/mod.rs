@@ -10,6 +10,8 @@
 pub(crate) mod current_entry;
 mod hash_reports;
 pub(crate) mod output;
+#[cfg(test)]
+mod output_tests;
 mod pause;
 mod versions;
 
@@ -25,7 +27,7 @@ use crate::limits::RUN_COMMANDS_MAX;
 use crate::link::Stage;
 use crate::mutants::Mutant;
 use crate::service::Service;
-use crate::session::Outcome;
+use crate::session::{Outcome, Reach};
 use crate::stream::transport::network::Network;
 use crate::types::{Applied, Chain, Position, Sequence};
 
@@ -93,7 +95,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     position,
                     &header,
                     payload,
-                    through,
+                    Reach::new(through, self.applier.output.room()),
                     &mut outcome,
                 );
                 at = run::entry_end(position, &header, self.state.sequence()).position;
@@ -115,7 +117,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             (term, chain) = (header.term(), header.chain());
             let sequence = self.state.sequence();
             let mark = if self.planted(Mutant::MarkWholeRun) { frame_end } else { at };
-            if self.state.has_published() && !self.applier.output.append(&self.state, mark, chain) {
+            if self.state.has_collected() && !self.applier.output.append(&self.state, mark, chain) {
                 pause_at = at;
             }
             let chosen = self.stages.reached(Stage::Applied, at, &self.shared);

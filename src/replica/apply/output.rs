@@ -28,8 +28,7 @@ pub(crate) struct OutputTap {
 
 impl OutputTap {
     /// A tap for a store whose last entry is of `generation`.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(in crate::replica) fn new(producer: Producer, generation: Generation) -> Self {
+    pub(crate) fn new(producer: Producer, generation: Generation) -> Self {
         let mark = Mark { generation, ..Mark::default() };
         Self { producer: Some(producer), mark, ..Self::default() }
     }
@@ -40,8 +39,14 @@ impl OutputTap {
         self.term_id = state.output().lineage().term_id();
     }
 
-    /// Appends the messages of the entry that was applied last, which ends at `end`. Returns whether
-    /// the next entry may be applied.
+    /// How many bytes of messages the state may have collected when it starts another entry.
+    #[inline(always)]
+    pub(in crate::replica) fn room(&self) -> usize {
+        self.producer.as_ref().map_or(usize::MAX, Producer::room)
+    }
+
+    /// Appends the messages that the state has collected up to its last entry, which ends at `end`.
+    /// Returns whether the next entry may be applied.
     #[inline(never)]
     pub(in crate::replica) fn append<S: Service>(
         &mut self,
@@ -52,14 +57,13 @@ impl OutputTap {
         self.note_generation(state, end, chain);
         let (Some(producer), output) = (&mut self.producer, state.output()) else { return true };
         if self.term_id != 0 {
-            producer.stamp(state.stamp());
+            let sequence = output.first_collected(state.sequence());
+            producer.stamp(Stamp { sequence, time: state.time() });
         }
-        for message in output.messages() {
-            if message.number == 1 {
-                producer.new_stream(message.stream);
-            }
-            producer.message(message.index, message.bytes);
+        for &stream in output.new_streams() {
+            producer.new_stream(stream);
         }
+        producer.collected(output.collected());
         self.close_entry(state, end, chain, output.generation())
     }
 

@@ -19,7 +19,7 @@ use crate::journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
 use crate::journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
 use crate::replica::apply::current_entry;
 use crate::service::Service;
-use crate::session::{Outcome, State};
+use crate::session::{Outcome, Reach, State};
 use crate::types::{Commit, Generation, GroupId, Position, Sequence};
 
 /// The result of a start-up replay.
@@ -107,7 +107,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         bytes: u64,
         state: &mut State<S>,
     ) -> Result<Place, ReadFailure> {
-        self.apply_with(from, limit, bytes, state, |_, _| {})
+        self.apply_collecting(from, limit, bytes, usize::MAX, state, |_, _| {})
     }
 
     /// As [`ReplayLog::apply`], and calls `applied` with the end of each frame, and of each
@@ -117,6 +117,19 @@ impl<D: Disk> ReplayLog<'_, D> {
         from: Place,
         limit: Position,
         bytes: u64,
+        state: &mut State<S>,
+        applied: impl FnMut(&mut State<S>, Predecessor),
+    ) -> Result<Place, ReadFailure> {
+        self.apply_collecting(from, limit, bytes, 0, state, applied)
+    }
+
+    /// Interrupts a run to call `applied` only once its messages exceed `output_bytes`.
+    fn apply_collecting<S: Service>(
+        &self,
+        from: Place,
+        limit: Position,
+        bytes: u64,
+        output_bytes: usize,
         state: &mut State<S>,
         mut applied: impl FnMut(&mut State<S>, Predecessor),
     ) -> Result<Place, ReadFailure> {
@@ -139,7 +152,7 @@ impl<D: Disk> ReplayLog<'_, D> {
                     let before = walker.before();
                     let partial = walker.run_around(limit)?;
                     let before = partial.map_or(before, |(found, last)| {
-                        apply_run(state, &found, last, &mut applied)
+                        apply_run(state, &found, last, output_bytes, &mut applied)
                     });
                     return state.stopped().map_or(Ok(Place { before, generation }), |why| {
                         Err(stopped(position, why))
@@ -148,7 +161,7 @@ impl<D: Disk> ReplayLog<'_, D> {
                 Err(failure) => return Err(self.gone(failure)),
             };
             if found.header.is_run() {
-                apply_run(state, &found, found.header.sequence(), &mut applied);
+                apply_run(state, &found, found.header.sequence(), output_bytes, &mut applied);
                 continue;
             }
             generation =
@@ -308,11 +321,13 @@ fn apply_run<S: Service>(
     state: &mut State<S>,
     found: &Found<'_>,
     last: Sequence,
+    output_bytes: usize,
     applied: &mut impl FnMut(&mut State<S>, Predecessor),
 ) -> Predecessor {
     let Found { position, header, payload } = found;
+    let reach = Reach::new(last, output_bytes);
     loop {
-        current_entry::apply_run(state, *position, header, payload, last, &mut Outcome::None);
+        current_entry::apply_run(state, *position, header, payload, reach, &mut Outcome::None);
         let end = run::entry_end(*position, header, state.sequence());
         applied(state, end);
         if end.sequence == last || state.stopped().is_some() {

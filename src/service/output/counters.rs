@@ -22,22 +22,36 @@ pub(super) struct Counters {
     slots: Box<[u16]>,
     /// The wrapping sum of each stream's last number times the hash of its name.
     sum: u64,
-    /// The index and the name hash of the stream that was counted last.
-    recent: (u16, u64),
+    selected: Selected,
+}
+
+/// The stream that [`Counters::advance`] counts. The default has a name that no stream can have.
+#[derive(Clone, Copy, Debug, Default)]
+struct Selected {
+    name: [u8; NAME_BYTES],
+    index: u32,
+    weight: u64,
 }
 
 impl Counters {
     pub(super) fn new() -> Self {
         let (names, last) = (Reserved::new(STREAMS_MAX), Reserved::new(STREAMS_MAX));
-        Self { names, last, slots: vec![0; SLOTS].into_boxed_slice(), sum: 0, recent: (0, 0) }
+        let slots = vec![0; SLOTS].into_boxed_slice();
+        Self { names, last, slots, sum: 0, selected: Selected::default() }
     }
 
+    #[inline]
     pub(super) fn count(&self) -> usize {
         self.names.0.len()
     }
 
     pub(super) fn name(&self, index: u32) -> StreamName {
         self.names.0[index as usize]
+    }
+
+    #[inline]
+    pub(super) fn names(&self) -> &[StreamName] {
+        &self.names.0
     }
 
     pub(super) fn last(&self) -> &[u64] {
@@ -52,11 +66,34 @@ impl Counters {
         u32::from(self.slots[self.slot(name, weight(name))]).checked_sub(1)
     }
 
-    /// Counts one more message. Returns the stream's index and the message's number, or `None` if
-    /// the stream is new and the table is full.
-    #[inline]
-    pub(super) fn advance(&mut self, name: StreamName) -> Option<(u32, u64)> {
-        self.add(name, 1)
+    #[inline(always)]
+    pub(super) fn is_selected(&self, name: &StreamName) -> bool {
+        self.selected.name == name.to_bytes()
+    }
+
+    /// Selects a stream, and adds it if it is new. Returns `None` if the table is too full for that.
+    #[inline(always)]
+    pub(super) fn select(&mut self, name: StreamName) -> Option<()> {
+        let weight = weight(name);
+        let slot = self.slot(name, weight);
+        if self.slots[slot] == 0 {
+            if self.count() == STREAMS_MAX {
+                return None;
+            }
+            self.names.0.push(name);
+            self.last.0.push(0);
+            self.slots[slot] = self.count() as u16;
+        }
+        let index = u32::from(self.slots[slot] - 1);
+        self.selected = Selected { name: name.to_bytes(), index, weight };
+        Some(())
+    }
+
+    /// Counts one more message of the selected stream. Returns the stream's index and the message's
+    /// number.
+    #[inline(always)]
+    pub(super) fn advance(&mut self) -> (u32, u64) {
+        (self.selected.index, self.add(1))
     }
 
     /// Undoes one [`Counters::advance`].
@@ -74,6 +111,9 @@ impl Counters {
         }
         self.names.0.truncate(count);
         self.last.0.truncate(count);
+        if self.selected.index as usize >= count {
+            self.selected = Selected::default();
+        }
     }
 
     pub(super) fn hash(&self) -> u64 {
@@ -100,37 +140,20 @@ impl Counters {
             let name = name.ok_or(ImageError::Field { name: "name of stream", found: index })?;
             let [last] = read_words(reader)?;
             require((1..LOG_MAX).contains(&last), "message number", last)?;
-            self.add(name, last);
+            self.select(name).expect("the count was checked");
+            self.add(last);
         }
+        // The name has not been through the checks for publishing.
+        self.selected = Selected::default();
         Ok(())
     }
 
     #[inline(always)]
-    fn add(&mut self, name: StreamName, messages: u64) -> Option<(u32, u64)> {
-        if self.names.0.get(usize::from(self.recent.0)) != Some(&name) {
-            self.recent = self.find_or_insert(name)?;
-        }
-        let (index, weight) = self.recent;
-        let last = &mut self.last.0[usize::from(index)];
+    fn add(&mut self, messages: u64) -> u64 {
+        let last = &mut self.last.0[self.selected.index as usize];
         *last += messages;
-        self.sum = self.sum.wrapping_add(weight.wrapping_mul(messages));
-        Some((index.into(), *last))
-    }
-
-    /// The stream's index and the hash of its name.
-    #[inline(always)]
-    fn find_or_insert(&mut self, name: StreamName) -> Option<(u16, u64)> {
-        let weight = weight(name);
-        let slot = self.slot(name, weight);
-        if self.slots[slot] == 0 {
-            if self.count() == STREAMS_MAX {
-                return None;
-            }
-            self.names.0.push(name);
-            self.last.0.push(0);
-            self.slots[slot] = self.count() as u16;
-        }
-        Some((self.slots[slot] - 1, weight))
+        self.sum = self.sum.wrapping_add(self.selected.weight.wrapping_mul(messages));
+        *last
     }
 
     /// The slot of `name`, or the vacant slot where it belongs.

@@ -2,6 +2,8 @@
 //! the entry that was applied last.
 //!
 //! An entry runs at most one transaction, so rolling back means discarding the entry's messages.
+//! Inside a run, the messages of earlier entries stay in front of them, so that the core can hand
+//! them all to the output store at once.
 
 mod counters;
 mod history;
@@ -12,8 +14,7 @@ mod tests;
 
 use std::io::{self, Read, Write};
 
-use zerocopy::little_endian::{U32, U64};
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
+use zerocopy::IntoBytes;
 
 use self::counters::Counters;
 pub use self::history::Cut;
@@ -22,6 +23,7 @@ pub use self::recorder::{OutputRecorder, Published};
 use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_words, require, write_words};
+use crate::frame::collected::{self, Header};
 use crate::frame::lineage::Lineage;
 use crate::frame::output::StreamName;
 use crate::limits::{
@@ -29,6 +31,9 @@ use crate::limits::{
     REJECTION_MESSAGES_MAX, STREAMS_MAX,
 };
 use crate::types::{Generation, Sequence};
+
+/// The most bytes of messages that are collected in front of an entry's own.
+pub(crate) const COLLECTED_BYTES_MAX: usize = 32 * 1024;
 
 /// A message of the entry that was applied last.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -43,17 +48,6 @@ pub struct Message<'a> {
     /// What the service published. It may be empty.
     pub bytes: &'a [u8],
 }
-
-/// Precedes each message in [`Output::messages`].
-#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
-#[repr(C)]
-struct Header {
-    index: U32,
-    length: U32,
-    number: U64,
-}
-
-const _: () = assert!(size_of::<Header>() == MESSAGE_OVERHEAD_BYTES);
 
 /// A `Vec` that is never filled beyond its first capacity. Unlike a `Vec`, a clone has that
 /// capacity too. Unused capacity is not resident.
@@ -86,9 +80,17 @@ pub struct Output {
     lineage_hash: u64,
     /// A running hash of every message so far.
     digest: u64,
-    /// The digest and the number of streams before the current entry; `None` until it publishes.
-    before: Option<(u64, usize)>,
+    /// The digest and the number of streams before the current entry.
+    before: (u64, usize),
+    /// Whether any entry has published, or tried to, since [`Output::start_entry`].
+    is_used: bool,
+    /// The number of entries that have ended since `is_used` was set.
+    entry: u16,
+    /// The number of streams before the first of those entries.
+    known_streams: usize,
+    /// The messages of those entries, and from `entry_start` on those of the current one.
     messages: Reserved<u8>,
+    entry_start: usize,
     /// The stream and length of each message to publish if the transaction is rolled back.
     rejections: Reserved<(StreamName, usize)>,
     rejection_bytes: Reserved<u8>,
@@ -103,8 +105,12 @@ impl Default for Output {
             lineage: Lineage::default(),
             lineage_hash: 0,
             digest: 0,
-            before: None,
-            messages: Reserved::new(ENTRY_OUTPUT_BYTES_MAX),
+            before: (0, 0),
+            is_used: false,
+            entry: 0,
+            known_streams: 0,
+            messages: Reserved::new(COLLECTED_BYTES_MAX + ENTRY_OUTPUT_BYTES_MAX),
+            entry_start: 0,
             rejections: Reserved::new(REJECTION_MESSAGES_MAX),
             rejection_bytes: Reserved::new(REJECTION_BYTES_MAX),
         }
@@ -120,7 +126,7 @@ impl Output {
 
     /// The messages of the entry that was applied last, in the order of publication.
     pub fn messages(&self) -> impl Iterator<Item = Message<'_>> {
-        records(&self.messages.0).map(|(header, bytes)| {
+        collected::messages(&self.messages.0[self.entry_start..]).map(|(header, bytes)| {
             let (index, number) = (header.index.get(), header.number.get());
             Message { stream: self.counters.name(index), index, number, bytes }
         })
@@ -130,7 +136,25 @@ impl Output {
     #[inline]
     #[must_use]
     pub fn entry_bytes(&self) -> usize {
-        self.messages.0.len()
+        self.messages.0.len().wrapping_sub(self.entry_start)
+    }
+
+    /// The messages since [`Output::start_entry`], in the layout of [`collected`].
+    #[inline]
+    pub(crate) fn collected(&self) -> &[u8] {
+        &self.messages.0
+    }
+
+    /// The first entry of [`Output::collected`], if the current one is `last`.
+    #[inline]
+    pub(crate) fn first_collected(&self, last: Sequence) -> Sequence {
+        Sequence(last.0 - u64::from(self.entry))
+    }
+
+    /// The streams whose first messages are in [`Output::collected`].
+    #[inline]
+    pub(crate) fn new_streams(&self) -> &[StreamName] {
+        &self.counters.names()[self.known_streams..]
     }
 
     /// Every stream with its last message number, in the order of their first messages.
@@ -187,38 +211,84 @@ impl Output {
         }
     }
 
-    /// Forgets the messages of the previous entry.
+    /// Forgets the messages of the previous entries.
     #[inline]
     pub(crate) fn start_entry(&mut self) {
-        if self.before.is_some() {
-            self.clear_entry();
+        if self.is_used {
+            self.clear_entries();
         }
     }
 
     #[inline(never)]
-    fn clear_entry(&mut self) {
-        self.before = None;
+    fn clear_entries(&mut self) {
         self.messages.0.clear();
-        self.rejections.0.clear();
-        self.rejection_bytes.0.clear();
+        (self.is_used, self.entry, self.known_streams) = (false, 0, self.counters.count());
+        self.begin_transaction();
     }
 
+    /// Whether more than `room` bytes are collected.
+    #[inline(always)]
+    pub(crate) fn exceeds(&self, room: usize) -> bool {
+        self.is_used && self.messages.0.len() > room
+    }
+
+    /// Starts the next entry of the same frame, and keeps the messages so far. They must not
+    /// [exceed](Output::exceeds) [`COLLECTED_BYTES_MAX`].
+    #[inline(always)]
+    pub(crate) fn next_entry(&mut self) {
+        if self.is_used {
+            self.entry = self.entry.wrapping_add(1);
+            self.begin_transaction();
+        }
+    }
+
+    #[inline(always)]
+    fn begin_transaction(&mut self) {
+        self.before = (self.digest, self.counters.count());
+        self.entry_start = self.messages.0.len();
+        self.forget_rejections();
+    }
+
+    /// Inlined, because most callers know the message's length, which makes the copy and the hash
+    /// much shorter.
+    #[inline(always)]
     pub(super) fn publish(&mut self, stream: StreamName, bytes: &[u8]) -> Result<(), Rejection> {
-        if self.started.is_none() {
+        let is_usual = self.counters.is_selected(&stream)
+            && bytes.len() <= MESSAGE_BYTES_MAX
+            && self.has_space_for(bytes.len());
+        if !is_usual && !self.select(stream, bytes.len())? {
             return Ok(());
         }
-        check(stream, bytes)?;
-        if self.entry_bytes() + MESSAGE_OVERHEAD_BYTES + bytes.len() > ENTRY_OUTPUT_BYTES_MAX {
-            return Err(Rejection::OUTPUT_FULL);
-        }
-        self.before.get_or_insert((self.digest, self.counters.count()));
-        let (index, number) = self.counters.advance(stream).ok_or(Rejection::STREAMS_FULL)?;
-        let length = (bytes.len() as u32).into();
-        let header = Header { index: index.into(), length, number: number.into() };
+        let (index, number) = self.counters.advance();
+        let header = Header {
+            index: index.into(),
+            length: (bytes.len() as u16).into(),
+            entry: self.entry.into(),
+            number: number.into(),
+        };
+        self.is_used = true;
         self.messages.0.extend_from_slice(header.as_bytes());
         self.messages.0.extend_from_slice(bytes);
         self.digest = Fingerprint::new(self.digest ^ u64::from(index)).bytes(bytes).finish();
         Ok(())
+    }
+
+    #[inline(always)]
+    fn has_space_for(&self, length: usize) -> bool {
+        self.entry_bytes() <= ENTRY_OUTPUT_BYTES_MAX - MESSAGE_OVERHEAD_BYTES - length
+    }
+
+    /// Checks a message, and selects its stream. Returns false if streams are not enabled.
+    #[inline(never)]
+    fn select(&mut self, stream: StreamName, length: usize) -> Result<bool, Rejection> {
+        if self.started.is_none() {
+            return Ok(false);
+        }
+        check(stream, length)?;
+        if !self.has_space_for(length) {
+            return Err(Rejection::OUTPUT_FULL);
+        }
+        self.counters.select(stream).map(|()| true).ok_or(Rejection::STREAMS_FULL)
     }
 
     pub(super) fn publish_rejection(
@@ -229,37 +299,43 @@ impl Output {
         if self.started.is_none() {
             return Ok(());
         }
-        check(stream, bytes)?;
+        check(stream, bytes.len())?;
         let waiting = self.rejections.0.len();
         if waiting == REJECTION_MESSAGES_MAX
             || self.rejection_bytes.0.len() + bytes.len() > REJECTION_BYTES_MAX
         {
             return Err(Rejection::OUTPUT_FULL);
         }
-        let (_, streams) = *self.before.get_or_insert((self.digest, self.counters.count()));
+        let (_, streams) = self.before;
         let exists = self.counters.find(stream).is_some_and(|index| (index as usize) < streams);
         // Each waiting message may need a new stream too.
         if !exists && streams + waiting >= STREAMS_MAX {
             return Err(Rejection::STREAMS_FULL);
         }
+        self.is_used = true;
         self.rejections.0.push((stream, bytes.len()));
         self.rejection_bytes.0.extend_from_slice(bytes);
         Ok(())
     }
 
+    #[inline(always)]
     pub(crate) fn forget_rejections(&mut self) {
         self.rejections.0.clear();
+        self.rejection_bytes.0.clear();
     }
 
     /// Replaces the current entry's messages by its rejection messages.
     pub(crate) fn roll_back(&mut self) {
-        let Some((digest, streams)) = self.before else { return };
-        for (header, _) in records(&self.messages.0) {
+        if !self.is_used {
+            return;
+        }
+        let (digest, streams) = self.before;
+        for (header, _) in collected::messages(&self.messages.0[self.entry_start..]) {
             self.counters.retreat(header.index.get());
         }
         self.counters.truncate(streams);
         self.digest = digest;
-        self.messages.0.clear();
+        self.messages.0.truncate(self.entry_start);
         let bytes = core::mem::take(&mut self.rejection_bytes);
         let mut rest = &bytes.0[..];
         for at in 0..self.rejections.0.len() {
@@ -288,11 +364,11 @@ impl Output {
 
     /// Returns to the state before streams were enabled.
     pub(crate) fn reset(&mut self) {
-        self.clear_entry();
         self.counters.truncate(0);
         self.history.reset(Generation::default());
         self.lineage.clear();
         (self.started, self.digest, self.lineage_hash) = (None, 0, 0);
+        self.clear_entries();
     }
 
     pub(crate) fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
@@ -301,25 +377,17 @@ impl Output {
         require(started > 0, "first entry of the output streams", started)?;
         (self.started, self.digest) = (Some(Sequence(started)), digest);
         self.counters.restore(reader)?;
+        self.clear_entries();
         self.history.restore(reader, self.counters.count())
     }
 }
 
-fn check(stream: StreamName, bytes: &[u8]) -> Result<(), Rejection> {
-    if bytes.len() > MESSAGE_BYTES_MAX {
+fn check(stream: StreamName, length: usize) -> Result<(), Rejection> {
+    if length > MESSAGE_BYTES_MAX {
         Err(Rejection::MESSAGE_TOO_LONG)
     } else if stream == StreamName::LOG {
         Err(Rejection::STREAM_RESERVED)
     } else {
         Ok(())
     }
-}
-
-fn records(mut bytes: &[u8]) -> impl Iterator<Item = (&Header, &[u8])> {
-    core::iter::from_fn(move || {
-        let (header, rest) = Header::ref_from_prefix(bytes).ok()?;
-        let (message, rest) = rest.split_at(header.length.get() as usize);
-        bytes = rest;
-        Some((header, message))
-    })
 }

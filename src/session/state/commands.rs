@@ -11,12 +11,30 @@ use crate::frame::run::Items;
 use crate::frame::{FrameHeader, Kind};
 use crate::mutants::Mutant;
 use crate::service::level_scope::LevelScope;
+use crate::service::output::COLLECTED_BYTES_MAX;
 use crate::service::{Context, Rejection, Reply, Service};
 use crate::session::{Answer, Verdict, command_digest};
 use crate::types::{ClientSequence, Sequence, SessionId};
 
 /// The fields of [`Outcome::Replied`].
 type Replied = (SessionId, ClientSequence, Answer);
+
+/// How far one call may apply a frame's commands. It always applies one.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reach {
+    /// The last entry to apply.
+    through: Sequence,
+    /// No further command starts once the collected messages exceed this many bytes.
+    output_bytes: usize,
+}
+
+impl Reach {
+    /// With `output_bytes` of 0, the call ends after each command that publishes.
+    #[inline(always)]
+    pub(crate) fn new(through: Sequence, output_bytes: usize) -> Self {
+        Self { through, output_bytes: output_bytes.min(COLLECTED_BYTES_MAX) }
+    }
+}
 
 impl<S: Service> State<S> {
     #[inline(always)]
@@ -31,15 +49,15 @@ impl<S: Service> State<S> {
             *other = Outcome::Malformed;
             return None;
         };
-        self.commands(prefix, kind, bytes, skip, self.sequence, other, |_| None)
+        self.commands(prefix, kind, bytes, skip, Reach::new(self.sequence, 0), other, |_| None)
     }
 
     #[inline(never)]
     pub(super) fn apply_whole_run(&mut self, header: &FrameHeader, payload: &[u8]) -> Applied {
-        let mut outcome = Outcome::None;
+        let (mut outcome, reach) = (Outcome::None, Reach::new(header.sequence(), usize::MAX));
         loop {
             if let Some((session, client_sequence, answer)) =
-                self.apply_run(header, payload, header.sequence(), &mut outcome, |_| {})
+                self.apply_run(header, payload, reach, &mut outcome, |_| {})
             {
                 outcome = Outcome::Replied { session, client_sequence, answer };
             }
@@ -49,15 +67,16 @@ impl<S: Service> State<S> {
         }
     }
 
-    /// Applies the next command of a run, and perhaps more, up to entry `through`. It stops after a
-    /// command that publishes or has another outcome than a reply. The result is the last command's,
-    /// as for [`State::apply_entry`]. `entering` is called before each command.
+    /// Applies the next command of a run, and more as far as `reach` allows. It stops after a command
+    /// that has another outcome than a reply. The result is the last command's, as for
+    /// [`State::apply_entry`], but the messages of all are collected. `entering` is called before
+    /// each command.
     #[inline(never)]
     pub(crate) fn apply_run(
         &mut self,
         header: &FrameHeader,
         payload: &[u8],
-        through: Sequence,
+        mut reach: Reach,
         other: &mut Outcome,
         mut entering: impl FnMut(Sequence),
     ) -> Option<Replied> {
@@ -83,7 +102,7 @@ impl<S: Service> State<S> {
         }
         // A client that confirms replies in advance makes each command drop the previous reply.
         let singly = has_skip || prefix.received_through >= prefix.client_sequence;
-        let through = if singly { sequence } else { through.min(header.sequence()) };
+        reach.through = if singly { sequence } else { reach.through.min(header.sequence()) };
         entering(sequence);
         let first = items.next().unwrap_or_default();
         if skip {
@@ -94,7 +113,7 @@ impl<S: Service> State<S> {
             Kind::Command,
             first,
             false,
-            through,
+            reach,
             other,
             #[inline(always)]
             |next| {
@@ -113,10 +132,11 @@ impl<S: Service> State<S> {
         bytes: &[u8],
         other: &mut Outcome,
     ) -> Option<Replied> {
-        self.commands(prefix, Kind::Command, bytes, true, self.sequence, other, |_| None)
+        let reach = Reach::new(self.sequence, 0);
+        self.commands(prefix, Kind::Command, bytes, true, reach, other, |_| None)
     }
 
-    /// Applies the current entry, and then those up to `through`, whose commands `fetch` returns.
+    /// Applies the current entry, and then those within reach, whose commands `fetch` returns.
     #[inline(always)]
     #[allow(clippy::too_many_arguments)] // it is always inlined
     fn commands<'a>(
@@ -125,7 +145,7 @@ impl<S: Service> State<S> {
         kind: Kind,
         mut bytes: &'a [u8],
         skip: bool,
-        through: Sequence,
+        Reach { through, output_bytes }: Reach,
         other: &mut Outcome,
         mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
     ) -> Option<Replied> {
@@ -180,6 +200,9 @@ impl<S: Service> State<S> {
                             if !self.mutants.has(Mutant::PublishRolledBack) {
                                 self.output.get_mut().roll_back();
                             }
+                            if self.mutants.has(Mutant::RollBackRunOutput) {
+                                self.output.get_mut().start_entry();
+                            }
                             if self.feature_level >= LEVEL_4 {
                                 reply.add_details(rejection);
                             }
@@ -200,14 +223,14 @@ impl<S: Service> State<S> {
                     };
                     let (output, next) =
                         (self.output.get_mut(), Sequence(sequence.0.wrapping_add(1)));
-                    let stops = sequence >= through || output.entry_bytes() > 0;
+                    let stops = sequence >= through || output.exceeds(output_bytes);
                     let Some(command) = (if stops { None } else { fetch(next) }) else {
                         // For the commands before the last, the next `begin` has done this.
                         self.effects.get_mut().keep();
                         self.reply_bytes = reply.parts().1;
                         return Break(Some((session, client_sequence, answer)));
                     };
-                    output.start_entry();
+                    output.next_entry();
                     client_sequence.0 = client_sequence.0.wrapping_add(1);
                     (self.sequence, sequence, bytes) = (next, next, command);
                     if replies.is_full() {

@@ -54,7 +54,8 @@ proptest! {
                     single.state.skipped_mut().insert(entry);
                 }
                 let through = Sequence(packed.state.sequence().0 + step);
-                packed.state.apply_run(&header, &payload, through, &mut Outcome::None, |_| {});
+                let reach = Reach::new(through, 0);
+                packed.state.apply_run(&header, &payload, reach, &mut Outcome::None, |_| {});
                 while single.state.sequence() < packed.state.sequence() {
                     let (_, header, payload) = commands.next_entry().expect("as many");
                     single.state.apply_frame(Kind::Command, &header, payload);

@@ -50,7 +50,7 @@ impl Plan {
             matches!(mutant, SkipOutput | RepeatOutput | PublishRolledBack | OverlookOutputHole)
         };
         self.streams
-            || self.mutant == Some(Mutant::MarkWholeRun)
+            || matches!(self.mutant, Some(Mutant::MarkWholeRun | Mutant::RollBackRunOutput))
             || (self.guest.is_none()
                 && self.seed % 4 == PUBLISHES_OF_FOUR
                 && self.mutant.is_none_or(of_output))

@@ -16,11 +16,19 @@ use crate::types::{ClientSequence, Generation, Nanos};
 impl Plan {
     /// Whether clients queue several commands at once, which makes runs. Scenarios have seed 1.
     pub(crate) fn bursts(&self) -> bool {
-        use Mutant::{HashAfterRun, MarkWholeRun, RepeatRunPrefix, SkipWholeRun};
+        use Mutant::{
+            HashAfterRun, MarkWholeRun, RepeatRunPrefix, RollBackRunOutput, SkipWholeRun,
+        };
         self.seed > 1
-            && (self.mutant == Some(MarkWholeRun)
+            && (matches!(self.mutant, Some(MarkWholeRun | RollBackRunOutput))
                 || Prng::new(self.seed ^ 0x5255_4E53).below(2) == 0)
-            && self.allows(&[HashAfterRun, MarkWholeRun, RepeatRunPrefix, SkipWholeRun])
+            && self.allows(&[
+                HashAfterRun,
+                MarkWholeRun,
+                RepeatRunPrefix,
+                RollBackRunOutput,
+                SkipWholeRun,
+            ])
     }
 
     /// Whether this client's session goes through a gateway, which needs feature level 4.
