@@ -3,19 +3,23 @@
 use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 
 use quorate::client::{Client, ClientSettings, ClientState};
-use quorate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES};
+use quorate::journal::output::{OutputRetention, OutputSettings, OutputStore, QueueWakers};
+use quorate::journal::storage::memory_disk::MemoryDisk;
+use quorate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES, SEGMENT_BYTES_DEFAULT};
+use quorate::link::NoWake;
 use quorate::node::{CoreParts, test_settings};
 use quorate::replica::Now;
 use quorate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate::stream::transport::network::{Destination, Network};
-use quorate::types::{GroupId, Nanos, NodeId, Timestamp};
+use quorate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
 use zerocopy::IntoBytes;
 
 use crate::counted;
 use crate::memory::Memory;
-use crate::numbering::Numbering;
+use crate::numbering::{Numbering, STREAM};
 
 const GROUP: GroupId = GroupId(3);
 const NODES: u16 = 3;
@@ -31,6 +35,8 @@ const WARM_UP: u64 = 256;
 pub(crate) enum Party {
     Leader,
     Follower,
+    /// The output thread of that follower.
+    Output,
     Client,
 }
 
@@ -52,6 +58,8 @@ struct End {
 /// The group, and its client.
 pub(crate) struct Group {
     nodes: Vec<CoreParts<End, Memory, Numbering>>,
+    /// The output store of the follower that counts, if the service publishes.
+    output: Option<OutputStore<MemoryDisk>>,
     client: Client<End>,
     now: Nanos,
 }
@@ -115,6 +123,15 @@ impl Network for End {
 impl Group {
     /// Node 0 leads, and the client is welcome.
     pub(crate) fn start() -> Self {
+        Self::new(false)
+    }
+
+    /// The same with a service that publishes each command.
+    pub(crate) fn publishing() -> Self {
+        Self::new(true)
+    }
+
+    fn new(publishes: bool) -> Self {
         let ends = usize::from(NODES) + 1;
         let boxes = Rc::new(RefCell::new((0..ends).map(|_| Letters::default()).collect()));
         let end = |own| End { own, boxes: Rc::clone(&boxes), batch: Letters::default() };
@@ -123,14 +140,27 @@ impl Group {
         let node = |node| {
             let settings = test_settings(GROUP, NodeId(node), (0..NODES).map(address));
             // Nothing waits for a disk, and one segment is enough.
-            let parts =
-                CoreParts::empty(settings, Numbering::default(), end(node), Some(Memory::new()));
+            let parts = CoreParts::empty(
+                settings,
+                Numbering::new(publishes),
+                end(node),
+                Some(Memory::new()),
+            );
             parts.bootstrap(NodeId(node), NodeId(0));
             parts
         };
-        let nodes = (0..NODES).map(node).collect();
-        let mut group =
-            Self { nodes, client: client.expect("the defaults are good"), now: Nanos(1) };
+        let mut nodes: Vec<_> = (0..NODES).map(node).collect();
+        let output = publishes.then(|| {
+            let settings = OutputSettings::new(GROUP, OutputRetention::default());
+            let wakers = QueueWakers { core: Arc::new(NoWake), writer: Arc::new(NoWake) };
+            let log = (SEGMENT_BYTES_DEFAULT, Position(0));
+            let opened = OutputStore::open(&MemoryDisk::new(), settings, wakers, log);
+            let (store, producer, _) = opened.expect("the disk is empty");
+            nodes[1].publish_to(producer);
+            store
+        });
+        let client = client.expect("the defaults are good");
+        let mut group = Self { nodes, output, client, now: Nanos(1) };
         while group.client.state() != ClientState::Open {
             group.turn(None);
             assert!(group.now < Nanos(Nanos::SECOND), "the client is not let in");
@@ -148,6 +178,11 @@ impl Group {
     pub(crate) fn run(&mut self, commands: u64, batch: u64, party: Party) {
         self.send(WARM_UP, batch, None);
         self.send(commands, batch, Some(party));
+        if let Some(store) = &mut self.output {
+            count_if(party == Party::Output, || store.writer.flush(self.now));
+            let stored = store.reader().next(STREAM) - 1;
+            assert_eq!(stored, WARM_UP + commands, "each command is stored");
+        }
     }
 
     /// The same, without any before that do not count.
@@ -175,10 +210,13 @@ impl Group {
             let counts = match party {
                 Some(Party::Leader) => number == 0,
                 Some(Party::Follower) => number == 1,
-                Some(Party::Client) | None => false,
+                Some(Party::Output | Party::Client) | None => false,
             };
             count_if(counts, || node.core.step(Now { at: now, time: Timestamp(now.0) }));
             node.control.from_core.try_iter().for_each(drop);
+        }
+        if let Some(store) = self.output.as_mut().filter(|store| store.writer.has_mail()) {
+            count_if(party == Some(Party::Output), || store.writer.step(now, Timestamp(now.0)));
         }
         self.now = now.plus(TURN_NS);
         answers

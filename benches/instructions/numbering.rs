@@ -1,14 +1,24 @@
-//! The service whose commands are counted. It does as little as a service can, and publishes nothing.
+//! The service whose commands are counted. It does as little as a service can.
 
 use std::io::{self, Read, Write};
 
-use quorate::service::{Context, Rejection, Reply, Service, read_words, write_words};
+use quorate::service::{Context, Rejection, Reply, Service, StreamName, read_words, write_words};
+
+pub(crate) const STREAM: StreamName = StreamName::public("commands");
 
 /// Replies with the entry's sequence number.
 #[derive(Default)]
 pub(crate) struct Numbering {
     last: u64,
     before: u64,
+    publishes: bool,
+}
+
+impl Numbering {
+    /// If it `publishes`, each command is also a message.
+    pub(crate) fn new(publishes: bool) -> Self {
+        Self { publishes, ..Self::default() }
+    }
 }
 
 impl Service for Numbering {
@@ -22,12 +32,16 @@ impl Service for Numbering {
     fn roll_back(&mut self) {
         self.last = self.before;
     }
+    #[inline(always)]
     fn apply(
         &mut self,
         context: &Context<'_>,
-        _: &[u8],
+        command: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
+        if self.publishes {
+            context.publish(STREAM, command)?;
+        }
         self.last = context.sequence.0;
         reply.write(&self.last.to_le_bytes())
     }

@@ -131,6 +131,18 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         times: 5_120, // whole batches, also with the 10 % that `--plant` adds
         run: |times| Group::start().without_packing().run(times, 256, Party::Leader),
     },
+    Operation {
+        name: "follower, publishing",
+        what: "Follower, per command with 32 in flight, when each command is also published",
+        times: 6_400,
+        run: |times| Group::publishing().run(times, BATCH, Party::Follower),
+    },
+    Operation {
+        name: "output",
+        what: "Its output thread, per message, with a disk in memory",
+        times: 64_000,
+        run: |times| Group::publishing().run(times, BATCH, Party::Output),
+    },
 ];
 
 fn commit(times: u64) {
