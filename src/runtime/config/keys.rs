@@ -182,7 +182,7 @@ pub const KEYS: &[Key] = &[
         "group.session_in_flight_max",
         number(1, SESSION_IN_FLIGHT_MAX as u64, "commands"),
         Default::Number(SESSION_IN_FLIGHT_MAX as u64),
-        "Limit on a session's unanswered commands; 256 allows 8,192.",
+        "Maximum number of commands that one session may have unanswered. The default, 256, is special: it lets a client ask for up to 8,192.",
     ),
     key(
         "group.reply_bytes_total",
@@ -248,7 +248,7 @@ pub const KEYS: &[Key] = &[
         "members.*.site",
         ValueKind::Text(crate::limits::SITE_NAME_BYTES_MAX),
         Default::Absent("no site"),
-        "Site of the member in a new cluster. The first member's site is active; the others follow without voting.",
+        "Site of the member in a new cluster. The name may have only letters, digits, `-`, `_` and `.`. The first member's site is active, and the others follow without voting.",
     ),
     key(
         "capacity.book.orders_max",

@@ -105,13 +105,15 @@ fn rows(command: &Command) -> impl Iterator<Item = Row> {
     let listed = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help";
     command.get_arguments().filter(listed).map(|arg| {
         let help = arg.get_long_help().or(arg.get_help());
-        let mut parts = vec![sentence(&help.map(ToString::to_string).unwrap_or_default())];
+        let help = help.map(ToString::to_string).unwrap_or_default();
+        let mut parts: Vec<_> = help.trim_end().split("\n\n").map(sentence).collect();
         if arg.get_action().takes_values() {
             let values = arg.get_possible_values();
             let values = values.iter().filter(|value| !value.is_hide_set());
             parts.extend(list("Values", values.map(clap::builder::PossibleValue::get_name)));
             let defaults = arg.get_default_values().iter().filter_map(|value| value.to_str());
-            parts.extend(list("Default", defaults.filter(|_| !arg.is_hide_default_value_set())));
+            let shown = |value: &&str| !value.is_empty() && !arg.is_hide_default_value_set();
+            parts.extend(list("Default", defaults.filter(shown)));
         }
         parts.extend(list("Variable", arg.get_env().and_then(|name| name.to_str()).into_iter()));
         parts.extend((arg.is_required_set() && !arg.is_positional()).then(|| "Required.".into()));
