@@ -36,7 +36,7 @@ groups:
         expr: quorate_diverged == 1
         labels: {severity: critical}
         annotations:
-          summary: "The log of {{ $labels.instance }} contradicts the cluster. Choose a history with quorate recover."
+          summary: "The log of {{ $labels.instance }} contradicts the cluster. Run quorate site rejoin after a take-over, or else quorate recover."
           runbook: "docs/how-to/respond-to-alerts.md#quoratediverged"
       - alert: QuorateSplitBrain
         expr: quorate_split_brain == 1

@@ -9,8 +9,10 @@ use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate::runtime::config::{
     ConfigErrors, Rule, Settings, reference_json, reference_markdown, settings_json, settings_toml,
 };
+use quorate::runtime::read_keys;
 use quorate::runtime::subscription::capacity::Capacity;
 use quorate::runtime::terminal::{complain, with_stdout};
+use quorate::stream::auth::keys::Encryption;
 
 use super::config_files::{self, Findings};
 use crate::cli::failure::Outcome;
@@ -125,7 +127,10 @@ fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
     )?;
     match &settings.keys.file {
         Some(path) => {
-            writeln!(out, "datagrams are authenticated with the keys in {}", path.display())?;
+            let encrypts =
+                read_keys(path, &[]).is_ok_and(|keys| keys.encryption() != Encryption::Off);
+            let mode = if encrypts { "encrypted and authenticated" } else { "authenticated" };
+            writeln!(out, "datagrams are {mode} with the keys in {}", path.display())?;
         }
         None => {
             writeln!(

@@ -31,7 +31,7 @@ pub(crate) enum Args {
     Authority(AuthorityArgs),
     /// Write a new private key and certificate to this node's keys.certificate file
     Node(NodeArgs),
-    /// Write the trust file with which edges verify the cluster's nodes; it holds no secret
+    /// Write the trust file with which subscribers and edges verify the nodes; it holds no secret
     Trust(TrustArgs),
     /// Create the credentials of a location's edge, and register them with the running cluster
     #[command(alias = "site")]
@@ -125,7 +125,10 @@ fn trust(target: &Target, to: &Path) -> Result<String, Failure> {
         target.export(&Request::ExportTrust)?.unwrap_or_default()
     };
     write_certificates(to, &text).map_err(Failure::refused)?;
-    Ok(format!("wrote {}; copy it to each edge", to.display()))
+    Ok(format!(
+        "wrote {}; copy it to the subscribers and edges that verify the nodes",
+        to.display()
+    ))
 }
 
 /// The text of a location's guard key, if the cluster uses guards.

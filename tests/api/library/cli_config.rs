@@ -93,6 +93,17 @@ fn init_writes_one_good_configuration_for_each_node() {
 }
 
 #[test]
+fn config_check_says_whether_datagrams_are_encrypted() {
+    let folder = Folder::new();
+    let check = |file| out(&quorate(&folder, &["config", "check", file]));
+    quorate(&folder, &["init", "--nodes", "1", "--dir", "g"]);
+    quorate(&folder, &["init", "--nodes", "1", "--dir", "h", "--encrypt"]);
+    let (plain, encrypted) = (check("g/node-0.toml"), check("h/node-0.toml"));
+    assert!(plain.contains("datagrams are authenticated with"), "{plain}");
+    assert!(encrypted.contains("datagrams are encrypted and authenticated with"), "{encrypted}");
+}
+
+#[test]
 fn a_key_file_that_others_may_read_or_that_is_wrong_is_refused() {
     let folder = Folder::new();
     let check = || quorate(&folder, &["config", "check", "g/node-0.toml"]);
