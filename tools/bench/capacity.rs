@@ -34,7 +34,7 @@ use crate::scratch::Scratch;
 use crate::settings::{GroupArgs, TurnArgs, distinct, within};
 
 /// The reported figures of a case: JSON key, column heading and decimal places.
-const COLUMNS: [(&str, &str, usize); 17] = [
+const COLUMNS: [(&str, &str, usize); 19] = [
     ("per_second", "commands/s", 0),
     ("megabytes_per_second", "MB/s", 1),
     ("p50_us", "p50 us", 0),
@@ -47,6 +47,8 @@ const COLUMNS: [(&str, &str, usize); 17] = [
     ("leader_datagrams", "datagrams", 2),
     ("client_datagrams", "client datagrams", 2),
     ("memory_mib", "MiB", 0),
+    ("leader_write_ratio", "leader writes x", 2),
+    ("follower_write_ratio", "follower writes x", 2),
     ("bare_disk_ratio", "bare disk x", 2),
     ("floor_per_second", "floor/s", 0),
     ("floor_ratio", "of floor", 2),
@@ -275,6 +277,8 @@ impl Case {
             leader.map(|spent| each(spent.datagrams)),
             Some(each(client_datagrams)),
             memory.map(|bytes| bytes as f64 / f64::from(1 << 20)),
+            leader.and_then(Spent::write_ratio),
+            follower.and_then(Spent::write_ratio),
             bare.map(|bare| bare / rate.max(1.0)),
             floor,
             floor.map(|floor| rate / floor.max(1.0)),

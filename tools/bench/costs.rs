@@ -1,4 +1,4 @@
-//! What a load costs the nodes and the clients: CPU time and datagrams.
+//! What a load costs the nodes and the clients: CPU time, datagrams and writes to the disk.
 
 use std::fs;
 
@@ -13,13 +13,17 @@ pub(crate) struct Costs {
     pub(crate) client_datagrams: u64,
 }
 
-/// A node's cumulative CPU time and datagrams sent.
+/// A node's cumulative CPU time, datagrams sent and bytes written.
 #[derive(Clone, Copy)]
 pub(crate) struct Spent {
     pub(crate) leads: bool,
     /// CPU time of the core thread, including kernel time and idle polling; `None` if unavailable.
     pub(crate) core_ns: Option<u64>,
     pub(crate) datagrams: u64,
+    /// Bytes that the process has written to block devices, as the kernel counts them; `None` if unavailable.
+    written_bytes: Option<u64>,
+    /// Bytes of log that it has synced.
+    log_bytes: u64,
 }
 
 impl Spent {
@@ -32,15 +36,39 @@ impl Spent {
             read("schedstat")?.split(' ').next()?.parse().ok()
         });
         let datagrams = status["words"]["datagrams_sent"].as_u64()?;
-        Some(Self { leads: status["role"] == "leader", core_ns, datagrams })
+        let log_bytes = status["words"]["synced_bytes"].as_u64()?;
+        let io = fs::read_to_string(format!("/proc/{}/io", status["process"])).unwrap_or_default();
+        let written_bytes =
+            io.lines().find_map(|line| line.strip_prefix("write_bytes: ")?.parse().ok());
+        Some(Self {
+            leads: status["role"] == "leader",
+            core_ns,
+            datagrams,
+            written_bytes,
+            log_bytes,
+        })
     }
 
     /// The difference from `before`; `None` if the node's role has changed.
     pub(crate) fn since(self, before: Self) -> Option<Self> {
-        let core_ns =
-            self.core_ns.zip(before.core_ns).and_then(|(now, then)| now.checked_sub(then));
+        let growth = |now: Option<u64>, then: Option<u64>| now?.checked_sub(then?);
+        let core_ns = growth(self.core_ns, before.core_ns);
+        let written_bytes = growth(self.written_bytes, before.written_bytes);
+        let log_bytes = self.log_bytes.checked_sub(before.log_bytes)?;
         let datagrams = self.datagrams.checked_sub(before.datagrams)?;
-        (self.leads == before.leads).then_some(Self { core_ns, datagrams, ..self })
+        (self.leads == before.leads).then_some(Self {
+            core_ns,
+            datagrams,
+            written_bytes,
+            log_bytes,
+            ..self
+        })
+    }
+
+    /// The bytes written for each byte of log. `None` if nothing went to a block device, as on tmpfs.
+    pub(crate) fn write_ratio(self) -> Option<f64> {
+        let written_bytes = self.written_bytes.filter(|&bytes| bytes > 0)?;
+        (self.log_bytes > 0).then(|| written_bytes as f64 / self.log_bytes as f64)
     }
 }
 
