@@ -643,6 +643,8 @@ pub struct SegmentOpened<V> {
     pub base: Position,
     /// A read-only view of the segment's hot memory.
     pub view: V,
+    /// The file's space is reserved, but no zeros have been written to it.
+    pub reserved: bool,
 }
 
 /// The core's ends of its channels.

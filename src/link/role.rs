@@ -2,7 +2,7 @@
 
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release};
 
-use super::SharedWords;
+use super::{Durability, DurabilityLevel, SharedWords};
 use crate::types::{Generation, Leadership, NodeId, Term};
 
 /// The core's role, numbered as in the counter `role`.
@@ -40,6 +40,17 @@ impl SharedWords {
     #[must_use]
     pub fn leads(&self) -> bool {
         self.role() == CoreRole::Leader
+    }
+
+    /// The durability level that this node's acknowledgements need in its current role.
+    pub(crate) fn durability_level(&self) -> Option<DurabilityLevel> {
+        let durability = Durability::of_value(self.durability.load(Relaxed));
+        durability.map(|of| if self.leads() { of.leader } else { of.follower })
+    }
+
+    /// Whether this node's acknowledgements wait for its disk in its current role.
+    pub(crate) fn waits_for_disk(&self) -> bool {
+        self.durability_level() == Some(DurabilityLevel::Disk)
     }
 
     /// The leader that the core knows. A follower still names one that has fallen silent.

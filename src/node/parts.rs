@@ -142,7 +142,12 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         let lowest = views.first().map_or(tail_base, |(base, _)| *base);
         let next = views.last().map_or(tail_base, |(base, _)| base.plus(settings.segment_bytes));
         let (words, syncer) = (|| Arc::clone(&shared), settings.syncer());
-        let syncer = Syncer::new(disk.clone(), store, sync, words(), syncer, recovered.sync, views);
+        let mut syncer =
+            Syncer::new(disk.clone(), store, sync, words(), syncer, recovered.sync, views);
+        // Recovery zero-fills the files that it rewrites. The last run may only have reserved another.
+        if !recovered.report.rewritten.contains(&tail_base) {
+            syncer.note_reserved(tail_base);
+        }
         let mut allocator = SegmentAllocator::new(
             disk,
             hot,

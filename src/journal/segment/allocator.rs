@@ -6,6 +6,9 @@
 //! sync thread is not starved of disk time. Because space is allocated here, appends never meet a
 //! full disk or memory. On failure the allocator reports it, removes the partial file and retries.
 //!
+//! Zeros make later syncs faster, but double the writes to the disk. They are written only while
+//! this node's acknowledgements wait for its disk.
+//!
 //! # Invariants
 //!
 //! * A segment's file and its name are durable before the segment is announced.
@@ -22,9 +25,7 @@ use super::file::{file_bytes, write_zeroes};
 use super::recycling;
 use crate::journal::storage::{Disk, DurableFile, HotTier, segment_name};
 use crate::limits::HOT_SEGMENTS_MAX;
-use crate::link::{
-    AllocatorLink, Durability, DurabilityLevel, SegmentOpened, SegmentReady, Shared, mail,
-};
+use crate::link::{AllocatorLink, SegmentOpened, SegmentReady, Shared, mail};
 use crate::mutants::Mutants;
 use crate::types::{Nanos, Position};
 
@@ -121,6 +122,8 @@ pub struct SegmentAllocator<D: Disk, H: HotTier> {
     /// Base of the lowest hot segment that still exists.
     lowest: Position,
     stage: Stage<D::File, H::Memory, H::View>,
+    /// The file of the segment being made is only reserved.
+    reserved: bool,
     blocked: Option<Blocked>,
     /// When free space is next checked.
     space_at: Nanos,
@@ -189,6 +192,7 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
             next,
             lowest,
             stage,
+            reserved: false,
             blocked: None,
             space_at: Nanos(0),
             lacked_room: false,
@@ -333,6 +337,7 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
     }
 
     fn begin(&mut self) -> io::Result<Stage<D::File, H::Memory, H::View>> {
+        self.reserved = false;
         let needed = self.needed_bytes();
         if self.space_left()?.is_some_and(|left| left < needed) {
             return Err(io::ErrorKind::StorageFull.into());
@@ -352,9 +357,8 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
     ) -> io::Result<Stage<D::File, H::Memory, H::View>> {
         let bytes = file_bytes(self.settings.segment_bytes);
         let mut end = bytes.min(offset + self.settings.piece_bytes);
-        // Writing zeros makes later syncs faster, but costs half of the disk's write bandwidth.
-        let is_bulk = self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
-        if (is_bulk || self.is_behind() || !self.commits_wait_for_disk()) && file.reserve(bytes) {
+        self.reserved = !self.wants_zeros() && file.reserve(bytes);
+        if self.reserved {
             end = bytes;
         } else {
             write_zeroes(&mut file, offset, end)?;
@@ -369,12 +373,11 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
         Ok(Stage::Hot(0))
     }
 
-    /// Whether any role's acknowledgement waits for a sync. A follower may lead before it has filled the segment.
-    fn commits_wait_for_disk(&self) -> bool {
-        let durability = self.shared.words().durability.load(Ordering::Relaxed);
-        durability
-            != Durability { leader: DurabilityLevel::Memory, follower: DurabilityLevel::Memory }
-                .value()
+    /// Whether commits will wait for syncs of the next segment, and there is time to zero it. If they begin to wait later, as on a
+    /// new leader, the sync thread writes the zeros.
+    fn wants_zeros(&self) -> bool {
+        let is_bulk = self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
+        self.shared.words().waits_for_disk() && !is_bulk && !self.is_behind()
     }
 
     fn populate(&mut self, offset: u64) -> io::Result<Stage<D::File, H::Memory, H::View>> {
@@ -407,7 +410,7 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
     }
 
     fn send_to_syncer(&mut self, memory: H::Memory, view: H::View) {
-        let opened = SegmentOpened { base: self.next, view };
+        let opened = SegmentOpened { base: self.next, view, reserved: self.reserved };
         self.stage = match self.link.to_sync.try_send(opened) {
             Ok(()) => Stage::Opened(memory),
             Err(refused) => Stage::Made(memory, refused.into_inner().view),

@@ -45,6 +45,8 @@ struct World {
     unreadable: BTreeMap<u64, Range<u64>>,
     changes: u64,
     syncs: u64,
+    #[cfg(test)]
+    written_bytes: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -201,6 +203,12 @@ impl MemoryDisk {
         self.lock().syncs
     }
 
+    /// Bytes written to files so far.
+    #[cfg(test)]
+    pub(crate) fn written_bytes(&self) -> u64 {
+        self.lock().written_bytes
+    }
+
     fn lock(&self) -> MutexGuard<'_, World> {
         self.world.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -302,6 +310,10 @@ impl DurableFile for MemoryFile {
             inode.dirty.extend(start / SECTOR_BYTES..end.div_ceil(SECTOR_BYTES));
         }
         world.space = space.map(|space| space - new);
+        #[cfg(test)]
+        {
+            world.written_bytes += bytes.len() as u64;
+        }
         Ok(())
     }
 
@@ -357,6 +369,25 @@ impl DurableFile for MemoryFile {
         set_length(&mut inode.live, length as usize);
         inode.allocated = inode.allocated.min(length);
         Ok(())
+    }
+
+    fn reserve(&mut self, length: u64) -> bool {
+        let Ok(mut world) = self.world() else { return false };
+        let Ok(allocated) = world.inode(self.id).map(|inode| inode.allocated) else { return false };
+        let new = length.saturating_sub(allocated);
+        if new == 0 {
+            return true;
+        }
+        if world.space.is_some_and(|space| new > space) || world.change().is_err() {
+            return false;
+        }
+        world.space = world.space.map(|space| space - new);
+        world.inode(self.id).is_ok_and(|inode| {
+            inode.allocated = length;
+            let length = inode.live.len().max(length as usize);
+            set_length(&mut inode.live, length);
+            true
+        })
     }
 
     fn created(&self) -> Option<u64> {

@@ -28,6 +28,7 @@ mod match_point;
 #[cfg(test)]
 mod tests;
 pub(super) mod truncate;
+mod zero_ahead;
 
 use core::sync::atomic::Ordering;
 use std::collections::VecDeque;
@@ -38,6 +39,7 @@ use zerocopy::FromBytes;
 
 use self::append::Appender;
 use self::truncate::TruncationFailure;
+use self::zero_ahead::ZeroAhead;
 use super::hot::terms::{TermStartAt, TermTable};
 use super::segment::file::{seal_base, write_header, write_seal};
 use super::segment::header::{Content, SegmentHeader};
@@ -121,6 +123,7 @@ pub struct Syncer<D: Disk, V> {
     views: VecDeque<(Position, V)>,
     files: VecDeque<(Position, D::File)>,
     appender: Appender,
+    zero_ahead: ZeroAhead,
     log_start: Position,
     /// The end of the last completed sync.
     durable: Predecessor,
@@ -187,6 +190,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             views: VecDeque::new(),
             files: VecDeque::new(),
             appender: Appender::new(settings.segment_bytes),
+            zero_ahead: ZeroAhead::new(settings.segment_bytes),
             log_start: start.log_start,
             durable: start.durable,
             certain: start.durable.position,
@@ -218,6 +222,9 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         let verified = self.verified();
         while let Some(opened) = mail(&self.link.from_keeper) {
             self.add_view(opened.base, opened.view);
+            if opened.reserved {
+                self.note_reserved(opened.base);
+            }
             work += 1;
         }
         if self.truncation.is_none()
@@ -260,6 +267,11 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             && verified <= self.durable.position
             && self.certain == self.durable.position)
             .then_some(self.durable)
+    }
+
+    /// Notes that the file of the segment at `base` may be only reserved. Segments are noted in ascending order.
+    pub(crate) fn note_reserved(&mut self, base: Position) {
+        self.zero_ahead.note_reserved(base);
     }
 
     /// Changes [`SyncerSettings::group_delay_ns`].
@@ -477,6 +489,8 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             if !sealed {
                 self.appender.write(file, from, bytes, fills).map_err(failed("writing", base))?;
             }
+            let is_awaited = self.shared.words().waits_for_disk();
+            self.zero_ahead.follow(file, from..to, is_awaited).map_err(failed("zeroing", base))?;
         }
         if !sealed {
             self.write_seal(&seal)?;

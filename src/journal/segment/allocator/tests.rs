@@ -8,7 +8,9 @@ use crate::journal::storage::SegmentMemory;
 use crate::journal::storage::memory_disk::MemoryDisk;
 use crate::journal::{HeapHotTier, HeapMemory, HeapView};
 use crate::limits::SEGMENT_BYTES_MIN;
-use crate::link::{CoreLink, SegmentRetired, SharedWords, SyncLink, link};
+use crate::link::{
+    CoreLink, CoreRole, Durability, DurabilityLevel, SegmentRetired, SharedWords, SyncLink, link,
+};
 
 const SEGMENT: u64 = SEGMENT_BYTES_MIN;
 
@@ -61,6 +63,10 @@ impl Fixture {
         let disk = MemoryDisk::new();
         let tier = Tier { heap: HeapHotTier::new(SEGMENT, 1), full: Arc::default() };
         let shared = Arc::new(SharedWords::default());
+        let durability =
+            Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory };
+        shared.durability.store(durability.value(), Ordering::Relaxed);
+        shared.set_role(CoreRole::Leader, None);
         let (core, _, sync, keeper_link) = link();
         let mut settings =
             AllocatorSettings { piece_bytes: 16 * 1024, ..AllocatorSettings::new(SEGMENT) };
@@ -111,6 +117,32 @@ fn segments_are_created_ahead_durably_and_in_small_steps() {
         assert_eq!(file, vec![0; (4096 + SEGMENT) as usize]);
         assert_eq!(memory.payload_bytes(), SEGMENT);
     }
+}
+
+#[test]
+fn segments_are_zeroed_only_where_a_commit_will_wait_for_their_syncs() {
+    use DurabilityLevel::{Disk, Memory};
+    let reserved = |role, [leader, follower]: [DurabilityLevel; 2], catch_up_to| {
+        let mut fixture = Fixture::new(|_| {});
+        fixture.shared.durability.store(Durability { leader, follower }.value(), Ordering::Relaxed);
+        fixture.shared.set_role(role, None);
+        fixture.allocator.catches_up_to(Position(catch_up_to));
+        fixture.run();
+        let opened: Vec<_> = fixture.sync.from_keeper.try_iter().collect();
+        let zeroed = opened.iter().filter(|opened| !opened.reserved).count() as u64;
+        assert_eq!(fixture.disk.written_bytes(), zeroed * file_bytes(SEGMENT));
+        fixture.disk.crash(1);
+        for opened in &opened {
+            let file = fixture.disk.bytes(&segment_name(opened.base)).unwrap();
+            assert!(file == vec![0; file_bytes(SEGMENT) as usize]);
+        }
+        opened.iter().map(|opened| opened.reserved).collect::<Vec<_>>()
+    };
+    assert_eq!(reserved(CoreRole::Follower, [Disk, Memory], 0), [true; 3]);
+    assert_eq!(reserved(CoreRole::Leader, [Memory, Memory], 0), [true; 3]);
+    assert_eq!(reserved(CoreRole::Leader, [Disk, Memory], 0), [false; 3]);
+    assert_eq!(reserved(CoreRole::Follower, [Disk, Disk], 0), [false; 3]);
+    assert_eq!(reserved(CoreRole::Follower, [Disk, Disk], 2 * SEGMENT - 32), [true, false, false]);
 }
 
 #[test]

@@ -25,7 +25,7 @@ use crate::io::wake::{Parker, Waker, Woke};
 use crate::journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
 use crate::journal::sync::Syncer;
 use crate::journal::{HotTier, SegmentMemory};
-use crate::link::{Durability, DurabilityLevel, Shared, SharedWords, ThreadOf};
+use crate::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
 use crate::replica::{Core, Now};
 use crate::runtime::config::{Settings, ThreadSettings};
 use crate::runtime::environment::LiveNetwork;
@@ -79,7 +79,7 @@ pub(crate) struct Hurry {
 impl Gathering {
     /// Sleeps for `ns` nanoseconds, or until the node's durability level is no longer `on`.
     fn sleep(&self, words: &SharedWords, on: Option<DurabilityLevel>, ns: u64) -> Woke {
-        self.0.park(core::iter::empty(), Some(ns), || durability_level(words) != on)
+        self.0.park(core::iter::empty(), Some(ns), || words.durability_level() != on)
     }
 }
 
@@ -89,7 +89,7 @@ impl Hurry {
     }
 
     fn look(&mut self, words: &SharedWords) {
-        let now = durability_level(words);
+        let now = words.durability_level();
         if core::mem::replace(&mut self.level, now) != now {
             self.waker.wake();
         }
@@ -265,7 +265,7 @@ impl SyncThread {
         }
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
-            let on = durability_level(self.shared.words());
+            let on = self.shared.words().durability_level();
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
             self.syncer.joint_writes().wanted = on == Some(DurabilityLevel::Disk);
@@ -309,12 +309,6 @@ impl SyncThread {
     }
 }
 
-/// The durability level that this node's acknowledgements need in its current role.
-fn durability_level(words: &SharedWords) -> Option<DurabilityLevel> {
-    let durability = Durability::of_value(words.durability.load(Ordering::Relaxed));
-    durability.map(|of| if words.leads() { of.leader } else { of.follower })
-}
-
 fn unsynced_bytes(words: &SharedWords) -> u64 {
     words.verified.load(Ordering::Acquire).saturating_sub(words.durable.load(Ordering::Acquire))
 }
@@ -327,14 +321,14 @@ fn keeps_up(words: &SharedWords) -> bool {
 
 /// Whether the sync thread should run as background work. A small write is cheaper than a yield.
 fn sync_gives_way(words: &SharedWords) -> bool {
-    durability_level(words) == Some(DurabilityLevel::Memory)
+    words.durability_level() == Some(DurabilityLevel::Memory)
         && unsynced_bytes(words) > BULK_BYTES
         && keeps_up(words)
 }
 
 /// The current batching delay. It is longer with memory durability, where nothing waits for a sync.
 pub(crate) fn group_delay(words: &SharedWords, group_delay_ns: u64) -> u64 {
-    match durability_level(words) {
+    match words.durability_level() {
         Some(DurabilityLevel::Memory) => group_delay_ns.max(MEMORY_GROUP_DELAY_NS),
         _ => group_delay_ns,
     }
@@ -430,44 +424,8 @@ pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::files::FileDisk;
-    use crate::io::disk::test_directory::TestDirectory;
     use crate::io::wake::parking;
-    use crate::journal::segment::allocator::AllocatorSettings;
-    use crate::journal::{Disk, DurableFile, HeapHotTier};
-    use crate::limits::SEGMENT_BYTES_MIN;
-    use crate::link::{CoreRole, link};
-
-    #[test]
-    fn segments_are_reserved_during_a_catch_up_and_while_no_commit_waits_for_the_disk() {
-        let settings =
-            AllocatorSettings { piece_bytes: 4096, ..AllocatorSettings::new(SEGMENT_BYTES_MIN) };
-        // The steps that each of three segments takes; `None` if the file system cannot reserve.
-        let steps = |leader| {
-            let directory = TestDirectory::new("keeper-bulk");
-            let disk = FileDisk::open(directory.path()).expect("a folder");
-            disk.create("trial").expect("a file").reserve(1).then_some(())?;
-            let (core, _, _sync, link) = link();
-            let (hot, words) = (HeapHotTier::new(SEGMENT_BYTES_MIN, 1), SharedWords::default());
-            let durability = Durability { leader, follower: DurabilityLevel::Memory };
-            words.durability.store(durability.value(), Ordering::Relaxed);
-            let start = Position(0);
-            let mut allocator =
-                SegmentAllocator::new(disk, hot, link, Arc::new(words), settings, start, start);
-            allocator.catches_up_to(Position(2 * SEGMENT_BYTES_MIN - 32));
-            Some([0; 3].map(|_| {
-                let made =
-                    |_: &u64| allocator.step(Nanos(0)) > 0 && core.from_keeper.try_recv().is_ok();
-                (0..1_000).find(made).expect("a segment")
-            }))
-        };
-        let Some(on_disk) = steps(DurabilityLevel::Disk) else {
-            return eprintln!("SKIPPED: this file system reserves nothing");
-        };
-        let (written, spared) = (on_disk[2], SEGMENT_BYTES_MIN / settings.piece_bytes);
-        assert_eq!(on_disk, [written - spared, written, written]);
-        assert_eq!(steps(DurabilityLevel::Memory), Some([written - spared; 3]));
-    }
+    use crate::link::{CoreRole, Durability};
 
     #[test]
     fn sync_gives_way_with_many_bytes_that_nobody_waits_for_as_long_as_it_keeps_up() {
