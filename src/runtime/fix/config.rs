@@ -132,6 +132,7 @@ struct Fields {
     #[serde(default)]
     allow_tls12: bool,
     cluster_timeout_s: Option<u64>,
+    #[serde(default)]
     counterparty: Vec<Counterparty>,
 }
 
@@ -201,8 +202,8 @@ impl GatewayConfig {
     pub(super) fn check(&self) -> Result<(), GatewayError> {
         check_comp_id(&self.comp_id)?;
         let count = self.counterparties.len();
-        if !(1..=COUNTERPARTIES_MAX).contains(&count) {
-            let reason = format!("expected 1 to {COUNTERPARTIES_MAX} entries, found {count}");
+        if count > COUNTERPARTIES_MAX {
+            let reason = format!("expected at most {COUNTERPARTIES_MAX} entries, found {count}");
             return Err(GatewayError::new("counterparty", reason));
         }
         if self.client.outputs.is_empty() {

@@ -45,7 +45,9 @@ pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
         }
         let roster = shared.roster();
         let parties = &roster.config.counterparties;
-        if let Err(why) = probe(&roster.config, &parties[next % parties.len()]) {
+        // Without a counterparty, there is no credential to probe with.
+        let Some(index) = usize::checked_rem(next, parties.len()) else { continue };
+        if let Err(why) = probe(&roster.config, &parties[index]) {
             (next, failures) = (next + 1, failures + 1);
             let is_unused = roster.members().all(|it| it.account.counters.logged_on.get() == 0);
             if failures >= FAILED_PROBES_MIN && is_unused && !reach.is_cut_off.swap(true, Relaxed) {

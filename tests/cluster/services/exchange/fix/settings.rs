@@ -72,6 +72,16 @@ fn counterparties_are_added_changed_and_removed_while_others_stay_connected() {
     gateway.log_on("ALICE", 4, LOGON).expect_end(&[]);
     bob.send("1", "112=x");
     bob.expect(&["35=0|34=2|112=x"]);
+
+    replace(&venue, &original[..original.find("[[counterparty]]").unwrap()]);
+    send_signal(pid, "HUP");
+    bob.expect(&["35=5|58=The session has been removed"]);
+    bob.send("5", "");
+    bob.expect_end(&[]);
+    venue.wait_for_event("Q-1560", "added none; changed none; removed BOB");
+    replace(&venue, &original);
+    send_signal(pid, "HUP");
+    venue.wait_for_event("Q-1560", "added BOB, ALICE; changed none");
 }
 
 #[test]
