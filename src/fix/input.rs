@@ -87,6 +87,8 @@ pub(crate) enum Request {
     Abort(String),
     /// Changes these parts of the terms during a connection.
     Amend(Policy, Schedule),
+    /// Publish a record, whose arrival shows that the output of all earlier commands has arrived.
+    Mark,
 }
 
 /// The settings of a counterparty that the session layer needs.

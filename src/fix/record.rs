@@ -41,6 +41,8 @@ pub(crate) enum Instruction<'a> {
     /// One side has sent its Logout, for this reason. Keep relaying, but only for a short time.
     Ending(&'a [u8]),
     Close(&'a [u8]),
+    /// The answer to `Request::Mark`. Only its place in the stream matters.
+    Mark,
 }
 
 impl<'a> Instruction<'a> {
@@ -56,6 +58,7 @@ impl<'a> Instruction<'a> {
             Self::Lost(text) => line("#lost ", &text),
             Self::Ending(text) => line("#ending ", &text),
             Self::Close(text) => line("#close ", &text),
+            Self::Mark => line("#mark ", &""),
         }
     }
 
@@ -76,6 +79,7 @@ impl<'a> Instruction<'a> {
             b"lost" => Self::Lost(rest),
             b"ending" => Self::Ending(rest),
             b"close" => Self::Close(rest),
+            b"mark" => Self::Mark,
             _ => return None,
         };
         Some((SessionId(str::from_utf8(session).ok()?.parse().ok()?), instruction))

@@ -13,6 +13,8 @@ const EXCESS_S: u32 = 10;
 const EXCESS_RATE_MIN: u32 = 10;
 /// Each ResendRequest can make the gateway read a whole day, so its limit does not grow with the rate.
 const RESEND_REQUESTS: Limit = Limit { rate: 5, burst: 50 };
+/// Each Logon brings a new burst of rejections, and may send all unconfirmed reports again.
+const LOGON_PAUSE_NS: u64 = Nanos::SECOND;
 /// One message, in the unit of which a rate of 1 earns one in each nanosecond.
 const MESSAGE: i64 = 1_000_000_000;
 
@@ -90,6 +92,8 @@ pub(crate) struct Throttle {
     /// Rejected orders and session messages.
     excess: Bucket,
     resend_requests: Bucket,
+    /// A Logon waits until then.
+    paused_until: Nanos,
 }
 
 impl Throttle {
@@ -107,6 +111,11 @@ impl Throttle {
             bucket.refill(limit, now);
             bucket.used = bucket.used.max(0);
         }
+    }
+
+    /// Returns how many nanoseconds a Logon must still wait, because a flood has ended a connection.
+    pub(crate) fn logon_pause_ns(&self, now: Nanos) -> u64 {
+        self.paused_until.since(now)
     }
 
     /// Without `can_reject`, an order that exceeds the limit waits.
@@ -128,7 +137,10 @@ impl Throttle {
             Class::Order if !can_reject => Verdict::Wait,
             Class::Order if self.excess.take(excess(limit), now) => Verdict::Reject,
             Class::Protected => Verdict::Wait,
-            Class::Order | Class::Session | Class::ResendRequest => Verdict::Flood,
+            Class::Order | Class::Session | Class::ResendRequest => {
+                self.paused_until = now.plus(LOGON_PAUSE_NS);
+                Verdict::Flood
+            }
         }
     }
 }
@@ -180,6 +192,16 @@ mod tests {
         let verdicts = send(&mut throttle, Class::Order, 206, 0);
         assert_eq!(verdicts, [(Pass, 5), (Reject, 200), (Flood, 1)]);
         assert_eq!(send(&mut throttle, Class::Logout, 1, 0), [(Pass, 1)]);
+    }
+
+    #[test]
+    fn logon_waits_for_a_second_after_a_flood() {
+        let mut throttle = rested();
+        send(&mut throttle, Class::Order, 205, 0);
+        assert_eq!(throttle.logon_pause_ns(at(0)), 0);
+        send(&mut throttle, Class::Order, 1, 0);
+        let pauses = [0, 400, 1500].map(|ms| throttle.logon_pause_ns(at(ms)) / Nanos::MILLISECOND);
+        assert_eq!(pauses, [1000, 600, 0]);
     }
 
     #[test]

@@ -25,7 +25,7 @@ use self::operate::Control;
 use self::turn::Turn;
 use self::unconfirmed::Unconfirmed;
 use super::input::{Input, Received, Request, is_session_message};
-use super::record::Stored;
+use super::record::{Instruction, Stored};
 use super::terms::Terms;
 use super::{Message, Outgoing, Version, tag};
 use crate::service::{Context, IdentityName, StreamName};
@@ -339,6 +339,7 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
         Request::Amend(..) if matches!(turn.phase(), Some(Phase::Ending(_))) => {}
         Request::Amend(policy, schedule) => turn.amend(policy, schedule),
         Request::Abort(text) => turn.abort(text),
+        Request::Mark => turn.instruct(Instruction::Mark),
     }
 }
 

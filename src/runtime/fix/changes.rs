@@ -40,6 +40,10 @@ impl<'a> Changes<'a> {
         self.party.limit()
     }
 
+    pub(super) fn in_flight_max(&self) -> Option<usize> {
+        self.party.in_flight_max.map(|count| count as usize)
+    }
+
     /// Takes up the current settings. Returns a `Logout` or an `Amend` if the cluster needs one.
     pub(super) fn next(&mut self, has_terms: bool) -> Result<Option<Request>> {
         let roster = self.link.shared.roster();

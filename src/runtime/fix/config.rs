@@ -15,6 +15,7 @@ use crate::fix::input::Policy;
 use crate::fix::schedule::Schedule;
 use crate::fix::terms::Terms;
 use crate::fix::throttle::{Limit, MESSAGES_MAX};
+use crate::fix::window::IN_FLIGHT_MAX;
 use crate::fix::{Dictionary, Version};
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::config::paths;
@@ -116,6 +117,9 @@ pub struct Counterparty {
     pub throttle_rate: Option<u32>,
     /// The orders that it may send at once. The default is `throttle_rate`.
     pub throttle_burst: Option<u32>,
+    /// How many of its messages may be on their way through the cluster, from 1 to 256. The default
+    /// is 16, or 128 while it is the gateway's only active counterparty.
+    pub in_flight_max: Option<u32>,
 }
 
 #[derive(Deserialize)]
@@ -224,7 +228,7 @@ impl GatewayConfig {
                 return Err(wrong(&"password must not be empty, or be set with no_password"));
             }
             Timetable::of(party).map_err(|error| wrong(&error))?;
-            party.check_throttle().map_err(|error| wrong(&error))?;
+            party.check_limits().map_err(|error| wrong(&error))?;
         }
         Ok(())
     }
@@ -282,12 +286,14 @@ impl Counterparty {
         self.throttle_rate.map(|rate| Limit { rate, burst: self.throttle_burst.unwrap_or(rate) })
     }
 
-    fn check_throttle(&self) -> Result<(), String> {
-        for (key, value) in
-            [("throttle_rate", self.throttle_rate), ("throttle_burst", self.throttle_burst)]
-        {
-            if let Some(value) = value.filter(|value| !(1..=MESSAGES_MAX).contains(value)) {
-                return Err(format!("{key} is {value}; expected 1 to {MESSAGES_MAX}"));
+    fn check_limits(&self) -> Result<(), String> {
+        for (key, value, max) in [
+            ("throttle_rate", self.throttle_rate, MESSAGES_MAX),
+            ("throttle_burst", self.throttle_burst, MESSAGES_MAX),
+            ("in_flight_max", self.in_flight_max, IN_FLIGHT_MAX),
+        ] {
+            if let Some(value) = value.filter(|value| !(1..=max).contains(value)) {
+                return Err(format!("{key} is {value}; expected 1 to {max}"));
             }
         }
         if self.throttle_burst.is_some() && self.throttle_rate.is_none() {

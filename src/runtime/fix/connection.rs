@@ -24,8 +24,10 @@ use super::{Result, TICK, tls, wall_time};
 use crate::fix::dialect::Dialect;
 use crate::fix::input::Received;
 use crate::fix::throttle::Throttle;
+use crate::fix::window::Activity;
 use crate::fix::wire::find_field;
 use crate::fix::{BODY_BYTES_MAX, Frame, Input, Version, tag};
+use crate::io::clock::SystemClock;
 use crate::io::wake::parking;
 use crate::runtime::client::file::ClientConfig;
 use crate::runtime::security::credential::Credential;
@@ -45,6 +47,7 @@ pub(super) struct Shared {
     pub(super) report: Report,
     pub(super) reach: Reach,
     pub(super) detour: Detour,
+    pub(super) activity: Activity,
     pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
     pub(super) describe_error: fn(&[u8]) -> Option<String>,
 }
@@ -99,6 +102,10 @@ pub(super) struct State {
     pub(super) has_ended: AtomicBool,
     /// The last stream record that was passed to the socket since the Logon was accepted.
     pub(super) transmitted: AtomicU64,
+    /// The log entry of the last stream record that was read.
+    pub(super) read_entry: AtomicU64,
+    /// The stream is not being read, because the socket is full or a resend is under way.
+    pub(super) is_output_stalled: AtomicBool,
     /// On the monotonic clock.
     pub(super) written_at_ns: AtomicU64,
 }
@@ -230,6 +237,10 @@ fn authenticate<'a>(
 
 impl Link<'_> {
     fn relay(&self, reader: &mut Reader<'_>, logon: &Received, stop: &AtomicBool) -> Result {
+        let throttle = self.throttle.lock().unwrap_or_else(PoisonError::into_inner);
+        let pause = Duration::from_nanos(throttle.logon_pause_ns(SystemClock.now()));
+        drop(throttle);
+        thread::sleep(pause);
         let (mut inbound, session) =
             Inbound::connect(self).inspect_err(|_| self.shared.reach.doubt())?;
         let (socket, state) = (reader.socket, &self.state);

@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use super::changes::{Changes, NEEDS_LEVEL_5};
@@ -23,10 +24,15 @@ use crate::service::Rejection;
 use crate::service::schema::{ADMISSION_ANSWER, ADMISSION_QUERY};
 use crate::text::escape::quoted;
 use crate::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
-use crate::types::{Nanos, SessionId};
+use crate::types::{Nanos, Sequence, SessionId};
 
 /// While commands are unanswered, the client is polled this often, so that it can resend them.
 const POLL: Duration = Duration::from_millis(1);
+/// While the output is stalled, the window opens this often. An engine that reads only after it has
+/// finished writing would otherwise wait for the gateway, and the gateway for it.
+const STALLED_INTERVAL: Duration = Duration::from_millis(10);
+/// For the output of answered commands, in addition to the cluster timeout.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
 /// From the first byte of a message to its last.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two valid messages.
@@ -37,6 +43,7 @@ const REJECT_EVENTS_MAX: u32 = 100;
 pub(super) struct Inbound<'a> {
     link: &'a Link<'a>,
     host: UdpClient,
+    session: SessionId,
     encoded: Vec<u8>,
     /// For each unanswered command, its application message if it has one.
     in_flight: VecDeque<Option<Received>>,
@@ -66,6 +73,7 @@ impl<'a> Inbound<'a> {
         let inbound = Self {
             link,
             host,
+            session,
             encoded: Vec::new(),
             in_flight: VecDeque::new(),
             failed: VecDeque::new(),
@@ -140,6 +148,7 @@ impl<'a> Inbound<'a> {
         let Link { state, dialect, counters, .. } = self.link;
         let mut liveness = self.liveness(logon);
         let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), Instant::now());
+        let mut has_heard = false;
         let logout = loop {
             let (valid, bytes) = match reader.frame() {
                 Frame::Message { version, body, bytes } if dialect.begins(version) => {
@@ -150,6 +159,10 @@ impl<'a> Inbound<'a> {
                 Frame::Garbled(bytes) => (None, bytes),
                 Frame::Incomplete => {
                     self.poll(Duration::ZERO)?;
+                    if core::mem::take(&mut has_heard) {
+                        liveness.heard(self.host.now());
+                        complete_at = Instant::now();
+                    }
                     if checked_at.elapsed() >= TICK / 2 || !self.failed.is_empty() {
                         checked_at = Instant::now();
                         if let Some(last) = self.check(&mut liveness, stop)? {
@@ -180,8 +193,7 @@ impl<'a> Inbound<'a> {
                     liveness = self.liveness(&received);
                 }
                 self.submit(received)?;
-                liveness.heard(self.host.now());
-                (garbled, complete_at) = (0, Instant::now());
+                (garbled, has_heard) = (0, true);
             } else {
                 if garbled == 0 {
                     counters.garbled.increment();
@@ -240,18 +252,61 @@ impl<'a> Inbound<'a> {
     }
 
     fn submit(&mut self, mut received: Received) -> Result {
-        let Link { config, party, counters, .. } = self.link;
+        let Link { shared, config, party, counters, .. } = self.link;
         counters.received.increment();
         let arrival = self.gate.arrival(received.message());
         received.check_header(&party.comp_id, &config.comp_id, arrival);
         let message = received.message();
-        if matches!(message.kind(), "3" | "j") {
+        let (kind, now) = (message.kind(), self.host.now());
+        if matches!(kind, "3" | "j") {
             counters.rejects_received.increment();
             let number = message.number(tag::REF_SEQ_NUM).unwrap_or(0);
             let text = quoted(message.get(tag::TEXT).unwrap_or_default());
             self.report_reject(&format!("the counterparty rejected message {number}: {text}"));
         }
-        self.send(Request::Message(received))
+        if !is_session_message(kind.as_bytes()) {
+            shared.activity.note(self.session, now);
+        }
+        let size = self.changes.in_flight_max();
+        self.window.size = size.unwrap_or_else(|| shared.activity.window(self.session, now));
+        self.wait_for_room()?;
+        self.send(Request::Message(received))?;
+        self.mark().map(drop)
+    }
+
+    /// Waits until the window takes another message of the counterparty. The gateway's own requests
+    /// count against the window, but do not wait for it.
+    fn wait_for_room(&mut self) -> Result {
+        if self.window.has_room() {
+            return Ok(());
+        }
+        let (began, timeout) = (Instant::now(), self.link.client.timeout + OUTPUT_TIMEOUT);
+        loop {
+            self.poll(Duration::ZERO)?;
+            if self.window.has_room() {
+                return Ok(());
+            }
+            if self.mark()? || !self.window.awaits_output() {
+                self.poll(POLL)?;
+            } else if self.link.state.is_output_stalled.load(Relaxed)
+                && began.elapsed() >= STALLED_INTERVAL
+            {
+                self.window.release_through(Sequence(u64::MAX));
+            } else if began.elapsed() > timeout {
+                return Err(format!("no node has served the reports for {timeout:?}").into());
+            } else {
+                thread::park_timeout(POLL);
+            }
+        }
+    }
+
+    /// Sends a mark if the window needs one, and returns whether it did.
+    fn mark(&mut self) -> Result<bool> {
+        let is_due = self.has_terms && self.window.needs_mark();
+        if is_due {
+            self.send(Request::Mark)?;
+        }
+        Ok(is_due)
     }
 
     fn report_reject(&mut self, text: &str) {
@@ -315,7 +370,7 @@ impl<'a> Inbound<'a> {
         Ok(None)
     }
 
-    /// Queues a command, and waits while too many are in flight or the cluster has no leader.
+    /// Queues a command, and waits while the client is full or the cluster has no leader.
     fn send(&mut self, request: Request) -> Result {
         let application = match &request {
             Request::Message(it) if !is_session_message(it.message().kind().as_bytes()) => {
@@ -323,9 +378,7 @@ impl<'a> Inbound<'a> {
             }
             _ => None,
         };
-        while !self.window.has_room() {
-            self.poll(POLL)?;
-        }
+        let is_mark = matches!(request, Request::Mark);
         self.encoded.clear();
         let transmitted = self.link.state.transmitted.load(Relaxed);
         (self.link.shared.encode)(Input { request, transmitted }, &mut self.encoded)?;
@@ -336,26 +389,31 @@ impl<'a> Inbound<'a> {
             self.poll(POLL)?;
         }
         self.in_flight.push_back(application);
-        self.window.sent(self.encoded.len(), || self.host.now());
+        self.window.sent(self.encoded.len(), is_mark);
         Ok(())
     }
 
     /// Transmits, and takes the replies. Fails if the connection has ended or the cluster is gone.
     pub(super) fn poll(&mut self, wait: Duration) -> Result {
-        let Self { link, host, in_flight, failed, .. } = self;
+        let Self { link, host, in_flight, failed, window, has_terms, .. } = self;
         let (unanswered, mut failure) = (in_flight.len(), None);
-        let handler = |answer: Answer<'_>| match (in_flight.pop_front().flatten(), answer.outcome) {
-            (_, Outcome::Applied) => {}
-            (Some(message), Outcome::Rejected { .. }) => {
-                failed.push_back((message, cause(link, &answer)));
+        let handler = |answer: Answer<'_>| {
+            window.answer(answer.sequence);
+            match (in_flight.pop_front().flatten(), answer.outcome) {
+                (_, Outcome::Applied) => {}
+                (Some(message), Outcome::Rejected { .. }) => {
+                    failed.push_back((message, cause(link, &answer)));
+                }
+                _ => failure = Some(cause(link, &answer)),
             }
-            _ => failure = Some(cause(link, &answer)),
         };
         match wait.as_nanos() as u64 {
             0 => host.poll(handler),
             wait_ns => host.turn_within(wait_ns, handler),
         };
-        self.window.answered(unanswered - in_flight.len(), || host.now());
+        // Below feature level 5 there are no marks, so the answers alone must open the window.
+        let read_entry = if *has_terms { link.state.read_entry.load(Relaxed) } else { u64::MAX };
+        window.release_through(Sequence(read_entry));
         let (state, timeout) = (host.client.state(), link.client.timeout);
         if in_flight.len() < unanswered || unanswered == 0 && state == ClientState::Open {
             self.served_at = Instant::now();
@@ -385,7 +443,7 @@ fn takes_terms(link: &Link<'_>, host: &mut UdpClient) -> Result<bool> {
                 return Ok(false);
             }
             // The leader has changed, or is about to.
-            _ => std::thread::sleep(TICK),
+            _ => thread::sleep(TICK),
         }
     }
     Err(format!("no leader with a quorum has answered for {timeout:?}").into())

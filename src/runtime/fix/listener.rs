@@ -21,6 +21,7 @@ use super::roster::Roster;
 use super::tls::read_certificate;
 use super::{TICK, metrics};
 use crate::fix::Application;
+use crate::fix::window::Activity;
 use crate::io::process::open_files;
 use crate::io::wake::parking;
 use crate::runtime::telemetry::event_sink::EventCode;
@@ -61,6 +62,7 @@ impl Gateway {
             report,
             reach: Reach::default(),
             detour: Detour::default(),
+            activity: Activity::default(),
             encode: |input, bytes| A::command(input).encode(bytes),
             describe_error: |bytes| A::Error::decode(bytes)?.to_text(),
         };

@@ -3,7 +3,7 @@
 use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::thread;
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use super::connection::Link;
@@ -30,13 +30,16 @@ pub(super) struct Outbound<'a> {
     route: Route<'a>,
     /// The last stream record whose messages are written or wait for the next flush.
     taken: AtomicU64,
+    /// It may be waiting for the stream to reach its commands.
+    inbound: Thread,
 }
 
 impl<'a> Outbound<'a> {
+    /// Call it on the inbound thread.
     pub(super) fn new(link: &'a Link<'a>, socket: &'a Socket, session: SessionId) -> Self {
         let (sender, target) = (&link.config.comp_id, &link.party.comp_id);
         let route = Route { version: link.dialect.version, sender, target };
-        Self { link, socket, session, route, taken: 0.into() }
+        Self { link, socket, session, route, taken: 0.into(), inbound: thread::current() }
     }
 
     /// Returns once the subscription's start is fixed, so that it cannot miss the Logon's answer.
@@ -61,13 +64,21 @@ impl<'a> Outbound<'a> {
     pub(super) fn run(&self, mut subscriber: Subscriber) -> Result {
         let Link { state, counters, .. } = self.link;
         let (mut out, mut opened, mut retries) = (Vec::new(), None, 0);
+        let mut batch_time = wall_time();
         while !state.has_ended.load(Relaxed) {
-            let next = if out.is_empty() { subscriber.recv(TICK) } else { subscriber.poll() };
+            state.is_output_stalled.store(false, Relaxed);
+            let next = if out.is_empty() {
+                self.inbound.unpark();
+                subscriber.recv(TICK)
+            } else {
+                subscriber.poll()
+            };
             let Some(record) = next? else {
                 self.flush(&mut out)?;
                 continue;
             };
             let number = record.number;
+            state.read_entry.store(record.sequence.map_or(u64::MAX, |entry| entry.0), Relaxed);
             if let Some(generation) = opened {
                 if generation != record.generation {
                     // The next Logon is told of the loss.
@@ -75,7 +86,10 @@ impl<'a> Outbound<'a> {
                 }
                 if let Some(message) = Stored::read(record.bytes) {
                     self.count(message);
-                    message.write(self.route, wall_time(), false, &mut out);
+                    if out.is_empty() {
+                        batch_time = wall_time();
+                    }
+                    message.write(self.route, batch_time, false, &mut out);
                     if out.len() >= BATCH_BYTES {
                         self.flush(&mut out)?;
                     }
@@ -83,7 +97,7 @@ impl<'a> Outbound<'a> {
             }
             let own = Instruction::read(record.bytes).filter(|(to, _)| *to == self.session);
             match own.map(|(_, instruction)| instruction) {
-                None => {}
+                None | Some(Instruction::Mark) => {}
                 Some(Instruction::Open { reset_at }) => {
                     opened = Some(record.generation);
                     state.due_at_ns.store(reset_at.map_or(0, |time| time.0), Relaxed);
@@ -101,6 +115,7 @@ impl<'a> Outbound<'a> {
                     counters.resends.increment();
                     state.has_sent.store(true, Relaxed);
                     self.flush(&mut out)?;
+                    state.is_output_stalled.store(true, Relaxed);
                     let resend = Resend::new(self.route, first, last);
                     let (records, generation) =
                         ((base + first).saturating_sub(deficit)..number, record.generation);
@@ -108,6 +123,7 @@ impl<'a> Outbound<'a> {
                     if let Some(lost) = self.resend(resend, records, generation, node, &mut out)? {
                         self.log_out_for(lost);
                     }
+                    batch_time = wall_time();
                 }
                 Some(Instruction::Lost(text)) => self.report_loss(String::from_utf8_lossy(text)),
                 Some(Instruction::Ending(reason)) => {
@@ -205,7 +221,8 @@ impl<'a> Outbound<'a> {
         // Before the write, because the counterparty may answer before that returns.
         self.link.state.transmitted.store(self.taken.load(Relaxed), Relaxed);
         if !out.is_empty() {
-            self.socket.write(out)?;
+            self.inbound.unpark();
+            self.socket.write(out, || self.link.state.is_output_stalled.store(true, Relaxed))?;
             self.link.state.written_at_ns.store(SystemClock.now().0, Relaxed);
             out.clear();
         }

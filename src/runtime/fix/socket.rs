@@ -72,7 +72,8 @@ impl Socket {
     }
 
     /// Writes whole messages, each with the time at which the socket takes it as its `SendingTime`.
-    pub(super) fn write(&self, batch: &mut [u8]) -> Result {
+    /// It calls `before_waiting` when the socket is full.
+    pub(super) fn write(&self, batch: &mut [u8], before_waiting: impl Fn()) -> Result {
         let (began, mut sent) = (Instant::now(), 0);
         loop {
             if sent == batch.len() {
@@ -89,6 +90,7 @@ impl Socket {
             if began.elapsed() > WRITE_TIMEOUT {
                 return Err(format!("the counterparty has not read for {WRITE_TIMEOUT:?}").into());
             }
+            before_waiting();
             self.wait(Interest::WRITABLE)?;
         }
     }

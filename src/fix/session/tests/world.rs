@@ -323,7 +323,7 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
                     self.alarms.insert(String::from_utf8_lossy(text).into_owned());
                 }
                 Instruction::Busy(_) | Instruction::Close(_) => self.end_gateway(index),
-                Instruction::Ending(_) => {}
+                Instruction::Ending(_) | Instruction::Mark => {}
             },
             _ => {}
         }

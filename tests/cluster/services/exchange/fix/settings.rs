@@ -173,3 +173,26 @@ fn throttle_rejects_orders_lets_cancels_through_and_ends_a_flood() {
     bob.send("D", &order("b", 2, 5, "9"));
     bob.expect(&["35=A", "150=0"]);
 }
+
+#[test]
+fn flood_stays_in_its_socket_beyond_the_window() {
+    const WINDOW: u64 = 4;
+    let venue = Venue::open(1, &[]);
+    let gateway = venue.gateway(PATIENT, &format!("in_flight_max = {WINDOW}"));
+    let mut alice = gateway.log_on("ALICE", 1, LOGON);
+    alice.expect(&["35=A"]);
+
+    venue.group.signal(0, "STOP");
+    // Heartbeats have no answer, so only marks can open a window that is full of them.
+    let mut flood: String = (0..5 * WINDOW).map(|_| alice.message("0", "")).collect();
+    flood.extend((0..5 * WINDOW).map(|id| alice.message("D", &order(&id.to_string(), 1, 5, "1"))));
+    alice.write(&flood);
+    wait_until("a full window", || gateway.metric("received_total") > WINDOW);
+    // The count includes the Logon, and the message that waits for room.
+    let received = gateway.metric("received_total");
+    venue.group.signal(0, "CONT");
+    assert!(received <= WINDOW + 2, "{received}");
+    for id in 0..5 * WINDOW {
+        alice.expect(&[&format!("11={id}|150=0")]);
+    }
+}
