@@ -237,7 +237,7 @@ pub fn read_fields(
 }
 
 /// Writes the length of the encoded value as a `u64`, its layout unless that is 0, then the value.
-pub(super) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
     let mut layout = 0;
     let bytes = loop {
         match in_layout(layout, || postcard::to_stdvec(value)) {
@@ -265,7 +265,7 @@ pub(crate) fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> 
     Ok((bytes, layout))
 }
 
-pub(super) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
+pub(crate) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
     let (bytes, layout) = read_encoded(reader)?;
     let why = match in_layout(layout, || postcard::take_from_bytes(&bytes)).0 {
         Ok((value, [])) => return Ok(value),

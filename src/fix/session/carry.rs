@@ -31,8 +31,8 @@ impl Sessions {
         let Some(ledger) = self.unconfirmed.ledger(to) else {
             return self.send_and_estimate(cx, to, message);
         };
-        let mut must_carry = ledger.must_carry;
-        if ledger.phase == Phase::Closed
+        let (phase, mut must_carry) = (ledger.phase, ledger.must_carry);
+        if phase == Phase::Closed
             && let Some(party) = self.parties.get(&to)
             && party.connection.is_none()
             && party.is_reset_due(cx.time)
@@ -47,7 +47,7 @@ impl Sessions {
         if must_carry {
             self.carry(cx, to);
         }
-        self.append_and_copy(cx, to, message);
+        self.append_and_copy(cx, to, phase, message);
     }
 
     /// Starts both sequences of a known counterparty at 1. Its unconfirmed messages are sent again
@@ -78,10 +78,11 @@ impl Sessions {
         &mut self,
         cx: &mut Cx<'_, M>,
         to: IdentityName,
+        phase: Phase,
         message: &Outgoing,
     ) {
         let number = self.append(cx, to, message);
-        if self.unconfirmed.add_copy(to, number, message.as_bytes()) {
+        if self.unconfirmed.add_copy(to, phase, number, message.as_bytes()) {
             self.ask_for_confirmation(cx, to);
         }
     }
@@ -89,12 +90,13 @@ impl Sessions {
     /// Sends the copies whose numbers are void again, with `PossResend`.
     fn carry<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName) {
         let Some(ledger) = self.unconfirmed.ledger(to).filter(|it| it.must_carry) else { return };
-        let bytes = ledger.copy_bytes + ledger.copies * RECORD_OVERHEAD_BYTES;
+        let (phase, totals) = (ledger.phase, self.unconfirmed.totals(to));
+        let bytes = totals.bytes + totals.count * RECORD_OVERHEAD_BYTES;
         let has_room = cx.published_bytes() as u64 + bytes <= OUTPUT_BYTES_MAX;
         self.unconfirmed.update(to, |ledger| ledger.must_carry = false);
         for (number, copy) in self.unconfirmed.take_copies(to) {
             if has_room {
-                self.append_and_copy(cx, to, &as_possible_resend(&copy.0));
+                self.append_and_copy(cx, to, phase, &as_possible_resend(&copy.0));
             } else {
                 self.unconfirmed.displace(to, number, &copy.0);
             }
@@ -116,7 +118,7 @@ impl Sessions {
         if ledger.phase == Phase::Open && has_question {
             let id = ((REQUEST_PREFIX, ledger.round), ('-', self.next_outbound(to)));
             self.append(cx, to, Outgoing::new("1").field(tag::TEST_REQ_ID, id));
-            self.unconfirmed.update(to, |ledger| ledger.unasked = 0);
+            self.unconfirmed.asked(to);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! therefore needs a new variant of `Request`.
 
 mod carry;
+mod copies;
 mod delivery;
 mod hours;
 mod inbound;
@@ -236,7 +237,7 @@ impl Sessions {
     /// them. It is 0 below feature level 5.
     #[must_use]
     pub fn unconfirmed(&self, party: IdentityName) -> u64 {
-        self.unconfirmed.ledger(party).map_or(0, |ledger| ledger.copies)
+        self.unconfirmed.totals(party).count
     }
 
     /// Returns whether the counterparty has a connection.

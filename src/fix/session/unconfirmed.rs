@@ -9,12 +9,13 @@ use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Party;
+use super::copies::{Copies, Totals};
 use super::logout::Phase;
 use crate::fix::value::to_buffer;
 use crate::fix::wire::SOH;
 use crate::fix::{BODY_BYTES_MAX, FieldValue};
 use crate::service::IdentityName;
-use crate::typed::{Map, OrderedMap};
+use crate::typed::Map;
 use crate::types::Timestamp;
 
 /// The limits on one counterparty's copies. Unit tests reach the first one with few messages.
@@ -32,7 +33,7 @@ crate::state! {
         /// A counterparty has an entry while the rules of feature level 5 apply to it.
         ledgers: Map<IdentityName, Ledger>,
         /// The fields of each `Outgoing`, by `MsgSeqNum`.
-        copies: OrderedMap<(IdentityName, u64), Bytes>,
+        copies: Copies,
         displaced: Map<IdentityName, Displaced>,
         notices: Map<IdentityName, Vec<Notice>>,
     }
@@ -41,15 +42,10 @@ crate::state! {
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Ledger {
     pub(super) phase: Phase,
-    pub(super) copies: u64,
-    pub(super) copy_bytes: u64,
     /// The copies' numbers are void, so they must be sent again before any other application message.
     pub(super) must_carry: bool,
-    /// The number of messages since the last TestRequest that asked for confirmation. A large
-    /// message counts as several.
-    pub(super) unasked: u64,
-    /// Part of each such `TestReqID`. A Logon, a resend and a reset change it, because an answer to
-    /// an earlier request then proves nothing.
+    /// Part of each `TestReqID` that asks for confirmation. A Logon, a resend and a reset change it,
+    /// because an answer to an earlier request then proves nothing.
     pub(super) round: u64,
     /// The first and last message that only a resend can deliver. They were stored without a
     /// connection, or a Logout may have made the counterparty skip them.
@@ -91,15 +87,24 @@ impl Unconfirmed {
         self.ledgers.update(&name, change);
     }
 
+    pub(super) fn totals(&self, name: IdentityName) -> Totals {
+        self.copies.totals(name)
+    }
+
+    /// A TestRequest has asked for confirmation of all messages so far.
+    pub(super) fn asked(&mut self, name: IdentityName) {
+        self.copies.asked(name);
+    }
+
     /// The unconfirmed messages. Those without a copy are counted by the range of their numbers.
     pub(super) fn backlog(&self, name: IdentityName) -> Option<u64> {
         let displaced = self.displaced.get(&name).map(|it| (it.last + 1).saturating_sub(it.first));
-        Some(self.ledger(name)?.copies + displaced.unwrap_or(0))
+        self.ledger(name).map(|_| self.totals(name).count + displaced.unwrap_or(0))
     }
 
     /// Whether the counterparty has nothing to confirm.
     pub(super) fn is_settled(&self, name: IdentityName) -> bool {
-        self.ledger(name).is_none_or(|ledger| ledger.copies == 0)
+        self.totals(name).count == 0
             && !self.displaced.contains_key(&name)
             && !self.notices.contains_key(&name)
     }
@@ -121,6 +126,7 @@ impl Unconfirmed {
     /// Returns to the earlier rules, because a gateway of release 0.1.2 has logged on.
     pub(super) fn hand_back(&mut self, name: IdentityName, party: &mut Party, now: Timestamp) {
         let has_copies = !self.take_copies(name).is_empty();
+        self.asked(name);
         let Some(ledger) = self.ledgers.remove(&name) else { return };
         let has_displaced = self.displaced.remove(&name).is_some();
         let has_notices = self.notices.remove(&name).is_some();
@@ -134,45 +140,38 @@ impl Unconfirmed {
         }
     }
 
-    /// Keeps a copy of message `number`. Returns whether it is time to ask for confirmation.
-    pub(super) fn add_copy(&mut self, name: IdentityName, number: u64, fields: &[u8]) -> bool {
+    /// Keeps a copy of message `number`, which was sent in `phase`. Returns whether it is time to ask
+    /// for confirmation.
+    pub(super) fn add_copy(
+        &mut self,
+        name: IdentityName,
+        phase: Phase,
+        number: u64,
+        fields: &[u8],
+    ) -> bool {
         // With `PossResend` and a longer number, a larger message might not fit into a record.
         let fits = fields.len() <= BODY_BYTES_MAX;
-        let count = |ledger: &mut Ledger| {
-            if fits {
-                ledger.copies += 1;
-                ledger.copy_bytes += fields.len() as u64;
-            }
-            ledger.unasked += fields.len().div_ceil(COPY_BYTES_USUAL) as u64;
-            if ledger.phase == Phase::Closed {
-                ledger.miss(number, number);
-            }
-            *ledger
-        };
-        let Some(ledger) = self.ledgers.update(&name, count) else { return false };
-        if fits {
-            self.copies.insert((name, number), Bytes(fields.into()));
-        } else {
+        let weight = fields.len().div_ceil(COPY_BYTES_USUAL) as u64;
+        let mut totals = self.copies.add(name, weight, fits.then_some((number, fields)));
+        if phase == Phase::Closed {
+            self.update(name, |ledger| ledger.miss(number, number));
+        }
+        if !fits {
             self.displace(name, number, fields);
         }
-        if ledger.is_over_limit() {
-            self.make_room(name);
+        while totals.count > COPIES_MAX || totals.bytes > COPY_BYTES_MAX {
+            self.displace_oldest(name);
+            totals = self.totals(name);
         }
-        ledger.phase == Phase::Open && ledger.unasked >= COPIES_MAX / 2
+        phase == Phase::Open && totals.unasked >= COPIES_MAX / 2
     }
 
-    /// Displaces the oldest copies, because those are the most likely to have arrived.
-    fn make_room(&mut self, name: IdentityName) {
-        while self.ledger(name).is_some_and(Ledger::is_over_limit)
-            && let Some(number) = self.next_copy(name, 0)
-            && let Some(copy) = self.copies.remove(&(name, number))
-        {
-            self.update(name, |ledger| {
-                ledger.copies -= 1;
-                ledger.copy_bytes -= copy.0.len() as u64;
-            });
-            self.displace(name, number, &copy.0);
-        }
+    /// The oldest copy is the most likely to have arrived.
+    fn displace_oldest(&mut self, name: IdentityName) {
+        let oldest = self.copies.starting_at(name, 0).next().map(|(at, it)| (at, to_buffer(it)));
+        let (number, fields) = oldest.expect("the counterparty has too many copies");
+        self.copies.remove(name, number..number + 1);
+        self.displace(name, number, &fields);
     }
 
     /// Records that message `number` is unconfirmed and has no copy.
@@ -193,16 +192,14 @@ impl Unconfirmed {
     }
 
     fn next_copy(&self, name: IdentityName, from: u64) -> Option<u64> {
-        self.copies.range((name, from)..=(name, u64::MAX)).next().map(|(&(_, number), _)| number)
+        self.copies.starting_at(name, from).next().map(|(number, _)| number)
     }
 
     /// Removes all copies, and returns them in order.
     pub(super) fn take_copies(&mut self, name: IdentityName) -> Vec<(u64, Bytes)> {
-        let mut all = Vec::new();
-        while let Some(number) = self.next_copy(name, 0) {
-            all.extend(self.copies.remove(&(name, number)).map(|copy| (number, copy)));
-        }
-        self.update(name, |ledger| (ledger.copies, ledger.copy_bytes) = (0, 0));
+        let copies = self.copies.starting_at(name, 0);
+        let all = copies.map(|(number, fields)| (number, Bytes(fields.into()))).collect();
+        self.copies.remove(name, 0..u64::MAX);
         all
     }
 
@@ -210,20 +207,9 @@ impl Unconfirmed {
     pub(super) fn confirm(&mut self, name: IdentityName, next: u64) {
         self.doubt_skipped(name, next);
         let Some(&Ledger { missed, must_carry: false, .. }) = self.ledger(name) else { return };
-        let (mut from, mut copies, mut bytes) = (0, 0, 0);
-        while let Some(number) = self.next_copy(name, from).filter(|&number| number < next) {
-            match missed {
-                Some((first, last)) if (first..=last).contains(&number) => from = last + 1,
-                _ => {
-                    copies += 1;
-                    bytes += self.copies.remove(&(name, number)).map_or(0, |copy| copy.0.len());
-                }
-            }
-        }
-        self.update(name, |ledger| {
-            ledger.copies -= copies;
-            ledger.copy_bytes -= bytes as u64;
-        });
+        let (before, after) = missed.map_or((next, next), |(first, last)| (first, last + 1));
+        self.copies.remove(name, 0..before.min(next));
+        self.copies.remove(name, after..next);
         if let Some(&Displaced { first, last, .. }) = self.displaced.get(&name) {
             let hole = missed.filter(|&(_, end)| end >= first);
             let next = hole.map_or(next, |(start, _)| next.min(start));
@@ -360,10 +346,6 @@ impl Ledger {
     fn miss(&mut self, first: u64, last: u64) {
         let (start, end) = self.missed.unwrap_or((first, last));
         self.missed = Some((start.min(first), end.max(last)));
-    }
-
-    fn is_over_limit(&self) -> bool {
-        self.copies > COPIES_MAX || self.copy_bytes > COPY_BYTES_MAX
     }
 }
 
