@@ -206,7 +206,7 @@ impl<'de> Deserialize<'de> for Fields {
             }
 
             fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Fields, E> {
-                Ok(Fields(Buffer::from_slice(bytes)))
+                Ok(Fields(value::to_buffer(bytes)))
             }
         }
 

@@ -8,6 +8,7 @@
 //! therefore need no dictionary or time zone. The session layer answers on the counterparty's
 //! private stream, which holds FIX messages and instructions for the gateway.
 
+mod buffer;
 pub(crate) mod deadlines;
 pub(crate) mod dialect;
 pub(crate) mod dictionary;

@@ -2,7 +2,7 @@
 
 use super::message::Field;
 use super::tag;
-use super::value::{Buffer, FieldValue};
+use super::value::{Buffer, FieldValue, split_once, two_digits};
 use super::wire::SOH;
 
 /// A message for [`Sessions::send`](super::Sessions::send), which adds the required header.
@@ -17,12 +17,16 @@ pub struct Outgoing {
 
 impl Outgoing {
     /// The value of `MsgType`, which is the first field.
+    #[inline]
     pub(super) fn kind(&self) -> &[u8] {
-        let field = self.as_bytes().split(|&byte| byte == SOH).next();
-        field.and_then(|field| field.strip_prefix(b"35=")).unwrap_or_default()
+        match self.as_bytes() {
+            [b'3', b'5', b'=', rest @ ..] => split_once(rest, SOH).map_or(rest, |(kind, _)| kind),
+            _ => &[],
+        }
     }
 
     /// Starts a message with this `MsgType`.
+    #[inline]
     #[must_use]
     pub fn new(kind: &str) -> Self {
         let mut message = Self { bytes: Buffer::new() };
@@ -32,21 +36,36 @@ impl Outgoing {
 
     /// Adds a field, unless the value is empty or `None`. A field separator in the value becomes a
     /// space, so text cannot add fields.
+    #[inline]
     pub fn field(&mut self, tag: u32, value: impl FieldValue) -> &mut Self {
         let before = self.bytes.len();
-        tag.append(&mut self.bytes);
-        self.bytes.push(b'=');
+        self.start_field(tag);
         let start = self.bytes.len();
-        value.append(&mut self.bytes);
-        for byte in self.bytes[start..].iter_mut().filter(|byte| **byte == SOH) {
-            *byte = b' ';
+        value.append_to_buffer(&mut self.bytes);
+        if value.may_have_separator() {
+            for byte in self.bytes[start..].iter_mut().filter(|byte| **byte == SOH) {
+                *byte = b' ';
+            }
         }
         if self.bytes.len() == start {
             self.bytes.truncate(before);
         } else {
-            self.bytes.push(SOH);
+            self.bytes.extend_from_slice(&[SOH]);
         }
         self
+    }
+
+    /// Writes the tag and `=`. Most tags are constants, for which this compiles to one store.
+    #[inline(always)]
+    fn start_field(&mut self, tag: u32) {
+        let [tens, ones] = two_digits(tag);
+        match tag {
+            10..100 => self.bytes.extend_from_slice(&[tens, ones, b'=']),
+            100..1000 => {
+                self.bytes.extend_from_slice(&[b'0' + (tag / 100) as u8, tens, ones, b'='])
+            }
+            _ => (tag, "=").append_to_buffer(&mut self.bytes),
+        }
     }
 
     /// Adds a length field and its data field, which may contain any bytes, unless there are none.
@@ -70,12 +89,13 @@ impl Outgoing {
     }
 
     /// Returns the fields so far, from `MsgType` on.
+    #[inline]
     #[must_use]
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
     fn verbatim(&mut self, tag: u32, value: &[u8]) {
-        ((tag, "="), (value, "\x01")).append(&mut self.bytes);
+        ((tag, "="), (value, "\x01")).append_to_buffer(&mut self.bytes);
     }
 }

@@ -3,10 +3,10 @@
 //! A message is stored as `35=…|34=…|52=…|` and the service's fields. An instruction for the gateway
 //! is a line such as `#resend SESSION BASE FIRST LAST`, which names the gateway's client session.
 
+use super::Version;
 use super::outgoing::Outgoing;
-use super::value::{Buffer, FieldValue, number, split_once, to_buffer};
+use super::value::{Buffer, FieldValue, number, split_once, time_text, to_buffer};
 use super::wire::{Frame, SOH};
-use super::{Version, tag};
 use crate::types::{SessionId, Timestamp};
 
 /// Returns a record of a counterparty's stream as printable text, for
@@ -125,19 +125,14 @@ impl<'a> Stored<'a> {
         is_resent: bool,
         out: &mut Vec<u8>,
     ) {
-        let time = to_buffer(now);
+        let time = &time_text(now)[..];
+        let start = (("35=", self.kind), ("\x0134=", self.number));
+        let sender = (is_resent.then_some("\x0143=Y"), ("\x0149=", route.sender));
+        let target = (("\x0152=", time), ("\x0156=", route.target));
         // Cluster time may be ahead of the gateway's, and a resend must not precede its original.
-        let original = self.time.min(&time);
-        let mut header = Outgoing { bytes: Buffer::new() };
-        header
-            .field(tag::MSG_TYPE, self.kind)
-            .field(tag::MSG_SEQ_NUM, self.number)
-            .field(tag::POSS_DUP_FLAG, is_resent.then_some("Y"))
-            .field(tag::SENDER_COMP_ID, route.sender)
-            .field(tag::SENDING_TIME, &time[..])
-            .field(tag::TARGET_COMP_ID, route.target)
-            .field(tag::ORIG_SENDING_TIME, is_resent.then_some(original));
-        Frame::write_as(route.version, &[header.as_bytes(), self.fields], out);
+        let original = is_resent.then(|| ("\x01122=", self.time.min(time)));
+        let header = to_buffer(((start, sender), (target, (original, "\x01"))));
+        Frame::write_as(route.version, &[&header, self.fields], out);
     }
 }
 

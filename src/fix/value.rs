@@ -4,15 +4,42 @@ use jiff::civil::{Date, Time};
 use jiff::tz::Offset;
 use smallvec::SmallVec;
 
+pub(crate) use super::buffer::Buffer;
 use crate::types::Timestamp;
-
-/// Ordinary messages fit on the stack.
-pub(crate) type Buffer = SmallVec<[u8; 512]>;
 
 /// What [`Outgoing::field`](super::Outgoing::field) can write. A pair writes both of its parts.
 pub trait FieldValue {
     #[doc(hidden)]
-    fn append(&self, out: &mut Buffer);
+    fn append(&self, out: &mut SmallVec<[u8; 512]>);
+
+    /// Like `append`, which only implementations outside this crate still need.
+    #[doc(hidden)]
+    fn append_to_buffer(&self, out: &mut Buffer) {
+        let mut bytes = SmallVec::new();
+        self.append(&mut bytes);
+        out.extend_from_slice(&bytes);
+    }
+
+    /// False if no value of this type has a field separator.
+    #[doc(hidden)]
+    #[inline]
+    fn may_have_separator(&self) -> bool {
+        true
+    }
+}
+
+/// The other methods of an implementation that defines `append_to_buffer`.
+macro_rules! other_methods {
+    ($this:ident => $may_have_separator:expr) => {
+        fn append(&self, out: &mut SmallVec<[u8; 512]>) {
+            out.extend_from_slice(&to_buffer(self));
+        }
+
+        #[inline]
+        fn may_have_separator(&$this) -> bool {
+            $may_have_separator
+        }
+    };
 }
 
 /// A fixed-point number: `Decimal(12_500, 4)` is written as `1.25`.
@@ -20,34 +47,51 @@ pub trait FieldValue {
 pub struct Decimal(pub i64, pub u8);
 
 impl FieldValue for [u8] {
-    fn append(&self, out: &mut Buffer) {
+    other_methods!(self => true);
+
+    #[inline(always)]
+    fn append_to_buffer(&self, out: &mut Buffer) {
         out.extend_from_slice(self);
     }
 }
 
 impl FieldValue for str {
-    fn append(&self, out: &mut Buffer) {
+    other_methods!(self => true);
+
+    #[inline(always)]
+    fn append_to_buffer(&self, out: &mut Buffer) {
         out.extend_from_slice(self.as_bytes());
     }
 }
 
 impl FieldValue for String {
-    fn append(&self, out: &mut Buffer) {
-        self.as_str().append(out);
+    other_methods!(self => true);
+
+    fn append_to_buffer(&self, out: &mut Buffer) {
+        out.extend_from_slice(self.as_bytes());
     }
 }
 
 impl FieldValue for char {
-    fn append(&self, out: &mut Buffer) {
-        self.encode_utf8(&mut [0; 4]).append(out);
+    other_methods!(self => true);
+
+    #[inline]
+    fn append_to_buffer(&self, out: &mut Buffer) {
+        if self.is_ascii() {
+            out.extend_from_slice(&[*self as u8]);
+        } else {
+            out.extend_from_slice(self.encode_utf8(&mut [0; 4]).as_bytes());
+        }
     }
 }
 
 macro_rules! integers {
     ($($type:ty),+) => {$(
         impl FieldValue for $type {
-            fn append(&self, out: &mut Buffer) {
-                itoa::Buffer::new().format(*self).append(out);
+            other_methods!(self => false);
+
+            fn append_to_buffer(&self, out: &mut Buffer) {
+                out.extend_from_slice(itoa::Buffer::new().format(*self).as_bytes());
             }
         }
     )+};
@@ -56,71 +100,99 @@ macro_rules! integers {
 integers!(i32, i64, u32, u64, usize);
 
 impl FieldValue for Decimal {
-    fn append(&self, out: &mut Buffer) {
+    other_methods!(self => false);
+
+    fn append_to_buffer(&self, out: &mut Buffer) {
         let (mut units, mut places) = (self.0.unsigned_abs(), usize::from(self.1));
         while places > 0 && units.is_multiple_of(10) {
             (units, places) = (units / 10, places - 1);
         }
-        (self.0 < 0).then_some('-').append(out);
-        padded(units, places + 1, out);
+        (self.0 < 0).then_some('-').append_to_buffer(out);
+        let mut digits = itoa::Buffer::new();
+        let digits = digits.format(units).as_bytes();
+        let (whole, fraction) = digits.split_at(digits.len().saturating_sub(places));
+        out.extend_from_slice(if whole.is_empty() { b"0" } else { whole });
         if places > 0 {
-            out.insert(out.len() - places, b'.');
+            out.extend_from_slice(b".");
+            for _ in fraction.len()..places {
+                out.extend_from_slice(b"0");
+            }
+            out.extend_from_slice(fraction);
         }
     }
 }
 
 /// UTC, in milliseconds.
 impl FieldValue for Timestamp {
-    fn append(&self, out: &mut Buffer) {
-        let millis = self.0 / 1_000_000;
-        let instant = jiff::Timestamp::from_millisecond(millis.cast_signed());
-        let date = Offset::UTC.to_datetime(instant.expect("64 bits end in the year 2554")).date();
-        let [year, month, day] = [date.year(), date.month().into(), date.day().into()]
-            .map(|part| u64::from(part.unsigned_abs()));
-        (year * 10_000 + month * 100 + day).append(out);
-        let seconds = millis / 1000;
-        for (sign, part) in
-            [(b'-', seconds / 3600 % 24), (b':', seconds / 60 % 60), (b':', seconds % 60)]
-        {
-            out.extend_from_slice(&[sign, b'0' + (part / 10) as u8, b'0' + (part % 10) as u8]);
-        }
-        out.push(b'.');
-        padded(millis % 1000, 3, out);
+    other_methods!(self => false);
+
+    #[inline]
+    fn append_to_buffer(&self, out: &mut Buffer) {
+        out.extend_from_slice(&time_text(*self));
     }
 }
 
 impl<T: FieldValue + ?Sized> FieldValue for &T {
-    fn append(&self, out: &mut Buffer) {
-        (**self).append(out);
+    other_methods!(self => (**self).may_have_separator());
+
+    #[inline(always)]
+    fn append_to_buffer(&self, out: &mut Buffer) {
+        (**self).append_to_buffer(out);
     }
 }
 
 impl<T: FieldValue> FieldValue for Option<T> {
-    fn append(&self, out: &mut Buffer) {
+    other_methods!(self => self.as_ref().is_some_and(T::may_have_separator));
+
+    #[inline]
+    fn append_to_buffer(&self, out: &mut Buffer) {
         if let Some(value) = self {
-            value.append(out);
+            value.append_to_buffer(out);
         }
     }
 }
 
 impl<A: FieldValue, B: FieldValue> FieldValue for (A, B) {
-    fn append(&self, out: &mut Buffer) {
-        self.0.append(out);
-        self.1.append(out);
+    other_methods!(self => self.0.may_have_separator() || self.1.may_have_separator());
+
+    #[inline(always)]
+    fn append_to_buffer(&self, out: &mut Buffer) {
+        self.0.append_to_buffer(out);
+        self.1.append_to_buffer(out);
     }
 }
 
+#[inline]
 pub(super) fn to_buffer(value: impl FieldValue) -> Buffer {
     let mut buffer = Buffer::new();
-    value.append(&mut buffer);
+    value.append_to_buffer(&mut buffer);
     buffer
 }
 
-fn padded(number: u64, width: usize, out: &mut Buffer) {
-    let mut digits = itoa::Buffer::new();
-    let digits = digits.format(number);
-    out.resize(out.len() + width.saturating_sub(digits.len()), b'0');
-    digits.append(out);
+/// The last two decimal digits.
+#[inline(always)]
+pub(super) fn two_digits(number: u32) -> [u8; 2] {
+    [b'0' + (number / 10 % 10) as u8, b'0' + (number % 10) as u8]
+}
+
+/// A `UTCTimestamp` in milliseconds.
+pub(super) fn time_text(time: Timestamp) -> [u8; 21] {
+    let instant = jiff::Timestamp::from_second((time.0 / 1_000_000_000).cast_signed());
+    let civil = Offset::UTC.to_datetime(instant.expect("64 bits end in the year 2554"));
+    let year = u32::from(civil.year().unsigned_abs());
+    let millis = (time.0 / 1_000_000 % 1000) as u32;
+    let part = |part: i8| two_digits(part.unsigned_abs().into());
+    let mut text = *b"YYYYMMDD-hh:mm:ss.fff";
+    text[..2].copy_from_slice(&two_digits(year / 100));
+    text[2..4].copy_from_slice(&two_digits(year));
+    text[4..6].copy_from_slice(&part(civil.month()));
+    text[6..8].copy_from_slice(&part(civil.day()));
+    text[9..11].copy_from_slice(&part(civil.hour()));
+    text[12..14].copy_from_slice(&part(civil.minute()));
+    text[15..17].copy_from_slice(&part(civil.second()));
+    text[18] = b'0' + (millis / 100) as u8;
+    text[19..].copy_from_slice(&two_digits(millis));
+    text
 }
 
 /// Decimal digits for a number below 2^63, so that counting on from it cannot overflow.
@@ -185,4 +257,50 @@ pub(super) fn timestamp(text: &[u8]) -> Option<Timestamp> {
     let instant = Offset::UTC.to_timestamp(date(day)?.to_datetime(time(clock)?));
     let nanos = instant.unwrap_or(jiff::Timestamp::MAX).as_nanosecond();
     Some(Timestamp(nanos.max(0).try_into().unwrap_or(u64::MAX)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fix::Outgoing;
+
+    fn text(value: impl FieldValue) -> String {
+        let mut released = SmallVec::new();
+        value.append(&mut released);
+        assert_eq!(*released, *to_buffer(value));
+        String::from_utf8(released.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn decimals_have_no_needless_zeros() {
+        let values = [(0, 4), (12_500, 4), (-5, 3), (1200, 2), (1200, 0), (15, 2), (i64::MIN, 20)];
+        assert_eq!(
+            values.map(|(units, places)| text(Decimal(units, places))),
+            ["0", "1.25", "-0.005", "12", "1200", "0.15", "-0.09223372036854775808"]
+        );
+    }
+
+    #[test]
+    fn times_are_written_as_the_calendar_library_writes_them() {
+        for nanos in (0..=1000).map(|step| u64::MAX / 1000 * step) {
+            let instant = jiff::Timestamp::from_nanosecond(nanos.into()).unwrap();
+            assert_eq!(text(Timestamp(nanos)), instant.strftime("%Y%m%d-%H:%M:%S%.3f").to_string());
+        }
+    }
+
+    #[test]
+    fn no_value_adds_a_field_under_any_tag() {
+        struct Own;
+
+        impl FieldValue for Own {
+            fn append(&self, out: &mut SmallVec<[u8; 512]>) {
+                out.extend_from_slice(b"a\x01b");
+            }
+        }
+
+        let mut message = Outgoing::new("8");
+        message.field(9, Own).field(10, (1, Some('\x01'))).field(999, 'é').field(1000, -1);
+        message.field(100, "").field(0, None::<u32>);
+        assert_eq!(message.as_bytes(), "35=8\x019=a b\x0110=1 \x01999=é\x011000=-1\x01".as_bytes());
+    }
 }

@@ -1,7 +1,7 @@
 //! Finds messages in a byte stream, and frames outgoing ones.
 
 use super::Version;
-use super::value::{number, split_once, to_buffer};
+use super::value::{number, split_once, time_text, to_buffer};
 use crate::types::Timestamp;
 
 pub(super) const SOH: u8 = 1;
@@ -92,13 +92,13 @@ pub(crate) fn find_field(body: &[u8], tag: u32) -> Option<&[u8]> {
 /// Advances `SendingTime` to `now` in those of a batch's messages that start at or after the offset
 /// `sent`. The batch holds whole messages from `Stored::write`.
 pub(crate) fn restamp(batch: &mut [u8], sent: usize, now: Timestamp) {
-    let (time, mut start) = (to_buffer(now), 0);
+    let (time, mut start) = (time_text(now), 0);
     while let Some((offset, bytes)) = locate_time(&batch[start..]) {
         if start >= sent {
             let (text, checksum) = batch[start..start + bytes].split_at_mut(bytes - TRAILER_BYTES);
             let field = &mut text[offset..offset + time.len()];
             // The time never goes back, so `OrigSendingTime` stays valid. Later messages are newer.
-            if *field >= *time {
+            if *field >= time[..] {
                 return;
             }
             field.copy_from_slice(&time);
