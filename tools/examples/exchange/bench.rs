@@ -17,10 +17,10 @@ use crate::market::Command;
 use crate::market::ouch::{Report, Request};
 use crate::trader::{self, Trader};
 
-const SYMBOL: &str = "ACME";
+pub(crate) const SYMBOL: &str = "ACME";
 /// The paths take turns, so that a disturbance of the host affects all alike. One more round comes
 /// first, as a warm-up.
-const ROUNDS: u32 = 5;
+pub(crate) const ROUNDS: u32 = 5;
 const IN_FLIGHT: usize = 128;
 
 /// Measure order-to-acknowledgement latency and orders per second, beside plain commits
@@ -34,6 +34,10 @@ pub(crate) struct Args {
     #[cfg(feature = "fix")]
     #[arg(long, value_name = "CLASSPATH")]
     quickfixj: Option<String>,
+    /// Measure a FIX session beside a flooding one instead, with a tenth as many orders
+    #[cfg(feature = "fix")]
+    #[arg(long, conflicts_with = "quickfixj")]
+    flood: bool,
     #[command(flatten)]
     cluster: cluster::Options,
 }
@@ -101,44 +105,71 @@ impl Path for Trader<'_> {
     }
 }
 
-struct Measured {
-    latency_ns: Histogram<u64>,
+pub(crate) struct Measured {
+    pub(crate) latency_ns: Histogram<u64>,
     /// Orders per second in each round.
-    rates: Vec<f64>,
+    pub(crate) rates: Vec<f64>,
     orders: usize,
 }
 
 impl Measured {
-    fn new() -> Result<Self> {
+    pub(crate) fn new() -> Result<Self> {
         Ok(Self { latency_ns: Histogram::new(3)?, rates: Vec::new(), orders: 0 })
     }
 
     /// Bids rest at eight prices, and then eight offers each trade with one of them.
-    fn next_order(&mut self) -> Request {
+    pub(crate) fn next_order(&mut self, symbol: &str) -> Request {
         let (buy, level) = (self.orders % 16 < 8, self.orders as u32 % 8);
         let price = 1_000_000 + if buy { 100 * level } else { 0 };
         self.orders += 1;
-        trader::enter(trader::terms(trader::token(self.orders), SYMBOL, buy, 100, price))
+        trader::enter(trader::terms(trader::token(self.orders), symbol, buy, 100, price))
     }
 
-    fn round(&mut self, path: &mut dyn Path, orders: u32) -> Result {
+    pub(crate) fn latency(&mut self, path: &mut dyn Path, orders: u32) -> Result {
         for _ in 0..orders {
-            let order = self.next_order();
+            let order = self.next_order(SYMBOL);
             let began = Instant::now();
             path.submit(order)?;
             path.drain(0)?;
             self.latency_ns.record(began.elapsed().as_nanos() as u64)?;
             check_patience("an order", began)?;
         }
+        Ok(())
+    }
+
+    fn round(&mut self, path: &mut dyn Path, orders: u32) -> Result {
+        self.latency(path, orders)?;
         let began = Instant::now();
         for _ in 0..5 * orders {
-            path.submit(self.next_order())?;
+            path.submit(self.next_order(SYMBOL))?;
             path.drain(IN_FLIGHT - 1)?;
         }
         path.drain(0)?;
         self.rates.push(f64::from(5 * orders) / began.elapsed().as_secs_f64());
         Ok(())
     }
+
+    pub(crate) fn print_head() {
+        println!(
+            "{:36} {:>9} {:>9} {:>9} {:>11}",
+            "", "p50 µs", "p99 µs", "p99.9 µs", "per second"
+        );
+    }
+
+    pub(crate) fn print(mut self, name: &str) {
+        let micros = |quantile| self.latency_ns.value_at_quantile(quantile) as f64 / 1000.0;
+        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(micros);
+        self.rates.sort_by(f64::total_cmp);
+        let rate = self.rates[self.rates.len() / 2];
+        println!("{name:36} {p50:9.1} {p99:9.1} {p999:9.1} {rate:11.0}");
+    }
+}
+
+pub(crate) fn print_host() -> Result {
+    let build = if cfg!(debug_assertions) { "NOT OPTIMISED: use --release" } else { "optimised" };
+    let cores = std::thread::available_parallelism()?;
+    println!("3 nodes, a gateway and the client on one host with {cores} cores; {build}");
+    Ok(())
 }
 
 type NamedPath = (&'static str, Box<dyn Path>, Measured);
@@ -157,9 +188,13 @@ fn fix_paths(args: &Args, cluster: &mut Cluster, leader: usize) -> Result<Vec<Na
 }
 
 pub(crate) fn run(args: &Args) -> Result {
+    #[cfg(feature = "fix")]
+    if args.flood {
+        return crate::flood_bench::run(&args.cluster, args.orders / 10);
+    }
     // One node sends the feed, so that its cost is included. Nothing reads it.
     let feed = UdpSocket::bind("127.0.0.1:0")?;
-    let accounts = ["direct", "trader", "fix"];
+    let accounts = ["direct", "trader", "alice"];
     let mut cluster = Cluster::start(&args.cluster, &[SYMBOL], &accounts, &[feed.local_addr()?])?;
     let leader = cluster.leader()?;
     let gateway = cluster.start_gateway(leader)?;
@@ -197,22 +232,16 @@ pub(crate) fn run(args: &Args) -> Result {
         return Err(format!("an order was rejected: {report:?}").into());
     }
 
-    let build = if cfg!(debug_assertions) { "NOT OPTIMISED: use --release" } else { "optimised" };
-    let cores = std::thread::available_parallelism()?;
-    println!("3 nodes, a gateway and the client on one host with {cores} cores; {build}");
+    print_host()?;
     println!(
         "Latency with 1 in flight; median rate of {ROUNDS} rounds with {IN_FLIGHT} in flight\n"
     );
-    println!("{:32} {:>9} {:>9} {:>9} {:>11}", "", "p50 µs", "p99 µs", "p99.9 µs", "per second");
+    Measured::print_head();
     let names =
         ["plain commit", "order to reply, without gateway", "OUCH order to acknowledgement"];
     let fix = fix.into_iter().map(|(name, _, measured)| (name, measured));
-    for (name, mut measured) in names.into_iter().zip(results).chain(fix) {
-        let micros = |quantile| measured.latency_ns.value_at_quantile(quantile) as f64 / 1000.0;
-        let [p50, p99, p999] = [0.5, 0.99, 0.999].map(micros);
-        measured.rates.sort_by(f64::total_cmp);
-        let rate = measured.rates[measured.rates.len() / 2];
-        println!("{name:32} {p50:9.1} {p99:9.1} {p999:9.1} {rate:11.0}");
+    for (name, measured) in names.into_iter().zip(results).chain(fix) {
+        measured.print(name);
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The FIX paths of `exchange bench`: a minimal initiator, and the QuickFIX/J acceptor beside ours.
 
+use std::fmt::Write as _;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
@@ -14,32 +15,49 @@ use crate::bench::Path;
 use crate::cluster::{Cluster, PATIENCE};
 use crate::market::ouch::Request;
 
-const ACCOUNT: &str = "fix";
+/// The QuickFIX/J acceptor expects this name in upper case.
+const ACCOUNT: &str = "alice";
 
 /// Logs on without heartbeats, because it is idle while the other paths are measured.
 pub(crate) struct Initiator {
     socket: TcpStream,
+    comp_id: String,
     input: Box<[u8]>,
     unread: usize,
     output: Vec<u8>,
     sent: u64,
     unanswered: usize,
+    /// A rejection counts as an answer, and not as a failure.
+    pub(crate) allows_rejections: bool,
+    pub(crate) is_logged_out: bool,
     /// An acceptor, which exits when its stdin closes, and the directory of its store.
     acceptor: Option<(Child, TempDir)>,
+}
+
+/// Starts a gateway beside `node`. Each counterparty is an account, which is also its `CompID`, with
+/// further keys for the gateway file.
+pub(crate) fn start_gateway(
+    cluster: &mut Cluster,
+    node: usize,
+    parties: &[(&str, &str)],
+) -> Result<SocketAddr> {
+    let mut config = "client = 'client.toml'\ncomp_id = 'VENUE'\ndictionary = 'fix.xml'\n\
+                      cluster_timeout_s = 60\n"
+        .to_owned();
+    for (account, keys) in parties {
+        writeln!(config, "[[counterparty]]\ncomp_id = '{}'", account.to_uppercase())?;
+        writeln!(config, "credential = 'accounts/{account}.credential'\n{keys}")?;
+    }
+    std::fs::write(cluster.path("fix.toml"), config)?;
+    std::fs::write(cluster.path("fix.xml"), include_str!("fix.xml"))?;
+    cluster.start_beside(node, "fix-gateway --config fix.toml")
 }
 
 impl Initiator {
     /// Connects to a new gateway beside `node`.
     pub(crate) fn to_gateway(cluster: &mut Cluster, node: usize) -> Result<Self> {
-        let config = format!(
-            "client = 'client.toml'\ncomp_id = 'VENUE'\ndictionary = 'fix.xml'\n\
-             cluster_timeout_s = 60\n[[counterparty]]\ncomp_id = 'ALICE'\n\
-             credential = 'accounts/{ACCOUNT}.credential'\n"
-        );
-        std::fs::write(cluster.path("fix.toml"), config)?;
-        std::fs::write(cluster.path("fix.xml"), include_str!("fix.xml"))?;
-        let address = cluster.start_beside(node, "fix-gateway --config fix.toml")?;
-        Self::log_on(address, cluster.credential(ACCOUNT)?.soup_password(), None)
+        let address = start_gateway(cluster, node, &[(ACCOUNT, "")])?;
+        Self::log_on(address, ACCOUNT, cluster.credential(ACCOUNT)?.soup_password(), None)
     }
 
     /// Connects to a new process of `tools/examples/quickfixj/Venue.java`.
@@ -50,22 +68,34 @@ impl Initiator {
         let mut child = spawned.map_err(|error| format!("cannot run java: {error}"))?;
         let line = child.stdout.take().and_then(|out| BufReader::new(out).lines().next());
         let address = line.ok_or("the QuickFIX/J acceptor did not start")??.parse()?;
-        Self::log_on(address, "", Some((child, store)))
+        Self::log_on(address, ACCOUNT, "", Some((child, store)))
     }
 
-    fn log_on(
+    /// Starts a session at the sequence number 1.
+    pub(crate) fn log_on(
         address: SocketAddr,
+        account: &str,
         password: &str,
         acceptor: Option<(Child, TempDir)>,
     ) -> Result<Self> {
         let socket = TcpStream::connect(address)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
-        let (input, output) = (vec![0; 64 * 1024].into(), Vec::new());
-        let mut this = Self { socket, input, unread: 0, output, sent: 0, unanswered: 0, acceptor };
+        let mut this = Self {
+            socket,
+            comp_id: account.to_uppercase(),
+            input: vec![0; 64 * 1024].into(),
+            unread: 0,
+            output: Vec::new(),
+            sent: 0,
+            unanswered: 0,
+            allows_rejections: false,
+            is_logged_out: false,
+            acceptor,
+        };
         this.send("A", |logon, _| {
             logon.field(tag::ENCRYPT_METHOD, 0).field(tag::HEART_BT_INT, 0);
-            logon.field(tag::PASSWORD, password);
+            logon.field(tag::RESET_SEQ_NUM_FLAG, 'Y').field(tag::PASSWORD, password);
         })?;
         this.drain(0).map(|()| this)
     }
@@ -74,7 +104,7 @@ impl Initiator {
         let now = Timestamp(SystemTime::UNIX_EPOCH.elapsed()?.as_nanos() as u64);
         (self.sent, self.unanswered) = (self.sent + 1, self.unanswered + 1);
         let mut message = Outgoing::new(kind);
-        message.field(tag::MSG_SEQ_NUM, self.sent).field(tag::SENDER_COMP_ID, "ALICE");
+        message.field(tag::MSG_SEQ_NUM, self.sent).field(tag::SENDER_COMP_ID, &self.comp_id);
         body(message.field(tag::SENDING_TIME, now).field(tag::TARGET_COMP_ID, "VENUE"), now);
         Frame::write(&[message.as_bytes()], &mut self.output);
         Ok(())
@@ -106,11 +136,15 @@ impl Path for Initiator {
             };
             while let Frame::Message { body, bytes, .. } = Frame::read(&self.input[start..end]) {
                 let (mut fields, mut test_id) = (body.split(|&byte| byte == 1), None);
-                match fields.find(|field| {
-                    field.starts_with(b"150=") || field == b"35=A" || field.starts_with(b"112=")
-                }) {
+                match fields.find(|field| decides_meaning(field)) {
                     Some(b"150=0" | b"35=A") => self.unanswered -= 1,
-                    Some(b"150=F") => {}
+                    Some(b"150=8" | b"380=0") if self.allows_rejections => self.unanswered -= 1,
+                    // A fill, or what an earlier connection left unconfirmed.
+                    Some(b"150=F" | b"97=Y" | b"35=B") => {}
+                    Some(b"35=5") => {
+                        self.is_logged_out = true;
+                        return Err(format!("logged out: {}", body.escape_ascii()).into());
+                    }
                     Some([b'1', b'1', b'2', b'=', id @ ..]) => test_id = Some(id.to_vec()),
                     _ => return Err(format!("unexpected {}", body.escape_ascii()).into()),
                 }
@@ -127,6 +161,12 @@ impl Path for Initiator {
         }
         Ok(())
     }
+}
+
+/// The first such field tells what a message means for the benchmark.
+fn decides_meaning(field: &[u8]) -> bool {
+    matches!(field, b"35=A" | b"35=B" | b"35=5" | b"97=Y")
+        || matches!(field.first_chunk::<4>(), Some(b"150=" | b"112=" | b"380="))
 }
 
 impl Drop for Initiator {

@@ -16,6 +16,8 @@ mod demo;
 mod feed;
 #[cfg(feature = "fix")]
 mod fix_bench;
+#[cfg(feature = "fix")]
+mod flood_bench;
 mod gateway;
 mod market;
 mod trader;

@@ -445,3 +445,13 @@ fn bench_compares_fix_with_ouch_and_quickfixj() {
         assert!(row.rsplit(' ').next().unwrap().parse::<u64>().unwrap() > 0, "{printed}");
     }
 }
+
+#[test]
+fn bench_measures_a_session_beside_floods() {
+    let printed = run(EXCHANGE.command().args(["bench", "--orders", "100", "--flood"]));
+    for (name, count) in [("alone", 1), ("beside a flood", 3)] {
+        let rows = printed.lines().filter(|line| line.starts_with(name));
+        let medians = rows.map(|row| row.split_whitespace().nth_back(3).unwrap().parse::<f64>());
+        assert_eq!(medians.flatten().filter(|&micros| micros > 0.0).count(), count, "{printed}");
+    }
+}
