@@ -13,7 +13,7 @@ use super::Machine;
 use super::hasher::{inspect, inspect_structure};
 use super::schema::build::Build;
 use super::schema::unordered_collection;
-use crate::service::{Context, Rejection, Reply};
+use crate::service::{Context, IdentityName, Rejection, Reply};
 
 /// What the collections need to know for [`review_changes`](super::Replicated::review_changes).
 #[derive(Clone, Copy, Debug)]
@@ -115,7 +115,7 @@ impl Pending {
     }
 }
 
-/// Whether `T` is a standard type that survives encoding, and whose equal values have one encoding.
+/// Whether `T` is known to survive encoding, and its equal values have one encoding.
 /// An optimised build decides this when it compiles.
 #[inline(always)]
 pub(super) fn is_plain<T: 'static>() -> bool {
@@ -123,6 +123,7 @@ pub(super) fn is_plain<T: 'static>() -> bool {
         ($($type:ty),*) => { $(TypeId::of::<T>() == TypeId::of::<$type>())||* };
     }
     is_any!(u64, u32, i64, String, (), bool, u8, u16, u128, usize, i8, i16, i32, i128)
+        || is_any!(IdentityName)
 }
 
 /// Checks that a snapshot would restore `value`, which is a `T` or refers to the parts of one.
