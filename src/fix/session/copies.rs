@@ -260,7 +260,7 @@ mod tests {
         let names: [IdentityName; 2] = ["alice", "bob"].map(|name| name.parse().unwrap());
         let (mut random, mut copies) = (Prng::new(1), Copies::default());
         let (mut model, mut kept) = (Model::default(), Model::default());
-        for number in 1..2000 {
+        for number in 1..2000_u64 {
             let (party, before) = (random.below(2) as usize, (model.clone(), copies.state_hash()));
             let (name, (unasked, map)) = (names[party], &mut model[party]);
             match random.below(12) {
