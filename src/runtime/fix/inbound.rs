@@ -28,6 +28,9 @@ use crate::types::{Nanos, Sequence, SessionId};
 
 /// While commands are unanswered, the client is polled this often, so that it can resend them.
 const POLL: Duration = Duration::from_millis(1);
+/// How often deadlines and settings are checked: between two reads, and otherwise.
+const CHECK_INTERVAL_NS: u64 = TICK.as_nanos() as u64 / 2;
+const BUSY_CHECK_INTERVAL_NS: u64 = 5 * TICK.as_nanos() as u64;
 /// While the output is stalled, the window opens this often. An engine that reads only after it has
 /// finished writing would otherwise wait for the gateway, and the gateway for it.
 const STALLED_INTERVAL: Duration = Duration::from_millis(10);
@@ -147,7 +150,7 @@ impl<'a> Inbound<'a> {
     ) -> Result<Request> {
         let Link { state, dialect, counters, .. } = self.link;
         let mut liveness = self.liveness(logon);
-        let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), Instant::now());
+        let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), self.host.now());
         let mut has_heard = false;
         let logout = loop {
             let (valid, bytes) = match reader.frame() {
@@ -159,12 +162,13 @@ impl<'a> Inbound<'a> {
                 Frame::Garbled(bytes) => (None, bytes),
                 Frame::Incomplete => {
                     self.poll(Duration::ZERO)?;
+                    let now = self.host.now();
                     if core::mem::take(&mut has_heard) {
-                        liveness.heard(self.host.now());
+                        liveness.heard(now);
                         complete_at = Instant::now();
                     }
-                    if checked_at.elapsed() >= TICK / 2 || !self.failed.is_empty() {
-                        checked_at = Instant::now();
+                    if now.since(checked_at) >= CHECK_INTERVAL_NS || !self.failed.is_empty() {
+                        checked_at = now;
                         if let Some(last) = self.check(&mut liveness, stop)? {
                             return Ok(last);
                         }
@@ -192,8 +196,17 @@ impl<'a> Inbound<'a> {
                 if received.message().kind() == "A" {
                     liveness = self.liveness(&received);
                 }
-                self.submit(received)?;
+                let now = self.host.now();
+                self.submit(received, now)?;
                 (garbled, has_heard) = (0, true);
+                // With a small window, the messages of one read can take many seconds.
+                if now.since(checked_at) >= BUSY_CHECK_INTERVAL_NS {
+                    checked_at = self.host.now();
+                    liveness.heard(checked_at);
+                    if let Some(last) = self.check(&mut liveness, stop)? {
+                        return Ok(last);
+                    }
+                }
             } else {
                 if garbled == 0 {
                     counters.garbled.increment();
@@ -251,13 +264,13 @@ impl<'a> Inbound<'a> {
         Ok(None)
     }
 
-    fn submit(&mut self, mut received: Received) -> Result {
+    fn submit(&mut self, mut received: Received, now: Nanos) -> Result {
         let Link { shared, config, party, counters, .. } = self.link;
         counters.received.increment();
         let arrival = self.gate.arrival(received.message());
         received.check_header(&party.comp_id, &config.comp_id, arrival);
         let message = received.message();
-        let (kind, now) = (message.kind(), self.host.now());
+        let kind = message.kind();
         if matches!(kind, "3" | "j") {
             counters.rejects_received.increment();
             let number = message.number(tag::REF_SEQ_NUM).unwrap_or(0);
