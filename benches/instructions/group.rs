@@ -181,7 +181,8 @@ impl Group {
         if let Some(store) = &mut self.output {
             count_if(party == Party::Output, || store.writer.flush(self.now));
             let stored = store.reader().next(STREAM) - 1;
-            assert_eq!(stored, WARM_UP + commands, "each command is stored");
+            // The follower has not yet heard that the last batch is committed.
+            assert!(stored + batch >= WARM_UP + commands, "only {stored} messages are stored");
         }
     }
 
