@@ -92,8 +92,14 @@ impl Index {
     }
     /// Sets the value of `key`. Panics at a value of `u32::MAX`, or when it would be one key too many: the owner bounds both.
     pub fn set(&mut self, key: u64, value: u32) {
-        assert!(value != VACANT, "u32::MAX marks a vacant entry");
+        self.update(key, |_| value);
+    }
+    /// Like [`Index::set`], with the value that `change` computes from the present one.
+    #[inline(always)]
+    pub(super) fn update(&mut self, key: u64, change: impl FnOnce(Option<u32>) -> u32) {
         let at = self.find(key);
+        let value = change(Some(self.entries[at].value).filter(|value| *value != VACANT));
+        assert!(value != VACANT, "u32::MAX marks a vacant entry");
         if self.entries[at].value == VACANT {
             if self.is_full() {
                 return self.grow_and_set(key, value);
@@ -148,13 +154,16 @@ impl Index {
         // The core thread must not free memory either.
         self.larger = Some(other);
     }
+    #[inline]
     fn mask(&self) -> usize {
         self.entries.len() - 1
     }
+    #[inline]
     fn home(&self, key: u64) -> usize {
         mix(key, 0) as usize & self.mask()
     }
     /// Where `key` is, or the vacant entry where it would go: there always is one, half of them are.
+    #[inline]
     fn find(&self, key: u64) -> usize {
         let mut at = self.home(key);
         while self.entries[at].value != VACANT && self.entries[at].key != key {

@@ -110,6 +110,8 @@ pub(super) struct Store {
     levels: Box<[Level]>,
     vacant_levels: Vec<u32>,
     ladders: [Vec<Rung>; 2],
+    /// The side and slot of the level that changed last, which the book publishes next.
+    changed: (Side, u32),
     by_id: Index,
     /// Session to the first of its orders.
     by_owner: Index,
@@ -168,6 +170,7 @@ impl Store {
             levels: vec![Level::VACANT; 2 * levels_max].into_boxed_slice(),
             vacant_levels: (0..2 * levels_max as u32).rev().collect(),
             ladders: [ladder(), ladder()],
+            changed: (Side::Buy, NONE),
             by_id: Index::compact(orders_max),
             by_owner: Index::new(orders_max),
             owned: Index::new(orders_max),
@@ -184,6 +187,7 @@ impl Store {
         self.vacant_levels.clear();
         self.vacant_levels.extend((0..2 * self.limits.levels_max as u32).rev());
         self.ladders.iter_mut().for_each(Vec::clear);
+        self.changed.1 = NONE;
         self.by_id.clear();
         self.by_owner.clear();
         self.owned.clear();
@@ -265,6 +269,11 @@ impl Store {
     }
     /// The level at a price.
     pub(super) fn level_at(&self, side: Side, price: u64) -> Option<&Level> {
+        if let Some(level) = self.levels.get(self.changed.1 as usize)
+            && (self.changed.0, level.price) == (side, price)
+        {
+            return (level.count > 0).then_some(level);
+        }
         let key = key_of(side, price);
         let at = self.ladder(side).binary_search_by_key(&key, |rung| rung.key).ok()?;
         Some(&self.levels[self.ladder(side)[at].level as usize])
@@ -416,6 +425,7 @@ impl Store {
         let order = &mut self.orders[slot as usize];
         self.sum = self.sum.wrapping_sub(order.digest());
         let level = &mut self.levels[order.level as usize];
+        self.changed = (order.side, order.level);
         level.total = level.total - u64::from(order.size) + u64::from(size);
         order.size = size;
         self.sum = self.sum.wrapping_add(order.digest());
@@ -423,6 +433,7 @@ impl Store {
     /// Puts an order into a vacant slot that was taken for it, between its neighbours as its links name them.
     fn attach(&mut self, slot: u32, mut order: Order) {
         let level = &mut self.levels[order.level as usize];
+        self.changed = (order.side, order.level);
         level.total += u64::from(order.size);
         level.count += 1;
         match order.ahead {
@@ -435,12 +446,14 @@ impl Store {
         }
         (order.owner_ahead, order.owner_behind) = (NONE, NONE);
         if order.owner != 0 {
-            if let Some(first) = self.by_owner.get(order.owner) {
-                order.owner_behind = first;
-                self.orders[first as usize].owner_ahead = slot;
-            }
-            self.by_owner.set(order.owner, slot);
-            self.owned.set(order.owner, self.count_of(order.owner) as u32 + 1);
+            self.by_owner.update(order.owner, |first| {
+                if let Some(first) = first {
+                    order.owner_behind = first;
+                    self.orders[first as usize].owner_ahead = slot;
+                }
+                slot
+            });
+            self.owned.update(order.owner, |count| count.unwrap_or(0) + 1);
         }
         self.by_id.set(order.id, slot);
         self.sum = self.sum.wrapping_add(order.digest());
@@ -451,6 +464,7 @@ impl Store {
         self.leave_owner(slot);
         let order = self.orders[slot as usize];
         let level = &mut self.levels[order.level as usize];
+        self.changed = (order.side, order.level);
         level.total -= u64::from(order.size);
         level.count -= 1;
         match order.ahead {
@@ -481,11 +495,10 @@ impl Store {
         if owner == 0 {
             return;
         }
-        match self.count_of(owner) as u32 - 1 {
-            0 => {
-                self.owned.remove(owner);
-            }
-            left => self.owned.set(owner, left),
+        if (owner_ahead, owner_behind) == (NONE, NONE) {
+            self.owned.remove(owner);
+        } else {
+            self.owned.update(owner, |count| count.expect("the order is counted") - 1);
         }
         match (owner_ahead, owner_behind) {
             (NONE, NONE) => {
@@ -558,6 +571,11 @@ impl Store {
         for side in [Side::Buy, Side::Sell] {
             let ladder = self.ladder(side);
             assert!(ladder.is_sorted_by(|a, b| a.key < b.key));
+            let changed = self.levels.get(self.changed.1 as usize).map(|level| level.price);
+            if let Some(price) = changed {
+                let listed = self.levels(side).find(|level| level.price == price);
+                assert_eq!(self.level_at(side, price), listed);
+            }
             for level in self.levels(side) {
                 let queue: Vec<&Order> = self.queue(level).collect();
                 assert!(!queue.is_empty() && queue.len() == level.count as usize);
