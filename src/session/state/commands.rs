@@ -49,7 +49,11 @@ impl<S: Service> State<S> {
             *other = Outcome::Malformed;
             return None;
         };
-        self.commands(prefix, kind, bytes, skip, Reach::new(self.sequence, 0), other, |_| None)
+        if skip || kind != Kind::Command {
+            return self.unusual_command(prefix, kind, bytes, skip, other);
+        }
+        let reach = Reach::new(self.sequence, 0);
+        self.commands(prefix, Kind::Command, bytes, false, reach, other, |_| None)
     }
 
     #[inline(never)]
@@ -106,7 +110,7 @@ impl<S: Service> State<S> {
         entering(sequence);
         let first = items.next().unwrap_or_default();
         if skip {
-            return self.skip_command(&prefix, first, other);
+            return self.unusual_command(&prefix, Kind::Command, first, true, other);
         }
         let replied = self.commands(
             &prefix,
@@ -125,15 +129,19 @@ impl<S: Service> State<S> {
         replied
     }
 
-    #[cold]
-    fn skip_command(
+    /// Applies a batch or a skipped command. Without them, the other paths need not keep the context
+    /// and the reply in memory.
+    #[inline(never)]
+    fn unusual_command(
         &mut self,
         prefix: &CommandPrefix,
+        kind: Kind,
         bytes: &[u8],
+        skip: bool,
         other: &mut Outcome,
     ) -> Option<Replied> {
         let reach = Reach::new(self.sequence, 0);
-        self.commands(prefix, Kind::Command, bytes, true, reach, other, |_| None)
+        self.commands(prefix, kind, bytes, skip, reach, other, |_| None)
     }
 
     /// Applies the current entry, and then those within reach, whose commands `fetch` returns.
@@ -160,6 +168,8 @@ impl<S: Service> State<S> {
             return None;
         };
         open.forget_through(ClientSequence(received));
+        // Borrowed once, so that the loop does not load and check its length for each command.
+        let scratch = &mut *self.scratch;
         loop {
             let most = open.make_room().min(through.0.saturating_sub(sequence.0) + 1);
             let flow = open.record(
@@ -174,7 +184,7 @@ impl<S: Service> State<S> {
                         .with(&self.effects)
                         .publishing(&self.output)
                         .identifying(&self.identities);
-                    let mut reply = Reply::new(&mut self.scratch);
+                    let mut reply = Reply::new(scratch);
                     let result = if skip {
                         Err(Rejection::SKIPPED)
                     } else {

@@ -25,7 +25,7 @@ impl Room {
     }
 
     /// Returns `range` for writing. Bytes are zero on first use.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn part(&mut self, range: Range<usize>) -> &mut [u8] {
         if range.end > self.used.len() {
             self.grow(range.end);

@@ -148,7 +148,7 @@ impl Chain {
         Self { base: start, first: NONE, last: NONE, count: 0, recent: (0, NONE) }
     }
     /// Allocates chunks for all positions below `to`, or none on failure.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn cover(
         &mut self,
         pool: &mut Pool,
