@@ -139,7 +139,7 @@ pub(crate) const OPERATIONS: &[Operation] = &[
     },
     Operation {
         name: "output",
-        what: "Its output thread, per message, with a disk in memory",
+        what: "Its output thread, per message; about 140 belong to the benchmark's disk",
         times: 64_000,
         run: |times| Group::publishing().run(times, BATCH, Party::Output),
     },
