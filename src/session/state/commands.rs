@@ -210,7 +210,9 @@ impl<S: Service> State<S> {
                             if !self.mutants.has(Mutant::PublishRolledBack) {
                                 self.output.get_mut().roll_back();
                             }
-                            if self.mutants.has(Mutant::RollBackRunOutput) {
+                            if self.mutants.has(Mutant::RollBackRunOutput)
+                                && self.output.get_mut().new_streams().is_empty()
+                            {
                                 self.output.get_mut().start_entry();
                             }
                             if self.feature_level >= LEVEL_4 {
