@@ -139,9 +139,9 @@ pub enum OpenError {
 /// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
 ///
 /// ```no_run
-/// use quorate::io::{LogReader, ReadOptions};
+/// use quorate::log::{LogReader, ReadOptions};
 ///
-/// let mut reader = LogReader::open("group/node-0".as_ref(), ReadOptions::default())?;
+/// let mut reader = LogReader::open("cluster/node-0".as_ref(), ReadOptions::default())?;
 /// loop {
 ///     while let Some(entry) = reader.next_frame()? {
 ///         for command in entry.commands() {

@@ -26,9 +26,9 @@ pub(super) const REACH_BYTES: u64 = 16 * 1024 * 1024;
 /// began. A repeat is not recognized once retention has deleted the first copy.
 ///
 /// ```no_run
-/// use quorate::io::log_reader::{LogReader, ReadOptions};
+/// use quorate::log::{LogReader, ReadOptions};
 ///
-/// let mut reader = LogReader::open("group/node-0".as_ref(), ReadOptions::default())?;
+/// let mut reader = LogReader::open("cluster/node-0".as_ref(), ReadOptions::default())?;
 /// let mut repeats = reader.repeats();
 /// while let Ok(Some(found)) = reader.next_frame() {
 ///     if let Ok(None) = repeats.original(&found) {
