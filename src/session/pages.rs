@@ -36,9 +36,12 @@ impl Pages {
         self.free.extend((0..(self.words.len() / PAGE_WORDS) as u32).rev());
     }
 
+    /// Returns the page that `command` now has.
     #[inline]
-    pub(super) fn take(&mut self, table: &mut [u32], command: u64) {
-        table[place(table, command)] = self.free.pop().expect("the limits bound the pages");
+    pub(super) fn take(&mut self, table: &mut [u32], command: u64) -> u32 {
+        let page = self.free.pop().expect("the limits bound the pages");
+        table[place(table, command)] = page;
+        page
     }
 
     #[inline]
@@ -56,9 +59,14 @@ impl Pages {
 
     #[inline(always)]
     pub(super) fn starting_at_mut(&mut self, table: &[u32], command: u64) -> &mut [Kept] {
+        self.in_page_mut(table[place(table, command)], command)
+    }
+
+    /// As [`Pages::starting_at_mut`], for a command whose page is known.
+    #[inline(always)]
+    pub(super) fn in_page_mut(&mut self, page: u32, command: u64) -> &mut [Kept] {
         let pages = self.words.as_chunks_mut::<PAGE_WORDS>().0;
-        let page: &mut Page =
-            zerocopy::transmute_mut!(&mut pages[table[place(table, command)] as usize]);
+        let page: &mut Page = zerocopy::transmute_mut!(&mut pages[page as usize]);
         &mut page[(command % PAGE_REPLIES) as usize..]
     }
 }

@@ -126,6 +126,9 @@ struct Slot {
     long_through: u64,
     /// Its index among the slots.
     index: u32,
+    /// The page of its next reply. The page table has it too, but with many sessions that is
+    /// rarely in the CPU's cache.
+    next_page: u32,
     /// Chunks that its replies take.
     chunks: usize,
     /// Running sum of its replies' digests.
@@ -319,11 +322,19 @@ impl Sessions {
     }
     /// As [`Sessions::touch`], on the monotonic clock of [`Sessions::silent`].
     pub(crate) fn hear(&mut self, session: SessionId, now: Nanos) {
-        if let Some(slot) = self.by_id.get(session.0) {
-            let slot = &mut self.slots[slot as usize];
-            slot.heard = slot.heard.max(now.0);
-            slot.named = false;
-        }
+        self.hear_command(session, now);
+    }
+    /// As [`Sessions::hear`], and returns the session's last applied command if it is open.
+    #[inline]
+    pub(crate) fn hear_command(
+        &mut self,
+        session: SessionId,
+        now: Nanos,
+    ) -> Option<ClientSequence> {
+        let slot = &mut self.slots[self.by_id.get(session.0)? as usize];
+        slot.heard = slot.heard.max(now.0);
+        slot.named = false;
+        Some(slot.info.last)
     }
     /// The kept reply to a command.
     #[must_use]
@@ -421,7 +432,7 @@ impl Sessions {
         self.by_id.set(info.id.0, slot);
         self.by_nonce.set(info.nonce, slot);
         let open = self.edit_slot(slot as usize);
-        open.store.pages.take(open.table, info.last.0 + 1);
+        open.slot.next_page = open.store.pages.take(open.table, info.last.0 + 1);
         Ok(())
     }
 
@@ -459,6 +470,7 @@ impl Slot {
         digests_after: 0,
         long_through: 0,
         index: 0,
+        next_page: NONE,
         chunks: 0,
         replies_sum: 0,
         digest: 0,

@@ -197,16 +197,17 @@ impl OpenSession<'_> {
         }
         while slot.info.forgotten_through.0 < through {
             let before = slot.info.forgotten_through.0;
-            let page = store.pages.starting_at(table, before + 1);
-            let count = page.len().min((through - before) as usize);
+            let in_page = (PAGE_REPLIES - (before + 1) % PAGE_REPLIES) as usize;
+            let count = in_page.min((through - before) as usize);
             if !at_once {
+                let page = store.pages.starting_at(table, before + 1);
                 let (chunks, digests) = store.arena.release(&page[..count]);
                 slot.chunks = slot.chunks.wrapping_sub(chunks);
                 slot.replies_sum = slot.replies_sum.wrapping_sub(digests);
             }
             slot.info.forgotten_through.0 = before.wrapping_add(count as u64);
             store.count = store.count.wrapping_sub(count as u64);
-            if count == page.len() {
+            if count == in_page {
                 store.retire_page(slot, table, before + 1);
             }
         }
@@ -241,7 +242,7 @@ impl OpenSession<'_> {
     ) -> T {
         let Self { slot, table, store } = self;
         let (spare_chunks, long_replies) = (store.spare_chunks(slot), store.arena.long_replies);
-        let page = store.pages.starting_at_mut(table, slot.info.last.0.wrapping_add(1));
+        let page = store.pages.in_page_mut(slot.next_page, slot.info.last.0.wrapping_add(1));
         let (in_page, most) = (page.len(), page.len().min(most as usize));
         let mut recorder = Recorder {
             places: page[..most].iter_mut(),
@@ -263,7 +264,7 @@ impl OpenSession<'_> {
         slot.chunks = slot.chunks.wrapping_add(chunks);
         slot.replies_sum = slot.replies_sum.wrapping_add(digests);
         if count == in_page {
-            store.pages.take(table, slot.info.last.0.wrapping_add(1));
+            slot.next_page = store.pages.take(table, slot.info.last.0.wrapping_add(1));
         }
         result
     }
