@@ -4,6 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate::frame::payload::batch_items;
+use quorate::frame::run::is_inner;
 use quorate::frame::{FrameError, Kind, Predecessor, check_frame, crc};
 use quorate::journal::segment::reader::{SliceBytes, Walker};
 use quorate::types::{Chain, GroupId, Position, Sequence, Term};
@@ -33,6 +34,9 @@ fuzz_target!(|bytes: &[u8]| {
         let sequence = if padding { before.sequence } else { before.sequence.next() };
         assert_eq!(found.header.sequence(), sequence);
         assert!(!found.header.is_run());
+        assert!(padding || found.header.length() as usize == 32 + found.payload.len());
+        // Only a run has inner positions, and each of its commands names a session.
+        assert!(!is_inner(found.position) || found.session().is_some());
         assert!(found.header.term() >= before.term);
         let _ = batch_items(found.payload).count();
         before = before.after(&found.header);

@@ -192,9 +192,6 @@ fn check<const RUN: bool>(
     if !padding && length > FRAME_BYTES_MAX {
         return Err(FrameError::Length { length: word });
     }
-    if header.version.get() != FRAME_VERSION {
-        return Err(FrameError::Version { version: header.version.get() });
-    }
     if !RUN && header.is_run() {
         return check_run(
             before.position,
@@ -205,6 +202,9 @@ fn check<const RUN: bool>(
             word,
             bytes,
         );
+    }
+    if header.version.get() != FRAME_VERSION && !(RUN && header.is_mixed_run()) {
+        return Err(FrameError::Version { version: header.version.get() });
     }
     if RUN && kind != Kind::Command {
         return Err(FrameError::Flags { flags: header.flags });
@@ -237,7 +237,7 @@ fn check<const RUN: bool>(
     if computed != header.chain() {
         return Err(FrameError::Chain { found: header.chain(), computed });
     }
-    if RUN && !run::is_well_formed(payload, header.entries()) {
+    if RUN && !run::is_well_formed(header, payload) {
         return Err(FrameError::Run { commands: header.entries() });
     }
     Ok(header)

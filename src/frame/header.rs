@@ -9,6 +9,8 @@ use crate::types::{Chain, Sequence, Term, Timestamp};
 
 /// Version of the frame format that this program writes.
 pub const FRAME_VERSION: u16 = 1;
+/// The `version` of a [run](super::run) that holds commands of several sessions.
+pub const MIXED_RUN_VERSION: u16 = 2;
 
 /// Set in the `version` of a command that was unpacked from a run. The other bits are then its span.
 pub(super) const UNPACKED: u16 = 1 << 15;
@@ -30,8 +32,8 @@ pub struct FrameHeader {
     pub kind: u8,
     /// In a stored [run](super::run), the number of commands after the first. Otherwise 0.
     pub flags: u8,
-    /// The format version, [`FRAME_VERSION`]. A command that a reader has unpacked from a run is
-    /// not a stored frame, and keeps its [span](Self::span) here instead.
+    /// The format version, [`FRAME_VERSION`] or [`MIXED_RUN_VERSION`]. A command that a reader has
+    /// unpacked from a run is not a stored frame, and keeps its [span](Self::span) here instead.
     pub version: U16,
     /// The entry's sequence number.
     pub sequence: U64,
@@ -99,6 +101,24 @@ impl FrameHeader {
     #[must_use]
     pub fn is_run(&self) -> bool {
         self.flags != 0
+    }
+    /// Whether the frame is a [run](super::run) whose commands are of several sessions.
+    #[inline]
+    #[must_use]
+    pub fn is_mixed_run(&self) -> bool {
+        self.version.get() == MIXED_RUN_VERSION && self.is_run()
+    }
+    /// This header for `further` commands after the first, of several sessions. With none, it is
+    /// that of an ordinary frame.
+    #[inline]
+    pub(crate) fn with_mixed_commands(self, further: u8) -> Self {
+        let version = if further == 0 { FRAME_VERSION } else { MIXED_RUN_VERSION };
+        Self { flags: further, version: version.into(), ..self }
+    }
+    /// Whether this program reads stored frames with this header's version.
+    #[inline]
+    pub(crate) fn has_known_version(&self) -> bool {
+        self.version.get() == FRAME_VERSION || self.is_mixed_run()
     }
     /// The number of entries in a frame that is not padding.
     #[inline]

@@ -49,6 +49,8 @@ pub const OUTPUT_FETCH_LEVEL: u64 = LEVEL_4;
 
 /// All log records and messages that release 0.1.2 lacks. A new cluster starts at this level.
 pub const LEVEL_5: u64 = 5;
+/// Commands of several sessions in one frame.
+pub(crate) const MIXED_RUNS_LEVEL: u64 = LEVEL_5;
 
 /// The highest level to which a leader switches without an operator.
 pub(crate) const AUTOMATIC_LEVEL: u64 = LEVEL_4;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use zerocopy::FromBytes;
 
-use super::payload::{CommandPrefix, SessionClose};
-use super::{FrameHeader, Kind};
+use super::payload::SessionClose;
+use super::{FrameHeader, Kind, run};
 use crate::text::counted;
 use crate::types::{Position, Sequence, SessionId};
 
@@ -47,18 +47,18 @@ impl Loss {
             header.entries() * u64::from(position.plus(header.span()) <= promised);
         self.sequences =
             Some((self.sequences.map_or(header.first_sequence(), |(first, _)| first), sequence));
+        for (prefix, _) in run::commands(header, payload) {
+            *self.sessions.entry(SessionId(prefix.session.get())).or_default() += 1;
+        }
         let session = match kind {
-            Some(Kind::Command | Kind::CommandBatch) => CommandPrefix::ref_from_prefix(payload)
-                .ok()
-                .map(|(prefix, _)| (prefix.session.get(), header.entries())),
-            Some(Kind::SessionClose) => SessionClose::ref_from_prefix(payload)
-                .ok()
-                .map(|(close, _)| (close.session.get(), 0)),
-            Some(Kind::SessionOpen) => Some((sequence.0, 0)),
+            Some(Kind::SessionClose) => {
+                SessionClose::ref_from_prefix(payload).ok().map(|(close, _)| close.session.get())
+            }
+            Some(Kind::SessionOpen) => Some(sequence.0),
             _ => None,
         };
-        if let Some((session, commands)) = session {
-            *self.sessions.entry(SessionId(session)).or_default() += commands;
+        if let Some(session) = session {
+            self.sessions.entry(SessionId(session)).or_default();
         }
     }
 

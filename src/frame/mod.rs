@@ -36,5 +36,5 @@ pub mod versions;
 
 pub(crate) use check::check_in_place;
 pub use check::{FrameError, Predecessor, check_frame};
-pub use header::{FRAME_VERSION, FrameHeader, span};
+pub use header::{FRAME_VERSION, FrameHeader, MIXED_RUN_VERSION, span};
 pub use kind::Kind;

@@ -1,17 +1,24 @@
-//! Runs: consecutive commands of one session that share a frame, from feature level 4.
+//! Runs: consecutive commands that share a frame, from feature level 4.
 //!
 //! A run is a [`Kind::Command`](super::Kind::Command) frame whose `flags` is the number of commands
 //! after the first, and whose `sequence` is the last command's. Its payload is the first command's
 //! [`CommandPrefix`], and then each command after its length, a little-endian `u32`.
 //!
+//! From feature level 5, a *mixed run* holds commands of several sessions. Its first prefix is
+//! zero, and each command has its own: see [`FrameHeader::is_mixed_run`].
+//!
 //! Each command is an entry of its own: the state does not depend on how commands were packed. The
 //! entries of a run share its term, timestamp and checksum. The first has the frame's position, and
 //! the others have the odd *inner positions* that follow it. So positions order all entries.
+
+mod commands;
+pub(crate) mod mixed;
 
 use core::ops::Range;
 
 use zerocopy::FromBytes;
 
+pub(crate) use self::commands::commands;
 use super::header::UNPACKED;
 use super::payload::CommandPrefix;
 use super::{FrameHeader, Predecessor};
@@ -91,7 +98,12 @@ pub(crate) fn shorten(header: &mut FrameHeader, payload: &[u8], last: Sequence) 
     let bytes: usize = kept.map(|command| LENGTH_BYTES + command.len()).sum();
     // A single command is no run, and has no length before it.
     let start = if further == 0 { LENGTH_BYTES } else { 0 };
+    // That of a mixed run has its own prefix.
+    let prefix: &[u8] = if further == 0 && header.is_mixed_run() { &[] } else { prefix };
     let payload = [prefix, &commands[start..bytes]].concat();
+    if header.is_mixed_run() {
+        *header = header.with_mixed_commands(further as u8);
+    }
     header.length.set((FRAME_HEADER_BYTES + payload.len()) as u32);
     (header.flags, header.sequence) = (further as u8, last.0.into());
     payload
@@ -126,9 +138,14 @@ impl<'a> Iterator for Items<'a> {
     }
 }
 
-/// Whether `payload` holds exactly `commands` commands, whose size and numbers are within the limits.
+/// Whether `payload` holds the commands that `header` counts, and their size and numbers are within
+/// the limits.
 #[inline(never)]
-pub(super) fn is_well_formed(payload: &[u8], commands: u64) -> bool {
+pub(super) fn is_well_formed(header: &FrameHeader, payload: &[u8]) -> bool {
+    let commands = header.entries();
+    if header.is_mixed_run() {
+        return mixed::is_well_formed(payload, commands);
+    }
     let Ok((prefix, rest)) = CommandPrefix::ref_from_prefix(payload) else { return false };
 
     prefix.client_sequence.get().checked_add(commands).is_some()
@@ -140,7 +157,8 @@ pub(super) fn is_well_formed(payload: &[u8], commands: u64) -> bool {
 #[derive(Debug, Default)]
 pub struct Unpacker {
     frame: Option<(Position, FrameHeader, CommandPrefix)>,
-    /// A copy of the payload. Each command's prefix overwrites the bytes before the command.
+    /// A copy of the payload. Unless the run is mixed, each command's prefix overwrites the bytes
+    /// before the command.
     bytes: Vec<u8>,
     offset: usize,
     index: u64,
@@ -174,7 +192,8 @@ impl Unpacker {
     pub(crate) fn peek(&self) -> Option<(Position, FrameHeader)> {
         let (frame, run, _) = self.frame.as_ref()?;
         let command = Items(&self.bytes[self.offset..]).next()?;
-        let length = ((HEAD_BYTES + command.len()) as u32).into();
+        let head_bytes = if run.is_mixed_run() { FRAME_HEADER_BYTES } else { HEAD_BYTES };
+        let length = ((head_bytes + command.len()) as u32).into();
         let position = entry_position(*frame, self.index);
         let sequence = run.first_sequence().0 + self.index;
         let span = entry_end(*frame, run, Sequence(sequence)).position.since(position);
@@ -189,12 +208,17 @@ impl Unpacker {
         let (position, header) = self.peek()?;
         let (_, run, mut prefix) = self.frame?;
         let start = self.offset + LENGTH_BYTES;
-        self.offset = start + header.length() as usize - HEAD_BYTES;
+        let payload_bytes = header.length() as usize - FRAME_HEADER_BYTES;
         prefix.client_sequence += self.index;
         self.index += 1;
         if self.index == run.entries() {
             self.frame = None;
         }
+        if run.is_mixed_run() {
+            self.offset = start + payload_bytes;
+            return Some((position, header, &self.bytes[start..self.offset]));
+        }
+        self.offset = start + payload_bytes - COMMAND_PREFIX_BYTES;
         let payload = &mut self.bytes[start - COMMAND_PREFIX_BYTES..self.offset];
         *CommandPrefix::mut_from_prefix(payload).ok()?.0 = prefix;
         Some((position, header, payload))

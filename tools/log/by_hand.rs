@@ -326,7 +326,7 @@ impl Dead {
         };
         let at = self.reader.before();
         if is_inner(at.position) {
-            self.reader.keep_runs_packed();
+            self.reader.keep_all_runs_packed();
             let _ = self.reader.seek_sequence(at.sequence);
             return Err(Failure::finding(format_args!(
                 "entry {} shares a frame with the next one; the nearest place before it is --after {}",

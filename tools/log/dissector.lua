@@ -114,6 +114,18 @@ payloads["command-batch"] = function(tree, tvb, at, to)
     at = at + 4 + length
   end
 end
+-- After a prefix of zeros, each command has a length and a prefix of its own.
+local function mixed_run(tree, tvb, at, to)
+  at = at + layouts.command.bytes
+  while at < to do
+    local length = at + 4 <= to and number(tvb, at, 4)
+    if not length or length < layouts.command.bytes or at + 4 + length > to then
+      return tree:add_proto_expert_info(odd, "the lengths of a run do not add up")
+    end
+    payloads["command"](tree, tvb, at + 4, at + 4 + length)
+    at = at + 4 + length
+  end
+end
 -- IPv4 addresses are mapped into IPv6 ones.
 local function address(tvb, at)
   local port = value(tvb, "address", "port", at)
@@ -153,11 +165,15 @@ end
 -- Bytes from one to the next in the log.
 function log.after(tvb, at) return aligned(value(tvb, "frame", "length", at), log.step) end
 
+function log.is_mixed_run(tvb, at)
+  return value(tvb, "frame", "flags", at) > 0 and value(tvb, "frame", "version", at) == constants.mixed_run_version
+end
+
 function log.plausible(tvb, at)
   local length = value(tvb, "frame", "length", at)
   local kind = names["frame.kind"][value(tvb, "frame", "kind", at)]
   return kind and (kind == "command" or value(tvb, "frame", "flags", at) == 0)
-    and value(tvb, "frame", "version", at) == constants.frame_version
+    and (value(tvb, "frame", "version", at) == constants.frame_version or log.is_mixed_run(tvb, at))
     and length >= log.header and length <= constants.frame_bytes_max
 end
 
@@ -174,6 +190,7 @@ function log.show(tree, tvb, at, position)
   sub:add(fields["frame.time"], time, NSTime.new((ns / second):tonumber(), (ns % second):tonumber()))
   -- A run of commands is laid out like a batch.
   local show = payloads[value(tvb, "frame", "flags", at) > 0 and "command-batch" or kind]
+  if log.is_mixed_run(tvb, at) then show = mixed_run end
   if show then
     show(sub, tvb, at + log.header, at + length)
   elseif kind == "unknown" then

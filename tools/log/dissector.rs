@@ -13,7 +13,7 @@ use quorate::frame::members::{ListedMember, MemberAddress};
 use quorate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
 };
-use quorate::frame::{FRAME_VERSION, FrameHeader, Kind};
+use quorate::frame::{FRAME_VERSION, FrameHeader, Kind, MIXED_RUN_VERSION};
 use quorate::limits::{
     FRAME_ALIGNMENT, FRAME_BYTES_MAX, LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_BYTES_MAX,
 };
@@ -202,7 +202,7 @@ fn tables(text: &mut String) -> core::fmt::Result {
     writeln!(text, "}}")
 }
 
-fn constants() -> [(&'static str, String); 13] {
+fn constants() -> [(&'static str, String); 14] {
     let letters = |magic: u16| format!("{:?}", String::from_utf8_lossy(&magic.to_le_bytes()));
     [
         ("datagram_magic", letters(DATAGRAM_MAGIC)),
@@ -213,6 +213,7 @@ fn constants() -> [(&'static str, String); 13] {
         ("tag_bytes", TAG_BYTES.to_string()),
         ("flag_lane", FLAG_LANE.to_string()),
         ("frame_version", FRAME_VERSION.to_string()),
+        ("mixed_run_version", MIXED_RUN_VERSION.to_string()),
         ("frame_alignment", FRAME_ALIGNMENT.to_string()),
         ("frame_bytes_max", FRAME_BYTES_MAX.to_string()),
         ("lane_alignment", LANE_MESSAGE_ALIGNMENT.to_string()),

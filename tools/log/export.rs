@@ -75,7 +75,7 @@ fn export(
     match args.format {
         Format::Csv => writeln!(out, "{CSV_HEADING}")?,
         Format::Pcap => {
-            reader.keep_runs_packed();
+            reader.keep_all_runs_packed();
             pcap::begin(out)?;
         }
         Format::Jsonl => {}

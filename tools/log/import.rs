@@ -14,7 +14,7 @@ use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::EXIT_DONE;
 use quorate::frame::payload::{CommandPrefix, TermStart};
 use quorate::frame::run::entry_position;
-use quorate::frame::{FrameHeader, Kind, Predecessor, check_frame};
+use quorate::frame::{FrameHeader, Kind, MIXED_RUN_VERSION, Predecessor, check_frame};
 use quorate::journal::segment::header::{Content, SegmentHeader};
 use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
@@ -231,6 +231,8 @@ struct LogWriter {
     run: (u8, Vec<u8>),
     /// The header of that run's first command, without its length.
     run_start: Option<FrameHeader>,
+    /// That run holds commands of several sessions.
+    run_is_mixed: bool,
 }
 
 impl LogWriter {
@@ -275,6 +277,7 @@ impl LogWriter {
             entries: 0,
             run: (0, Vec::new()),
             run_start: None,
+            run_is_mixed: false,
         })
     }
 
@@ -307,6 +310,9 @@ impl LogWriter {
                 return Ok(None);
             }
             (header.flags, payload) = std::mem::take(&mut self.run);
+            if std::mem::take(&mut self.run_is_mixed) {
+                header.version.set(MIXED_RUN_VERSION);
+            }
             header.length.set((FRAME_HEADER_BYTES + payload.len()) as u32);
         }
         let mut frame = header.as_bytes().to_vec();
@@ -340,16 +346,26 @@ impl LogWriter {
         header.length.set(0);
         header.sequence.set(header.sequence().0.wrapping_sub(index));
         prefix.client_sequence.set(prefix.client_sequence.get().wrapping_sub(index));
+        // A run is mixed if its second command is of another session than its first.
+        if index == 1 && !run.starts_with(prefix.session.as_bytes()) {
+            let (first_prefix, first) = run.split_at(COMMAND_PREFIX_BYTES);
+            let first = [first_prefix, &first[size_of::<u32>()..]].concat();
+            let length = (first.len() as u32).to_le_bytes();
+            *run = [&[0; COMMAND_PREFIX_BYTES][..], &length, &first].concat();
+            self.run_is_mixed = true;
+        }
+        let has_same_prefix = self.run_is_mixed || run.starts_with(prefix.as_bytes());
         if run.is_empty() {
             run.extend_from_slice(prefix.as_bytes());
             self.run_start = Some(header);
-        } else if self.run_start != Some(header) || !run.starts_with(prefix.as_bytes()) {
+        } else if self.run_start != Some(header) || !has_same_prefix {
             return Err(Failure::failed(
                 "this command does not continue the run of the previous line; one of them was changed",
             ));
         }
-        run.extend_from_slice(&(command.len() as u32).to_le_bytes());
-        run.extend_from_slice(command);
+        let item = if self.run_is_mixed { payload } else { command };
+        run.extend_from_slice(&(item.len() as u32).to_le_bytes());
+        run.extend_from_slice(item);
         let fits = run.len() <= COMMAND_PREFIX_BYTES + RUN_BYTES_MAX;
         *count = count.checked_add(continues.into()).filter(|_| fits).ok_or_else(|| {
             Failure::failed("run_continues: a run has at most 256 commands and 16 KiB")

@@ -106,7 +106,7 @@ fn moved_segments(quarantined: &[SegmentFile]) -> Vec<Loss> {
 /// Counts the entries of a file, and prints its problems if `verbose`. If it has any, also returns their exit code.
 fn count(path: &Path, promised: u64, verbose: bool) -> Result<(Loss, Option<u8>), Failure> {
     let mut reader = LogReader::open(path, EVERYTHING).map_err(|error| refused(&error))?;
-    reader.keep_runs_packed();
+    reader.keep_all_runs_packed();
     let mut loss = Loss::default();
     let mut code = None;
     let walked = walk(&mut reader, |step| {

@@ -13,7 +13,7 @@ use zerocopy::FromBytes;
 
 use quorate::cli::failure::Failure;
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::frame::{FrameHeader, Predecessor};
+use quorate::frame::{FRAME_VERSION, FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment::reader::Found;
 use quorate::limits::FRAME_HEADER_BYTES;
@@ -137,7 +137,7 @@ impl Peer {
     /// Finds the divergence point by binary search: first over the segments' first frames, then
     /// over the frames of one segment.
     fn compare(&self, reader: &mut LogReader) -> io::Result<Parting> {
-        reader.keep_runs_packed();
+        reader.keep_all_runs_packed();
         let mut starts = starts(reader);
         if let Some(lowest) = starts.first()
             && let There::Gone(first) = self.frame(lowest.position)?
@@ -177,8 +177,9 @@ impl Peer {
 
     /// Whether the remote member has committed this frame, and therefore everything before it.
     pub(crate) fn has(&self, position: Position, frame: &FrameHeader) -> io::Result<bool> {
-        // Nodes do not report the flags, which the checksum covers.
-        Ok(self.header(position)? == Some(FrameHeader { flags: 0, ..*frame }))
+        // Nodes do not report the flags and the version, which the checksum covers.
+        let reported = FrameHeader { flags: 0, version: FRAME_VERSION.into(), ..*frame };
+        Ok(self.header(position)? == Some(reported))
     }
 
     fn header(&self, position: Position) -> io::Result<Option<FrameHeader>> {

@@ -107,7 +107,7 @@ fn find(args: &Args, reader: &mut LogReader) -> io::Result<(Option<Piece>, Passe
     })?;
     let Some([first, last]) = range else { return Ok((None, passed)) };
     // A run has one checksum, so it is copied whole.
-    reader.keep_runs_packed();
+    reader.keep_all_runs_packed();
     let before = go_to_frame(reader, first)?;
     go_to_frame(reader, last)?;
     reader.next_frame().map_err(io::Error::other)?;

@@ -270,10 +270,10 @@ fn stats(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
     let counting = Counting(&args.selection);
     let (mut stats, mut problems, mut code) = counting.empty();
     args.selection.stretch().start(reader);
-    reader.keep_runs_packed();
+    reader.keep_all_runs_packed();
     let again = || {
         let mut reader = LogReader::open(args.source.path(), args.source.options()).ok()?;
-        reader.keep_runs_packed();
+        reader.keep_all_runs_packed();
         Some(reader)
     };
     let end = each(reader, args.jobs, &counting, again, |(more, wrong, worst)| {

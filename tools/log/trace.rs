@@ -125,7 +125,7 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Read
     reader.restart(behind);
     events.extend(afterwards(reader, &command));
     // A run is stored, committed and compared as a whole.
-    reader.keep_runs_packed();
+    reader.keep_all_runs_packed();
     let frame = entry(reader, Target::Position(command.position))?.and_then(|found| of(&found));
     let frame = frame.as_ref().unwrap_or(&command);
     events.extend(facts(args, reader, frame));

@@ -430,7 +430,7 @@ impl LogReader {
     #[inline(always)]
     pub fn held_frames(&mut self) -> HeldFrames<'_> {
         let mut frames = self.walker.held_frames();
-        if !self.runs.stay_packed {
+        if self.runs.packed != runs::Packed::All {
             frames.stop_at_runs(self.runs.inside().is_some());
         }
         frames

@@ -74,7 +74,7 @@ impl LogReader {
         };
         reader.find_page();
         // No command of a run is a repeat, or is repeated.
-        reader.keep_runs_packed();
+        reader.keep_all_runs_packed();
         reader
     }
 

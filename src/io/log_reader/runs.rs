@@ -12,7 +12,23 @@ pub(super) struct Runs {
     unpacker: Unpacker,
     /// The place of a restart that is not between two frames, which the next read must find first.
     wanted: Option<Predecessor>,
-    pub(super) stay_packed: bool,
+    pub(super) packed: Packed,
+}
+
+/// The runs that a reader returns as they are stored.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(super) enum Packed {
+    #[default]
+    None,
+    OfOneSession,
+    All,
+}
+
+impl Packed {
+    #[inline(always)]
+    fn includes(self, run: &FrameHeader) -> bool {
+        self == Self::All || (self == Self::OfOneSession && !run.is_mixed_run())
+    }
 }
 
 impl Runs {
@@ -30,7 +46,7 @@ impl Runs {
     #[inline(always)]
     pub(super) fn enter<'a>(&'a mut self, frame: Option<Found<'a>>) -> Option<Found<'a>> {
         let frame = frame?;
-        if !frame.header.is_run() || self.stay_packed {
+        if !frame.header.is_run() || self.packed.includes(&frame.header) {
             return Some(frame);
         }
         self.unpacker.load(frame.position, &frame.header, frame.payload);
@@ -44,9 +60,17 @@ impl Runs {
 }
 
 impl LogReader {
-    /// From the next frame on, returns each [run](crate::frame::run) as the one frame that is stored.
+    /// From the next frame on, returns each [run](crate::frame::run) of one session as the one frame
+    /// that is stored. The commands of a mixed run still come one by one, so the prefix of every
+    /// returned frame names the session of all its commands.
     pub fn keep_runs_packed(&mut self) {
-        self.runs.stay_packed = true;
+        self.runs.packed = Packed::OfOneSession;
+    }
+
+    /// From the next frame on, returns every frame as it is stored, including
+    /// [mixed runs](FrameHeader::is_mixed_run). An [`Unpacker`] finds the session of each command.
+    pub fn keep_all_runs_packed(&mut self) {
+        self.runs.packed = Packed::All;
     }
 
     /// Where the bytes of the command at `position` start, if that is an inner position of a run.
@@ -102,17 +126,20 @@ impl LogReader {
         position: Option<Position>,
         mut unwanted: impl FnMut(Position, &FrameHeader) -> u64,
     ) -> Result<bool, ReadFailure> {
-        let position = position.filter(|_| !self.runs.stay_packed);
+        let packed = self.runs.packed;
         let (mut skipped, mut misplaced) = (0, None);
         let arrived = self.walker.seek(limit, |at, header| {
-            skipped = unwanted(at, header);
-            misplaced = position.filter(|&position| is_past_commands(at, header, position));
-            skipped < header.entries() || misplaced.is_some()
+            let count = unwanted(at, header);
+            if !packed.includes(header) {
+                misplaced = position.filter(|&position| is_past_commands(at, header, position));
+            }
+            skipped = if packed.includes(header) { 0 } else { count };
+            count < header.entries() || misplaced.is_some()
         })?;
         if let Some(position) = misplaced {
             return Err(ReadFailure { position, cause: Cause::Frame(FrameError::NoEntry) });
         }
-        if arrived && !self.runs.stay_packed {
+        if arrived {
             for _ in 0..skipped {
                 self.next_frame()?;
             }

@@ -70,6 +70,26 @@ impl Burst<'_> {
         payload_bytes: usize,
         fill: impl FnOnce(&mut [u8]),
     ) -> bool {
+        self.push_frame(kind, further, payload_bytes, fill, |header| header)
+    }
+
+    /// As [`Burst::push_packed`], for commands of several sessions.
+    #[inline]
+    pub(crate) fn push_mixed(&mut self, further: u8, payload: &[u8]) -> bool {
+        let fill = |room: &mut [u8]| room.copy_from_slice(payload);
+        let mixed = |header: FrameHeader| header.with_mixed_commands(further);
+        self.push_frame(Kind::Command, further, payload.len(), fill, mixed)
+    }
+
+    #[inline(always)]
+    fn push_frame(
+        &mut self,
+        kind: Kind,
+        further: u8,
+        payload_bytes: usize,
+        fill: impl FnOnce(&mut [u8]),
+        finish: impl FnOnce(FrameHeader) -> FrameHeader,
+    ) -> bool {
         let before = self.tail;
         if payload_bytes > self.payload_bytes_max || before.position >= self.step_at {
             return false;
@@ -88,7 +108,7 @@ impl Burst<'_> {
         let last = Sequence(before.sequence.next().0 + u64::from(further));
         let mut header = FrameHeader::new(length, kind, before.term, last, self.timestamp);
         header.flags = further;
-        self.tail = write_header(frame, &header, before);
+        self.tail = write_header(frame, &finish(header), before);
         if self.first == 0 {
             self.first = length;
         } else {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use super::scan::{Found, Reader, Scan};
 use super::{RecoverySettings, Stop};
 use crate::frame::run::LENGTH_BYTES;
-use crate::frame::{FRAME_VERSION, FrameError, FrameHeader, Kind, Predecessor};
+use crate::frame::{FrameError, FrameHeader, Kind, Predecessor};
 use crate::journal::recovery::table::Finding;
 use crate::journal::segment::file::file_offset;
 use crate::journal::segment::header::SEAL_OFFSETS;
@@ -193,7 +193,7 @@ impl<'a, D: Disk> Search<'a, D> {
         let plausible = length >= FRAME_HEADER_BYTES
             && (padding || length <= FRAME_BYTES_MAX)
             && at.plus(header.frame_span()) <= end
-            && header.version.get() == FRAME_VERSION
+            && header.has_known_version()
             && header.term() >= before.term
             && header.sequence() >= before.sequence;
         let after = Predecessor { position: at, ..before }.after(&header);

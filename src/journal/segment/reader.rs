@@ -16,7 +16,7 @@ use std::io;
 
 use zerocopy::FromBytes;
 
-use crate::frame::payload::{CommandPrefix, TermStart, batch_items};
+use crate::frame::payload::{TermStart, batch_items};
 use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, check_in_place, run};
 use crate::journal::hot::terms::TermStartAt;
 use crate::journal::storage::{DurableFile, SegmentMemory};
@@ -130,21 +130,19 @@ impl<'a> Found<'a> {
     /// The commands of this entry, as the client sent them: one, or those of an atomic batch. Other
     /// kinds of entry have none. The service may have rejected them.
     pub fn commands(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let body = self.command_parts().map(|(_, body)| body);
-        let is_list = self.header.kind() == Some(Kind::CommandBatch) || self.header.is_run();
-        let items = batch_items(body.filter(|_| is_list).unwrap_or_default());
-        body.filter(|_| !is_list).into_iter().chain(items.flatten())
+        let is_batch = self.header.kind() == Some(Kind::CommandBatch);
+        run::commands(&self.header, self.payload).flat_map(move |(_, body)| {
+            let items = batch_items(if is_batch { body } else { &[] });
+            (!is_batch).then_some(body).into_iter().chain(items.flatten())
+        })
     }
 
-    /// The session that sent the [commands](Self::commands), if the entry has any.
+    /// The session that sent the [commands](Self::commands), if the entry has any. A mixed run that
+    /// was kept packed has no single session.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
-        self.command_parts().map(|(prefix, _)| SessionId(prefix.session.get()))
-    }
-
-    fn command_parts(&self) -> Option<(&'a CommandPrefix, &'a [u8])> {
-        let is_command = matches!(self.header.kind(), Some(Kind::Command | Kind::CommandBatch));
-        CommandPrefix::ref_from_prefix(self.payload).ok().filter(|_| is_command)
+        let (prefix, _) = run::commands(&self.header, self.payload).next()?;
+        (!self.header.is_mixed_run()).then_some(SessionId(prefix.session.get()))
     }
 
     /// The leadership that this entry starts, if it is a term start. `before` is used as the

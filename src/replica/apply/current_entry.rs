@@ -48,6 +48,25 @@ pub(in crate::replica) fn apply_run<S: Service>(
     replied
 }
 
+/// [`State::apply_mixed_run`] for the frame at `position`. A panic leaves its command recorded.
+#[inline(always)]
+pub(in crate::replica) fn apply_mixed_run<S: Service>(
+    state: &mut State<S>,
+    position: Position,
+    header: &FrameHeader,
+    payload: &[u8],
+    reach: Reach,
+    other: &mut Outcome,
+    mut replied: impl FnMut(&State<S>, (SessionId, ClientSequence, Answer)),
+) -> Option<(SessionId, ClientSequence, Answer)> {
+    set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
+    let entering = &mut |sequence| IN_RUN.set(sequence);
+    let last = state.apply_mixed_run(header, payload, reach, other, entering, &mut replied);
+    IN_RUN.set(Sequence(0));
+    set(NONE);
+    last
+}
+
 #[inline]
 fn set(entry: EntryId) {
     CURRENT.with(|current| current.set(entry));

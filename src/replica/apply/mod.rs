@@ -27,7 +27,7 @@ use crate::limits::RUN_COMMANDS_MAX;
 use crate::link::Stage;
 use crate::mutants::Mutant;
 use crate::service::Service;
-use crate::session::{Outcome, Reach};
+use crate::session::{Outcome, Reach, State};
 use crate::stream::transport::network::Network;
 use crate::types::{Applied, Chain, Position, Sequence};
 
@@ -90,14 +90,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if self.planted(Mutant::HashAfterRun) {
                     through = header.sequence();
                 }
-                let replied = current_entry::apply_run(
-                    &mut self.state,
-                    position,
-                    &header,
-                    payload,
-                    Reach::new(through, self.applier.output.room()),
-                    &mut outcome,
-                );
+                let reach = Reach::new(through, self.applier.output.room());
+                let (state, other) = (&mut self.state, &mut outcome);
+                let replied = if leads && header.is_mixed_run() {
+                    let reply = |state: &State<S>, (session, command, answer)| {
+                        self.clients.reply(state, session, command, answer);
+                    };
+                    current_entry::apply_mixed_run(
+                        state, position, &header, payload, reach, other, reply,
+                    )
+                } else {
+                    current_entry::apply_run(state, position, &header, payload, reach, other)
+                };
                 at = run::entry_end(position, &header, self.state.sequence()).position;
                 if at < frame_end {
                     (frames, run_start) = (self.log.frames(position, end), position);
@@ -131,6 +135,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.stages.replies_in(self.clients.channels.sending_end(channel));
                 }
             } else {
+                commands += count - 1; // only the last one has no reply
                 match outcome {
                     Outcome::Repeated { .. } => self.counters.duplicates += 1,
                     Outcome::Refused { .. } => self.counters.gaps_refused += 1,

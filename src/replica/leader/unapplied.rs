@@ -6,22 +6,28 @@
 use zerocopy::FromBytes;
 
 use crate::frame::holder::HolderRecord;
-use crate::frame::payload::{CommandPrefix, SessionClose};
-use crate::frame::{FrameHeader, Kind};
+use crate::frame::payload::SessionClose;
+use crate::frame::{FrameHeader, Kind, run};
 use crate::types::{ClientSequence, Position, SessionId};
 
-/// Most frames that are searched for one hello. This bounds the duty cycle.
+/// Most frames that are searched for one hello. This bounds the duty cycle. Each command of a mixed
+/// run counts as a frame.
 pub(in crate::replica) const FRAMES_MAX: usize = 1024;
 
 /// The last command of `session` once `frames` are applied, given that it is `last` before them.
 /// Returns `None` if they close the session or give it to another client, or there are more than
 /// [`FRAMES_MAX`] of them.
 pub(in crate::replica) fn last_command<'a>(
-    mut frames: impl Iterator<Item = (Position, FrameHeader, &'a [u8])>,
+    frames: impl Iterator<Item = (Position, FrameHeader, &'a [u8])>,
     session: SessionId,
     mut last: ClientSequence,
 ) -> Option<ClientSequence> {
-    for (_, header, payload) in frames.by_ref().take(FRAMES_MAX) {
+    let mut searched = 0;
+    for (_, header, payload) in frames {
+        searched += if header.is_mixed_run() { header.entries() as usize } else { 1 };
+        if searched > FRAMES_MAX {
+            return None;
+        }
         if header.kind() == Some(Kind::SessionClose)
             && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
             && close.session.get() == session.0
@@ -33,14 +39,35 @@ pub(in crate::replica) fn last_command<'a>(
         {
             return None;
         }
-        // As in the session table, only the next command in order takes effect.
-        if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
-            && let Ok((prefix, _)) = CommandPrefix::ref_from_prefix(payload)
-            && prefix.session.get() == session.0
-            && prefix.client_sequence.get() <= last.0 + 1
-        {
-            last.0 = last.0.max(prefix.client_sequence.get() + header.entries() - 1);
+        for (prefix, _) in run::commands(&header, payload) {
+            if prefix.session.get() == session.0 {
+                // As in the session table, only the next command in order takes effect.
+                last.0 += u64::from(prefix.client_sequence.get() == last.0 + 1);
+            } else if !header.is_mixed_run() {
+                break;
+            }
         }
     }
-    frames.next().is_none().then_some(last)
+    Some(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::run::mixed::tests::frame;
+    use crate::types::Sequence;
+
+    #[test]
+    fn each_session_of_a_mixed_run_has_its_own_last_command() {
+        let sent = [(7, 5), (9, 1), (7, 6), (9, 3), (8, 2)];
+        let sent = sent.map(|(session, number)| (session, number, 0, Vec::new()));
+        let (header, payload) = frame(Sequence(0), &sent);
+        let last = |session, before, runs| {
+            let frames = core::iter::repeat_n((Position(0), header, &payload[..]), runs);
+            last_command(frames, SessionId(session), ClientSequence(before)).map(|last| last.0)
+        };
+        let found = [last(7, 4, 1), last(7, 5, 1), last(9, 0, 1), last(8, 0, 1), last(3, 9, 1)];
+        assert_eq!(found, [6, 6, 1, 0, 9].map(Some));
+        assert_eq!(last(7, 4, FRAMES_MAX / sent.len() + 1), None);
+    }
 }

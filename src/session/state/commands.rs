@@ -1,5 +1,7 @@
 //! Applies clients' commands: alone, in a batch, or in a run.
 
+mod mixed;
+
 use core::ops::ControlFlow::{Break, Continue};
 
 use zerocopy::FromBytes;
@@ -84,6 +86,10 @@ impl<S: Service> State<S> {
         other: &mut Outcome,
         mut entering: impl FnMut(Sequence),
     ) -> Option<Replied> {
+        if header.is_mixed_run() {
+            let ignore = &mut |_: &Self, _| {};
+            return self.apply_mixed_run(header, payload, reach, other, &mut entering, ignore);
+        }
         let sequence = self.sequence.next();
         let index = sequence.0.wrapping_sub(header.first_sequence().0);
         assert!(index < header.entries(), "entries are applied in order, each once");
@@ -97,13 +103,7 @@ impl<S: Service> State<S> {
             return None;
         };
         prefix.client_sequence += index;
-        let mut items = Items(body);
-        if let Some(applied) = index.checked_sub(1) {
-            match self.run_next {
-                (next, offset) if next == sequence => items.0 = &body[offset..],
-                _ => _ = items.nth(applied as usize),
-            }
-        }
+        let mut items = self.items_from(body, index);
         // A client that confirms replies in advance makes each command drop the previous reply.
         let singly = has_skip || prefix.received_through >= prefix.client_sequence;
         reach.through = if singly { sequence } else { reach.through.min(header.sequence()) };
@@ -127,6 +127,19 @@ impl<S: Service> State<S> {
         );
         self.run_next = (self.sequence.next(), body.len() - items.0.len());
         replied
+    }
+
+    /// The items of a run from that of the current entry on, which is number `index`.
+    #[inline(always)]
+    fn items_from<'a>(&self, body: &'a [u8], index: u64) -> Items<'a> {
+        let mut items = Items(body);
+        if let Some(applied) = index.checked_sub(1) {
+            match self.run_next {
+                (next, offset) if next == self.sequence => items.0 = &body[offset..],
+                _ => _ = items.nth(applied as usize),
+            }
+        }
+        items
     }
 
     /// Applies a batch or a skipped command. Without them, the other paths need not keep the context

@@ -4,7 +4,7 @@ use super::*;
 use crate::frame::entry_id::EntryId;
 use crate::frame::levels::LEVEL_4;
 use crate::frame::payload::TermStart;
-use crate::frame::run::Unpacker;
+use crate::frame::run::{Unpacker, mixed};
 use crate::limits::PIPELINE_MAX;
 use crate::types::Position;
 
@@ -64,6 +64,57 @@ proptest! {
                 if through.0.is_multiple_of(3) {
                     packed = restored(&packed);
                 }
+            }
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+    /// Session 4 is not open, and the numbers have repeats and gaps.
+    #[test]
+    fn mixed_run_gives_the_state_and_replies_of_its_single_commands_wherever_it_is_interrupted(
+        commands in prop::collection::vec((1..5_u64, 0..12_u64, 0..9_u64, 0..300_usize), 2..40),
+        skipped in 5..80_u64,
+        step in 1..12_u64,
+    ) {
+        let [mut packed, mut single] = [(); 2].map(|()| {
+            let mut log = Log::new(Echo::new(), SMALL);
+            (1..=3).for_each(|nonce| _ = log.open(nonce));
+            switch_to_level_4(&mut log);
+            log
+        });
+        let (mut last, mut sent) = ([0_u64; 5], Vec::new());
+        for (index, (session, fault, received, length)) in (0..).zip(commands) {
+            let session = if index < 2 { index + 1 } else { session };
+            let last = &mut last[session as usize];
+            *last += u64::from(fault > 1);
+            let number = (*last + 2 * u64::from(fault == 1)).max(1);
+            sent.push((session, number, received, vec![length as u8; length]));
+        }
+        let (header, payload) = mixed::tests::frame(single.state.sequence(), &sent);
+        let mut commands = Unpacker::default();
+        commands.load(Position(0), &header, &payload);
+        let skip = EntryId { sequence: Sequence(skipped), ..EntryId::default() };
+        while packed.state.sequence() < header.sequence() {
+            packed.state.skipped_mut().insert(skip);
+            single.state.skipped_mut().insert(skip);
+            let through = Sequence(packed.state.sequence().0 + step);
+            let (mut other, mut outcomes) = (Outcome::None, Vec::new());
+            let reply = |(session, client_sequence, answer)| Outcome::Replied { session, client_sequence, answer };
+            let reach = Reach::new(through, 0);
+            let last = packed.state.apply_mixed_run(&header, &payload, reach, &mut other, &mut |_| {}, &mut |_, replied| {
+                outcomes.push(reply(replied));
+            });
+            outcomes.extend(last.is_none().then_some(other));
+            prop_assert!(packed.state.sequence() <= through);
+            for outcome in outcomes {
+                let (_, header, payload) = commands.next_entry().expect("as many");
+                prop_assert_eq!(single.state.apply_frame(Kind::Command, &header, payload).outcome, outcome);
+            }
+            prop_assert_eq!(packed.snapshot(), single.snapshot());
+            if through.0.is_multiple_of(3) {
+                packed = restored(&packed);
             }
         }
     }

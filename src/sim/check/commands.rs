@@ -2,11 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use zerocopy::FromBytes;
-
 use super::{Checked, Violation};
-use crate::frame::Kind;
-use crate::frame::payload::CommandPrefix;
+use crate::frame::run;
 use crate::sim::host::machine::SimCore;
 use crate::types::{Position, Sequence};
 
@@ -25,13 +22,9 @@ impl Commands {
         let from = self.checked.max(core.log().hot_base());
         self.checked = self.checked.max(applied);
         for (_, header, payload) in core.log().frames(from, applied) {
-            if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
-                && let Ok((prefix, _)) = CommandPrefix::ref_from_prefix(payload)
-            {
-                for index in 0..header.entries() {
-                    let command = (prefix.session.get(), prefix.client_sequence.get() + index);
-                    self.add(command, Sequence(header.first_sequence().0 + index))?;
-                }
+            for (index, (prefix, _)) in (0..).zip(run::commands(&header, payload)) {
+                let command = (prefix.session.get(), prefix.client_sequence.get());
+                self.add(command, Sequence(header.first_sequence().0 + index))?;
             }
         }
         Ok(())

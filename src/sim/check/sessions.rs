@@ -11,15 +11,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zerocopy::FromBytes;
-
 use super::{Checked, Violation};
 use crate::client::{Outcome, Takeover};
 use crate::frame::Kind;
 use crate::frame::holder::HolderRecord;
 use crate::frame::levels::LEVEL_5;
-use crate::frame::payload::CommandPrefix;
-use crate::frame::run::Items;
+use crate::frame::run;
 use crate::service::Rejection;
 use crate::service::hash::Fingerprint;
 use crate::sim::host::machine::SimCore;
@@ -120,16 +117,11 @@ impl Sessions {
                 && let Some(record) = HolderRecord::read(payload)
             {
                 self.add_holder(record.session(), record.client())?;
-            } else if matches!(header.kind(), Some(Kind::Command | Kind::CommandBatch))
-                && let Ok((prefix, body)) = CommandPrefix::ref_from_prefix(payload)
-            {
-                let commands = if header.is_run() { Items(body).collect() } else { vec![body] };
-                for (index, command) in (0..).zip(commands) {
-                    let session = SessionId(prefix.session.get());
-                    let entry =
-                        (Sequence(header.first_sequence().0 + index), command_hash(command));
-                    self.add_command(session, prefix.client_sequence.get() + index, entry)?;
-                }
+            }
+            for (index, (prefix, command)) in (0..).zip(run::commands(&header, payload)) {
+                let session = SessionId(prefix.session.get());
+                let entry = (Sequence(header.first_sequence().0 + index), command_hash(command));
+                self.add_command(session, prefix.client_sequence.get(), entry)?;
             }
         }
         core::mem::take(&mut self.early).into_iter().try_for_each(|note| self.note(note))

@@ -116,6 +116,18 @@ impl Log {
         self.append_frame([Kind::Command as u8, further], &payload);
     }
 
+    /// One mixed run of the commands `command <n>`. Each is number `n / 3 + 1` of session `n % 3 + 2`.
+    pub fn mixed_run(&mut self, numbers: std::ops::RangeInclusive<u64>) {
+        let (mut payload, further) = (vec![0; 24], (numbers.end() - numbers.start()) as u8);
+        for number in numbers {
+            let command = format!("command {number}");
+            payload.extend((24 + command.len() as u32).to_le_bytes());
+            payload.extend([number % 3 + 2, number / 3 + 1, number / 3].as_bytes());
+            payload.extend(command.bytes());
+        }
+        self.append_frame([Kind::Command as u8, further], &payload);
+    }
+
     fn append_frame(&mut self, kind_and_flags: [u8; 2], payload: &[u8]) {
         let span = (32 + payload.len() as u64).next_multiple_of(32);
         let left = self.starts.last().unwrap().position.plus(SEGMENT).since(self.tail.position);
@@ -139,6 +151,9 @@ impl Log {
         let mut header = FrameHeader::new(length, Kind::Padding, before.term, sequence, time);
         (header.kind, header.flags) = (kind, flags);
         header.sequence += u64::from(flags);
+        if flags > 0 && payload.starts_with(&[0; 24]) {
+            header.version.set(quorate::frame::MIXED_RUN_VERSION);
+        }
         let chain = crc::chain(before.chain, &header, before.position, payload);
         header.crc.set(chain.0);
         self.bytes.extend_from_slice(header.as_bytes());

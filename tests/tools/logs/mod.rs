@@ -6,6 +6,7 @@ mod escaping;
 mod export;
 mod golden;
 mod live;
+mod mixed_runs;
 mod peer;
 mod pick;
 mod play;

@@ -10,7 +10,7 @@ use zerocopy::FromBytes;
 
 use super::LogBytes;
 use crate::frame::run::LENGTH_BYTES;
-use crate::frame::{FRAME_VERSION, FrameHeader, Kind, Predecessor, check_frame};
+use crate::frame::{FrameHeader, Kind, Predecessor, check_frame};
 use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
 use crate::types::Position;
 
@@ -36,7 +36,7 @@ pub fn chained_pair(
     let (header, _) = FrameHeader::read_from_prefix(bytes.get(offset..)?).ok()?;
     // Each entry takes at least a length in a run, which bounds the entries between the two positions.
     let entries_max = at.since(before.position) / LENGTH_BYTES as u64 + header.entries();
-    let plausible = header.version.get() == FRAME_VERSION
+    let plausible = header.has_known_version()
         && (!header.is_run() || header.kind() == Some(Kind::Command))
         && header.kind().is_some_and(|kind| kind != Kind::Padding)
         && (FRAME_HEADER_BYTES..=FRAME_BYTES_MAX).contains(&(header.length() as usize))
