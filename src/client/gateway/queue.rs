@@ -116,6 +116,14 @@ impl Queue {
 
     /// Marks a request as answered. Returns false if it was not waiting.
     pub(super) fn answer(&mut self, request: Request) -> bool {
+        // The usual case, with one request in flight, needs no search and moves nothing.
+        if self.requests.len() == 1 && self.oldest() == Some(request) {
+            self.requests.clear();
+            self.bytes.clear();
+            self.bytes.shrink_to(2 * WINDOW_BYTES);
+            (self.sent, self.unanswered) = (0, 0);
+            return true;
+        }
         let awaits = |queued: &&mut Queued| queued.request == request && !queued.answered;
         let Some(queued) = self.requests.iter_mut().find(awaits) else { return false };
         queued.answered = true;
