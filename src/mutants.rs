@@ -197,6 +197,8 @@ pub enum Mutant {
     RollBackRunOutput,
     /// A leader overlooks the unapplied commands of a session that a gateway resumes.
     ForgetCarriedCommands,
+    /// A new leader overlooks the unapplied commands in mixed runs.
+    OverlookMixedRuns,
     /// A leader does not close the sessions of a revoked credential.
     KeepRevokedSessions,
     /// A node takes the messages before its oldest output segment for purged.
@@ -342,6 +344,7 @@ impl Mutant {
         (Self::MarkWholeRun, "mark-whole-run", &["output"]),
         (Self::RollBackRunOutput, "roll-back-run-output", &["output"]),
         (Self::ForgetCarriedCommands, "forget-carried-commands", &["logged_twice"]),
+        (Self::OverlookMixedRuns, "overlook-mixed-runs", &["logged_twice"]),
         (Self::KeepRevokedSessions, "keep-revoked-sessions", &["revoked"]),
         (Self::ResumeUnchecked, "resume-unchecked", &["stream_resume", "liveness"]),
         (Self::TrimUnstoredLog, "trim-unstored-log", &["stream_history"]),

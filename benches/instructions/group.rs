@@ -5,13 +5,15 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use quorate::client::{Client, ClientSettings, ClientState};
+use quorate::client::{Client, ClientSettings, ClientState, Gateway, SessionEvent, SessionOptions};
 use quorate::journal::output::{OutputRetention, OutputSettings, OutputStore, QueueWakers};
 use quorate::journal::storage::memory_disk::MemoryDisk;
-use quorate::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES, SEGMENT_BYTES_DEFAULT};
+use quorate::limits::{
+    DATAGRAM_BYTES_DEFAULT, DATAGRAM_HEADER_BYTES, LANE_POOL_BYTES_DEFAULT, SEGMENT_BYTES_DEFAULT,
+};
 use quorate::link::NoWake;
 use quorate::node::{CoreParts, test_settings};
-use quorate::replica::Now;
+use quorate::replica::{CoreSettings, Now};
 use quorate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate::stream::transport::network::{Destination, Network};
 use quorate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
@@ -55,9 +57,11 @@ struct End {
     batch: Letters,
 }
 
+type Node = CoreParts<End, Memory, Numbering>;
+
 /// The group, and its client.
 pub(crate) struct Group {
-    nodes: Vec<CoreParts<End, Memory, Numbering>>,
+    nodes: Vec<Node>,
     /// The output store of the follower that counts, if the service publishes.
     output: Option<OutputStore<MemoryDisk>>,
     client: Client<End>,
@@ -132,24 +136,8 @@ impl Group {
     }
 
     fn new(publishes: bool) -> Self {
-        let ends = usize::from(NODES) + 1;
-        let boxes = Rc::new(RefCell::new((0..ends).map(|_| Letters::default()).collect()));
-        let end = |own| End { own, boxes: Rc::clone(&boxes), batch: Letters::default() };
-        let members = (0..NODES).map(address).collect();
-        let client = Client::new(ClientSettings::new(GROUP, members, 7), end(NODES));
-        let node = |node| {
-            let settings = test_settings(GROUP, NodeId(node), (0..NODES).map(address));
-            // Nothing waits for a disk, and one segment is enough.
-            let parts = CoreParts::empty(
-                settings,
-                Numbering::new(publishes),
-                end(node),
-                Some(Memory::new()),
-            );
-            parts.bootstrap(NodeId(node), NodeId(0));
-            parts
-        };
-        let mut nodes: Vec<_> = (0..NODES).map(node).collect();
+        let (mut nodes, settings, end) = cluster(publishes, |settings| settings);
+        let client = Client::new(settings, end);
         let output = publishes.then(|| {
             let settings = OutputSettings::new(GROUP, OutputRetention::default());
             let wakers = QueueWakers { core: Arc::new(NoWake), writer: Arc::new(NoWake) };
@@ -206,21 +194,79 @@ impl Group {
     fn turn(&mut self, party: Option<Party>) -> u64 {
         let (now, mut answers) = (self.now, 0);
         count_if(party == Some(Party::Client), || self.client.poll(now, |_| answers += 1));
-        for (number, node) in self.nodes.iter_mut().enumerate() {
-            // One follower counts: the other does the same.
-            let counts = match party {
-                Some(Party::Leader) => number == 0,
-                Some(Party::Follower) => number == 1,
-                Some(Party::Output | Party::Client) | None => false,
-            };
-            count_if(counts, || node.core.step(Now { at: now, time: Timestamp(now.0) }));
-            node.control.from_core.try_iter().for_each(drop);
-        }
+        step(&mut self.nodes, now, party);
         if let Some(store) = self.output.as_mut().filter(|store| store.writer.has_mail()) {
             count_if(party == Some(Party::Output), || store.writer.step(now, Timestamp(now.0)));
         }
         self.now = now.plus(TURN_NS);
         answers
+    }
+}
+
+/// Sends `commands` through a gateway, one in each of `sessions` at a time. What `party` does for them counts.
+pub(crate) fn through_gateway(commands: u64, sessions: u64, party: Party) {
+    assert!(commands.is_multiple_of(sessions), "whole rounds");
+    let (mut nodes, settings, end) = cluster(false, |settings| CoreSettings {
+        lanes_max: sessions as usize + 1,
+        lane_pool_bytes: LANE_POOL_BYTES_DEFAULT,
+        ..settings
+    });
+    let mut gateway = Gateway::new(settings, end).expect("the defaults are good");
+    let open = |_| gateway.open(SessionOptions::default()).expect("the name is empty");
+    let keys: Vec<_> = (0..sessions).map(open).collect();
+    let mut now = Nanos(1);
+    // Round 0 opens the sessions, and round 1 warms them up.
+    for round in 0..commands / sessions + 2 {
+        let party = (round > 1).then_some(party);
+        for key in keys.iter().filter(|_| round > 0) {
+            let send = || gateway.send(*key, &[7; COMMAND_BYTES]).expect("it is open");
+            count_if(party == Some(Party::Client), send);
+        }
+        let mut events = 0;
+        while events < sessions {
+            let count = |_, event: SessionEvent<'_>| {
+                events +=
+                    u64::from(matches!(event, SessionEvent::Opened(_) | SessionEvent::Answer(_)));
+            };
+            count_if(party == Some(Party::Client), || gateway.poll(now, count));
+            step(&mut nodes, now, party);
+            now = now.plus(TURN_NS);
+            assert!(now < Nanos(Nanos::SECOND), "the gateway is not served");
+        }
+    }
+}
+
+/// Three nodes of which node 0 leads, and the settings and the end of their client.
+fn cluster(
+    publishes: bool,
+    adjust: impl Fn(CoreSettings) -> CoreSettings,
+) -> (Vec<Node>, ClientSettings, End) {
+    let ends = usize::from(NODES) + 1;
+    let boxes = Rc::new(RefCell::new((0..ends).map(|_| Letters::default()).collect()));
+    let end = |own| End { own, boxes: Rc::clone(&boxes), batch: Letters::default() };
+    let node = |node| {
+        let settings = adjust(test_settings(GROUP, NodeId(node), (0..NODES).map(address)));
+        // Nothing waits for a disk, and one segment is enough.
+        let parts =
+            CoreParts::empty(settings, Numbering::new(publishes), end(node), Some(Memory::new()));
+        parts.bootstrap(NodeId(node), NodeId(0));
+        parts
+    };
+    let members = (0..NODES).map(address).collect();
+    ((0..NODES).map(node).collect(), ClientSettings::new(GROUP, members, 7), end(NODES))
+}
+
+/// Runs one duty cycle of each node.
+fn step(nodes: &mut [Node], now: Nanos, party: Option<Party>) {
+    for (number, node) in nodes.iter_mut().enumerate() {
+        // One follower counts: the other does the same.
+        let counts = match party {
+            Some(Party::Leader) => number == 0,
+            Some(Party::Follower) => number == 1,
+            Some(Party::Output | Party::Client) | None => false,
+        };
+        count_if(counts, || node.core.step(Now { at: now, time: Timestamp(now.0) }));
+        node.control.from_core.try_iter().for_each(drop);
     }
 }
 

@@ -17,7 +17,7 @@ use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use quorate::types::{Commit, GroupId, Leadership, NodeId, Position, SessionId, Term, Timestamp};
 use zerocopy::{FromZeros, IntoBytes};
 
-use crate::group::{COMMAND_BYTES, Group, Party};
+use crate::group::{COMMAND_BYTES, Group, Party, through_gateway};
 use crate::memory::{Memory, log};
 use crate::numbering::Numbering;
 use crate::{counted, transfers};
@@ -142,6 +142,12 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         what: "Its output thread, per message; about 140 belong to the benchmark's disk",
         times: 64_000,
         run: |times| Group::publishing().run(times, BATCH, Party::Output),
+    },
+    Operation {
+        name: "leader, gateway",
+        what: "Leader, per command of a gateway whose 500 sessions have one in flight each",
+        times: 5_000,
+        run: |times| through_gateway(times, 500, Party::Leader),
     },
 ];
 

@@ -469,7 +469,7 @@ catalogue! {
         "A location has modules with settings, but its edge runs an older release and starts them without."
         "Upgrade the edge.",
     1381 EDGE_MAY_NOT_READ_RUNS Warning
-        "The leader packs commands into runs, and a connected edge runs an older release. The oldest releases stop copying the log at the first run."
+        "The leader packs commands into runs, and a connected edge runs an older release. It stops copying the log at the first run that it cannot read."
         "Upgrade the edge.",
     1420 SPLIT_BRAIN Error
         "Two generations each have a leader and accept commands, because one side runs an older release or has other `[group]` settings. The node is not ready. Repeated every minute."

@@ -5,12 +5,16 @@ use core::net::SocketAddr;
 
 use zerocopy::FromZeros;
 
+use super::Clients;
 use crate::journal::SegmentMemory;
 use crate::replica::core::{Core, HelloBytes, Now};
 use crate::service::Service;
-use crate::stream::channel::table::{ChannelIndex, Unpacked, Via};
+use crate::stream::channel::table::{ChannelIndex, Offer, Unpacked, Via};
 use crate::stream::transport::datagram::DatagramHeader;
 use crate::stream::transport::network::{Destination, Network};
+
+/// The most gateways that wait for their turn in one duty cycle. Further ones are emptied at once.
+pub(super) const GATEWAYS_WAITING_MAX: usize = 64;
 
 /// Where a hello came from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -20,20 +24,71 @@ pub(in crate::replica) enum Origin {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Empties a gateway's channel. The channel's window bounds the work.
+    /// Notes that a gateway's channel has received a datagram. It is emptied later in this duty
+    /// cycle, so that the commands of several datagrams can share a frame.
     #[inline(never)]
-    pub(in crate::replica) fn serve_gateway(&mut self, now: Now, channel: ChannelIndex) {
-        while let Some(unpacked) = self.clients.channels.unpack(now.at, channel) {
-            match unpacked {
-                Unpacked::Hello(via, claimant, bytes) => {
-                    // The channel rejects replays, so only a credential's proof needs an invitation.
-                    let (from, hello) = (Origin::Gateway(via), HelloBytes::copy(claimant, bytes));
-                    if self.is_of_now(now, from, &DatagramHeader::new_zeroed(), &hello) {
-                        self.on_hello(now, from, &hello);
-                    }
+    pub(super) fn note_gateway(&mut self, now: Now, channel: ChannelIndex) {
+        if self.clients.gateways.contains(&channel) {
+            return;
+        }
+        if self.clients.gateways.len() < GATEWAYS_WAITING_MAX {
+            self.clients.gateways.push(channel);
+        } else {
+            self.serve_gateway(now, channel, false);
+        }
+    }
+
+    /// Empties the channels of the gateways that have not had their turn in this duty cycle. Their
+    /// hellos and keep-alives must not wait while the leader takes no commands.
+    #[inline(never)]
+    pub(super) fn empty_gateways(&mut self, now: Now) {
+        while let Some(channel) = self.clients.gateways.pop() {
+            self.serve_gateway(now, channel, false);
+        }
+    }
+
+    /// Empties a gateway's channel. The channel's window bounds the work.
+    ///
+    /// Each request moves to its session's channel. With `may_append`, a command goes straight to
+    /// the log instead, unless it would overtake requests that have moved. Returns how many did.
+    #[inline(never)]
+    pub(in crate::replica) fn serve_gateway(
+        &mut self,
+        now: Now,
+        channel: ChannelIndex,
+        may_append: bool,
+    ) -> usize {
+        let mut appended = 0;
+        loop {
+            let is_first = may_append && !self.clients.channels.last_ready_is_carried();
+            let allowance = if is_first { self.mixing_allowance(now) } else { None };
+            let Clients { channels, ingress, mixer, .. } = &mut self.clients;
+            let sessions = self.state.sessions_mut();
+            let unpacked = channels.unpack(now.at, channel, |index, request, payload| {
+                let ingress = &mut ingress[index.0 as usize];
+                let Some(allowance) = &allowance else { return Offer::Declined };
+                let applied = sessions.hear_command(ingress.session, now.at);
+                allowance.offer(mixer, applied, ingress, request, payload)
+            });
+            let hello = match unpacked {
+                None => return appended,
+                Some(Unpacked::Hello(via, claimant, bytes)) => {
+                    Some((Origin::Gateway(via), HelloBytes::copy(claimant, bytes)))
                 }
-                Unpacked::Heard(session) => self.state.sessions_mut().hear(session, now.at),
-                Unpacked::Nothing => {}
+                Some(Unpacked::Heard(session)) => {
+                    sessions.hear(session, now.at);
+                    None
+                }
+                Some(Unpacked::Nothing) => None,
+            };
+            if allowance.is_some() {
+                appended += self.append_mixed(now);
+            }
+            // The channel rejects replays, so only a credential's proof needs an invitation.
+            if let Some((from, hello)) = &hello
+                && self.is_of_now(now, *from, &DatagramHeader::new_zeroed(), hello)
+            {
+                self.on_hello(now, *from, hello);
             }
         }
     }

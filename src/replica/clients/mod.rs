@@ -35,7 +35,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use self::early::EarlyHellos;
 use self::forward::Forwarding;
-use self::gateway::Origin;
+use self::gateway::{GATEWAYS_WAITING_MAX, Origin};
 use self::holders::{Admission, Stalled};
 use self::identities::Caller;
 use self::identities::IdentityState;
@@ -52,6 +52,7 @@ use super::settings::CoreSettings;
 use crate::frame::Kind;
 use crate::frame::levels::{LEVEL_5, RUNS_LEVEL};
 use crate::frame::payload::SessionOpen;
+use crate::frame::run::mixed::Mixer;
 use crate::journal::SegmentMemory;
 use crate::journal::hot::HotLog;
 use crate::limits::{
@@ -132,6 +133,10 @@ pub(super) struct Clients {
     resent: Room,
     /// The run of commands that is being admitted. That can write replies, which have their own buffer.
     pub(super) run: Box<[u8]>,
+    /// The mixed run that is being admitted.
+    pub(super) mixer: Mixer,
+    /// The gateways whose channels have received datagrams in this duty cycle.
+    gateways: Vec<ChannelIndex>,
     /// Whether the commands of a run may share a frame.
     pub(super) pack_runs: bool,
     reply_run: Box<[u8; RUN_BYTES_MAX]>,
@@ -218,6 +223,9 @@ impl Clients {
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
             resent: Room::new(LANE_MESSAGE_BYTES_MAX),
             run: vec![0; RUN_BYTES_MAX].into(),
+            // The replication window must hold several frames.
+            mixer: Mixer::new(settings.window_bytes as usize / 4),
+            gateways: Vec::with_capacity(GATEWAYS_WAITING_MAX),
             pack_runs: true,
             reply_run: Box::new([0; RUN_BYTES_MAX]),
             expiry_at: Nanos(0),
@@ -239,6 +247,7 @@ impl Clients {
         self.hellos.clear();
         self.queries.clear();
         self.owing.clear();
+        self.gateways.clear();
     }
 
     #[inline]
@@ -482,6 +491,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             (!ingress.closing).then_some(ingress.appended.max(last))
         } else {
             let frames = self.log.frames(self.applied.0, self.clients.untracked_end);
+            let overlooks = self.planted(Mutant::OverlookMixedRuns);
+            let frames = frames.filter(|(_, header, _)| !(overlooks && header.is_mixed_run()));
             unapplied::last_command(frames, session, last)
         };
         let Some(mut appended) = appended else { return false };
@@ -583,7 +594,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     .sessions_mut()
                     .hear(self.clients.ingress[channel.0 as usize].session, now.at);
                 if self.clients.channels.is_gateway(channel) {
-                    self.serve_gateway(now, channel);
+                    self.note_gateway(now, channel);
                 }
             }
             Err(Some(channel)) => {
@@ -648,6 +659,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let transfer_target = matches!(&self.work, Work::Leader(leading) if leading.pauses());
         let work =
             if self.holds_intake(now) || transfer_target { 0 } else { self.take_requests(now) };
+        if !self.clients.gateways.is_empty() {
+            self.empty_gateways(now);
+        }
         if !self.clients.queries.is_empty() {
             self.answer_queries(now);
         }
@@ -665,6 +679,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// After the leadership has ended, answers every request with `NoQuorum`.
     #[cold]
     pub(super) fn reject_clients(&mut self, now: Now) -> usize {
+        self.empty_gateways(now);
         let mut work = self.notify_clients_of_no_quorum(now);
         while work < MESSAGES_MAX {
             let Some(channel) = self.clients.channels.next_ready() else { break };

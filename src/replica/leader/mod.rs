@@ -16,6 +16,7 @@ pub(super) mod cluster_stop;
 mod effects;
 mod event_pacer;
 mod intake;
+mod mixed;
 mod packed;
 mod paths;
 pub mod quorum;

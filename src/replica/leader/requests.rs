@@ -3,6 +3,7 @@
 //! A channel's consecutive commands form a burst. The session, the quorum and the space are checked once
 //! for the burst, the log publishes it with one store, and the channel's window moves once. A single
 //! command is a burst of one. Each gets a frame, unless the client has packed them: see `packed.rs`.
+//! Those of a gateway's sessions share frames too: see `mixed.rs`.
 //!
 //! # Invariants
 //!
@@ -67,6 +68,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return (!malformed || self.close_session(now, channel, CloseReason::Protocol))
                 .then_some(1);
         };
+        if !self.clients.channels.is_direct(channel)
+            && let Some(count) = self.take_through_gateway(now, channel)
+        {
+            return Some(count);
+        }
         if self.clients.ingress[channel.0 as usize].comparison.is_some()
             && self.compare_resent(now, channel, &request)
         {
@@ -88,8 +94,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             Request::Recall => self.take_recall(now, channel),
             Request::Gateway if self.clients.channels.make_gateway(channel) => {
-                self.serve_gateway(now, channel);
-                true
+                return Some(self.serve_gateway(now, channel, true).max(1));
             }
             Request::Gateway | Request::Unknown => {
                 self.close_session(now, channel, CloseReason::Protocol)

@@ -6,9 +6,10 @@ use super::{Faults, TestNetwork, World, address};
 use crate::client::{
     ClientState, CloseCause, Gateway, Outcome, Refusal, SessionEvent, SessionKey, SessionOptions,
 };
-use crate::frame::levels::LEVEL_4;
+use crate::frame::FrameHeader;
+use crate::frame::levels::{LEVEL_4, LEVEL_5};
 use crate::link::ControlToCore;
-use crate::types::Nanos;
+use crate::types::{Nanos, Position};
 
 struct Rig {
     world: World,
@@ -47,6 +48,70 @@ impl Rig {
         self.until(|rig| keys.iter().all(|key| rig.gateway.state(*key) == Some(ClientState::Open)));
         keys
     }
+
+    /// Sends one command in each session. Returns the replies to expect.
+    fn send_each(&mut self, keys: &[SessionKey], round: u8) -> Vec<(SessionKey, Vec<u8>)> {
+        let sent: Vec<_> = keys.iter().map(|key| (*key, vec![round; key.index() % 50])).collect();
+        for (key, command) in &sent {
+            self.gateway.send(*key, command).unwrap();
+        }
+        self.gateway.flush(self.world.now);
+        sent
+    }
+
+    /// The number of commands that a node's log has in mixed runs.
+    fn mixed_commands(&self, node: usize) -> u64 {
+        let frames = self.world.nodes[node].core.log.frames(Position(0), Position(u64::MAX));
+        let headers = frames.map(|(_, header, _)| header);
+        headers.filter(FrameHeader::is_mixed_run).map(|header| header.entries()).sum()
+    }
+}
+
+#[test]
+fn sessions_share_frames_only_at_level_5_and_with_packing() {
+    for (level, packs) in [(LEVEL_4, true), (LEVEL_5, false), (LEVEL_5, true)] {
+        let mut rig = Rig::new(world(level, Faults::default()));
+        rig.world.nodes[0].core.set_pack_runs(packs);
+        let keys = rig.open::<40>();
+        let sent = rig.send_each(&keys, 1);
+        rig.until(|rig| rig.replies.len() == 40 && rig.world.all_applied());
+        assert_eq!(rig.replies, sent);
+        rig.world.assert_equal_logs();
+        assert_eq!(rig.world.nodes[1].core.counters.commands_applied, 40);
+        let mixed = rig.mixed_commands(1);
+        assert!(if level == LEVEL_5 && packs { mixed > 30 } else { mixed == 0 }, "{mixed}");
+    }
+}
+
+#[test]
+fn commands_behind_a_run_of_one_session_keep_their_order_and_share_frames() {
+    let mut rig = Rig::new(world(LEVEL_5, Faults::default()));
+    let keys = rig.open::<40>();
+    let mut sent = vec![(keys[0], b"first".to_vec())];
+    rig.gateway.send(keys[0], b"first").unwrap();
+    sent.extend(rig.send_each(&keys, 1));
+    rig.until(|rig| rig.replies.len() == 41);
+    assert_eq!(rig.replies, sent);
+    assert!(rig.mixed_commands(0) > 30, "{}", rig.mixed_commands(0));
+}
+
+#[test]
+fn commands_of_mixed_runs_are_applied_once_after_loss_and_a_failover() {
+    let mut rig = Rig::new(world(LEVEL_5, LOSSY));
+    let (keys, mut sent) = (rig.open::<100>(), Vec::new());
+    for round in 0..3 {
+        sent.extend(rig.send_each(&keys, round));
+        rig.world.run(100, |_| false);
+    }
+    rig.world.wire.borrow_mut().flying.clear();
+    rig.world.led_by(1, 2);
+    rig.until(|rig| rig.replies.len() == sent.len() && rig.world.all_at(1));
+    rig.replies.sort_by_key(|(key, _)| *key);
+    sent.sort_by_key(|(key, _)| *key);
+    assert_eq!(rig.replies, sent);
+    assert_eq!(rig.world.nodes[1].core.state.service().seen().count, 300);
+    assert!(rig.mixed_commands(1) > 0);
+    rig.world.assert_equal_logs();
 }
 
 #[test]

@@ -76,6 +76,8 @@ impl World {
             run.is_run() && run.first_sequence() <= process.core.state().sequence()
         });
         self.coverage.hit("stopped-inside-run", is_inside.into());
+        let is_mixed = next.is_some_and(|(_, run, _)| run.is_mixed_run());
+        self.coverage.hit("mixed-run", is_mixed.into());
         self.checks.effects(node, self.now, process, &mut self.coverage)?;
         self.follow_output(node)?;
         self.check_cluster_time(node)?;

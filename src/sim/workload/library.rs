@@ -37,8 +37,9 @@ impl Plan {
             && client + 1 == self.clients
             && !self.upgrade
             && self.guest.is_none()
-            && Prng::new(self.seed ^ 0x4741_5445).below(4) == 0
-            && self.allows(&[Mutant::ForgetCarriedCommands])
+            && (self.mutant == Some(Mutant::OverlookMixedRuns)
+                || Prng::new(self.seed ^ 0x4741_5445).below(4) == 0)
+            && self.allows(&[Mutant::ForgetCarriedCommands, Mutant::OverlookMixedRuns])
     }
 }
 

@@ -26,6 +26,7 @@ pub const STATES: &[&str] = &[
     "stopped-inside-run",
     "panic-inside-run",
     "gateway-answered",
+    "mixed-run",
     "session-lost",
     "disk-failed",
     "disk-stall-told",

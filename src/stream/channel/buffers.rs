@@ -310,20 +310,33 @@ impl ChannelOutput {
     ) -> Position {
         let span = message_span(header.length.get()) as usize;
         if let Some(room) = self.chain.slice_mut(pool, self.written, span) {
-            if let Some(end) = room.last_chunk_mut() {
-                *end = [0; LANE_MESSAGE_ALIGNMENT];
-            }
-            let (front, mut rest) = room.split_at_mut(HEADER_BYTES);
-            front.copy_from_slice(header.as_bytes());
-            for part in parts {
-                let (here, after) = rest.split_at_mut(part.len());
-                here.copy_from_slice(part);
-                rest = after;
-            }
+            write_message(room, &header, parts);
         } else {
             self.write_across_chunks(pool, header, parts);
         }
         self.written = self.written.plus(span as u64);
+        self.written
+    }
+    /// As [`ChannelOutput::append`], for a message after its envelope, which is a bare header.
+    #[inline(always)]
+    pub(in crate::stream) fn append_enveloped(
+        &mut self,
+        pool: &mut Pool,
+        [envelope, header]: [AnswerHeader; 2],
+        parts: &[&[u8]],
+    ) -> Position {
+        let span = message_span(header.length.get());
+        let room = self.chain.slice_mut(pool, self.written, HEADER_BYTES + span as usize);
+        if let Some((front, room)) = room.map(|room| room.split_at_mut(HEADER_BYTES)) {
+            front.copy_from_slice(envelope.as_bytes());
+            write_message(room, &header, parts);
+            self.written = self.written.plus(HEADER_BYTES as u64 + span);
+        } else {
+            self.write_across_chunks(pool, envelope, &[]);
+            self.written = self.written.plus(HEADER_BYTES as u64);
+            self.write_across_chunks(pool, header, parts);
+            self.written = self.written.plus(span);
+        }
         self.written
     }
     #[inline(never)]
@@ -387,6 +400,21 @@ impl ChannelOutput {
         self.chain.clear(pool, start);
         pool.return_permit(self.channel);
         (self.acknowledged, self.written) = (start, start);
+    }
+}
+
+/// Fills `room`, which has exactly the message's span.
+#[inline(always)]
+fn write_message(room: &mut [u8], header: &AnswerHeader, parts: &[&[u8]]) {
+    if let Some(end) = room.last_chunk_mut() {
+        *end = [0; LANE_MESSAGE_ALIGNMENT];
+    }
+    let (front, mut rest) = room.split_at_mut(HEADER_BYTES);
+    front.copy_from_slice(header.as_bytes());
+    for part in parts {
+        let (here, after) = rest.split_at_mut(part.len());
+        here.copy_from_slice(part);
+        rest = after;
     }
 }
 

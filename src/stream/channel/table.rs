@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use zerocopy::FromBytes;
 
 use self::carried::Route;
-pub(crate) use self::carried::{Unpacked, Via};
+pub(crate) use self::carried::{Offer, Unpacked, Via};
 use super::buffers::{BadMessage, ChannelOutput, ChannelRefusal, Message, Messages};
 use super::deadlines::Deadlines;
 use super::endpoint::{ChannelEnd, ChannelError, EndSettings, Outgoing};

@@ -1,21 +1,27 @@
 //! The channels of sessions that a [gateway](crate::stream::channel::gateway) carries.
 //!
 //! Each such session has a channel of its own that sends no datagrams. Its requests are moved there
-//! on arrival, so one that must wait holds up no other session. Its answers go into the gateway's channel.
+//! in the duty cycle in which they arrive, unless the leader takes them at once. So one that must wait
+//! holds up no other session. Its answers go into the gateway's channel.
 
 use core::net::{Ipv4Addr, SocketAddr};
 
 use zerocopy::{FromZeros, IntoBytes};
 
-use super::{ChannelIndex, ChannelTable, OpenError, Opened};
+use super::{ChannelIndex, ChannelTable, NodeChannel, OpenError, Opened};
 use crate::limits::{
     LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
 };
+use crate::stream::channel::buffers::{ChannelOutput, Message};
 use crate::stream::channel::claimant::Claimant;
 use crate::stream::channel::gateway::{
     ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE, REQUEST_ENVELOPE, REQUEST_HELLO,
 };
-use crate::stream::channel::message::{AnswerHeader, RequestKind, message_length, message_span};
+use crate::stream::channel::lazy_buffer::Room;
+use crate::stream::channel::message::{
+    AnswerHeader, RequestHeader, RequestKind, message_length, message_span,
+};
+use crate::stream::channel::pool::Parts;
 use crate::stream::transport::datagram::{DatagramHeader, FLAG_FENCED};
 use crate::stream::{ChannelEnd, ChannelRefusal};
 use crate::types::{Nanos, Position, SessionId};
@@ -56,7 +62,25 @@ impl Route {
     }
 }
 
-/// A message that was taken from a gateway's channel.
+/// What became of a request that was offered straight from a gateway's channel.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Offer {
+    Taken,
+    /// It was taken, and the next one would not be.
+    TakenLast,
+    Declined,
+}
+
+/// What remains to be done with the last message that was read from a gateway's channel.
+enum Last {
+    Handled,
+    Hello(RequestHeader),
+    Request(ChannelIndex, RequestHeader),
+    /// Its MAC is wrong.
+    Forged(ChannelIndex),
+}
+
+/// The last message that was taken from a gateway's channel.
 pub(crate) enum Unpacked<'a> {
     Hello(Via, Claimant, &'a [u8]),
     /// A valid message of this session.
@@ -79,6 +103,18 @@ impl ChannelTable {
         matches!(self.channels[channel.0 as usize].route, Route::Gateway { .. })
     }
 
+    /// Whether a channel neither is a gateway's nor is carried by one.
+    #[inline(always)]
+    pub(crate) fn is_direct(&self, channel: ChannelIndex) -> bool {
+        matches!(self.channels[channel.0 as usize].route, Route::Direct)
+    }
+
+    /// Whether an envelope has been taken from a gateway's channel, but not yet its message.
+    pub(crate) fn has_open_envelope(&self, channel: ChannelIndex) -> bool {
+        matches!(self.channels[channel.0 as usize].route, Route::Gateway { envelope: Some(_) })
+    }
+
+    #[inline(always)]
     pub(crate) fn is_carried(&self, channel: ChannelIndex) -> bool {
         self.channels[channel.0 as usize].route.is_carried()
     }
@@ -105,63 +141,111 @@ impl ChannelTable {
         Ok(opened)
     }
 
-    /// Takes the next message from a gateway's channel. `None` if none is complete, or it is a
-    /// request of the gateway's own session.
-    pub(crate) fn unpack(&mut self, now: Nanos, gateway: ChannelIndex) -> Option<Unpacked<'_>> {
-        let channel = &mut self.channels[gateway.0 as usize];
-        let Route::Gateway { envelope } = &mut channel.route else { return None };
-        let (mut taken, mut found) = (0, None);
-        for message in channel.end.messages(&self.input_pool).take(2) {
+    /// Whether the channel that became ready last is a carried one.
+    #[inline]
+    pub(crate) fn last_ready_is_carried(&self) -> bool {
+        self.ready.back().is_some_and(|&number| self.is_carried(ChannelIndex(number)))
+    }
+
+    /// Takes messages from a gateway's channel, up to and including the first that `offer` does
+    /// not take. `offer` gets each valid request of a session that has no other request waiting.
+    /// Returns `None` if no message is complete, or the first is a request of the gateway's own
+    /// session.
+    #[inline]
+    pub(crate) fn unpack(
+        &mut self,
+        now: Nanos,
+        gateway: ChannelIndex,
+        mut offer: impl FnMut(ChannelIndex, &RequestHeader, Parts<'_>) -> Offer,
+    ) -> Option<Unpacked<'_>> {
+        let channel = &self.channels[gateway.0 as usize];
+        let Route::Gateway { mut envelope } = channel.route else { return None };
+        let (serial, messages) = (channel.serial, channel.end.messages(&self.input_pool));
+        let (mut taken, mut last) = (0, Last::Handled);
+        for message in messages {
             let header = message.request();
+            if envelope.is_none() && !matches!(header.kind, REQUEST_ENVELOPE | REQUEST_HELLO) {
+                break;
+            }
+            taken += message.span();
             if header.kind == REQUEST_ENVELOPE {
-                *envelope =
+                envelope =
                     Some((SessionId(header.client_sequence.get()), header.received_through.get()));
-                taken += message.span();
                 continue;
             }
-            if envelope.is_some() || header.kind == REQUEST_HELLO {
-                taken += message.span();
-                let bytes = self.in_transit.part(0..message.span() as usize);
-                bytes[..HEADER_BYTES].copy_from_slice(header.as_bytes());
-                message.payload.copy_to(&mut bytes[HEADER_BYTES..]);
-                found = Some((header, envelope.take()));
+            let Some((session, tag)) = envelope.take() else {
+                copy(&mut self.in_transit, message);
+                last = Last::Hello(header);
+                break;
+            };
+            let Some(index) = self.index.find(session.0).map(ChannelIndex) else { continue };
+            let NodeChannel { end, route, .. } = &mut self.channels[index.0 as usize];
+            let is_carried_here = matches!(*route, Route::Carried { via, .. }
+                if via.channel == gateway && via.serial == serial);
+            if !is_carried_here {
+                continue;
             }
+            if let Some(mac) = end.mac_mut() {
+                let payload = match message.payload.contiguous() {
+                    Some(payload) => payload,
+                    None => copy(&mut self.in_transit, message.clone()),
+                };
+                if !mac.verify_message(header.as_bytes(), payload, tag) {
+                    last = Last::Forged(index);
+                    break;
+                }
+            }
+            if !end.has_message() {
+                match offer(index, &header, message.payload.clone()) {
+                    Offer::Taken => continue,
+                    Offer::TakenLast => break,
+                    Offer::Declined => {}
+                }
+            }
+            copy(&mut self.in_transit, message);
+            last = Last::Request(index, header);
             break;
         }
         if taken == 0 {
-            self.attend(now, gateway);
+            self.after_consume(now, gateway);
             return None;
         }
+        let channel = &mut self.channels[gateway.0 as usize];
+        channel.route = Route::Gateway { envelope };
         channel.end.consume_burst(now, &mut self.input_pool, taken);
-        let Some((header, envelope)) = found else { return Some(Unpacked::Nothing) };
-        let payload = HEADER_BYTES..header.length.get() as usize;
-        let Some((session, tag)) = envelope else {
-            let via = Via { channel: gateway, serial: channel.serial, slot: header.reserved.get() };
-            let words = [header.client_sequence.get(), header.received_through.get()];
-            return Some(Unpacked::Hello(
-                via,
-                Claimant::from_words(words),
-                &self.in_transit[payload],
-            ));
-        };
-        let is_carried_here =
-            |index: &ChannelIndex| self.via(*index).is_some_and(|via| via.channel == gateway);
-        let Some(index) = self.find(session).filter(is_carried_here) else {
-            return Some(Unpacked::Nothing);
-        };
+        Some(match last {
+            Last::Handled => Unpacked::Nothing,
+            Last::Forged(index) => {
+                self.detach(index);
+                Unpacked::Nothing
+            }
+            Last::Request(index, header) => self.deliver(now, index, &header),
+            Last::Hello(header) => Unpacked::Hello(
+                Via { channel: gateway, serial, slot: header.reserved.get() },
+                Claimant::from_words([header.client_sequence.get(), header.received_through.get()]),
+                &self.in_transit[HEADER_BYTES..header.length.get() as usize],
+            ),
+        })
+    }
+
+    /// Moves the request in transit, which has this header, into its session's channel.
+    fn deliver(
+        &mut self,
+        now: Nanos,
+        index: ChannelIndex,
+        header: &RequestHeader,
+    ) -> Unpacked<'static> {
         let end = &mut self.channels[index.0 as usize].end;
         let bytes = &self.in_transit[..message_span(header.length.get()) as usize];
-        let accepted = end
-            .mac_mut()
-            .is_none_or(|mac| mac.verify_message(header.as_bytes(), &bytes[payload], tag))
-            && (header.kind() == Some(RequestKind::KeepAlive)
-                || end.feed(now, &mut self.input_pool, bytes).is_ok());
-        if !accepted {
+        let session = end.session();
+        if header.kind() != Some(RequestKind::KeepAlive)
+            && end.feed(now, &mut self.input_pool, bytes).is_err()
+        {
             self.detach(index);
-            return Some(Unpacked::Nothing);
+            return Unpacked::Nothing;
         }
         self.after_consume(now, index);
-        Some(Unpacked::Heard(session))
+        Unpacked::Heard(session)
     }
 
     /// Whether an answer of `bytes` must wait for acknowledgements.
@@ -170,10 +254,7 @@ impl ChannelTable {
         let channel = &self.channels[index.0 as usize];
         match channel.route {
             Route::Carried { via, answered } if self.is_live(via) => {
-                // A session has at most one answer beyond the first window, so all get their turn.
-                let output = &self.channels[via.channel.0 as usize].output;
-                output.lacks_room(0)
-                    || answered > output.acknowledged().plus(LANE_WINDOW_BYTES_DEFAULT)
+                must_wait(&self.channels[via.channel.0 as usize].output, answered)
             }
             _ => channel.output.lacks_room(bytes),
         }
@@ -192,25 +273,27 @@ impl ChannelTable {
         parts: &[&[u8]],
     ) -> Result<(), ChannelRefusal> {
         let Some(via) = self.via(channel) else { return Ok(()) };
-        if self.is_backlogged(channel, 0) {
+        let numbers = [channel.0 as usize, via.channel.0 as usize];
+        let [carried, gateway] =
+            self.channels.get_disjoint_mut(numbers).expect("no channel carries itself");
+        let Route::Carried { answered, .. } = &mut carried.route else { return Ok(()) };
+        if must_wait(&gateway.output, *answered) {
             return Err(ChannelRefusal::LaneFull);
         }
         let payload_bytes = parts.iter().map(|part| part.len()).sum();
         let length =
             message_length(payload_bytes).ok_or(ChannelRefusal::TooLong { payload_bytes })?;
         header.length.set(length);
-        let output = &mut self.channels[via.channel.0 as usize].output;
-        output.reserve(&mut self.output_pool, HEADER_BYTES as u64 + message_span(length))?;
-        let end = &mut self.channels[channel.0 as usize].end;
-        let tag = end.mac_mut().map_or(0, |mac| mac.sign_message(header.as_bytes(), parts));
-        let client_sequence = end.session().0.into();
-        self.append(
-            via,
-            AnswerHeader { client_sequence, ..notice(ANSWER_ENVELOPE, via, tag) },
-            &[],
-        );
-        let answered = self.append(via, header, parts);
-        self.channels[channel.0 as usize].route = Route::Carried { via, answered };
+        let pool = &mut self.output_pool;
+        gateway.output.reserve(pool, HEADER_BYTES as u64 + message_span(length))?;
+        let tag = carried.end.mac_mut().map_or(0, |mac| mac.sign_message(header.as_bytes(), parts));
+        let client_sequence = carried.end.session().0.into();
+        let envelope = AnswerHeader { client_sequence, ..notice(ANSWER_ENVELOPE, via, tag) };
+        *answered = gateway.output.append_enveloped(pool, [envelope, header], parts);
+        gateway.end.set_tail(*answered);
+        if !core::mem::replace(&mut gateway.dirty, true) {
+            self.dirty.push_back(via.channel.0);
+        }
         Ok(())
     }
 
@@ -243,22 +326,15 @@ impl ChannelTable {
         if channel.output.held() < HELD_BYTES_MAX
             && channel.output.reserve(&mut self.output_pool, span).is_ok()
         {
-            self.append(via, header, parts);
+            let tail = channel.output.append(&mut self.output_pool, header, parts);
+            channel.end.set_tail(tail);
+            if !core::mem::replace(&mut channel.dirty, true) {
+                self.dirty.push_back(via.channel.0);
+            }
         } else {
             channel.serial += 1;
             self.close_after_last_word(via.channel);
         }
-    }
-
-    #[inline(always)]
-    fn append(&mut self, via: Via, header: AnswerHeader, parts: &[&[u8]]) -> Position {
-        let channel = &mut self.channels[via.channel.0 as usize];
-        let tail = channel.output.append(&mut self.output_pool, header, parts);
-        channel.end.set_tail(tail);
-        if !core::mem::replace(&mut channel.dirty, true) {
-            self.dirty.push_back(via.channel.0);
-        }
-        tail
     }
 
     fn is_live(&self, via: Via) -> bool {
@@ -272,6 +348,22 @@ impl ChannelTable {
         };
         self.is_live(via).then_some(via)
     }
+}
+
+/// Whether the next answer of a session must wait, if its last one ends at `answered` in the
+/// gateway's `output`. A session has at most one answer beyond the first window, so all get their turn.
+#[inline(always)]
+fn must_wait(output: &ChannelOutput, answered: Position) -> bool {
+    output.lacks_room(0) || answered > output.acknowledged().plus(LANE_WINDOW_BYTES_DEFAULT)
+}
+
+/// Copies a request to the start of `room`. Returns the copy of its payload.
+fn copy<'a>(room: &'a mut Room, message: Message<'_>) -> &'a [u8] {
+    let (header, length) = (message.request(), message.payload.len());
+    let (front, payload) = room.part(0..message.span() as usize).split_at_mut(HEADER_BYTES);
+    front.copy_from_slice(header.as_bytes());
+    message.payload.copy_to(payload);
+    &payload[..length]
 }
 
 fn notice(outcome: u8, via: Via, sequence: u64) -> AnswerHeader {

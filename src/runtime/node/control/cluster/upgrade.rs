@@ -23,6 +23,8 @@ const ENABLES: &[&str] = &[
 ];
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
+const ENABLES_MIXED_RUNS: &str =
+    "packing of a gateway's sessions into one frame, which log readers before 0.1.3 cannot read";
 
 /// What this node knows of the upgrade.
 #[derive(Clone, Copy)]
@@ -67,6 +69,7 @@ impl View<'_> {
         let (leads, is_open) = (self.leads(), state != UpgradeState::Finalized);
         let packs_runs = self.words.packs_runs.load(Ordering::Relaxed) != 0;
         let enables = ENABLES.iter().chain((self.may_pack && !packs_runs).then_some(&ENABLES_RUNS));
+        let enables = enables.chain(self.may_pack.then_some(&ENABLES_MIXED_RUNS));
         let blockers = if is_open { self.blockers(state) } else { Vec::new() };
         UpgradeStatus {
             node: self.controller.members().own().0,

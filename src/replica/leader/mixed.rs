@@ -1,0 +1,141 @@
+//! Appends the single commands of gateways' sessions as [mixed runs](crate::frame::run::mixed).
+//!
+//! A command joins a run only if it is plainly the next one of its session. Every other request,
+//! such as a resent command or one that must be refused, is left to `requests.rs`.
+//!
+//! A command counts as appended once it has joined. So a run is appended before the function that
+//! began it does anything else, and that cannot fail: the log's room is checked first.
+
+use crate::frame::levels::MIXED_RUNS_LEVEL;
+use crate::frame::payload::CommandPrefix;
+use crate::frame::run::mixed::Mixer;
+use crate::journal::SegmentMemory;
+use crate::replica::clients::{Clients, Ingress};
+use crate::replica::core::{Core, Now, Work};
+use crate::service::Service;
+use crate::stream::channel::message::{RequestHeader, RequestKind};
+use crate::stream::channel::pool::Parts;
+use crate::stream::channel::table::{ChannelIndex, Offer};
+use crate::stream::transport::network::Network;
+use crate::types::ClientSequence;
+
+/// The limits on the commands of the next mixed run.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::replica) struct Allowance {
+    /// The most commands in the run; at least 1.
+    commands: u64,
+    /// The most unapplied commands of one session.
+    pipeline_depth: u64,
+    command_bytes_max: usize,
+}
+
+impl Allowance {
+    /// Adds a request of the channel with this `ingress` to the run, if it may join. `applied` is
+    /// the last applied command of its session, unless that is closed.
+    #[inline(always)]
+    pub(in crate::replica) fn offer(
+        &self,
+        mixer: &mut Mixer,
+        applied: Option<ClientSequence>,
+        ingress: &mut Ingress,
+        request: &RequestHeader,
+        payload: Parts<'_>,
+    ) -> Offer {
+        let Some(applied) = applied else { return Offer::Declined };
+        let (appended, bytes) = (ingress.appended.max(applied).0, payload.len());
+        let is_next = request.kind == RequestKind::Command as u8
+            && request.client_sequence.get() == appended + 1
+            && request.received_through.get() <= appended
+            && appended - applied.0 < self.pipeline_depth
+            && bytes <= self.command_bytes_max
+            && ingress.comparison.is_none()
+            && !ingress.closing;
+        if !is_next {
+            return Offer::Declined;
+        }
+        let prefix = CommandPrefix {
+            session: ingress.session.0.into(),
+            client_sequence: request.client_sequence,
+            received_through: request.received_through,
+        };
+        let Some(place) = mixer.push(&prefix, bytes) else { return Offer::Declined };
+        payload.copy_to(place);
+        ingress.answered.get_or_insert(ClientSequence(appended));
+        ingress.appended = request.client_sequence();
+        // The next command probably has the same size.
+        let has_room = (mixer.count() as u64) < self.commands && mixer.has_room(bytes);
+        if has_room { Offer::Taken } else { Offer::TakenLast }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// What a mixed run may hold now, or `None` if none may begin.
+    pub(in crate::replica) fn mixing_allowance(&self, now: Now) -> Option<Allowance> {
+        let commands = self.event_room();
+        let may_begin = self.clients.pack_runs
+            && self.state.feature_level() >= MIXED_RUNS_LEVEL
+            && commands > 0
+            && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at))
+            && self.log.room_for(self.clients.mixer.payload_bytes_max());
+        may_begin.then(|| Allowance {
+            commands,
+            pipeline_depth: self.pipeline_depth(),
+            command_bytes_max: self.settings.command_bytes_max,
+        })
+    }
+
+    /// Takes requests from the channel of a gateway, or of a session that one carries. Returns their
+    /// number, or `None` if the first one must be handled as on any other channel.
+    #[inline(never)]
+    pub(super) fn take_through_gateway(
+        &mut self,
+        now: Now,
+        channel: ChannelIndex,
+    ) -> Option<usize> {
+        if self.clients.channels.is_carried(channel) {
+            return self.take_carried(now, channel);
+        }
+        // After an envelope, the first message looks like a request of the gateway's own session.
+        let is_enveloped = self.clients.channels.has_open_envelope(channel);
+        is_enveloped.then(|| self.serve_gateway(now, channel, true).max(1))
+    }
+
+    /// Appends one run of the commands that wait in carried channels: in `first`, and then in the
+    /// ready ones in turn. Returns their number, or `None` if `first` has none that can join.
+    fn take_carried(&mut self, now: Now, first: ChannelIndex) -> Option<usize> {
+        let allowance = self.mixing_allowance(now)?;
+        let Clients { channels, ingress, mixer, .. } = &mut self.clients;
+        let mut next = Some(first);
+        while let Some(channel) = next {
+            let front = channels.messages(channel).next().filter(|_| channels.is_carried(channel));
+            let offer = front.map_or(Offer::Declined, |message| {
+                let (ingress, request) = (&mut ingress[channel.0 as usize], message.request());
+                let applied = self.state.sessions().info(ingress.session).map(|info| info.last);
+                allowance.offer(mixer, applied, ingress, &request, message.payload)
+            });
+            if offer == Offer::Declined {
+                if mixer.count() == 0 {
+                    return None;
+                }
+                channels.put_back(channel);
+                break;
+            }
+            channels.consume(now.at, channel);
+            next = if offer == Offer::Taken { channels.next_ready() } else { None };
+        }
+        Some(self.append_mixed(now))
+    }
+
+    /// Appends the commands that have joined the run. Returns their number.
+    pub(in crate::replica) fn append_mixed(&mut self, now: Now) -> usize {
+        let (before, time) = (self.log.tail(), self.cluster_time(now));
+        let Some((further, payload)) = self.clients.mixer.finish() else { return 0 };
+        self.log
+            .append_burst(self.fence.term, time, payload.len(), |frames| {
+                frames.push_mixed(further, payload);
+            })
+            .expect("the log had room for the longest run");
+        self.frames_joined(before, now);
+        usize::from(further) + 1
+    }
+}
