@@ -47,13 +47,10 @@ pub(in crate::io) fn is_in_memory(file: &File) -> bool {
     magic(file) == Some(libc::TMPFS_MAGIC.into())
 }
 
-pub(in crate::io) fn is_ext4_or_xfs(file: &File) -> bool {
-    [Some(libc::EXT4_SUPER_MAGIC.into()), Some(XFS_MAGIC)].contains(&magic(file))
-}
-
 /// Whether the file system is known to reuse a file's blocks. Snapshots prevent that on btrfs and ZFS.
 pub(in crate::io) fn overwrites_in_place(file: &File) -> bool {
-    is_ext4_or_xfs(file) || is_in_memory(file)
+    [Some(libc::EXT4_SUPER_MAGIC.into()), Some(XFS_MAGIC)].contains(&magic(file))
+        || is_in_memory(file)
 }
 
 /// Whether the file is on btrfs and has copy-on-write enabled.

@@ -7,7 +7,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::direct::{Direct, SharedRing};
 use super::file_system::{free_inodes, is_in_memory, overwrite_in_place};
 use super::host_files::is_host_file;
 use super::ownership::Owner;
@@ -33,7 +32,6 @@ const RESERVE_BYTES: u64 = background::PIECE_BYTES as u64;
 pub struct FileDisk {
     directory: PathBuf,
     owner: Owner,
-    ring: SharedRing,
     _lock: Arc<Held>,
 }
 
@@ -122,12 +120,7 @@ impl FileDisk {
             lock.set_len(0).map_err(host(&path))?;
             lock.write_all(format!("{}\n", std::process::id()).as_bytes()).map_err(host(&path))?;
         }
-        Ok(Self {
-            directory: directory.to_owned(),
-            owner,
-            ring: SharedRing::default(),
-            _lock: Arc::new(Held(lock)),
-        })
+        Ok(Self { directory: directory.to_owned(), owner, _lock: Arc::new(Held(lock)) })
     }
 
     /// The free space of its file system, in bytes.
@@ -161,7 +154,7 @@ impl Disk for FileDisk {
         if parse_segment_name(name).is_none() {
             return options.open(path).map(DiskFile::of);
         }
-        Ok(DiskFile { file: open_pinned(&options, &path)?, direct: Some(Direct::new(&self.ring)) })
+        open_pinned(&options, &path).map(DiskFile::of)
     }
 
     fn create(&self, name: &str) -> io::Result<DiskFile> {
@@ -265,14 +258,12 @@ fn list_folder(path: &Path, folder: &str, names: &mut Vec<String>) -> io::Result
 #[derive(Debug)]
 pub struct DiskFile {
     file: File,
-    /// Only for a segment that was opened by its node.
-    direct: Option<Direct>,
 }
 
 impl DiskFile {
-    /// Wraps a file that is already open, without direct I/O.
+    /// Wraps a file that is already open.
     pub(in crate::io) fn of(file: File) -> Self {
-        Self { file, direct: None }
+        Self { file }
     }
 }
 
@@ -296,15 +287,10 @@ impl DurableFile for DiskFile {
         let mut done = 0;
         while done < bytes.len() {
             let length = background::piece(bytes.len() - done);
-            let _paused = self.direct.as_ref().map(Direct::pause);
             self.file.write_all_at(&bytes[done..done + length], offset + done as u64)?;
             done += length;
         }
         Ok(())
-    }
-
-    fn write_together(&mut self, writes: &[(&[u8], u64)]) -> io::Result<()> {
-        self.direct.as_mut().ok_or(ErrorKind::Unsupported)?.write(&self.file, writes)
     }
 
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {

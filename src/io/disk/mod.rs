@@ -2,7 +2,6 @@
 
 pub mod archive;
 pub mod backup_folder;
-mod direct;
 pub(super) mod file_system;
 pub mod files;
 pub(crate) mod host_files;

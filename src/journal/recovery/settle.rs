@@ -111,7 +111,7 @@ impl<D: Disk, M: SegmentMemory, V> Settling<'_, D, M, V> {
     fn erase_stale(&self, name: &str) -> std::io::Result<()> {
         let (base, tail) = (self.last_base(), self.scan.tail.position);
         let mut file = self.disk.open(name)?;
-        // A direct write can outlive its process. The kernel waits for it before it reserves space.
+        // A direct write of release 0.1.2 can outlive its process. The kernel waits for it before it reserves space.
         file.reserve(file_offset(base, base));
         let end = base.plus(self.settings.segment_bytes);
         let rest = Remainder::of(&FileBytes { base, file: &file }, tail..end, tail);

@@ -317,16 +317,6 @@ impl DurableFile for MemoryFile {
         Ok(())
     }
 
-    fn write_together(&mut self, writes: &[(&[u8], u64)]) -> io::Result<()> {
-        // Last first, because the caller must not rely on their order.
-        writes.iter().rev().try_for_each(|&(bytes, offset)| {
-            if !(bytes.len() | offset as usize).is_multiple_of(SECTOR_BYTES) {
-                return Err(ErrorKind::InvalidInput.into());
-            }
-            self.write_at(bytes, offset)
-        })
-    }
-
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
         let mut world = self.world()?;
         let wanted = offset..offset + bytes.len() as u64;

@@ -109,14 +109,14 @@ pub trait DurableFile {
     /// # Errors
     /// Any I/O error.
     fn write_at(&mut self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Performs a few writes of whole 512-byte sectors concurrently, each given as bytes and offset.
-    /// They need not be durable before [`sync`](Self::sync). An empty list only tests for support.
+    /// Performs several writes, each given as bytes and offset. A node does not call this; it remains
+    /// for programs that were written for 0.1.2.
     ///
     /// # Errors
-    /// `Unsupported`, the default, makes the node repeat these writes with
-    /// [`write_at`](Self::write_at), and use that from then on. Any other error is a failed write.
-    fn write_together(&mut self, _writes: &[(&[u8], u64)]) -> io::Result<()> {
-        Err(io::Error::new(io::ErrorKind::Unsupported, "the storage does not support it"))
+    /// Any I/O error.
+    #[doc(hidden)]
+    fn write_together(&mut self, writes: &[(&[u8], u64)]) -> io::Result<()> {
+        writes.iter().try_for_each(|&(bytes, offset)| self.write_at(bytes, offset))
     }
     /// Reads until `bytes` is full or the file ends, and returns the number of bytes read.
     ///

@@ -279,28 +279,6 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         self.settings.group_delay_ns = group_delay_ns;
     }
 
-    /// Controls and reports whether small batches are submitted together with their seals.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn joint_writes(&mut self) -> &mut append::JointWrites {
-        &mut self.appender.joint
-    }
-
-    /// Finds out now, instead of under load, whether the storage refuses joint writes.
-    /// A failure of the disk itself is final, as in a batch.
-    #[cfg(feature = "io")]
-    pub(crate) fn probe_joint_writes(&mut self) {
-        let base = seal_base(self.durable.position, self.log_start, self.settings.segment_bytes);
-        // The first batch reports a file that cannot be opened.
-        let Ok(mut file) = self.disk.open(&segment_name(base)) else { return };
-        match file.write_together(&[]) {
-            Ok(()) => {}
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                self.appender.joint.refusal = Some(error);
-            }
-            Err(error) => self.fail(failed("reading", base)(error)),
-        }
-    }
-
     /// Makes the next step write and sync a seal even if the log is idle, to show that the disk works.
     #[cfg(feature = "io")]
     pub(crate) fn probe_disk(&mut self) {
@@ -469,7 +447,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
 
     fn write(&mut self, batch: &Batch) -> Result<(), SyncFailure> {
         let seal = self.next_seal(self.durable, batch.end);
-        let (mut entered, mut sealed) = (batch.entered.iter(), false);
+        let mut entered = batch.entered.iter();
         for &(base, from, to) in &batch.pieces {
             let view = view_of(&self.views, base).expect("gathered from it");
             let bytes = view.bytes(from.since(base), to.since(from) as usize);
@@ -481,20 +459,11 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
                 write_header(file, header).map_err(failed("writing the header of", base))?;
             }
             let fills = batch.end.position >= base.plus(self.settings.segment_bytes);
-            if from > base && !fills {
-                let sector = (&seal.encode(self.settings.group)[..], seal.offset() as u64);
-                let joint = self.appender.write_jointly(file, from, bytes, sector);
-                sealed = joint.map_err(failed("writing", base))?;
-            }
-            if !sealed {
-                self.appender.write(file, from, bytes, fills).map_err(failed("writing", base))?;
-            }
+            self.appender.write(file, from, bytes, fills).map_err(failed("writing", base))?;
             let is_awaited = self.shared.words().waits_for_disk();
             self.zero_ahead.follow(file, from..to, is_awaited).map_err(failed("zeroing", base))?;
         }
-        if !sealed {
-            self.write_seal(&seal)?;
-        }
+        self.write_seal(&seal)?;
         let first = batch.pieces.first().map_or(batch.end.position, |&(base, ..)| base);
         for (base, file) in self.files.iter_mut().filter(|(base, _)| *base >= first) {
             file.sync().map_err(failed("syncing", *base))?;
@@ -509,7 +478,6 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
             return Ok(0);
         }
         self.settle_at = None;
-        self.appender.interrupt();
         let seal = self.next_seal(self.durable, self.durable);
         let base = self.write_seal(&seal)?;
         let file = open(&self.disk, &mut self.files, base)?;
@@ -594,7 +562,6 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
         };
         // The truncation opens the files itself, and a file must never have two descriptors.
         self.files.clear();
-        self.appender.interrupt();
         match truncate::execute(&self.disk, &self.node_state, &self.views, &request) {
             Ok(()) => {}
             Err(TruncationFailure::Wait) => return Ok(self.postpone(&pending, now)),

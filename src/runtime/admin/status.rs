@@ -370,11 +370,11 @@ objects! {
         segments_blocked: bool,
         /// Segment files that were reused.
         recycled_segments: u64,
-        /// `io_uring` or `pwrite`.
+        /// How the log is written: always `pwrite`.
         write_mode: String,
         /// Why the node uses `pwrite`.
         write_mode_reason: Option<String>,
-        /// Batches that were written with `io_uring`.
+        /// Always 0.
         io_uring_batches: u64,
         /// The free inodes of the file system, if it has a fixed number.
         free_inodes: Option<u64>,

@@ -277,7 +277,6 @@ impl Reader<'_> {
             sync: SyncSettings {
                 group_delay_ns: self.number("sync.group_delay_us") * Nanos::MICROSECOND,
                 batch_bytes_max: self.number("sync.batch_bytes_max"),
-                io_uring: self.flag("sync.io_uring"),
             },
             catch_up: CatchUpSettings {
                 bytes_per_second: self.number("catch_up.bytes_per_second"),

@@ -518,7 +518,7 @@ pub const KEYS: &[Key] = &[
         "sync.io_uring",
         ValueKind::Flag,
         Default::Flag(true),
-        "Write small batches with io_uring and O_DIRECT where the host allows it. Turn this off if a system call filter kills the process instead of returning an error.",
+        "Has no effect, because a node does not use io_uring. It is accepted so that older configuration files load.",
     ),
     key(
         "catch_up.bytes_per_second",

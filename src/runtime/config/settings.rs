@@ -233,8 +233,6 @@ pub struct SyncSettings {
     pub group_delay_ns: u64,
     /// The maximum amount of log per sync.
     pub batch_bytes_max: u64,
-    /// Whether small batches may be written with `io_uring`.
-    pub(crate) io_uring: bool,
 }
 
 /// The `[catch_up]` section.

@@ -560,10 +560,9 @@ impl Machine {
         };
         let started_at = self.clock.choice_time(boot_time);
         let settings = NodeSettings { started_at, ..self.settings(plan, seed) };
-        let Parts { core, mut syncer, allocator, control } =
+        let Parts { core, syncer, allocator, control } =
             Parts::new(&settings, log, replayed, self.network(plan), connections);
         let (controller, control_link) = control.start(boot_time, self.start_modes(plan));
-        syncer.joint_writes().wanted = self.node.is_multiple_of(2);
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
         Ok(Process {

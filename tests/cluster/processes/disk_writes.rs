@@ -1,4 +1,4 @@
-//! Recycled segment files and `io_uring` writes on real nodes.
+//! Recycled segment files and the write mode on real nodes.
 
 use std::fs::{self, File};
 use std::io::Read;
@@ -12,7 +12,6 @@ use quorate::types::Position;
 use serde_json::Value;
 
 use crate::group::{Caller, Group, PATIENCE, SMALL, err, numbered, out};
-use crate::programs::installed;
 
 const SEGMENT: u64 = 131_072;
 const RETENTION: &[&str] =
@@ -20,15 +19,6 @@ const RETENTION: &[&str] =
 
 fn disk(group: &Group) -> Value {
     group.status(0).expect("it runs")["disk"].clone()
-}
-
-/// The disk's status, once the sync thread has chosen its mode.
-fn probed(group: &mut Group) -> Value {
-    group.wait_until("the write mode is known", |statuses| {
-        let disk = &statuses[0]["disk"];
-        disk["write_mode"] == "io_uring" || disk["write_mode_reason"].is_string()
-    });
-    disk(group)
 }
 
 /// Sends commands one at a time until the disk's status is as wanted.
@@ -49,18 +39,6 @@ fn verify(path: &Path) {
     let output =
         Command::new(env!("CARGO_BIN_EXE_quorate-log")).arg("verify").arg(path).output().unwrap();
     assert!(output.status.success(), "{}{}", out(&output), err(&output));
-}
-
-/// A stopped node, if this host lets it use `io_uring`.
-fn with_io_uring() -> Option<Group> {
-    let mut group = Group::start(1, "echo", SMALL);
-    let disk = probed(&mut group);
-    group.stop_all();
-    if disk["write_mode"] != "io_uring" {
-        eprintln!("SKIPPED: {}", disk["write_mode_reason"]);
-        return None;
-    }
-    Some(group)
 }
 
 #[test]
@@ -105,39 +83,14 @@ fn recycling_is_invisible_to_readers_links_backups_and_restarts() {
     assert!(!linked.exists() && [read, fs::read(link).unwrap()] == before);
 }
 
+/// The key and its status keys were released, so they stay, and must tell the truth.
 #[test]
 fn setting_sync_io_uring() {
-    let Some(mut group) = with_io_uring() else { return };
+    let mut group = Group::found(1, "echo", &[SMALL, &["sync.io_uring=true"]].concat());
     group.start_and_elect();
     let mut caller = group.client("one");
-    call_until(&group, &mut caller, |disk| disk["io_uring_batches"].as_u64() > Some(0));
-    group.stop_all();
-    verify(group.data(0));
-    group.start_node_with(0, &["sync.io_uring=false"]);
-    assert_eq!(probed(&mut group)["write_mode_reason"], "sync.io_uring is off");
     call_until(&group, &mut caller, |_| true);
-    assert_eq!(disk(&group)["io_uring_batches"], 0);
-}
-
-#[test]
-fn node_falls_back_when_io_uring_is_refused_at_start_or_under_load() {
-    let traces = || Command::new("strace").args(["-o", "/dev/null", "true"]).status().unwrap();
-    if !installed("strace") || !traces().success() {
-        return eprintln!("SKIPPED: cannot trace a process");
-    }
-    let Some(mut group) = with_io_uring() else { return };
-    for (call, fault) in [("io_uring_setup", "EPERM"), ("io_uring_enter", "ENOMEM:when=3+")] {
-        let mut strace = Command::new("strace");
-        strace.args(["-Df", "--seccomp-bpf", "-o", "/dev/null"]);
-        strace.args([format!("--trace={call}"), format!("--inject={call}:error={fault}")]);
-        strace.arg(env!("CARGO_BIN_EXE_quorate"));
-        group.start_node_as(0, strace, &[]);
-        probed(&mut group);
-        let mut caller = group.client(call);
-        call_until(&group, &mut caller, |disk| disk["write_mode"] == "pwrite");
-        assert!(disk(&group)["write_mode_reason"].as_str().unwrap().starts_with(call));
-        caller.assert_all_applied();
-        group.stop_all();
-        verify(group.data(0));
-    }
+    let disk = disk(&group);
+    assert!(disk["write_mode"] == "pwrite" && disk["io_uring_batches"] == 0, "{disk}");
+    assert!(disk["write_mode_reason"].is_string(), "{disk}");
 }

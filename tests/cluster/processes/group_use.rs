@@ -236,10 +236,7 @@ fn send_without_a_group_says_so() {
 fn cpu_ns(group: &Group, node: usize) -> u64 {
     let tasks = format!("/proc/{}/task", group.process(node));
     let ran = |task: fs::DirEntry| -> Option<u64> {
-        let read = |name| fs::read_to_string(task.path().join(name)).ok();
-        // The kernel's io_uring workers come and go, and would take their time with them.
-        read("comm").filter(|name| !name.starts_with("iou-"))?;
-        read("schedstat").unwrap().split(' ').next()?.parse().ok()
+        fs::read_to_string(task.path().join("schedstat")).ok()?.split(' ').next()?.parse().ok()
     };
     fs::read_dir(tasks).unwrap().flatten().filter_map(ran).sum()
 }

@@ -67,7 +67,6 @@ fn life_cycle(rig: &mut Rig) -> Option<()> {
         rig.step_sync();
         (!rig.disk.has_stopped()).then_some(())
     };
-    rig.node().syncer.joint_writes().wanted = true;
     recycle(rig);
     append(rig, &[7000; 10])?;
     (0..20).try_for_each(|batch| append(rig, &[30 * batch]))?;
@@ -109,11 +108,11 @@ fn at_every_step(
         rig.node().allocator.mutants = mutants;
         rig.disk.stop_after(step);
         let finished = life_cycle(&mut rig).is_some();
-        let used = (rig.node().allocator.recycled, rig.node().syncer.joint_writes().batches);
+        let recycled = rig.node().allocator.recycled;
         restart(&mut rig, step)?;
         assert_no_stale_bytes(&mut rig);
         if finished {
-            assert_eq!(used, (2, 5));
+            assert_eq!(recycled, 2);
             return Ok(());
         }
         step += 1;

@@ -1,15 +1,10 @@
 //! What the sync and segment allocator threads report for the status.
 
-use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::atomic::AtomicU64;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Debug, Default)]
 pub(crate) struct DiskActivity {
-    /// Whether `io_uring` is enabled and works.
-    pub(crate) io_uring: AtomicBool,
-    /// Why it is not used.
-    pub(crate) fallback: OnceLock<String>,
-    pub(crate) io_uring_batches: AtomicU64,
     pub(crate) recycled_segments: AtomicU64,
     /// The number of the newest request for a trial write, and of the newest that a sync has answered.
     pub(crate) probes_asked: AtomicU64,

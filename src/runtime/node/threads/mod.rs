@@ -200,8 +200,6 @@ pub(crate) struct SyncThread {
     /// The time to write and sync each batch.
     pub(super) durations: Arc<Histogram>,
     pub(super) activity: Arc<DiskActivity>,
-    /// The setting `sync.io_uring`.
-    io_uring: bool,
 }
 
 impl SyncThread {
@@ -228,7 +226,6 @@ impl SyncThread {
             group_delay_ns: settings.sync.group_delay_ns,
             durations: Arc::default(),
             activity: Arc::clone(&common.disk),
-            io_uring: settings.sync.io_uring,
         }
     }
 
@@ -245,31 +242,14 @@ impl SyncThread {
         }
     }
 
-    fn share_write_mode(&mut self) {
-        let (joint, activity) = (self.syncer.joint_writes(), &self.activity);
-        if let Some(refusal) = &joint.refusal {
-            activity.fallback.get_or_init(|| refusal.to_string());
-        }
-        activity.io_uring.store(joint.refusal.is_none(), Ordering::Relaxed);
-        activity.io_uring_batches.store(joint.batches, Ordering::Relaxed);
-    }
-
     /// Runs until the node ends. A write or sync error is sent to `failures`.
     pub(crate) fn run(mut self, failures: &Sender<String>) {
         let mut cycles = Cycles::new(ThreadOf::Sync);
-        if self.io_uring {
-            self.syncer.probe_joint_writes();
-        } else {
-            self.syncer.joint_writes().refusal =
-                Some(std::io::Error::other("sync.io_uring is off"));
-        }
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
             let on = self.shared.words().durability_level();
             let delay_ns = group_delay(self.shared.words(), self.group_delay_ns);
             self.syncer.set_group_delay_ns(delay_ns);
-            self.syncer.joint_writes().wanted = on == Some(DurabilityLevel::Disk);
-            self.share_write_mode();
             background::enter_if(sync_gives_way(self.shared.words()));
             let syncs = self.shared.words().syncs.load(Ordering::Relaxed);
             let probes = self.activity.probes_asked.load(Ordering::Relaxed);

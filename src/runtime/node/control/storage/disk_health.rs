@@ -25,9 +25,9 @@ pub(crate) fn status(
         allocation_error: allocation.error.clone().filter(|_| blocked),
         probed: activity.probes_done.load(Relaxed),
         recycled_segments: activity.recycled_segments.load(Relaxed),
-        write_mode: if activity.io_uring.load(Relaxed) { "io_uring" } else { "pwrite" }.to_owned(),
-        write_mode_reason: activity.fallback.get().cloned(),
-        io_uring_batches: activity.io_uring_batches.load(Relaxed),
+        write_mode: "pwrite".to_owned(),
+        write_mode_reason: Some("this release does not use io_uring".to_owned()),
+        io_uring_batches: 0,
     }
 }
 
