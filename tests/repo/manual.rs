@@ -43,11 +43,14 @@ fn missing_files_missing_anchors_and_orphans_are_found() {
 fn every_alert_links_to_its_runbook() {
     let read = |path| fs::read_to_string(root().join(path)).unwrap();
     let (rules, page) = (read("tools/deploy/alerts.yml"), read(RUNBOOKS));
+    let index = page.split("\n### ").next().unwrap();
     let mut alerts = BTreeSet::new();
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
         let link = format!("runbook: \"{RUNBOOKS}#{}\"", name.to_lowercase());
         assert!(rule.contains(&link), "{name} lacks the annotation {link}");
+        let entry = format!("](#{})", name.to_lowercase());
+        assert!(index.contains(&entry), "the table at the top of {RUNBOOKS} lacks {name}");
         alerts.insert(name);
     }
     let sections: BTreeSet<_> =
