@@ -57,8 +57,8 @@ pub(crate) struct Target {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log repair group/node-0
-  quorate-log repair group/node-0 --apply --json")]
+  quorate-log repair cluster/node-0
+  quorate-log repair cluster/node-0 --apply --json")]
 pub(crate) struct Repair {
     #[command(flatten)]
     target: Target,
@@ -70,8 +70,8 @@ pub(crate) struct Repair {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log index rebuild group/node-0
-  quorate-log index rebuild group/node-0 --apply --json")]
+  quorate-log index rebuild cluster/node-0
+  quorate-log index rebuild cluster/node-0 --apply --json")]
 pub(crate) struct Index {
     /// Action to perform
     action: IndexAction,
@@ -92,8 +92,8 @@ enum IndexAction {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log truncate group/node-0 --after 100 --below-commit
-  quorate-log truncate group/node-1 --after 100 --below-commit --apply --json")]
+  quorate-log truncate cluster/node-0 --after 100 --below-commit
+  quorate-log truncate cluster/node-1 --after 100 --below-commit --apply --json")]
 pub(crate) struct Truncate {
     #[command(flatten)]
     target: Target,

@@ -19,8 +19,8 @@ use quorate::text::escape;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log counters group/node-0
-  quorate-log counters group/node-0 --json")]
+  quorate-log counters cluster/node-0
+  quorate-log counters cluster/node-0 --json")]
 pub(crate) struct Args {
     /// Data directory, or a directory with a copy of `shared.words`
     #[arg(default_value = ".")]

@@ -37,9 +37,9 @@ use crate::walk::{damage, newer, start_at, walk};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log diff group/node-0 group/node-1
-  quorate-log diff group/node-0 group/node-1 --uncommitted --json
-  quorate-log diff group/node-0 --node 1")]
+  quorate-log diff cluster/node-0 cluster/node-1
+  quorate-log diff cluster/node-0 cluster/node-1 --uncommitted --json
+  quorate-log diff cluster/node-0 --node 1")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -26,8 +26,8 @@ use crate::walk::{End, Why};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log dump group/node-0 --kind command -n 20 --service book
-  quorate-log dump group/node-0 --since '2 hours ago' --cursor-file seen --json")]
+  quorate-log dump cluster/node-0 --kind command -n 20 --service book
+  quorate-log dump cluster/node-0 --since '2 hours ago' --cursor-file seen --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

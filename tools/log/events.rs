@@ -36,8 +36,8 @@ const CODE_COLOUR: &str = "33";
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log events group/node-0 --since '2 hours ago'
-  quorate-log events group/node-0 --code Q-1010,Q-1014 -r -n 5")]
+  quorate-log events cluster/node-0 --since '2 hours ago'
+  quorate-log events cluster/node-0 --code Q-1010,Q-1014 -r -n 5")]
 pub(crate) struct Args {
     /// Data directory
     path: PathBuf,

@@ -30,8 +30,8 @@ pub(crate) const EXPORT_VERSION: u64 = 1;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log export group/node-0 --format jsonl > log.jsonl
-  quorate-log export group/node-0 --format csv --kind command -n 100")]
+  quorate-log export cluster/node-0 --format jsonl > log.jsonl
+  quorate-log export cluster/node-0 --format csv --kind command -n 100")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

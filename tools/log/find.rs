@@ -22,8 +22,8 @@ use crate::render::{head, print_record};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log find group/node-0 --time 2026-11-22T09:00:00.004Z
-  quorate-log find group/node-0 --sequence 5 --json")]
+  quorate-log find cluster/node-0 --time 2026-11-22T09:00:00.004Z
+  quorate-log find cluster/node-0 --sequence 5 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -30,8 +30,8 @@ use crate::walk::{Step, walk};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log gaps group/node-0
-  quorate-log gaps group/node-0 --over 100ms --json")]
+  quorate-log gaps cluster/node-0
+  quorate-log gaps cluster/node-0 --over 100ms --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

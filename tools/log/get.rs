@@ -27,8 +27,8 @@ use crate::walk::damage;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log get group/node-0 5
-  quorate-log get group/node-0 --position 0 --json")]
+  quorate-log get cluster/node-0 5
+  quorate-log get cluster/node-0 --position 0 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -37,8 +37,8 @@ use crate::walk::{End, Step};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log grep group/node-0 '(?i)command 7' -n 5
-  quorate-log grep group/node-0 'buy .* @ 585' --service book --since '1 day ago' --count")]
+  quorate-log grep cluster/node-0 '(?i)command 7' -n 5
+  quorate-log grep cluster/node-0 'buy .* @ 585' --service book --since '1 day ago' --count")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -23,8 +23,8 @@ use crate::walk::{Step, start_at, walk};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log hash group/node-0
-  quorate-log hash group/node-0 --every 5 --json")]
+  quorate-log hash cluster/node-0
+  quorate-log hash cluster/node-0 --every 5 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -42,8 +42,8 @@ const LINE_BYTES_MAX: usize = 8 * FRAME_BYTES_MAX;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log export group/node-0 | quorate-log import - copy-of-log
-  quorate-log export group/node-1 > log.jsonl; quorate-log import log.jsonl rebuilt --json")]
+  quorate-log export cluster/node-0 | quorate-log import - copy-of-log
+  quorate-log export cluster/node-1 > log.jsonl; quorate-log import log.jsonl rebuilt --json")]
 pub(crate) struct Args {
     /// Read the export from this file; - is standard input
     file: PathBuf,

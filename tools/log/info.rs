@@ -26,8 +26,8 @@ use crate::walk::{End, lowest, start_at, walk};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log info group/node-0
-  quorate-log info group/node-0 --json")]
+  quorate-log info cluster/node-0
+  quorate-log info cluster/node-0 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

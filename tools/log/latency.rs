@@ -33,8 +33,8 @@ const TICKS_PER_HALF: u32 = 5;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log latency group/node-0
-  quorate-log latency group/node-0 --session 2 --hgrm replied")]
+  quorate-log latency cluster/node-0
+  quorate-log latency cluster/node-0 --session 2 --hgrm replied")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

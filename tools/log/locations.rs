@@ -33,8 +33,8 @@ use crate::walk::{Step, walk};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log locations group/node-0
-  quorate-log locations group/node-0 --time '5 minutes ago' --json")]
+  quorate-log locations cluster/node-0
+  quorate-log locations cluster/node-0 --time '5 minutes ago' --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

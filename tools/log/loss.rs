@@ -29,8 +29,8 @@ use crate::walk::{Step, walk};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log loss group/node-0
-  quorate-log loss group/node-0 --json")]
+  quorate-log loss cluster/node-0
+  quorate-log loss cluster/node-0 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -26,8 +26,8 @@ pub(crate) const QUARANTINE: &str = "quarantine";
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log ls group/node-0
-  quorate-log ls group/node-0 --durable --json")]
+  quorate-log ls cluster/node-0
+  quorate-log ls cluster/node-0 --durable --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -22,8 +22,8 @@ use crate::select::Selection;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log members group/node-0
-  quorate-log members group/node-0 --all --json")]
+  quorate-log members cluster/node-0
+  quorate-log members cluster/node-0 --all --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -49,9 +49,9 @@ const BOOK_QUESTION: &str = "depth 5";
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log replay group/node-0 --service echo --sequence ..100
-  quorate-log replay group/node-0 --service echo --sequence 100..110 --replies --json
-  quorate-log replay group/node-0 --speed 10x -n 5")]
+  quorate-log replay cluster/node-0 --service echo --sequence ..100
+  quorate-log replay cluster/node-0 --service echo --sequence 100..110 --replies --json
+  quorate-log replay cluster/node-0 --speed 10x -n 5")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

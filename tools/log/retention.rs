@@ -29,8 +29,8 @@ use crate::snapshots::positions;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log retention group/node-0 --size 64KiB
-  quorate-log retention group/node-0 --age 7d --member 1=1048576 --json")]
+  quorate-log retention cluster/node-0 --size 64KiB
+  quorate-log retention cluster/node-0 --age 7d --member 1=1048576 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -29,8 +29,8 @@ use crate::args::Source;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log schema group/node-0
-  quorate-log schema group/node-0 --uncommitted")]
+  quorate-log schema cluster/node-0
+  quorate-log schema cluster/node-0 --uncommitted")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -24,8 +24,8 @@ use crate::select::{Selection, client_sequence_of, own_bytes, session_of};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log sessions group/node-0
-  quorate-log sessions group/node-0 --session 2 --json")]
+  quorate-log sessions cluster/node-0
+  quorate-log sessions cluster/node-0 --session 2 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

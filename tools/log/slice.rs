@@ -36,8 +36,8 @@ const PIECE_BYTES: u64 = 1024 * 1024;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log slice group/node-0 piece.qlog --sequence 50..80
-  quorate-log slice group/node-1 end.qlog --since 2026-11-22T09:00:00Z --json")]
+  quorate-log slice cluster/node-0 piece.qlog --sequence 50..80
+  quorate-log slice cluster/node-1 end.qlog --since 2026-11-22T09:00:00Z --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -25,8 +25,8 @@ use crate::render::{json_line, table, time_text};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log snapshots group/node-0
-  quorate-log snapshots group/node-0 --deep --json")]
+  quorate-log snapshots cluster/node-0
+  quorate-log snapshots cluster/node-0 --deep --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

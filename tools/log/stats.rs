@@ -31,8 +31,8 @@ const SESSIONS_SHOWN: usize = 5;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log stats group/node-0
-  quorate-log stats group/node-0 --session 2 --json")]
+  quorate-log stats cluster/node-0
+  quorate-log stats cluster/node-0 --session 2 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

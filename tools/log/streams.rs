@@ -34,8 +34,8 @@ struct Files {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log streams group/node-0
-  quorate-log streams group/node-0 --verify --json")]
+  quorate-log streams cluster/node-0
+  quorate-log streams cluster/node-0 --verify --json")]
 pub(crate) struct Streams {
     #[command(flatten)]
     files: Files,
@@ -50,8 +50,8 @@ pub(crate) struct Streams {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log messages group/node-0 commands
-  quorate-log messages group/node-0 @alice --from 100 -n 20 --json")]
+  quorate-log messages cluster/node-0 commands
+  quorate-log messages cluster/node-0 @alice --from 100 -n 20 --json")]
 pub(crate) struct Messages {
     #[command(flatten)]
     files: Files,

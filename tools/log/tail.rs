@@ -28,8 +28,8 @@ const PAUSE: Duration = Duration::from_millis(20);
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log tail group/node-0 -n 3
-  quorate-log tail group/node-0 --kind term-start,session-open --json")]
+  quorate-log tail cluster/node-0 -n 3
+  quorate-log tail cluster/node-0 --kind term-start,session-open --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -21,8 +21,8 @@ use crate::select::Selection;
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log terms group/node-0
-  quorate-log terms group/node-0 --term 1.. --json")]
+  quorate-log terms cluster/node-0
+  quorate-log terms cluster/node-0 --term 1.. --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

@@ -41,9 +41,9 @@ use crate::walk::{Step, walk};
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log trace group/node-0 5
-  quorate-log trace group/node-0 64 --also group/node-1
-  quorate-log trace group/node-0 --session 2 --client-sequence 3 --json")]
+  quorate-log trace cluster/node-0 5
+  quorate-log trace cluster/node-0 64 --also cluster/node-1
+  quorate-log trace cluster/node-0 --session 2 --client-sequence 3 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

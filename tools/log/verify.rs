@@ -42,8 +42,8 @@ const SEGMENTS_ONLY: &str =
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log verify group/node-0
-  quorate-log verify group/node-0 --deep --jobs 1 --json")]
+  quorate-log verify cluster/node-0
+  quorate-log verify cluster/node-0 --deep --jobs 1 --json")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,

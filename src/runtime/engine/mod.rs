@@ -339,7 +339,7 @@ impl Engine {
     /// Runs one member of a group that `quorate init` created. Every member must run the same
     /// service.
     ///
-    /// Example: `Engine::node_of(ConfigBuilder::new().file(Path::new("group/node-0.toml")))`.
+    /// Example: `Engine::node_of(ConfigBuilder::new().file(Path::new("cluster/node-0.toml")))`.
     pub fn node_of(layers: ConfigBuilder) -> EngineBuilder {
         EngineBuilder::new(Base::Node(layers))
     }

@@ -148,14 +148,14 @@ fn subcommands_handle_any_directory_without_writing() {
 #[test]
 fn help_examples_run() {
     let folder = Folder::new();
-    for name in ["group/node-0", "group/node-1"] {
+    for name in ["cluster/node-0", "cluster/node-1"] {
         fs::create_dir_all(folder.0.join(name)).unwrap();
         let made = Log::with_commands(200);
         made.write(&folder.0.join(name), made.tail.position);
         write_state(&folder.0.join(name));
     }
     // For the one that has another node asked.
-    crate::logs::peer::serve(&folder.0.join("group/node-0"), Log::with_commands(200), 0);
+    crate::logs::peer::serve(&folder.0.join("cluster/node-0"), Log::with_commands(200), 0);
     let mut tried = 0;
     for verb in verbs() {
         let help = out(&log(&[&verb, "--help"]));

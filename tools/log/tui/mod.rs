@@ -44,8 +44,8 @@ const FAREWELL: Duration = Duration::from_secs(1);
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  quorate-log tui group/node-0
-  quorate-log tui group/node-0 --keys 's50<enter><enter>' --size 80x24")]
+  quorate-log tui cluster/node-0
+  quorate-log tui cluster/node-0 --keys 's50<enter><enter>' --size 80x24")]
 pub(crate) struct Args {
     #[command(flatten)]
     source: Source,
