@@ -373,8 +373,8 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
         Ok(Stage::Hot(0))
     }
 
-    /// Whether commits will wait for syncs of the next segment, and there is time to zero it. If they begin to wait later, as on a
-    /// new leader, the sync thread writes the zeros.
+    /// Whether commits will wait for syncs of the next segment, and there is time to zero it. If they begin to wait later,
+    /// as on a new leader, the sync thread writes the zeros.
     fn wants_zeros(&self) -> bool {
         let is_bulk = self.next.plus(self.settings.segment_bytes) <= self.catch_up_to;
         self.shared.words().waits_for_disk() && !is_bulk && !self.is_behind()
