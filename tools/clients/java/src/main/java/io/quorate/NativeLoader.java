@@ -4,6 +4,7 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.util.Arrays;
 
 /** Loads the native library from the jar. */
 final class NativeLoader {
@@ -12,14 +13,14 @@ final class NativeLoader {
   private NativeLoader() {}
 
   static void load() {
-    String installed = System.getProperty("quorate.library");
-    if (installed != null) {
-      System.load(Path.of(installed).toAbsolutePath().toString());
-      return;
-    }
     String system = System.getProperty("os.name").replace("Linux", "linux");
     String platform = system + "-" + System.getProperty("os.arch");
     InputStream library = NativeLoader.class.getResourceAsStream(platform + "/" + FILE);
+    String installed = System.getProperty("quorate.library");
+    if (installed != null) {
+      loadInstalled(Path.of(installed).toAbsolutePath(), library);
+      return;
+    }
     if (library == null) {
       throw new UnsatisfiedLinkError(
           "this Quorate jar has no native library for " + platform
@@ -32,6 +33,20 @@ final class NativeLoader {
           "cannot load Quorate's native library: " + cause
               + "; java.io.tmpdir must be writable and allow execution, or unpack " + FILE
               + " from the jar and set -Dquorate.library to its path");
+    }
+  }
+
+  /** Only warns about another library, because a stripped copy of the right one works too. */
+  private static void loadInstalled(Path file, InputStream packed) {
+    try (packed) {
+      System.load(file.toString());
+      if (packed != null && !Arrays.equals(packed.readAllBytes(), Files.readAllBytes(file))) {
+        System.err.println(
+            "warning: " + file + " differs from the native library in this Quorate jar, and one"
+                + " from another build can crash the JVM; unpack " + FILE + " from the jar again");
+      }
+    } catch (IOException cause) {
+      System.err.println("warning: cannot compare " + file + " with the Quorate jar: " + cause);
     }
   }
 
