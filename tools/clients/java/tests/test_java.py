@@ -3,8 +3,10 @@
 import json
 import os
 import re
+import socket
 import subprocess
 import sys
+import time
 import zipfile
 from pathlib import Path
 
@@ -109,7 +111,28 @@ def test_installed_library_replaces_an_unusable_temporary_directory(java, sequen
     assert "set -Dquorate.library" in run([*java, *program], sequencer, status=1)
     with zipfile.ZipFile(JAR) as jar:
         [library] = [jar.extract(name, tmp_path) for name in jar.namelist() if name.endswith(".so")]
-    run([*java, f"-Dquorate.library={library}", *program], sequencer)
+    assert "differs from" not in run([*java, f"-Dquorate.library={library}", *program], sequencer)
+    with open(library, "ab") as file:
+        file.write(b"another build")
+    assert "differs from the native library" in run([*java, f"-Dquorate.library={library}", *program], sequencer)
+
+
+def test_standby_gateway_example_continues_after_the_primary(java, ledger, tmp_path):
+    example = [*java, "-cp", JAR, PACKAGE.parents[1] / "examples/StandbyGateway.java"]
+    # The runs on all JDKs share the ledger, so each needs new accounts.
+    first = time.time_ns()
+    orders = [json.dumps({"Open": {"account": first + number, "balance": 0}}) + "\n" for number in range(3)]
+
+    def gateway(role, journal):
+        arguments = [role, ledger.client_file, tmp_path / "ticket", "127.0.0.1:0", f"127.0.0.1:{sink.getsockname()[1]}"]
+        output = subprocess.check_output([*example, *arguments], input="".join(journal), text=True, timeout=5 * PATIENCE_S)
+        return [line for line in output.splitlines() if line[:1].isdigit() and not line.endswith("(stored)")]
+
+    # The heartbeats go to this socket, so the standby gets none and takes over.
+    with socket.socket(type=socket.SOCK_DGRAM) as sink:
+        sink.bind(("127.0.0.1", 0))
+        assert gateway("primary", orders[:2]) == ["1 0", "2 0"]
+        assert gateway("standby", orders) == ["3 0"]
 
 
 def test_junit(java, sequencer, ledger):
