@@ -9,7 +9,6 @@ use super::output::OutputTap;
 use crate::frame::levels::LEVEL_5;
 use crate::frame::lineage::Stamp;
 use crate::frame::payload::{SessionOpen, TermStart};
-use crate::frame::run::Unpacker;
 use crate::frame::{FrameHeader, Kind};
 use crate::journal::output::Cursor;
 use crate::journal::output::rig::Rig;
@@ -19,6 +18,7 @@ use crate::types::{Chain, Generation, Position, Sequence, Term, Timestamp};
 
 const STREAMS: [StreamName; 3] =
     [StreamName::public("a"), StreamName::public("b"), StreamName::public("c")];
+const TIME: Timestamp = Timestamp(7);
 // The bits of a command's first byte, in the order of their effects.
 const PUBLISH: u8 = 1;
 const PUBLISH_REJECTION: u8 = 2;
@@ -95,7 +95,7 @@ fn run(commands: &[Vec<u8>]) -> (FrameHeader, Vec<u8>) {
         payload.extend(command);
     }
     let last = Sequence(2 + commands.len() as u64);
-    let mut header = FrameHeader::new(32, Kind::Command, Term(1), last, Timestamp(7));
+    let mut header = FrameHeader::new(32, Kind::Command, Term(1), last, TIME);
     header.flags = (commands.len() - 1) as u8;
     (header, payload)
 }
@@ -104,11 +104,11 @@ fn run(commands: &[Vec<u8>]) -> (FrameHeader, Vec<u8>) {
 type Results = ([Vec<(u64, Stamp, Vec<u8>)>; STREAMS.len()], u64);
 
 fn apply_singly(commands: &[Vec<u8>]) -> Results {
-    let (mut state, (header, payload)) = (opened(), run(commands));
-    let (mut unpacker, mut results) = (Unpacker::default(), Results::default());
-    unpacker.load(Position(0), &header, &payload);
-    while let Some((_, header, payload)) = unpacker.next_entry() {
-        state.apply_frame(Kind::Command, &header, payload);
+    let (mut state, mut results) = (opened(), Results::default());
+    for (number, command) in (1_u64..).zip(commands) {
+        let payload = [[2_u64, number, 0].as_bytes(), &command[..]].concat();
+        let header = FrameHeader::new(32, Kind::Command, Term(1), Sequence(2 + number), TIME);
+        state.apply_frame(Kind::Command, &header, &payload);
         for message in state.output().messages() {
             let at = STREAMS.iter().position(|stream| *stream == message.stream).unwrap();
             results.0[at].push((message.number, state.stamp(), message.bytes.to_vec()));
