@@ -5,7 +5,7 @@
 //! error with its file, line and key. [`KEYS`] describes all keys.
 //!
 //! ```no_run
-//! use quorate::runtime::config::ConfigBuilder;
+//! use quorate::config::ConfigBuilder;
 //!
 //! let settings = ConfigBuilder::new()
 //!     .file("node-0.toml".as_ref())
@@ -13,7 +13,7 @@
 //!     .set("timing.heartbeat_ms", "5")
 //!     .check()?;
 //! println!("node {} stores its log in {}", settings.node.id, settings.node.data_dir.display());
-//! # Ok::<(), quorate::runtime::config::ConfigErrors>(())
+//! # Ok::<(), quorate::config::ConfigErrors>(())
 //! ```
 
 mod addresses;

@@ -430,7 +430,7 @@ impl<E: Environment> Engine<E> {
     ///         eprintln!("{event}");
     ///     }
     /// }
-    /// # Ok::<(), quorate::runtime::EngineError>(())
+    /// # Ok::<(), quorate::EngineError>(())
     /// ```
     #[must_use]
     pub fn node_events(&self) -> Receiver<NodeEvent> {

@@ -19,7 +19,7 @@ use crate::runtime::edge::supervisor::message::{CallRequest, ModuleSpec};
 /// is created again.
 ///
 /// ```
-/// use quorate::runtime::{EdgeOptions, LocationModule, ModuleContext, OwnModules};
+/// use quorate::locations::{EdgeOptions, LocationModule, ModuleContext, OwnModules};
 ///
 /// struct Lamp(ModuleContext);
 ///
