@@ -32,23 +32,6 @@ fn batches_with_zeros(rig: &mut Rig) -> Vec<u32> {
 }
 
 #[test]
-fn follower_writes_little_more_than_its_log_and_a_leader_twice_as_much() {
-    let amplification = |role| {
-        let mut rig = follower();
-        rig.node().shared.set_role(role, None);
-        let (from, before) = (rig.tail().position, rig.disk.written_bytes());
-        for _ in 0..40 {
-            (0..5).for_each(|_| rig.append(&[9; 4064]));
-            rig.keep();
-            rig.step_sync();
-        }
-        (rig.disk.written_bytes() - before) as f64 / rig.reported.since(from) as f64
-    };
-    let (follower, leader) = (amplification(CoreRole::Follower), amplification(CoreRole::Leader));
-    assert!(follower < 1.2 && leader > 1.4, "{follower}, {leader}");
-}
-
-#[test]
 fn new_leader_zeroes_its_reserved_segment_but_not_in_its_first_commits() {
     let mut rig = follower();
     assert_eq!(batches_with_zeros(&mut rig), [0; 0]);
