@@ -93,7 +93,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let caller = Caller { node: target.admin(), deadline: &deadline, json: args.json };
     let mut object = json!({});
     let done = match &args.action {
-        Action::List => true,
+        Action::List => {
+            caller.warn_if_out_of_date();
+            true
+        }
         Action::Switch { name } => caller.switch(*name).map(|()| true)?,
         Action::TakeOver { assume_down, yes } => {
             caller.take_over(assume_down, *yes, &mut object)?
@@ -146,6 +149,17 @@ struct Caller<'a> {
 impl Caller<'_> {
     fn sites(&self) -> Result<Vec<Site>, Failure> {
         Ok(self.node.ask::<SiteList>(&Request::Sites)?.sites)
+    }
+
+    /// A node with another history knows only the sites that its own log records.
+    fn warn_if_out_of_date(&self) {
+        let Ok(status) = self.node.status() else { return };
+        let why = match (&status.diverged, &status.histories.superseded) {
+            (Some(event), _) => format!("this node has diverged ({})", event.code),
+            (None, Some(_)) => "this node's history is superseded".to_owned(),
+            (None, None) => return,
+        };
+        complain(&format!("warning: {why}, so its list of sites is out of date; ask another node"));
     }
 
     /// Returns whether this node has seen the site as `wanted` within `limit` and the deadline.

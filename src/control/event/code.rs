@@ -277,16 +277,16 @@ catalogue! {
         "As for Q-1170. Delete the quarantined files when you no longer need them.",
     1180 NEW_CLUSTER_FORCED Warning
         "An operator forced a new generation in which this node is the only voter."
-        "Start or add the other nodes, then run `quorate member promote`.",
+        "Start or add the other nodes, then run `quorate member promote`. After `quorate site take-over`, the members of this site are promoted automatically.",
     1181 GENERATION_JOINED Warning
         "A generation that was forced on another node supersedes this node's. The node stops serving its old history, and joins as an observer. A voter restarts to do so."
-        "Run `quorate member promote` once it has caught up.",
+        "Run `quorate member promote` once it has caught up. This is not needed after `quorate site take-over`.",
     1182 GENERATION_CONFLICT Error
         "The new generation lacks entries that this node may have reported as committed. The node does not follow."
-        "Decide which history to keep. `quorate recover --discard` discards this node's entries.",
+        "Decide which history to keep. `quorate recover --discard` discards this node's entries. After a site take-over, run `quorate site rejoin` at the site that took over instead.",
     1183 FEW_VOTERS Warning
         "The current voters are not a majority of the former voters. Repeated every minute."
-        "Run `quorate member promote` for the other nodes.",
+        "Run `quorate member promote` for the other nodes. After `quorate site take-over`, only start the other members of this site, which are promoted automatically.",
     1184 LOG_DISCARDED Warning
         "An operator discarded this node's divergent entries or its whole log. Q-1122 follows."
         "",

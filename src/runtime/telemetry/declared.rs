@@ -86,7 +86,8 @@ events! {
         "the priority of node {peer} changed from {before} to {priority}";
     few_voters(voters: usize, configured: usize) => FEW_VOTERS
         "only {voters} of {configured} voters can vote, so committed entries have fewer copies \
-         than intended; run `quorate member promote` for the others";
+         than intended; run `quorate member promote` for the others. After a site take-over, only \
+         start this site's other members, which vote as soon as they have caught up";
     members_disagree(differences: &[String]) => MEMBERS_DISAGREE
         "the configuration file and the log disagree about members, and the log is used: {}. \
          Update the file; or, if all addresses have changed, stop the nodes and run `quorate \

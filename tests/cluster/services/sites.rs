@@ -253,6 +253,11 @@ fn site_that_took_over_rejoins_only_after_an_overwrite() {
     group.start_node(1);
     group.wait_for_event(0, "Q-1182");
     assert_eq!(leader(&mut group), 1);
+    assert!(group.events(0).contains("`quorate site rejoin` at the site that took over"));
+    group.wait_until("node 0 has diverged", |all| all[0]["diverged"]["code"] == "Q-1182");
+    let warning = |node| err(&group.run(node, "site", &["list"]));
+    assert!(warning(0).contains("has diverged (Q-1182), so its list of sites is out of date"));
+    assert!(!warning(1).contains("out of date"));
 
     group.stop_all();
     succeeds(&group, 0, "recover", &["--overwrite", "--yes"]);
