@@ -161,7 +161,8 @@ pub const UNIT_TIMERS_MAX: usize = 4096;
 pub(crate) const RAISED_TIMERS_MAX: usize = 256 * 1024;
 /// Replaces [`UNIT_TIMERS_MAX`] from feature level 4: enough to cancel and replace every timer.
 pub(crate) const RAISED_UNIT_TIMERS_MAX: usize = 2 * RAISED_TIMERS_MAX;
-/// Events of a service that may wait for delivery; beyond, the command that would emit another is rejected.
+/// Events of a service that may wait for delivery below feature level 5. From that level, 65,536 may. A command that would emit
+/// another is rejected.
 pub const EVENTS_MAX: usize = 4096;
 /// Replaces [`EVENTS_MAX`] from feature level 5.
 pub(crate) const RAISED_EVENTS_MAX: usize = 64 * 1024;

@@ -43,6 +43,7 @@ impl<S: Service> Subject<S> {
         let buffer = vec![0; REPLY_BYTES_MAX].into_boxed_slice();
         let mut effects = RefCell::<Effects>::default();
         effects.get_mut().timers.use_raised_limits(true);
+        effects.get_mut().outbox.use_raised_limit(true);
         let mut output = Output::default();
         output.start(Sequence(1), Generation::default());
         let (output, time) = (RefCell::new(output), Timestamp(0));
@@ -217,5 +218,52 @@ impl<S: Service> Subject<S> {
             return context;
         }
         context.with_identity(format!("client-{session}").parse().expect("a valid name"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{self, Read, Write};
+
+    use super::*;
+    use crate::limits::RAISED_EVENTS_MAX;
+
+    /// Emits one event for each byte of a command.
+    struct Emitter;
+
+    impl Service for Emitter {
+        fn name(&self) -> &'static str {
+            "emitter"
+        }
+        fn begin(&mut self) {}
+        fn keep(&mut self) {}
+        fn roll_back(&mut self) {}
+        fn apply(
+            &mut self,
+            context: &Context<'_>,
+            command: &[u8],
+            _: &mut Reply<'_>,
+        ) -> Result<(), Rejection> {
+            command.chunks(1).try_for_each(|event| context.emit(event).map(drop))
+        }
+        fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+            Ok(())
+        }
+        fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
+            Ok(())
+        }
+        fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
+            Ok(())
+        }
+        fn state_hash(&self) -> u64 {
+            0
+        }
+    }
+
+    #[test]
+    fn command_may_emit_as_many_events_as_in_a_new_cluster() {
+        let (mut subject, command) = (Subject::new(Emitter), vec![0; RAISED_EVENTS_MAX + 1]);
+        assert_eq!(subject.execute(0, &command[1..]), Ok(Vec::new()));
+        assert_eq!(subject.execute(1, &command), Err((Rejection::EVENTS_FULL, Vec::new())));
     }
 }
