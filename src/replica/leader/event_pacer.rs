@@ -5,8 +5,8 @@
 //! leader must know before it appends a command that the queue will have room, and estimates this
 //! from the most events that a recent entry has emitted. It aims at a half-full queue, which leaves
 //! room for an entry that emits more. Without a recent estimate it assumes a moderate one, so that
-//! the first events after a pause are paced too. From feature level 5 the queue is large enough to
-//! absorb the very first events, so a service that has never emitted is not held back.
+//! the first events after a pause are paced too. A service that has never emitted may use the whole
+//! queue of feature level 5 for its very first events, so it is held back only under extreme load.
 
 use crate::limits::RAISED_EVENTS_MAX;
 use crate::types::Nanos;
@@ -84,7 +84,9 @@ impl EventPacer {
         match room.checked_div(burst) {
             Some(window) => window,
             None if may_emit && seen < SLOW_START_ENTRIES => FIRST_WINDOW + seen,
-            None if load.has_consumer && load.last == 0 && is_raised => load.capacity,
+            None if load.has_consumer && load.last == 0 && is_raised => {
+                load.capacity / ASSUMED_BURST.0
+            }
             None if load.has_consumer => {
                 room / self.largest_burst.clamp(ASSUMED_BURST.0, ASSUMED_BURST.1)
             }
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn with_the_raised_queue_only_a_service_that_has_emitted_is_held_back() {
+    fn the_raised_queue_holds_the_first_events_of_all_commands_in_flight() {
         let capacity = RAISED_EVENTS_MAX as u64;
         let quiet = |last, applied| EventLoad {
             capacity,
@@ -152,7 +154,7 @@ mod tests {
             appended: applied,
         };
         let mut pacer = EventPacer::default();
-        assert_eq!(pacer.budget(Nanos(0), &quiet(0, 5000)), capacity);
+        assert_eq!(pacer.budget(Nanos(0), &quiet(0, 5000)) * ASSUMED_BURST.0, capacity);
         assert_eq!(pacer.budget(Nanos(0), &quiet(1, 9000)), capacity / 8);
     }
 
