@@ -62,7 +62,7 @@ impl Outgoing {
         match tag {
             10..100 => self.bytes.extend_from_slice(&[tens, ones, b'=']),
             100..1000 => {
-                self.bytes.extend_from_slice(&[b'0' + (tag / 100) as u8, tens, ones, b'='])
+                self.bytes.extend_from_slice(&[b'0' + (tag / 100) as u8, tens, ones, b'=']);
             }
             _ => (tag, "=").append_to_buffer(&mut self.bytes),
         }

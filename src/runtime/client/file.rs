@@ -47,6 +47,7 @@ const RESOLVE_MAX: Duration = Duration::from_secs(5);
 /// ```
 #[derive(Clone, Debug)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools)] // they are independent options
 pub struct ClientConfig {
     /// The name of the session in the log, up to 64 bytes. The file's optional key is `name`.
     pub name: String,

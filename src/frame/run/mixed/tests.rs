@@ -58,14 +58,14 @@ fn every_reader_of_a_mixed_run_finds_each_session() {
     let header = check(header, &payload).unwrap();
     assert_eq!(read(&header, &payload), sample());
 
-    let (mut unpacker, mut unpacked) = (Unpacker::default(), Vec::new());
+    let (mut unpacker, mut singles) = (Unpacker::default(), Vec::new());
     unpacker.load(Position(0), &header, &payload);
     while let Some((position, header, payload)) = unpacker.next_entry() {
         assert_eq!(header.length() as usize, 32 + payload.len());
-        unpacked.push((position.0, header.sequence().0, read(&header, payload).remove(0)));
+        singles.push((position.0, header.sequence().0, read(&header, payload).remove(0)));
     }
     let expected = [(0, 1), (1, 2), (3, 3)].into_iter().zip(sample());
-    assert!(unpacked.into_iter().eq(expected.map(|((at, entry), sent)| (at, entry, sent))));
+    assert!(singles.into_iter().eq(expected.map(|((at, entry), sent)| (at, entry, sent))));
 
     let ends: Vec<_> = stored_ranges(Position(0), &payload).map(|range| range.end.0).collect();
     assert_eq!(ends, [87, 115, 160]);
@@ -110,7 +110,7 @@ fn mixer_keeps_the_limits_of_a_run() {
     assert_eq!(mixer.finish().map(|(further, payload)| (further, payload.len())), Some((0, 24)));
     assert!(mixer.finish().is_none());
     for (bytes, count) in [(0, RUN_COMMANDS_MAX), (100, RUN_BYTES_MAX / 128)] {
-        let pushed = (1..).take_while(|&id| mixer.push(&prefix(id), bytes).is_some()).count();
+        let pushed = (1..999).take_while(|&id| mixer.push(&prefix(id), bytes).is_some()).count();
         let (further, payload) = mixer.finish().unwrap();
         assert_eq!((pushed, usize::from(further) + 1), (count, count));
         assert!(is_well_formed(payload, count as u64));
