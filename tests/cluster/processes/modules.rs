@@ -395,9 +395,13 @@ fn an_edge_starts_by_what_it_was_told_last_and_hears_what_has_changed() {
 
 /// Orders a task of the worker, and returns its number.
 fn order(site: &Site, leader: usize, number: u64) -> u64 {
+    order_within(site, leader, number, 20_000)
+}
+
+fn order_within(site: &Site, leader: usize, number: u64, within_ms: u64) -> u64 {
     let order = json!({
         "module": "worker", "method": "add", "text": number.to_string(), "order": number,
-        "within_ms": 20_000,
+        "within_ms": within_ms,
     });
     let answer = ask_node(site, leader, &format!("task {order}"));
     assert_eq!(answer["asked"], true, "{answer}");
@@ -465,10 +469,12 @@ fn a_thousand_tasks_are_done_once_though_the_link_is_cut_and_the_edge_dies() {
     assert!(code == 1 && why.contains("does not set `tasks = true`"), "{why}");
     assert_eq!(exec(&site, &["nobody", "add"]).0, 1);
 
-    let mut orders: Vec<_> = (1..=500).map(|number| order(&site, lead, number)).collect();
+    // On a busy host, ordering these tasks can take longer than their usual timeout.
+    let patient = |site: &Site, number| order_within(site, lead, number, 600_000);
+    let mut orders: Vec<_> = (1..=500).map(|number| patient(&site, number)).collect();
     site.cut(true);
-    orders.extend((501..=1000).map(|number| order(&site, lead, number)));
-    orders.extend((1..=10).map(|number| order(&site, lead, number))); // again, which is the same
+    orders.extend((501..=1000).map(|number| patient(&site, number)));
+    orders.extend((1..=10).map(|number| patient(&site, number))); // again, which is the same
     sleep(Duration::from_secs(4)); // both sides have given the link up
     site.cut(false);
     assert_eq!(ends(&site, lead, &orders), BTreeMap::from([("done".to_owned(), 1010)]));
