@@ -188,7 +188,9 @@ impl World {
             Stage::Paused { entry, ask_at, cancel_at } if self.now >= ask_at => {
                 self.ask_to_resolve(entry, cancel_at);
             }
-            Stage::Resolved if self.clients_are_answered() && self.all_agree() => {
+            Stage::Serving if self.now < until => {}
+            // The service never panics if a mismatch has made each session reject its commands.
+            Stage::Serving | Stage::Resolved if self.clients_are_answered() && self.all_agree() => {
                 self.phase = Phase::Over;
                 return self.check_final_states();
             }
