@@ -4,6 +4,7 @@ use core::fmt;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -24,6 +25,7 @@ use super::channel::AdminChannel;
 use super::operator_file::OperatorFile;
 use super::protocol::{HTTP_PATH, NODE_PROTOCOL, Refusal, Request, Route, codec};
 use super::socket::REQUEST_BYTES_MAX;
+use crate::runtime::client::dialer::HEAD_START_NS;
 use crate::runtime::names::Endpoint;
 use crate::runtime::security::certificates::explain;
 use crate::text::escape;
@@ -75,8 +77,20 @@ impl RemoteNode {
         Ok(Self { url: format!("https://{authority}").into(), authority, name, state })
     }
 
-    async fn connect(&self, operator: &OperatorFile) -> io::Result<Sender> {
-        let stream = TcpStream::connect(self.authority.as_str()).await?;
+    /// Asks for the node's status. Calls `on_slow` if its host is slow to accept the connection.
+    pub(super) fn status(&self, limit: Duration, on_slow: &dyn Fn()) -> io::Result<Value> {
+        self.attempt(&Route::Direct.line(&Request::Status), limit, &Cell::new(false), on_slow)
+    }
+
+    async fn connect(&self, operator: &OperatorFile, on_slow: &dyn Fn()) -> io::Result<Sender> {
+        let mut connecting = pin!(TcpStream::connect(self.authority.as_str()));
+        let head_start = Duration::from_nanos(HEAD_START_NS);
+        let stream = if let Ok(stream) = tokio::time::timeout(head_start, &mut connecting).await {
+            stream?
+        } else {
+            on_slow();
+            connecting.await?
+        };
         stream.set_nodelay(true)?;
         let mut tls = rustls::ClientConfig::clone(&operator.trust.client);
         tls.alpn_protocols = vec![NODE_PROTOCOL.to_vec()];
@@ -96,6 +110,7 @@ impl RemoteNode {
         mut open: Option<Sender>,
         line: &str,
         may_have_run: &Cell<bool>,
+        on_slow: &dyn Fn(),
     ) -> io::Result<(Sender, StatusCode, Bytes)> {
         if let Some(sender) = &mut open
             && sender.ready().await.is_err()
@@ -104,7 +119,7 @@ impl RemoteNode {
         }
         let mut sender = match open {
             Some(sender) => sender,
-            None => self.connect(operator).await?,
+            None => self.connect(operator, on_slow).await?,
         };
         let request = hyper::Request::post(HTTP_PATH)
             .header(HOST, self.authority.as_str())
@@ -123,6 +138,7 @@ impl RemoteNode {
         line: &str,
         timeout: Duration,
         may_have_run: &Cell<bool>,
+        on_slow: &dyn Fn(),
     ) -> io::Result<Value> {
         if line.len() > REQUEST_BYTES_MAX {
             let bytes = line.len();
@@ -134,7 +150,8 @@ impl RemoteNode {
         let runtime = runtime.as_ref().expect("the state is in use");
         let open = connection.take().filter(|(_, opened)| opened.elapsed() < CONNECTION_AGE_MAX);
         let opened = open.as_ref().map_or_else(Instant::now, |(_, opened)| *opened);
-        let exchange = self.exchange(operator, open.map(|(sender, _)| sender), line, may_have_run);
+        let exchange =
+            self.exchange(operator, open.map(|(sender, _)| sender), line, may_have_run, on_slow);
         let result = runtime.block_on(async { tokio::time::timeout(timeout, exchange).await });
         let (sender, status, body) = result.map_err(|_| {
             io::Error::new(
@@ -170,9 +187,15 @@ impl AdminChannel for RemoteNode {
     /// Sends the command once. The error says so if a change may have been made.
     fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value> {
         let may_have_run = Cell::new(false);
-        self.attempt(&route.line(request), limit.min(TIMEOUT), &may_have_run).map_err(|error| {
-            if may_have_run.get() && is_change(request) { outcome_unknown(&error) } else { error }
-        })
+        self.attempt(&route.line(request), limit.min(TIMEOUT), &may_have_run, &|| ()).map_err(
+            |error| {
+                if may_have_run.get() && is_change(request) {
+                    outcome_unknown(&error)
+                } else {
+                    error
+                }
+            },
+        )
     }
 
     fn address(&self) -> &Path {

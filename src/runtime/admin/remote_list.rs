@@ -3,9 +3,12 @@
 //! The choice is made with `status`, so a change is sent to one node only. Later commands stay at that node, because they
 //! ask for the change's result.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::mpsc::{Receiver, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
@@ -15,15 +18,16 @@ use super::operator_file::OperatorFile;
 use super::protocol::{Refusal, Request, Route, codec};
 use super::remote::{RemoteNode, is_change, outcome_unknown};
 use crate::limits::NODES_MAX;
+use crate::runtime::client::dialer::overtaken;
 use crate::runtime::terminal::complain;
 use crate::text::escape;
 
-/// The time that a node has before the next one is tried.
+/// The time that a node has to give its status.
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 struct RemoteList {
-    nodes: Vec<RemoteNode>,
+    nodes: Vec<Arc<RemoteNode>>,
     addresses: PathBuf,
     state: Mutex<State>,
 }
@@ -45,9 +49,9 @@ pub(crate) fn open(text: &str, operator: OperatorFile) -> Result<Arc<dyn AdminCh
     }
     let operator = Arc::new(operator);
     let nodes = addresses.iter().map(|address| RemoteNode::new(address, Arc::clone(&operator)));
-    let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
+    let mut nodes = nodes.map(|node| node.map(Arc::new)).collect::<Result<Vec<_>, _>>()?;
     if nodes.len() == 1 {
-        return Ok(Arc::new(nodes.remove(0)));
+        return Ok(nodes.remove(0));
     }
     Ok(Arc::new(RemoteList {
         nodes,
@@ -56,18 +60,43 @@ pub(crate) fn open(text: &str, operator: OperatorFile) -> Result<Arc<dyn AdminCh
     }))
 }
 
+/// What the thread that asks a node for its status reports.
+enum Progress {
+    /// The node's host is slow to accept the connection.
+    Slow,
+    Done(io::Result<Value>),
+}
+
+fn ask_status(node: &Arc<RemoteNode>, limit: Duration) -> io::Result<Receiver<Progress>> {
+    let (node, (reports, progress)) = (Arc::clone(node), channel());
+    thread::Builder::new().name("quorate-remote".to_owned()).spawn(move || {
+        // Nobody listens once another node is chosen.
+        let status = node.status(limit, &|| _ = reports.send(Progress::Slow));
+        let _ = reports.send(Progress::Done(status));
+    })?;
+    Ok(progress)
+}
+
 impl RemoteList {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The first node with a quorum, or else the first that gives its status, or else the first that refuses to.
-    /// The nodes share the time that is `left`, so a silent one cannot use all of it.
+    /// The nodes share the time that is `left`, so a silent one cannot use all of it. A node whose host
+    /// is slow to accept the connection moves to the end of the list, while its attempt continues.
     fn choose(&self, left: impl Fn() -> Duration) -> io::Result<usize> {
         let (mut answering, mut problems, mut all_down) = (Vec::new(), Vec::new(), true);
-        for (index, node) in self.nodes.iter().enumerate() {
+        let mut queue: VecDeque<_> = (0..self.nodes.len()).map(|index| (index, None)).collect();
+        while let Some((index, asked)) = queue.pop_front() {
+            let node = &self.nodes[index];
             let share = (left() / (self.nodes.len() - index + 1) as u32).min(CHOICE_TIMEOUT);
-            let reply = node.send_within(&Request::Status, Route::Direct, share).map(codec::decode);
+            let progress = asked.map_or_else(|| ask_status(node, share), Ok)?;
+            let Progress::Done(reply) = progress.recv().map_err(io::Error::other)? else {
+                queue.push_back((index, Some(progress)));
+                continue;
+            };
+            let reply = reply.map(codec::decode);
             let problem = match reply {
                 Ok(Ok(status)) if status["quorum"] == true && status["diverged"].is_null() => {
                     answering = vec![(false, index)];
@@ -84,6 +113,9 @@ impl RemoteList {
                 }
             };
             problems.push(format!("{}: {problem}", node.address().display()));
+        }
+        for (index, _) in queue.iter().filter(|(_, asked)| asked.is_some()) {
+            problems.push(format!("{}: {}", self.nodes[*index].address().display(), overtaken()));
         }
         let problems = problems.join("; ");
         let Some((_, index)) = answering.into_iter().min() else {

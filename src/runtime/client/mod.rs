@@ -1,6 +1,7 @@
 //! Clients of a group over real UDP sockets.
 
 pub(crate) mod background;
+pub(crate) mod dialer;
 pub(crate) mod events;
 pub(crate) mod exit;
 pub(crate) mod file;

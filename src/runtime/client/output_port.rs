@@ -4,9 +4,11 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use mio::net::TcpStream;
 use mio::{Events, Poll, Registry, Token};
 use rustls::ClientConnection;
 
+use super::dialer::{DIAL_POLL_NS, Dialed, Dialer};
 use super::file::ClientConfig;
 use crate::frame::output::StreamName;
 use crate::io::clock::SystemClock;
@@ -55,18 +57,16 @@ pub(crate) fn login(
     Ok((key_user(key.kind).into(), key_password(key).into()))
 }
 
-/// Starts to connect to a node's output port, with TLS if there are authorities to trust.
-pub(crate) fn dial(
+/// Takes a connection to a node's output port into use, with TLS if there are authorities to trust.
+pub(crate) fn attach(
     node: NodeId,
-    address: SocketAddr,
+    tcp: TcpStream,
     trust: Option<&Trust>,
     registry: &Registry,
-    token: Token,
 ) -> io::Result<Box<dyn Socket>> {
     let tls = |trust: &Trust| ClientConnection::new(trust.client.clone(), trust.name(node));
     let tls = trust.map(tls).transpose().map_err(io::Error::other)?;
-    let tcp = mio::net::TcpStream::connect(address)?;
-    socket::register(tcp.into(), tls.map(Into::into), registry, token)
+    socket::register(tcp.into(), tls.map(Into::into), registry, Token(0))
 }
 
 /// Asks each node once for the schema, and returns the first answer, or else each node's reason.
@@ -77,8 +77,17 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
     let mut addresses = MemberAddresses::of(config.outputs.clone());
     addresses.wait_at_most(Duration::from_nanos(SILENCE_NS.min(deadline.since(SystemClock.now()))));
     let mut reasons = Vec::new();
-    for (node, address) in addresses.located() {
-        match ask(node, address, trust.as_ref(), &request, deadline) {
+    let (mut unasked, mut dialer) = (addresses.located(), Dialer::default());
+    let mut poll = Poll::new().map_err(|error| error.to_string())?;
+    while !unasked.is_empty() {
+        let Some(tcp) = connect_first(&unasked, &mut dialer, &mut poll, deadline).transpose()
+        else {
+            unasked.rotate_left(1);
+            continue;
+        };
+        let (node, _) = unasked.remove(0);
+        let socket = tcp.and_then(|tcp| attach(node, tcp, trust.as_ref(), poll.registry()));
+        match socket.and_then(|socket| ask(socket, &mut poll, &request, deadline)) {
             Ok(json) if json.is_empty() => return Ok(json),
             Ok(json) => return Ok([SCHEMA_ANSWER, &json[..]].concat()),
             Err(error) => reasons.push(format!("node {}: {error}", node.0)),
@@ -88,15 +97,33 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
     Err(if reasons.is_empty() { "no address is known".to_owned() } else { reasons.join(", ") })
 }
 
+/// Connects to the first of `nodes`. Returns `None` if another one has overtaken it.
+fn connect_first(
+    nodes: &[(NodeId, SocketAddr)],
+    dialer: &mut Dialer,
+    poll: &mut Poll,
+    deadline: Nanos,
+) -> io::Result<Option<TcpStream>> {
+    let deadline = deadline.min(SystemClock.now().plus(SILENCE_NS));
+    let mut events = Events::with_capacity(1);
+    while SystemClock.now() < deadline {
+        match dialer.poll(nodes[0].1, nodes, poll.registry(), SystemClock.now())? {
+            Dialed::Open(tcp) => return Ok(Some(tcp)),
+            Dialed::Overtaken => return Ok(None),
+            // Only a signal can make it fail.
+            Dialed::Pending => _ = poll.poll(&mut events, Some(Duration::from_nanos(DIAL_POLL_NS))),
+        }
+    }
+    Err(io::Error::other("it did not answer in time"))
+}
+
 fn ask(
-    node: NodeId,
-    address: SocketAddr,
-    trust: Option<&Trust>,
+    mut socket: Box<dyn Socket>,
+    poll: &mut Poll,
     mut request: &[u8],
     deadline: Nanos,
 ) -> io::Result<Vec<u8>> {
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(1));
-    let mut socket = dial(node, address, trust, poll.registry(), Token(0))?;
+    let mut events = Events::with_capacity(1);
     let (mut reader, mut bytes, mut heard_at) =
         (SchemaReader::default(), [0; 4096], SystemClock.now());
     loop {

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use super::background::nanoseconds;
+use super::dialer::HEAD_START_NS;
 use super::file::ClientConfig;
 use super::output_port::from_outputs;
-use super::reader::ReadError;
 use super::shared::Client;
+use crate::client::raw::READS_MAX;
 use crate::client::{ReadConsistency, ReadOutcome};
 use crate::io::clock::SystemClock;
 use crate::service::Rejection;
@@ -36,23 +37,38 @@ pub(super) fn fetch(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, S
     answer.map_err(|reasons| format!("no node sent the schema: {reasons}"))
 }
 
+/// Asks one node at a time, and several at once when that has taken too long.
 fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
-    let (mut reader, members) = config.reader().map_err(|error| error.to_string())?;
+    let (mut host, members) = config.reader().map_err(|error| error.to_string())?;
+    let (mut unasked, began) = (members.into_iter(), SystemClock.now());
     let mut failure = "the time ran out".to_owned();
-    for (node, _) in members.into_iter().take_while(|_| SystemClock.now() < deadline) {
-        match reader.ask(node, Schema::QUERY, ReadConsistency::default()) {
-            Ok(read) => return Ok(read.reply),
-            Err(ReadError::Unanswered(ReadOutcome::Rejected { code }, _))
-                if code != Rejection::DIVERGED.0 =>
-            {
-                // A service of an earlier release rejects the query, and has no schema.
-                let is_large = code == Rejection::REPLY_TOO_LONG.0;
-                return if is_large { large(config, deadline) } else { Ok(Vec::new()) };
+    loop {
+        let now = SystemClock.now();
+        let in_flight_max = if now.since(began) < HEAD_START_NS { 1 } else { READS_MAX };
+        while now < deadline
+            && host.reader.unanswered() < in_flight_max
+            && let Some((_, address)) = unasked.next()
+        {
+            let asked = host.reader.ask(now, address, Schema::QUERY, ReadConsistency::default());
+            asked.map_err(|refusal| refusal.to_string())?;
+        }
+        if host.reader.unanswered() == 0 {
+            return Err(failure);
+        }
+        let mut results = Vec::new();
+        host.turn(|reading| results.push((reading.outcome, reading.reply.to_vec())));
+        for (outcome, reply) in results {
+            match outcome {
+                ReadOutcome::Answered => return Ok(reply),
+                ReadOutcome::Rejected { code } if code != Rejection::DIVERGED.0 => {
+                    // A service of an earlier release rejects the query, and has no schema.
+                    let is_large = code == Rejection::REPLY_TOO_LONG.0;
+                    return if is_large { large(config, deadline) } else { Ok(Vec::new()) };
+                }
+                _ => failure = host.diagnosis().unwrap_or_else(|| outcome.to_string()),
             }
-            Err(error) => failure = reader.diagnosis().unwrap_or_else(|| error.to_string()),
         }
     }
-    Err(failure)
 }
 
 /// Fetches a schema that exceeds a local read. Without an output port, that needs a session.

@@ -5,13 +5,14 @@ use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
-use mio::{Events, Poll, Token};
+use mio::{Events, Poll};
 
 use crate::frame::output::StreamName;
 use crate::limits::NODES_MAX;
 use crate::runtime::client::background::nanoseconds;
+use crate::runtime::client::dialer::{DIAL_POLL_NS, Dialed, Dialer, overtaken};
 use crate::runtime::client::file::{ClientConfig, parse_member};
-use crate::runtime::client::output_port::{dial, login};
+use crate::runtime::client::output_port::{attach, login};
 use crate::runtime::environment::socket::Socket;
 use crate::runtime::names::{Endpoint, KnownMembers, MemberAddresses};
 use crate::runtime::security::certificates::Trust;
@@ -36,6 +37,9 @@ pub(super) struct Connection {
     trust: Option<Trust>,
     /// The user and the password.
     login: (Vec<u8>, Vec<u8>),
+    dialer: Dialer,
+    /// The node whose host has yet to accept the connection.
+    dialing: Option<NodeId>,
     socket: Option<Box<dyn Socket>>,
     poll: Poll,
     events: Events,
@@ -66,6 +70,8 @@ impl Connection {
             has_tried: false,
             login: login(config, stream).map_err(invalid)?,
             trust: config.trust().map_err(invalid)?,
+            dialer: Dialer::default(),
+            dialing: None,
             socket: None,
             poll: Poll::new().map_err(invalid)?,
             events: Events::with_capacity(1),
@@ -94,19 +100,20 @@ impl Connection {
 
     pub(super) fn disconnect(&mut self) {
         self.follower.disconnect(Nanos(0));
-        self.socket = None;
+        (self.dialer, self.dialing, self.socket) = (Dialer::default(), None, None);
     }
 
     #[inline]
     fn close_if_abandoned(&mut self) {
         if !self.follower.is_connected() {
-            self.socket = None;
+            (self.dialing, self.socket) = (None, None);
         }
     }
 
     /// The time until the next turn is due, if the socket stays quiet.
     pub(super) fn patience(&self, now: Nanos) -> Duration {
         let due_ns = self.follower.deadline().since(now);
+        let due_ns = if self.dialing.is_some() { due_ns.min(DIAL_POLL_NS) } else { due_ns };
         Duration::from_nanos(if self.has_tried { due_ns } else { RESOLVE_POLL_NS })
     }
 
@@ -132,9 +139,12 @@ impl Connection {
                 return Ok(false);
             }
             self.has_tried = true;
-            if let Some(node) = self.follower.connect(&self.login.0, &self.login.1, now) {
-                self.socket = Some(self.connect(node, now)?);
-            }
+            self.dialing = self.follower.connect(&self.login.0, &self.login.1, now);
+        }
+        self.dialer.expire(now);
+        if let Some(node) = self.dialing {
+            self.socket = Some(self.connect(node, now)?);
+            self.dialing = None;
         }
         self.send(now)?;
         let Some(socket) = &mut self.socket else { return Ok(false) };
@@ -197,14 +207,20 @@ impl Connection {
         self.addresses.replace(outputs);
     }
 
+    /// Fails with `WouldBlock` until the node's host has accepted the connection.
     fn connect(&mut self, node: NodeId, now: Nanos) -> io::Result<Box<dyn Socket>> {
         self.addresses.refresh(now);
-        let found = self.addresses.located().into_iter().find(|&(id, _)| id == node);
-        let (_, address) = found.ok_or_else(|| {
+        let nodes = self.addresses.located();
+        let found = nodes.iter().find(|&&(id, _)| id == node);
+        let &(_, address) = found.ok_or_else(|| {
             let why = self.addresses.failures();
             io::Error::other(why.unwrap_or_else(|| "its DNS name is not resolved yet".to_owned()))
         })?;
-        dial(node, address, self.trust.as_ref(), self.poll.registry(), Token(0))
+        match self.dialer.poll(address, &nodes, self.poll.registry(), now)? {
+            Dialed::Open(tcp) => attach(node, tcp, self.trust.as_ref(), self.poll.registry()),
+            Dialed::Pending => Err(ErrorKind::WouldBlock.into()),
+            Dialed::Overtaken => Err(overtaken()),
+        }
     }
 }
 
@@ -214,4 +230,40 @@ fn ids(endpoints: &[(NodeId, Endpoint)]) -> Vec<NodeId> {
 
 pub(super) fn invalid(error: impl fmt::Display) -> SubscribeError {
     SubscribeError::Invalid(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Instant;
+
+    use super::*;
+    use crate::runtime::client::dialer::HEAD_START_NS;
+    use crate::runtime::client::dialer::tests::{PATIENCE, live_host, lost_host};
+
+    #[test]
+    fn lost_site_at_the_front_of_the_list_costs_half_a_second() {
+        let hosts = [lost_host(), lost_host(), lost_host(), live_host()];
+        let nodes: Vec<_> = (0..)
+            .zip(&hosts)
+            .map(|(id, host)| format!("{id}={}", host.local_addr().unwrap()))
+            .collect();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = format!("group = '5f1c0a7be2d94c63'\nmembers = {nodes:?}\noutputs = {nodes:?}");
+        std::fs::write(&file, text).unwrap();
+        let config = ClientConfig::load(&file).unwrap();
+        let mut connection = Connection::new(&config, StreamName::public("a"), Start::New).unwrap();
+
+        // The subscriber's clock stands still while the test waits.
+        let began = Instant::now();
+        for (now_ns, dialing) in [(0, Some(0)), (HEAD_START_NS, Some(1)), (2 * HEAD_START_NS, None)]
+        {
+            while connection.dialing != dialing.map(NodeId)
+                || connection.socket.is_some() == dialing.is_some()
+            {
+                assert!(began.elapsed() < PATIENCE, "at {now_ns}");
+                connection.turn(Nanos(now_ns)).unwrap();
+                connection.wait(Duration::from_millis(1));
+            }
+        }
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use socket2::{SockFilter, SockRef};
 
 use super::{Lab, done, fails};
 use crate::group::{err, quorate};
@@ -63,4 +64,18 @@ fn unusable_nodes_are_skipped_but_a_change_goes_to_only_one() {
     }
     assert_eq!(lab.group.events_with(0, "Q-1140"), 3);
     assert!(done(&run(&lab, &skipping[0], "stop --group")).contains("stopped"));
+}
+
+#[test]
+fn lost_host_is_passed_over_before_its_time_is_up() {
+    const RETURN: u16 = 6;
+    let lab = Lab::loopback(1, &[]);
+    // The filter drops every packet.
+    let lost = TcpListener::bind("127.0.0.1:0").unwrap();
+    SockRef::from(&lost).attach_filter(&[SockFilter::new(RETURN, 0, 0, 0)]).unwrap();
+    let address = lost.local_addr().unwrap().to_string();
+    let output = run(&lab, &address, "members");
+    assert!(done(&output).contains("node-0"));
+    let reason = format!("{address}: its host has not accepted the connection yet");
+    assert!(err(&output).contains(&reason), "{output:?}");
 }
