@@ -59,7 +59,9 @@ fn fix_how_to_works() {
     for (shown, port) in ["7100", "7101", "7102", "7301", "7302"].into_iter().zip(free) {
         text = text.replace(shown, &port.to_string());
     }
-    Script::default().follow(&text).run();
+    let mut script = Script::default().follow(&text);
+    script.shell("venue --help | grep '^  fix-gateway  *Accept FIX sessions'\n");
+    script.run();
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread;
 
-use clap::Parser;
+use clap::{Command, CommandFactory, Parser};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::listener::cannot_start;
@@ -16,6 +16,12 @@ use super::watch::{Edition, Watcher};
 use super::{Gateway, GatewayError};
 use crate::fix::Application;
 use crate::types::NodeId;
+
+const SUBCOMMAND: &str = "fix-gateway";
+
+/// Whether the program has called [`gateway_main`]. It is global because clap builds the help
+/// without arguments.
+static IS_OFFERED: AtomicBool = AtomicBool::new(false);
 
 /// Accept FIX sessions, and print the listening addresses
 #[derive(Parser, Debug)]
@@ -65,12 +71,19 @@ impl GatewayArgs {
 }
 
 /// Runs a gateway if the program's first argument is `fix-gateway`, and returns its exit code.
+/// Otherwise, a later call of `quorate::main` lists that subcommand in its help.
 #[must_use]
 pub fn gateway_main<A: Application>() -> Option<ExitCode> {
-    std::env::args_os().nth(1).filter(|first| first == "fix-gateway")?;
+    IS_OFFERED.store(true, Relaxed);
+    std::env::args_os().nth(1).filter(|first| first == SUBCOMMAND)?;
     let Err(error) = GatewayArgs::parse_from(std::env::args_os().skip(1)).run::<A>() else {
         return Some(ExitCode::SUCCESS);
     };
     let _ = writeln!(std::io::stderr(), "error: {error}");
     Some(ExitCode::FAILURE)
+}
+
+/// The subcommand for help, completions and manual pages, if the program has it.
+pub(crate) fn offered_subcommand() -> Option<Command> {
+    IS_OFFERED.load(Relaxed).then(|| GatewayArgs::command().name(SUBCOMMAND))
 }
