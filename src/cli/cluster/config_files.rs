@@ -5,6 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
+use quorate::io::disk::archive::ArchiveFolder;
 use quorate::runtime::admin::operators::OperatorList;
 use quorate::runtime::config::Settings;
 use quorate::runtime::{Credentials, GuardKey, WebCertificate, check_drivers, read_keys};
@@ -60,7 +61,13 @@ pub(super) fn check(settings: &Settings) -> Findings {
     });
     file("node.data_dir", Some(&settings.node.data_dir), &directory);
     file("node.hot_dir", settings.node.hot_dir.as_deref(), &directory);
-    file("retention.archive_dir", settings.retention.archive.as_deref(), &directory);
+    file("retention.archive_dir", settings.retention.archive.as_deref(), &|path| {
+        directory(path)?;
+        // Before the first start, only the key file shows who the node's user is.
+        let owned = [Some(&settings.node.data_dir), settings.keys.file.as_ref()];
+        let user = owned.into_iter().find_map(|path| Some(path?.metadata().ok()?.uid()));
+        Ok(ArchiveFolder::new(path).warning(user))
+    });
     findings.warnings.extend(settings.site_warning());
     findings.errors.extend(delta_control::load(settings).err());
     findings

@@ -1,9 +1,11 @@
 //! The archive: a folder on any file system, to which segments are copied before retention deletes
 //! them.
 
+use std::ffi::CString;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -12,6 +14,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 
 use crate::io::process::background;
 use crate::journal::DurableFile;
+use crate::text::escape;
 
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -19,6 +22,8 @@ const PIECE_BYTES: usize = 256 * 1024;
 const REPLACED_MAX: u32 = 1000;
 /// The archive counts as hung after this long without progress.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
+/// How long a check waits for the archive's file system.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often a caller that waits for the archive may give up.
 const WAIT_STEP: Duration = Duration::from_millis(50);
 
@@ -33,6 +38,24 @@ impl ArchiveFolder {
     #[must_use]
     pub fn new(path: &Path) -> Self {
         Self { path: path.to_owned() }
+    }
+
+    /// Describes why segments cannot be copied here, if that is evident. It changes nothing. `user` is
+    /// the node's user, for a caller that may be another one, such as root.
+    pub(crate) fn warning(&self, user: Option<u32>) -> Option<String> {
+        let (path, (report, result)) = (self.path.clone(), bounded(1));
+        // A network file system that hangs must not keep a node from starting.
+        let thread = thread::Builder::new().name("quorate-archive".to_owned());
+        let checked =
+            thread.spawn(move || _ = report.send(check_access(&path, user))).and_then(|_| {
+                let hung = |_| Err(io::Error::other("its file system does not answer"));
+                result.recv_timeout(CHECK_TIMEOUT).unwrap_or_else(hung)
+            });
+        let (error, path) = (checked.err()?, escape::path(&self.path));
+        Some(format!(
+            "cannot write to {path}: {error}; the node deletes no segment until its user can \
+             write there"
+        ))
     }
 
     /// Copies `file` into the archive as `name`. An earlier file of that name with other contents moves
@@ -187,6 +210,32 @@ impl Archiver {
             format!("the archive {path} hangs: the copy has made no progress for {seconds} s");
         self.running = Some(copying);
         Err(io::Error::new(io::ErrorKind::TimedOut, text))
+    }
+}
+
+/// Checks that files can be created in `path`, or that the directory can be created if it is missing.
+#[allow(unsafe_code)] // a call that the standard library does not have
+fn check_access(path: &Path, user: Option<u32>) -> io::Result<()> {
+    let path = std::path::absolute(path)?;
+    let existing = path.ancestors().find(|above| above.exists()).unwrap_or(&path);
+    let found = existing.metadata()?;
+    if !found.is_dir() {
+        return Err(io::ErrorKind::NotADirectory.into());
+    }
+    let name = CString::new(existing.as_os_str().as_bytes())?;
+    // SAFETY: the name ends in NUL, and outlives the call.
+    if unsafe { libc::access(name.as_ptr(), libc::W_OK | libc::X_OK) } != 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // The user's groups are unknown, so a permission of the group counts as the user's.
+    let is_denied =
+        |user: u32| found.mode() & (if found.uid() == user { 0o200 } else { 0o022 }) == 0;
+    match user.filter(|&user| user != 0 && is_denied(user)) {
+        Some(user) => Err(io::Error::other(format!(
+            "user {user} has no write permission for {}",
+            escape::path(existing)
+        ))),
+        None => Ok(()),
     }
 }
 

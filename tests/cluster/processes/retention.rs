@@ -184,6 +184,9 @@ fn setting_retention_archive_dir() {
     let set = format!("retention.archive_dir={}", archive.display());
     group.start_node_with(0, &[&set]);
     group.settle();
+    wait(&group, "the start warns", || {
+        group.events(0).contains("retention.archive_dir: cannot write to")
+    });
     let mut caller = group.client("one");
     for _ in 0..2 {
         grow(&mut group, &mut caller, 5);

@@ -5,6 +5,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::Receiver;
 
+use crate::io::disk::archive::ArchiveFolder;
 use crate::io::disk::files::{FileDisk, LOCK_NAME, boot_id};
 use crate::io::disk::read_only::BesideDisk;
 use crate::io::memory::hot_tier::HOT_PATH_FILE;
@@ -298,6 +299,10 @@ impl Front {
         }
         events.count_in(Arc::clone(&opened.shared));
         announce(&mut events, opened, &*network);
+        let archive = settings.retention.archive.as_deref().map(ArchiveFolder::new);
+        if let Some(warning) = archive.and_then(|archive| archive.warning(None)) {
+            events.host_refused(format!("retention.archive_dir: {warning}"));
+        }
         if settings.transport.shared_memory
             && let Err(error) = network.serve_shared_memory(settings.group.id, core_waker)
         {

@@ -1,7 +1,7 @@
 //! `quorate config check` in the surroundings of a deployment.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt;
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::process::Command;
 
 use crate::group::{Group, err, out, quorate};
@@ -34,6 +34,39 @@ fn check_reports_every_unusable_file_at_once() {
     for place in keys.into_iter().chain(["delta.profile:1"]) {
         assert!(err(&output).contains(place), "{place}: {output:?}");
     }
+}
+
+#[test]
+fn check_warns_about_an_archive_that_the_node_cannot_write() {
+    const NOBODY: u32 = 65_534;
+    let group = Group::found(1, "echo", &[]);
+    let archive = group.path().join("archive");
+    for directory in [&archive, group.data(0)] {
+        fs::create_dir_all(directory).unwrap();
+    }
+    let set_mode = |mode| fs::set_permissions(&archive, Permissions::from_mode(mode)).unwrap();
+    set_mode(0o555);
+    // Root may write anyway, so the node must then belong to another user.
+    if fs::write(archive.join("probe"), "").is_ok()
+        && chown(group.data(0), Some(NOBODY), None).is_err()
+    {
+        eprintln!("SKIPPED: there is no user without write permission");
+        return;
+    }
+    for (mode, is_denied) in [(0o555, true), (0o777, false)] {
+        set_mode(mode);
+        for path in [archive.clone(), archive.join("missing/node-0")] {
+            let set = format!("--set=retention.archive_dir={}", path.display());
+            let output = check(&group).arg(set).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            let text = out(&output);
+            // A stalled host makes the check give up.
+            if !text.contains("does not answer") {
+                assert_eq!(text.contains("archive_dir: cannot write"), is_denied, "{text}");
+            }
+        }
+    }
+    assert!(!archive.join("missing").exists());
 }
 
 #[test]
