@@ -3,6 +3,7 @@
 import asyncio
 import copy
 import ctypes
+import importlib.metadata
 import os
 import re
 import shutil
@@ -300,3 +301,8 @@ def test_stopped_log_is_read_and_damage_is_reported(tmp_path):
     os.remove(first)
     with pytest.raises(quorate.TooOldError, match="the oldest is"):
         quorate.LogReader(data, start=1)
+
+
+def test_wheel_contains_the_licences():
+    for name in ["LICENSE-APACHE", "LICENSE-MIT"]:
+        assert importlib.metadata.distribution("quorate").read_text(f"licenses/{name}") == (ROOT / name).read_text()

@@ -117,6 +117,21 @@ def test_installed_library_replaces_an_unusable_temporary_directory(java, sequen
     assert "differs from the native library" in run([*java, f"-Dquorate.library={library}", *program], sequencer)
 
 
+@pytest.mark.parametrize("function", ["requestBytesMax", "interfaceVersion"], ids=["no version", "other version"])
+def test_installed_library_of_another_release_is_refused(java, sequencer, tmp_path, function):
+    source, library = tmp_path / "other.c", tmp_path / "other.so"
+    source.write_text(f"int Java_io_quorate_Native_{function}(void) {{ return -1; }}\n")
+    subprocess.run(["cc", "-shared", "-fPIC", source, "-o", library], check=True)
+    command = [*java, f"-Dquorate.library={library}", *TESTS, "io.quorate.Program", "return", ""]
+    assert f"{library} is not the native library of this Quorate release" in run(command, sequencer, status=1)
+
+
+def test_jar_contains_the_licences():
+    with zipfile.ZipFile(JAR) as jar:
+        for name in ["LICENSE-APACHE", "LICENSE-MIT"]:
+            assert jar.read(f"META-INF/{name}") == (PACKAGE.parents[2] / name).read_bytes()
+
+
 def test_standby_gateway_example_continues_after_the_primary(java, ledger, tmp_path):
     example = [*java, "-cp", JAR, PACKAGE.parents[1] / "examples/StandbyGateway.java"]
     # The runs on all JDKs share the ledger, so each needs new accounts.

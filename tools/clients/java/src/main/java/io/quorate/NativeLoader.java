@@ -36,17 +36,32 @@ final class NativeLoader {
     }
   }
 
-  /** Only warns about another library, because a stripped copy of the right one works too. */
+  /** Only warns about other bytes, because a stripped copy of the right library works too. */
   private static void loadInstalled(Path file, InputStream packed) {
     try (packed) {
       System.load(file.toString());
+      if (!hasSameInterface()) {
+        throw new UnsatisfiedLinkError(
+            file + " is not the native library of this Quorate release; unpack " + FILE
+                + " from the jar again, or remove -Dquorate.library");
+      }
       if (packed != null && !Arrays.equals(packed.readAllBytes(), Files.readAllBytes(file))) {
         System.err.println(
-            "warning: " + file + " differs from the native library in this Quorate jar, and one"
-                + " from another build can crash the JVM; unpack " + FILE + " from the jar again");
+            "warning: " + file + " differs from the native library in this Quorate jar; unpack "
+                + FILE + " from the jar again");
       }
     } catch (IOException cause) {
       System.err.println("warning: cannot compare " + file + " with the Quorate jar: " + cause);
+    }
+  }
+
+  /** Calling a library with other signatures could crash the JVM. */
+  private static boolean hasSameInterface() {
+    try {
+      return Native.interfaceVersion() == Native.INTERFACE_VERSION;
+    } catch (UnsatisfiedLinkError missing) {
+      // The library of 0.1.2 has no version.
+      return false;
     }
   }
 
