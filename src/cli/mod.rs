@@ -67,7 +67,10 @@ const GROUPS: Groups = &[
 /// Exit codes: 0 success, 1 refused or the answer is no, 2 usage or configuration error, 3 failure.
 #[derive(Parser)]
 #[command(name = program::name(), version, max_term_width = 100)]
-#[cfg_attr(feature = "fix", command(subcommands = crate::runtime::fix::program::offered_subcommand()))]
+#[cfg_attr(
+    feature = "fix",
+    command(subcommands = crate::runtime::fix::program::offered_subcommand())
+)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
