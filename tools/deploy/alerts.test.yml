@@ -626,3 +626,54 @@ tests:
             exp_annotations:
               summary: "No node of quorate has a quorum. The cluster commits nothing."
               runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
+  # A restarted Prometheus writes no stale marker for a target that it has not reached since, so the last samples count for 5 minutes.
+  - name: A site is lost while Prometheus restarts
+    interval: 10s
+    input_series:
+      - {series: 'up{job="quorate",instance="a"}', values: 1x30 0x90}
+      - {series: 'quorate_has_quorum{job="quorate",instance="a"}', values: 1x30}
+      - {series: 'quorate_site_ready{job="quorate",instance="a",site="paris"}', values: 1x30}
+      - {series: 'quorate_site_lag_seconds{job="quorate",instance="a",site="paris"}', values: 0x29 9}
+      - {series: 'up{job="quorate",instance="b"}', values: 1x120}
+      - {series: 'quorate_has_quorum{job="quorate",instance="b"}', values: 1x30 0x90}
+      - {series: 'quorate_ready{job="quorate",instance="b"}', values: 1x30 0x90}
+      - {series: 'quorate_site_ready{job="quorate",instance="b",site="paris"}', values: 1x30 0x90}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: QuorateNoQuorum
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations:
+              summary: "No node of quorate has a quorum. The cluster commits nothing."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
+      - eval_time: 6m
+        alertname: QuorateSiteNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, site: paris}
+            exp_annotations:
+              summary: "Site paris has no current majority. Run quorate site list."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratesitenotready"
+      - {eval_time: 6m, alertname: QuorateSiteLagging}
+      - {eval_time: 8m, alertname: QuorateNodeNotReady}
+  - name: A FIX gateway and a node are lost while Prometheus restarts
+    interval: 10s
+    input_series:
+      - {series: 'up{job="quorate-fix",instance="a"}', values: 1x30 0x90}
+      - {series: 'quorate_fix_logged_on{job="quorate-fix",instance="a",counterparty="ALICE"}', values: 1x30}
+      - {series: 'quorate_fix_schedule_open{job="quorate-fix",instance="b",counterparty="ALICE"}', values: 1x120}
+      - {series: 'quorate_fix_logged_on{job="quorate-fix",instance="b",counterparty="ALICE"}', values: 0x120}
+      - {series: 'up{job="quorate",instance="c"}', values: 1x84 0x36}
+      - {series: 'quorate_ready{job="quorate",instance="c"}', values: 1x84}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="c",identity="bob"}', values: 3x84}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="c",identity="bob"}', values: 0x84}
+      - {series: 'quorate_fix_session_suspended{job="quorate",instance="c",identity="bob"}', values: 1x84}
+    alert_rule_test:
+      - eval_time: 16m
+        alertname: QuorateFixAbsent
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate-fix, counterparty: ALICE}
+            exp_annotations:
+              summary: "ALICE has not been logged on for 10 minutes of an open period."
+              runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
+      - {eval_time: 16m, alertname: QuorateFixBacklog}
+      - {eval_time: 16m, alertname: QuorateFixSuspended}

@@ -1,6 +1,8 @@
 # Prometheus alert rules. Give each cluster its own scrape job, with a name that starts with "quorate".
 # Adjust the latency and lag thresholds to your hardware. Test changes with: promtool test rules alerts.test.yml
 # Each `runbook` is a path in the Quorate repository. Put the address of your copy in front of it to get a link.
+# Rules that combine the gauges of several targets leave out those that are down. If Prometheus restarts while a target is lost,
+# it does not mark that target's series as stale, and their last values would count for 5 more minutes.
 groups:
   - name: quorate
     rules:
@@ -11,7 +13,7 @@ groups:
           unless group by (job) (last_over_time(quorate_has_quorum[1d]))
       - alert: QuorateNoQuorum
         expr: >
-          (sum by (job) (quorate_has_quorum) or 0 * sum by (job) (up{job=~"quorate.*"})) == 0
+          (sum by (job) (quorate_has_quorum unless on (job, instance) up == 0) or 0 * sum by (job) (up{job=~"quorate.*"})) == 0
           unless on (job) quorate:gateway_job
         for: 5s
         labels: {severity: critical}
@@ -26,7 +28,7 @@ groups:
           summary: "{{ $labels.instance }} does not answer scrapes."
           runbook: "docs/how-to/respond-to-alerts.md#quoratenodedown"
       - alert: QuorateNodeNotReady
-        expr: quorate_ready == 0 and on (job) sum by (job) (quorate_has_quorum) > 0
+        expr: quorate_ready == 0 and on (job) sum by (job) (quorate_has_quorum unless on (job, instance) up == 0) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -97,14 +99,14 @@ groups:
           summary: "Member {{ $labels.name }} is more than 16 MiB behind the leader."
           runbook: "docs/how-to/respond-to-alerts.md#quoratememberlagging"
       - alert: QuorateSiteLagging
-        expr: max by (job, site) (quorate_site_lag_seconds) > 5
+        expr: max by (job, site) (quorate_site_lag_seconds unless on (job, instance) up == 0) > 5
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "Site {{ $labels.site }} is more than 5 s behind. A take-over would lose those commands."
           runbook: "docs/how-to/respond-to-alerts.md#quoratesitelagging"
       - alert: QuorateSiteNotReady
-        expr: max by (job, site) (quorate_site_ready) == 0
+        expr: max by (job, site) (quorate_site_ready unless on (job, instance) up == 0) == 0
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -234,8 +236,8 @@ groups:
           runbook: "docs/how-to/respond-to-alerts.md#quoratefixthrottled"
       - alert: QuorateFixAbsent
         expr: >
-          max by (job, counterparty) (quorate_fix_schedule_open) == 1
-          and sum by (job, counterparty) (quorate_fix_logged_on) == 0
+          max by (job, counterparty) (quorate_fix_schedule_open unless on (job, instance) up == 0) == 1
+          and sum by (job, counterparty) (quorate_fix_logged_on unless on (job, instance) up == 0) == 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -250,14 +252,16 @@ groups:
       - alert: QuorateFixBacklog
         expr: >
           max by (job, identity) (quorate_fix_session_backlog_messages > 0 and quorate_fix_session_logged_on == 0
-          and ignoring (identity) quorate_ready == 1)
+          and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0)
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.identity }} is not logged on, and may lack FIX reports."
           runbook: "docs/how-to/respond-to-alerts.md#quoratefixbacklog"
       - alert: QuorateFixSuspended
-        expr: max by (job, identity) (quorate_fix_session_suspended == 1 and ignoring (identity) quorate_ready == 1)
+        expr: >
+          max by (job, identity) (quorate_fix_session_suspended == 1
+          and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0)
         for: 5m
         labels: {severity: warning}
         annotations:
