@@ -74,12 +74,15 @@ impl GroupStatus {
         };
         let leaders = statuses().filter(|status| status.role == Role::Leader);
         let leader = leaders.max_by_key(|status| (status.quorum, status.term));
-        let newest = leader.or_else(|| statuses().max_by_key(|status| status.positions.applied));
+        let all_answered = statuses().count() == members.len();
+        let newest = leader.filter(|status| status.quorum).or_else(|| {
+            statuses().max_by_key(|status| status.positions.applied).filter(|_| all_answered)
+        });
         let view = leader.unwrap_or(own);
         let context = Context {
             own,
             view,
-            newest: newest.unwrap_or(own),
+            newest,
             members_asked,
             one_voter_left: listed.len() > 1 && voters.count() == 1,
             feature_level: members.iter().filter_map(|seen| seen.feature_level).max(),
@@ -104,8 +107,9 @@ struct Context<'a> {
     own: &'a Status,
     /// The leader's status if it answered, otherwise `own`.
     view: &'a Status,
-    /// The leader's status, or else that of the member that has applied the most.
-    newest: &'a Status,
+    /// The status of a leader with a quorum, or else that of the member that has applied the most.
+    /// `None` if a member that did not answer may be further ahead, so that no lag is known.
+    newest: Option<&'a Status>,
     members_asked: bool,
     /// The group has one voter, and has or had other members.
     one_voter_left: bool,
@@ -151,9 +155,10 @@ impl Context<'_> {
 
     fn fill_from_status(&self, row: &mut MemberRow, status: &Status) {
         (row.role, row.standing) = (Some(status.role), Some(status.standing));
-        row.lag_entries = Some(self.newest.sequence.saturating_sub(status.sequence));
-        row.lag_bytes =
-            Some(self.newest.positions.applied.saturating_sub(status.positions.applied));
+        row.lag_entries = self.newest.map(|newest| newest.sequence.saturating_sub(status.sequence));
+        row.lag_bytes = self
+            .newest
+            .map(|newest| newest.positions.applied.saturating_sub(status.positions.applied));
         row.transport =
             self.transport(row.node).or_else(|| Some(status.identity.transport.clone()));
         row.subscribers = status.subscribers.as_ref().map(|all| all.connected);
@@ -167,7 +172,10 @@ impl Context<'_> {
         let durable = [self.view, self.own].into_iter().find_map(|status| {
             status.retention.members.iter().find(|member| member.node == node)?.durable
         });
-        row.lag_bytes = durable.map(|at| self.newest.positions.durable.saturating_sub(at));
+        row.lag_bytes = self
+            .newest
+            .zip(durable)
+            .map(|(newest, at)| newest.positions.durable.saturating_sub(at));
         if row.reachable {
             row.transport = self.transport(node);
             if self.view.leader == Some(node) {
@@ -299,5 +307,18 @@ mod tests {
         assert_eq!((table.leader, table.quorum), (None, false));
         assert_eq!(table.members[0].lag_entries, Some(3));
         assert_eq!(table.members[1].problems, ["no quorum"]);
+    }
+
+    #[test]
+    fn lag_is_unknown_if_a_silent_member_may_be_ahead() {
+        // A cut-off follower, a cut-off leader, and a follower that cannot ask its leader.
+        for (role, quorum) in [("none", false), ("leader", false), ("follower", true)] {
+            let last_heard = json!({"members": [{"node": 1, "durable": 64}]});
+            let own = status(0, role, 16, &json!({"quorum": quorum, "retention": last_heard}));
+            let table = table(&own, &[observe(0, Some(&own), 3), observe(1, None, 3)]);
+            let lags: Vec<_> =
+                table.members.iter().map(|row| (row.lag_entries, row.lag_bytes)).collect();
+            assert_eq!(lags, [(None, None); 2], "{role}");
+        }
     }
 }
