@@ -91,6 +91,9 @@ fn a_name_that_does_not_resolve_delays_only_its_member() {
         wait_for_text(&group, 2, "q2.test does not resolve");
         dns.set(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 3)]);
         commit(&mut group, 10, 100);
+        for node in 0..3 {
+            assert_eq!(group.events_with(node, "Q-1193"), 0, "{}", group.told(node));
+        }
     });
 }
 

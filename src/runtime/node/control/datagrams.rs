@@ -69,6 +69,7 @@ impl ControlThread {
             self.controller.receive(now, from, &datagram)
         };
         match (admission, &datagram) {
+            (Admission::Rejected, _) if addresses.awaits_name(now, datagram.sender(), from) => {}
             (Admission::Rejected, _) => self.monitor.dropped.count_stranger(),
             (Admission::Admitted, Datagram::Election(envelope, _)) => {
                 if let Some(wall) = ControlDatagram::clock(bytes) {

@@ -51,6 +51,8 @@ pub const MARKER_NAMES: &[&str] = &[
 
 /// A named member that sends from another address for this long is reported, in nanoseconds.
 const MISPLACED_NS: u64 = 10 * Nanos::SECOND;
+/// A named member that is silent at its address for this long may have moved, in nanoseconds.
+const SILENT_NS: u64 = Nanos::SECOND;
 
 /// What the control thread has seen of one node id.
 #[derive(Clone, Copy, Debug, Default)]
@@ -251,6 +253,15 @@ impl AddressBook {
             events.member_misplaced(node, from, expected);
         }
         false
+    }
+
+    /// Whether `from` may be the address of a named member that DNS has yet to supply. If DNS does
+    /// not follow, [`AddressBook::hear`] reports that. A second sender beside a member that is heard
+    /// at its address is not excused.
+    pub(crate) fn awaits_name(&self, now: Nanos, node: NodeId, from: SocketAddr) -> bool {
+        self.names.is_named(node)
+            && self.control_address(node).is_some_and(|expected| expected != from)
+            && self.heard(node).is_none_or(|heard| now.since(heard) >= SILENT_NS)
     }
 
     /// When a control message of the member last arrived.
