@@ -33,6 +33,12 @@ use crate::cli::program::Program;
 /// How often an idle client is polled while it waits for input.
 const IDLE_POLL: Duration = Duration::from_millis(10);
 
+// Why an outcome is unknown.
+const SESSION_LOST: &str = "the session was lost";
+const CLOSED_BY_TOO_LONG: &str = "the session ended because an earlier request was too long";
+const TIMED_OUT: &str = "no reply in time";
+const INTERRUPTED: &str = "interrupted before the reply";
+
 /// Send commands to a running cluster and print the replies
 ///
 /// Each input line is one command, and each output line is one reply. The `book` service takes orders such as
@@ -137,6 +143,7 @@ pub(super) fn run_with(
         unanswered: args.session.as_ref().map(|_| saved.commands.iter().cloned().collect()),
         drops_stale: None,
         own_queries,
+        why_unknown: SESSION_LOST,
         counts: Counts::default(),
     };
     let is_interrupted = Arc::default();
@@ -322,6 +329,8 @@ impl Sender {
             if let Some(cause) = self.client.diagnosis() {
                 complain(&cause);
             }
+            self.replies.why_unknown =
+                if self.is_interrupted.load(Relaxed) { INTERRUPTED } else { TIMED_OUT };
             self.client.client.give_up(|answer| self.replies.take(&answer));
         }
         if let Some(bytes) = self.client.client.reduced_datagram_bytes() {
@@ -378,11 +387,17 @@ struct Replies {
     drops_stale: Option<bool>,
     /// The session's queries before the first one of the input.
     own_queries: u64,
+    /// The reason for the unknown outcomes that follow. An answer does not carry it, but the client
+    /// ends requests by itself only when it loses its session, or after one that was too long.
+    why_unknown: &'static str,
     counts: Counts,
 }
 
 impl Replies {
     fn take(&mut self, answer: &Answer<'_>) {
+        if answer.outcome == Outcome::TooLong {
+            self.why_unknown = CLOSED_BY_TOO_LONG;
+        }
         let known = answer.outcome != Outcome::Unknown;
         let number = match answer.request {
             Request::Command(command) => command.0,
@@ -408,7 +423,8 @@ impl Replies {
             Outcome::TooLong => ("rejected", Some("too long".into())),
             Outcome::Forgotten => ("forgotten", Some(answer.outcome.to_string())),
             Outcome::Unknown => {
-                ("unknown", Some("no reply in time; it may or may not have been applied".into()))
+                let why = self.why_unknown;
+                ("unknown", Some(format!("{why}; it may or may not have been applied")))
             }
         };
         let kind = if self.format.queries { MessageKind::Answer } else { MessageKind::Reply };

@@ -137,6 +137,8 @@ fn send_saves_its_session_on_sigterm() {
     group.wait_until("it is logged", |all| all[0]["words"]["verified"].as_u64() > Some(end + 2000));
     send_signal(send.id(), "TERM");
     assert_eq!(send.wait().unwrap().code(), Some(3));
+    let unknown = replies.next().unwrap().unwrap();
+    assert!(unknown.starts_with("unknown: interrupted before the reply;"), "{unknown}");
     group.start_node(1 - lead);
     leader(&mut group);
     let resume = ["--input", "/dev/null", "--session", session.to_str().unwrap()];
@@ -183,4 +185,5 @@ fn send_with_an_outdated_session_file_acknowledges_nothing_falsely() {
     let first = first.wait_with_output().unwrap();
     assert_eq!(first.status.code(), Some(3), "{first:?}");
     assert!(err(&first).contains("another client has taken over the session"), "{first:?}");
+    assert!(!out(&first).contains("no reply in time"), "{first:?}");
 }
