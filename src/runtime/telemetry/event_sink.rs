@@ -186,6 +186,11 @@ impl EventSink {
 
     /// Publishes the audit record of an admin command and its answer.
     pub fn order(&mut self, who: &str, order: &str, answer: &Value) {
+        self.order_with_note(who, order, answer, "");
+    }
+
+    /// As [`EventSink::order`], with `note` at the end of the text. The fields stay the same.
+    pub(crate) fn order_with_note(&mut self, who: &str, order: &str, answer: &Value, note: &str) {
         // Programs read `outcome`, so its values are fixed.
         let (outcome, result) = match answer["error"].as_str() {
             Some(why) => (format!("refused: {why}"), None),
@@ -194,7 +199,8 @@ impl EventSink {
             }
             None => ("taken".to_owned(), Some("accepted")),
         };
-        self.admin_command(who, order, &outcome, result.unwrap_or(&outcome));
+        let result = format!("{}{note}", result.unwrap_or(&outcome));
+        self.admin_command(who, order, &outcome, &result);
     }
 
     /// Publishes that the whole group stops after this entry.

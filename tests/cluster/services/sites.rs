@@ -377,4 +377,5 @@ fn take_over_continues_after_installing_a_snapshot() {
     wait_without_quorum(&mut group);
     succeeds(&group, 1, "site", &["take-over", "--yes"]);
     assert_eq!(group.events_with(1, "Q-1154"), 1, "{}", group.told(1));
+    assert!(group.events(1).contains(": accepted (site take-over)"), "{}", group.events(1));
 }

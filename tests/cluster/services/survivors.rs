@@ -45,6 +45,7 @@ fn the_running_survivor_of_three_continues_and_the_others_report_their_loss() {
     assert_eq!(leader(&mut group), 2);
     assert_eq!(group.events_with(2, "Q-1180"), 1);
     assert!(group.events(2).contains("recover confirm"), "audited: {}", group.events(2));
+    assert!(!group.events(2).contains("(site take-over)"), "{}", group.events(2));
     commit(&group, 5);
 
     // Unlike after a start-up overwrite, acknowledged entries wait for the operator.

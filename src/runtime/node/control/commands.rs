@@ -161,7 +161,11 @@ impl ControlThread {
             other => other,
         };
         if form.is_audited {
-            self.events.order(who, line, &codec::encode(&answer));
+            // A take-over and a forced recovery are confirmed by the same command.
+            let is_take_over = matches!(line.parse(), Ok(Request::ConfirmRecovery(token))
+                if self.cluster.recovery.is_take_over(&token));
+            let note = if is_take_over { " (site take-over)" } else { "" };
+            self.events.order_with_note(who, line, &codec::encode(&answer), note);
         }
         answer
     }

@@ -46,6 +46,8 @@ pub(crate) struct Survivor<'a> {
 
 pub(crate) struct RecoveryHandler {
     held: Option<HeldPlan>,
+    /// The token of the latest plan for a site take-over.
+    take_over_token: Option<String>,
     state: SharedForced,
     own: NodeId,
     name: String,
@@ -57,6 +59,7 @@ impl RecoveryHandler {
     pub(crate) fn new(settings: &Settings, state: SharedForced) -> Self {
         Self {
             held: None,
+            take_over_token: None,
             state,
             own: settings.node.id,
             name: settings.own().name.clone(),
@@ -99,6 +102,9 @@ impl RecoveryHandler {
             self.check_silent(&plan, &request.down, addresses).map_err(Refusal::declined)?;
         self.state.lock().assumed_down.clone_from(&request.down);
         let plan = self.describe(&plan, words);
+        if is_take_over {
+            self.take_over_token = Some(plan.token.clone());
+        }
         self.release(now, HeldPlan { request, is_take_over, asked_at: now, plan, probe })
     }
 
@@ -114,6 +120,11 @@ impl RecoveryHandler {
         controller.confirm_recovery(now, token, who).map_err(Refusal::declined)?;
         self.state.lock().progress = Progress::Running;
         Ok(Response::Recovering)
+    }
+
+    /// Whether `token` names the plan of a site take-over.
+    pub(crate) fn is_take_over(&self, token: &str) -> bool {
+        self.take_over_token.as_deref() == Some(token)
     }
 
     pub(crate) fn result(&self) -> Progress {
