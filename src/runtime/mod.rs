@@ -66,7 +66,7 @@ pub use security::certificates::{
 pub use security::credential::{Credential, CredentialError};
 pub use security::key_file::{KeyFileError, draw_key, read_keys, write_keys};
 #[cfg(feature = "main")]
-pub(crate) use security::key_file::{draw_secret, write_secret};
+pub(crate) use security::key_file::{draw_secret, write_public, write_secret};
 pub use subscription::async_subscriber::AsyncSubscriber;
 pub use subscription::subscriber::{Message, Subscriber};
 #[cfg(feature = "main")]

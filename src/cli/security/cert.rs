@@ -9,7 +9,8 @@ use quorate::frame::locations::{RecordId, is_id};
 use quorate::runtime::admin::protocol::Request;
 use quorate::runtime::config::Settings;
 use quorate::runtime::{
-    Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_secret,
+    Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_public,
+    write_secret,
 };
 use quorate::text::escape;
 use quorate::types::GroupId;
@@ -124,7 +125,7 @@ fn trust(target: &Target, to: &Path) -> Result<String, Failure> {
     } else {
         target.export(&Request::ExportTrust)?.unwrap_or_default()
     };
-    write_certificates(to, &text).map_err(Failure::refused)?;
+    write_public(to, &text).map_err(Failure::refused)?;
     Ok(format!(
         "wrote {}; copy it to the subscribers and edges that verify the nodes",
         to.display()

@@ -180,8 +180,18 @@ pub fn write_keys(path: &Path, keys: &Keyring) -> Result<(), KeyFileError> {
 
 /// Writes a secret file atomically, with the same permissions as [`write_keys`].
 pub(crate) fn write_secret(path: &Path, text: &str) -> Result<(), KeyFileError> {
+    write_with_mode(path, 0o600, text)
+}
+
+/// Writes a file that holds no secret atomically. A new file gets mode 0644, less the umask.
+#[cfg(feature = "main")]
+pub(crate) fn write_public(path: &Path, text: &str) -> Result<(), KeyFileError> {
+    write_with_mode(path, 0o644, text)
+}
+
+fn write_with_mode(path: &Path, mode: u32, text: &str) -> Result<(), KeyFileError> {
     let fresh = path.with_extension("new");
-    let written = replace(&fresh, path, text);
+    let written = Owner::default().replace(&fresh, path, mode, text.as_bytes());
     written.map_err(|error| {
         let _ = fs::remove_file(&fresh); // it may never have been made
         KeyFileError::Host { path: path.to_owned(), error }

@@ -172,6 +172,9 @@ fn admin_subcommands_work_through_a_follower_and_are_audited() {
     run("cert site harbour --to site");
     run("cert trust --to trust.pem");
     quorate::runtime::Trust::read(&lab.home.path().join("trust.pem")).unwrap();
+    let mode = |name| fs::metadata(lab.home.path().join(name)).unwrap().permissions().mode();
+    fs::write(lab.home.path().join("ordinary"), "").unwrap();
+    assert_eq!(mode("trust.pem") & 0o777, mode("ordinary") & 0o644, "only the umask hides it");
     let key = quorate::runtime::GuardKey::read(&lab.home.path().join("site/guard.key")).unwrap();
     assert_eq!(key.location().unwrap().as_str(), "harbour");
 

@@ -17,7 +17,7 @@ use quorate::runtime::admin::protocol::response::Exported;
 use quorate::runtime::admin::protocol::{Hex, Request};
 use quorate::runtime::config::units;
 use quorate::runtime::security::certificates::rollout::{self, Member, Step};
-use quorate::runtime::{Authority, write_secret};
+use quorate::runtime::{Authority, write_public, write_secret};
 use quorate::stream::auth::rotation::Phase;
 use quorate::text::escape;
 use quorate::types::NodeId;
@@ -305,12 +305,10 @@ fn create_directory(path: &Path) -> Result<(), Failure> {
 }
 
 fn write_client_files(driver: &Driver<'_>, to: &Path) -> Result<(), Failure> {
-    for (name, request) in
-        [("client.key", Request::ExportClientKey), ("trust.pem", Request::ExportTrust)]
-    {
-        let path = to.join(name);
-        write_secret(&path, &export(driver, &request)?).map_err(Failure::failed)?;
-        print_line(format_args!("wrote {}", escape::path(&path)));
-    }
+    let [key, trust] = ["client.key", "trust.pem"].map(|name| to.join(name));
+    write_secret(&key, &export(driver, &Request::ExportClientKey)?).map_err(Failure::failed)?;
+    print_line(format_args!("wrote {}", escape::path(&key)));
+    write_public(&trust, &export(driver, &Request::ExportTrust)?).map_err(Failure::failed)?;
+    print_line(format_args!("wrote {}", escape::path(&trust)));
     Ok(())
 }
