@@ -206,7 +206,7 @@ impl<'de> Deserializer<'de> for Reader<'_, 'de> {
     fn deserialize_str<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.borrowed() {
             Some(text) => visitor.visit_borrowed_str(text),
-            None => visitor.visit_string(read(self.json, "a Unicode string")?),
+            None => visitor.visit_string(json::string(self.json)?),
         }
     }
     fn deserialize_string<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

@@ -230,7 +230,7 @@ impl Encoder<'_> {
             Shape::F32 => self.put(&json::float(json, f32::is_finite)?),
             Shape::F64 => self.put(&json::float(json, f64::is_finite)?),
             Shape::Char => self.put(&read::<char>(json, "one character")?),
-            Shape::String => self.put(&read::<String>(json, "a Unicode string")?),
+            Shape::String => self.put(&json::string(json)?),
             Shape::Raw(length) => {
                 let wanted = format!("{length} bytes as a hexadecimal string");
                 let bytes = hex::decode(read::<String>(json, &wanted)?).ok();

@@ -50,6 +50,14 @@ pub(super) fn read<'a, T: Deserialize<'a>>(json: &'a str, wanted: &str) -> Resul
     serde_json::from_str(json).map_err(|_| expected(wanted, json))
 }
 
+/// Reads a string. A number in its place is usually a decimal that the service stores as text.
+pub(super) fn string(json: &str) -> Result<String, String> {
+    read(json, "a Unicode string").map_err(|error| match json.as_bytes() {
+        [b'-' | b'0'..=b'9', ..] => format!("{error}; put the number in double quotes"),
+        _ => error,
+    })
+}
+
 pub(super) fn expected(wanted: &str, json: &str) -> String {
     let lines: Vec<_> = json.lines().take(60).map(str::trim).collect();
     format!("expected {wanted}, found {:.60}", lines.join(" "))
@@ -164,5 +172,20 @@ impl<'a, K: Deserialize<'a>> Visitor<'a> for Entries<'a, K> {
             self.0.push(entry);
         }
         Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn number_in_place_of_a_string_is_refused_with_advice() {
+        assert_eq!(string(r#""1.5""#).unwrap(), "1.5");
+        for number in ["1.5", "-2"] {
+            let advice = format!("found {number}; put the number in double quotes");
+            assert_eq!(string(number).unwrap_err(), format!("expected a Unicode string, {advice}"));
+        }
+        assert_eq!(string("true").unwrap_err(), "expected a Unicode string, found true");
     }
 }
