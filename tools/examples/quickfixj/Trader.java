@@ -22,6 +22,7 @@ import quickfix.field.OrderQty;
 import quickfix.field.Price;
 import quickfix.field.Side;
 import quickfix.field.Symbol;
+import quickfix.field.Text;
 import quickfix.field.TransactTime;
 import quickfix.fix44.NewOrderSingle;
 
@@ -92,6 +93,16 @@ public final class Trader extends ApplicationAdapter {
 
   @Override
   public void fromAdmin(Message message, SessionID session) {
+    String text = message.getOptionalString(Text.FIELD).orElse("");
+    // Each further Logon would have a higher number, until one is accepted by accident.
+    if (text.startsWith("MsgSeqNum too low")) {
+      System.err.println(
+          "error: the venue ended the session: "
+              + text
+              + ". It remembers an earlier run, and this program keeps no sequence numbers."
+              + " Use another SenderCompID.");
+      System.exit(1);
+    }
     toAdmin(message, session);
   }
 

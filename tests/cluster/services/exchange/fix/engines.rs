@@ -4,7 +4,8 @@
 use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
 use std::fs;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -15,7 +16,7 @@ use super::super::EXCHANGE;
 use super::peer::Peer;
 use super::venue::{PATIENT, Process, Venue, wait_until};
 use super::{LOGON, TIME, assert_has, order, value};
-use crate::group::{STEADY, err, out};
+use crate::group::{Folder, STEADY, err, out};
 use crate::programs::{installed, missing};
 
 /// The most orders of one engine that wait for their fill.
@@ -433,6 +434,33 @@ fn each_engine_gets_each_report_once_across_a_reset_and_through_kills() {
         engines.is_empty() || first_days.any(|first_day| trade(&engines, first_day)),
         "the engines do not trade"
     );
+}
+
+#[test]
+fn example_trader_stops_when_its_number_is_too_low() {
+    let Some(class_path) = class_path() else { return };
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (port, folder) = (listener.local_addr().unwrap().port(), Folder::new());
+    let settings = format!(
+        "[SESSION]\nConnectionType=initiator\nBeginString=FIX.4.4\nSenderCompID=A\nTargetCompID=V\n\
+         SocketConnectHost=127.0.0.1\nSocketConnectPort={port}\nHeartBtInt=30\nNonStopSession=Y\n\
+         LogonTimeout=600\nCheckLatency=N\nFileLogPath=.\n"
+    );
+    folder.write("trader.cfg", settings);
+    let venue = std::thread::spawn(move || {
+        let (mut socket, _) = listener.accept().unwrap();
+        socket.read_exact(&mut [0]).unwrap();
+        let logout = "8=FIX.4.4|9=91|35=5|34=7|49=V|52=20300101-00:00:00|56=A|\
+                      58=MsgSeqNum too low, expecting 99 but received 1|10=104|";
+        socket.write_all(logout.replace('|', "\x01").as_bytes()).unwrap();
+        socket
+    });
+    let mut java = Command::new("java");
+    java.args(["-XX:TieredStopAtLevel=1", "-cp", &class_path, "Trader", "trader.cfg"]);
+    let ended = java.current_dir(folder.path()).output().unwrap();
+    assert_eq!(ended.status.code(), Some(1), "{}", err(&ended));
+    assert!(err(&ended).contains("Use another SenderCompID"), "{}", err(&ended));
+    venue.join().unwrap();
 }
 
 #[test]
