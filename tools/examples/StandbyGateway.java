@@ -14,6 +14,7 @@ import java.net.InetSocketAddress;
 import java.net.SocketTimeoutException;
 import java.nio.channels.FileChannel;
 import java.nio.charset.StandardCharsets;
+import java.nio.file.FileAlreadyExistsException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.nio.file.StandardOpenOption;
@@ -41,6 +42,12 @@ public final class StandbyGateway {
         throw new IllegalArgumentException(USAGE);
       }
       run(arguments);
+    } catch (FileAlreadyExistsException ticket) {
+      fail(
+          "the ticket file "
+              + ticket.getFile()
+              + " exists, so a primary has run before; start this gateway as a standby. If the"
+              + " session has expired, see \"Start a new session\" in the manual");
     } catch (Exception failure) {
       fail(failure.toString());
     }
@@ -57,6 +64,9 @@ public final class StandbyGateway {
     InetSocketAddress peer = address(arguments[4]);
 
     if (arguments[0].equals("primary")) {
+      if (Files.exists(ticketFile)) {
+        throw new FileAlreadyExistsException(ticketFile.toString());
+      }
       Client client = Client.connect(config);
       startHeartbeats(socket, peer);
       saveTicket(client.ticket().get(), ticketFile);

@@ -67,13 +67,16 @@ def applied(cluster, prefix):
 
 @pytest.mark.parametrize("ending", ["return", "exit", "action", "hook", "polled"])
 def test_exit_without_close_sends_the_commands(java, sequencer, ending, tmp_path):
-    assert "may not have been applied" not in run([*java, *TESTS, "io.quorate.Program", ending, tmp_path.name], sequencer)
+    output = run([*java, *TESTS, "io.quorate.Program", ending, tmp_path.name], sequencer)
+    assert "may not have been applied" not in output and "have failed" not in output
     assert applied(sequencer, f"{tmp_path.name}-") == [str(number) for number in range(200)]
 
 
 @pytest.mark.parametrize("ending", ["failed", "unhandled", "unanswered"])
 def test_exit_reports_the_failures_that_the_program_has_not_seen(java, sequencer, ending):
-    assert "warning: 1 command(s) may not have been" in run([*java, *TESTS, "io.quorate.Program", ending, ""], sequencer)
+    output = run([*java, *TESTS, "io.quorate.Program", ending, ""], sequencer)
+    # A command that fails during the exit may or may not reach its future.
+    assert "futures of 1 command(s) have failed" in output or "warning: 1 command(s) may not have been" in output
 
 
 def test_expiry_is_reported_and_stops_only_the_client_that_asked(java, tmp_path):
@@ -87,7 +90,7 @@ def test_every_future_ends_after_the_heap_was_full(java, sequencer):
 
 def test_closing_releases_the_class_loader_and_keeps_the_warning(java, ledger):
     output = run([*java, *TESTS, "io.quorate.Redeploy"], ledger)
-    assert "collected" in output and "warning: 1 command(s) may not have been" in output
+    assert "collected" in output and "futures of 1 command(s) have failed" in output
 
 
 def test_polled_commands_are_applied_once_through_a_leader_crash(java, tmp_path):
@@ -148,6 +151,10 @@ def test_standby_gateway_example_continues_after_the_primary(java, ledger, tmp_p
         sink.bind(("127.0.0.1", 0))
         assert gateway("primary", orders[:2]) == ["1 0", "2 0"]
         assert gateway("standby", orders) == ["3 0"]
+
+    # The client file is missing, so this refusal comes before any session.
+    again = ["primary", tmp_path / "missing.toml", tmp_path / "ticket", "127.0.0.1:0", "127.0.0.1:0"]
+    assert "start this gateway as a standby" in run([*example, *again], ledger, status=1)
 
 
 def test_junit(java, sequencer, ledger):

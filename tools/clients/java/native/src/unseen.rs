@@ -28,8 +28,8 @@ extern "C" fn warn() {
     if *count > 0 {
         let _ = writeln!(
             std::io::stderr(),
-            "quorate: warning: {count} command(s) may not have been applied, and the program has \
-             not read their results; the last failure: {last_cause}"
+            "quorate: warning: the futures of {count} command(s) have failed, and the program has \
+             not read them; the last failure: {last_cause}"
         );
     }
 }
