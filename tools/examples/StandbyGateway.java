@@ -3,6 +3,7 @@ import io.quorate.Config;
 import io.quorate.RejectedException;
 import io.quorate.Reply;
 import io.quorate.Schema;
+import io.quorate.ServiceException;
 import io.quorate.StoredReply;
 import io.quorate.Takeover;
 import java.io.BufferedReader;
@@ -83,13 +84,20 @@ public final class StandbyGateway {
     Takeover<Client> takeover = Client.takeOver(config, Files.readString(ticketFile).strip());
     System.err.println("took over after order " + takeover.lastApplied());
     for (StoredReply stored : takeover.replies()) {
-      String result =
-          stored.isRejected()
-              ? "rejected with code " + stored.rejection()
-              : schema.decode(Schema.Part.REPLY, stored.bytes());
-      System.out.println(stored.number() + " " + result + " (stored)");
+      System.out.println(stored.number() + " " + describe(stored, schema) + " (stored)");
     }
     forward(takeover.client(), takeover.lastApplied());
+  }
+
+  private static String describe(StoredReply stored, Schema schema) {
+    if (!stored.isRejected()) {
+      return schema.decode(Schema.Part.REPLY, stored.bytes());
+    }
+    if (stored.rejection() == ServiceException.CODE) {
+      String error = schema.decode(Schema.Part.ERROR, stored.bytes());
+      return "the service rejected the request: " + error;
+    }
+    return "rejected with code " + stored.rejection();
   }
 
   /** Sends the orders after the first {@code done}, and prints their results in order. */
