@@ -115,6 +115,9 @@ fn engine_finalizes_an_upgrade() {
     let engine = Engine::node_of(Layers::new().file(&node.file)).open(service).unwrap();
     let before = engine.upgrade_status().unwrap();
     assert!(before.state != UpgradeState::Finalized && !before.enables.is_empty(), "{before:?}");
+    for feature in ["takeover", "rotate", "raising a limit", "FIX"] {
+        assert!(before.enables.iter().any(|text| text.contains(feature)), "{before:?}");
+    }
     assert_eq!(before.members[0].release.as_deref(), Some(env!("CARGO_PKG_VERSION")));
     let after = engine.finalize_upgrade(PATIENCE).unwrap();
     assert_eq!((after.state, after.feature_level), (UpgradeState::Finalized, 5));

@@ -20,6 +20,9 @@ use crate::types::{Nanos, NodeId};
 const ENABLES: &[&str] = &[
     "session takeover that is fenced in the log",
     "the check that a resent command has the same bytes as the applied one",
+    "`quorate rotate`, which replaces keys and certificates",
+    "raising a limit of the running cluster",
+    "FIX schedules, versions other than 4.4, operators' commands, and the new delivery rules",
 ];
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
