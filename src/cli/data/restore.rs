@@ -79,7 +79,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         return Ok(report(
             args,
             &settings,
-            &restored.map_err(|error| failure(args, &error))?,
+            &restored.map_err(|error| failure(args, &settings, &error))?,
             None,
         ));
     };
@@ -87,7 +87,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     // The data directory is opened only after the confirmation, so a plan can be made beside a running node.
     let sources = args.point.sources()?;
     let mut plan = Plan::make(&from, &sources, target, restoring).map_err(|error| match error {
-        PlanError::Backup(error) => failure(args, &error),
+        PlanError::Backup(error) => failure(args, &settings, &error),
         PlanError::TooEarly { earliest } => restore_point::too_early(&args.from, earliest),
         PlanError::TooLate { last, uncommitted, gap, flaws } => {
             restore_point::warn(&flaws);
@@ -101,7 +101,8 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     restore_point::warn(&plan.log.flaws);
     let is_confirmed =
         ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {
-            restore_point::print(out, &plan, &args.from, &settings.node.data_dir)
+            let as_new_cluster = args.as_new_group.is_some();
+            restore_point::print(out, &plan, &args.from, &settings.node.data_dir, as_new_cluster)
         })?;
     let planned = restore_point::to_json(&plan);
     if !is_confirmed {
@@ -113,7 +114,12 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let disk = open()?;
     let streams = |position| streams_at(&from, &settings, plan.backup.group, position);
     let restored = plan.restore(&disk, &streams, &mut args.pace.pace());
-    Ok(report(args, &settings, &restored.map_err(|error| failure(args, &error))?, Some(planned)))
+    Ok(report(
+        args,
+        &settings,
+        &restored.map_err(|error| failure(args, &settings, &error))?,
+        Some(planned),
+    ))
 }
 
 /// Why empty nodes could not be relied on to elect this restored node.
@@ -134,8 +140,10 @@ fn why_insufficient(settings: &Settings) -> Option<String> {
     }
 }
 
-fn failure(args: &Args, error: &BackupError) -> Failure {
-    let message = format!("{}: {error}", args.from.display());
+fn failure(args: &Args, settings: &Settings, error: &BackupError) -> Failure {
+    let is_about_target = matches!(error, BackupError::NotEmpty { .. });
+    let path = if is_about_target { &settings.node.data_dir } else { &args.from };
+    let message = format!("{}: {error}", path.display());
     match error {
         BackupError::Manifest(ManifestError::Absent | ManifestError::Foreign)
         | BackupError::Group { .. }

@@ -113,6 +113,7 @@ pub(super) fn print(
     plan: &Plan<'_, BesideDisk>,
     backup: &Path,
     directory: &Path,
+    as_new_cluster: bool,
 ) -> io::Result<()> {
     let (contents, log) = (&plan.contents, &plan.log);
     let (kept, last) = (contents.kept, contents.last);
@@ -120,7 +121,12 @@ pub(super) fn print(
     row("directory", escape::path(directory).into_owned())?;
     row("backup", format!("{}, up to entry {}", escape::path(backup), plan.backup.end.sequence))?;
     for (name, segments) in log.usage() {
-        row("archive", format!("{name}, {}", counted(segments, "segment")))?;
+        let usage = match segments {
+            0 if log.gap.is_none() && log.flaws.is_empty() => "not needed".to_owned(),
+            0 => "not used".to_owned(),
+            _ => format!("{} used", counted(segments, "segment")),
+        };
+        row("archive", format!("{name}, {usage}"))?;
     }
     let start = plan.snapshots.last().map_or_else(
         || "the first entry".to_owned(),
@@ -146,6 +152,13 @@ pub(super) fn print(
     }
     if let Some(gap) = &log.gap {
         row("gap", gap.to_string())?;
+    }
+    if as_new_cluster {
+        return writeln!(
+            out,
+            "\nThe new cluster starts without any later entry. The old cluster is not changed, \
+             and its nodes can\nkeep running."
+        );
     }
     writeln!(
         out,

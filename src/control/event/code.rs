@@ -178,7 +178,7 @@ catalogue! {
     1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
     1121 CATCH_UP_FAILED Warning
         "Catch-up from one node failed and is retried with the others. Each reason is reported once."
-        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: run `quorate recover --discard --all`. Incompatible logs: as for Q-1103.",
+        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: run `quorate recover --discard --all`. Log could not be used: harmless if the node then catches up. Otherwise check that there is a leader, and look for Q-1103 or Q-1182.",
     1122 TRUNCATION_REPORT Warning
         "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
         "If `promised_entries` is not 0, inspect the named file with `quorate-log dump`.",

@@ -264,7 +264,8 @@ pub enum CatchUpFailure {
     Damaged,
     /// This node's log is from another generation, and retention has deleted the divergence point.
     OtherGeneration,
-    /// The two logs are incompatible.
+    /// The source's log could not be used: it is empty, lags or conflicts, or a frame was corrupt.
+    /// A transfer that a change of role or leader has overtaken also ends with this reason.
     Refused,
 }
 
@@ -385,7 +386,10 @@ impl fmt::Display for CatchUpFailure {
                 "this node's log is from another generation, and retention has deleted the point \
                  where the logs diverge. Stop the node and run `quorate recover --discard --all`"
             }
-            Self::Refused => "the two logs are incompatible",
+            Self::Refused => {
+                "that node's log could not be used, for example because it is empty or from \
+                 another generation"
+            }
         })
     }
 }

@@ -255,6 +255,11 @@ fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
 
     let new = Group::found(3, "book", &settings);
     let as_new = ["--as-new-group", &identity(&new)];
+    let archive = old.data(1);
+    let sources = ["--from", to.to_str().unwrap(), "--archive", archive.to_str().unwrap()];
+    let unconfirmed = new.run(0, "restore", &[&sources[..], &as_new[..]].concat());
+    let plan = format!("{}{}", out(&unconfirmed), err(&unconfirmed));
+    assert!(plan.contains("old cluster is not changed") && !plan.contains("stop all"), "{plan}");
     for node in 0..3 {
         let plain = restore(&new, node, &to, &[]);
         assert_eq!(plain.status.code(), Some(2));
@@ -265,6 +270,9 @@ fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
             (&Value::from(identity(&new)), &taken["group"])
         );
     }
+    let again = err(&restore(&new, 0, &to, &as_new));
+    let expected = format!("{}: the data directory contains", new.data(0).display());
+    assert!(again.contains(&expected), "{again}");
     let mut new = new.start_all();
     let statuses = new.settle();
     for status in &statuses {

@@ -46,6 +46,11 @@ fn restored_node_has_the_state_and_the_messages_up_to_the_point_and_cuts_later_s
     let points = [161, 290].map(|count: usize| (count, hash(&group, &entries[count - 1])));
     fs::rename(group.data(0), old).unwrap();
 
+    // Only one of two equal archives is used.
+    let twice = group.run(0, "restore", &["--from", backup, "--archive", old, "--archive", old]);
+    let plan = format!("{}{}", out(&twice), err(&twice));
+    assert!(plan.contains(&format!("{old}, not ")) && plan.contains("stop all nodes"), "{plan}");
+
     for (count, expected) in points {
         let entry = entries[count - 1].as_str();
         let args = ["--json", "--from", backup, "--archive", old, "--to-entry", entry, "--yes"];
