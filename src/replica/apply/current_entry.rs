@@ -57,7 +57,7 @@ pub(in crate::replica) fn apply_mixed_run<S: Service>(
     payload: &[u8],
     reach: Reach,
     other: &mut Outcome,
-    mut replied: impl FnMut(&State<S>, (SessionId, ClientSequence, Answer)),
+    mut replied: impl FnMut(&State<S>, SessionId, ClientSequence, Answer),
 ) -> Option<(SessionId, ClientSequence, Answer)> {
     set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
     let entering = &mut |sequence| IN_RUN.set(sequence);

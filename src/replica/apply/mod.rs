@@ -93,7 +93,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 let reach = Reach::new(through, self.applier.output.room());
                 let (state, other) = (&mut self.state, &mut outcome);
                 let replied = if leads && header.is_mixed_run() {
-                    let reply = |state: &State<S>, (session, command, answer)| {
+                    let reply = |state: &State<S>, session, command, answer| {
                         self.clients.reply(state, session, command, answer);
                     };
                     current_entry::apply_mixed_run(

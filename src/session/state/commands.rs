@@ -87,7 +87,7 @@ impl<S: Service> State<S> {
         mut entering: impl FnMut(Sequence),
     ) -> Option<Replied> {
         if header.is_mixed_run() {
-            let ignore = &mut |_: &Self, _| {};
+            let ignore = &mut |_: &Self, _, _, _| {};
             return self.apply_mixed_run(header, payload, reach, other, &mut entering, ignore);
         }
         let sequence = self.sequence.next();

@@ -101,10 +101,9 @@ proptest! {
             single.state.skipped_mut().insert(skip);
             let through = Sequence(packed.state.sequence().0 + step);
             let (mut other, mut outcomes) = (Outcome::None, Vec::new());
-            let reply = |(session, client_sequence, answer)| Outcome::Replied { session, client_sequence, answer };
             let reach = Reach::new(through, 0);
-            let last = packed.state.apply_mixed_run(&header, &payload, reach, &mut other, &mut |_| {}, &mut |_, replied| {
-                outcomes.push(reply(replied));
+            let last = packed.state.apply_mixed_run(&header, &payload, reach, &mut other, &mut |_| {}, &mut |_, session, client_sequence, answer| {
+                outcomes.push(Outcome::Replied { session, client_sequence, answer });
             });
             outcomes.extend(last.is_none().then_some(other));
             prop_assert!(packed.state.sequence() <= through);

@@ -4,12 +4,15 @@ use super::{Reach, Replied};
 use crate::frame::{FrameHeader, Kind};
 use crate::limits::COMMAND_PREFIX_BYTES;
 use crate::service::Service;
-use crate::session::{Outcome, State};
-use crate::types::Sequence;
+use crate::session::{Answer, Outcome, State};
+use crate::types::{ClientSequence, Sequence, SessionId};
 
 impl<S: Service> State<S> {
     /// [`State::apply_run`] for a mixed run. The commands are of different sessions, so `replied`
     /// is called after each one that has a reply, while [`State::last_reply`] still has it.
+    ///
+    /// `replied` takes separate arguments, which stay in registers. Copying a tuple that was just
+    /// written field by field would wait until all earlier stores have reached the cache.
     #[inline(never)]
     pub(crate) fn apply_mixed_run(
         &mut self,
@@ -18,7 +21,7 @@ impl<S: Service> State<S> {
         reach: Reach,
         other: &mut Outcome,
         entering: &mut dyn FnMut(Sequence),
-        replied: &mut dyn FnMut(&Self, Replied),
+        replied: &mut dyn FnMut(&Self, SessionId, ClientSequence, Answer),
     ) -> Option<Replied> {
         let mut sequence = self.sequence.next();
         let index = sequence.0.wrapping_sub(header.first_sequence().0);
@@ -33,8 +36,8 @@ impl<S: Service> State<S> {
         loop {
             entering(sequence);
             let reply = self.command(Kind::Command, items.next().unwrap_or_default(), skip, other);
-            if let Some(reply) = reply {
-                replied(self, reply);
+            if let Some((session, command, answer)) = reply {
+                replied(self, session, command, answer);
             }
             let output = self.output.get_mut();
             if reply.is_none() || sequence >= through || output.exceeds(reach.output_bytes) {
