@@ -322,11 +322,18 @@ impl<'p> Parts<'p> {
     /// A copy of the first `N` bytes, or `None` if there are fewer. `N` is at most the chunk size.
     #[inline(always)]
     pub(crate) fn first_bytes<const N: usize>(&self) -> Option<[u8; N]> {
-        match self.front.first_chunk() {
-            Some(bytes) => Some(*bytes),
-            None if self.later == 0 => None,
-            None => self.clone().gather(),
-        }
+        // The branches yield a reference. A value would pass through the stack at an odd offset, and
+        // reading it back from there stalls the processor.
+        let gathered: [u8; N];
+        let bytes: &[u8; N] = match self.front.first_chunk() {
+            Some(bytes) => bytes,
+            None if self.later == 0 => return None,
+            None => {
+                gathered = self.clone().gather()?;
+                &gathered
+            }
+        };
+        Some(*bytes)
     }
     #[cold]
     fn gather<const N: usize>(self) -> Option<[u8; N]> {
