@@ -62,6 +62,16 @@ impl Pages {
         self.in_page_mut(table[place(table, command)], command)
     }
 
+    /// Reads both ends of a command's descriptor, which may span two cache lines. The result means
+    /// nothing, and `page` need not exist.
+    #[inline(always)]
+    pub(super) fn touch(&self, page: u32, command: u64) -> u64 {
+        const WORDS: usize = size_of::<Kept>() / size_of::<u64>();
+        let first = (command % PAGE_REPLIES) as usize * WORDS;
+        let page = self.words.as_chunks::<PAGE_WORDS>().0.get(page as usize);
+        page.map_or(0, |words| words[first] ^ words[first + WORDS - 1])
+    }
+
     /// As [`Pages::starting_at_mut`], for a command whose page is known.
     #[inline(always)]
     pub(super) fn in_page_mut(&mut self, page: u32, command: u64) -> &mut [Kept] {

@@ -1,6 +1,7 @@
 //! The table of sessions.
 
 mod kept;
+mod prefetch;
 mod room;
 mod takeovers;
 
@@ -8,8 +9,8 @@ use self::kept::{OpenSession, Store};
 use super::replies::{Answer, StoredReply};
 use crate::frame::holder::Holder;
 use crate::limits::{
-    REPLY_SPACE_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX, SESSION_REPLY_BYTES_DEFAULT,
-    SESSIONS_DEFAULT, SESSIONS_MAX,
+    REPLY_SPACE_BYTES_DEFAULT, RUN_COMMANDS_MAX, SESSION_IN_FLIGHT_MAX,
+    SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT, SESSIONS_MAX,
 };
 use crate::service::hash::Fingerprint;
 use crate::service::index::Index;
@@ -112,6 +113,8 @@ pub struct Sessions {
     stale: Vec<u32>,
     /// The slot of the last command. The next one is usually of the same session.
     recent: usize,
+    /// The slots that [`Sessions::prefetch`] found last. Like `recent`, they are only guesses.
+    prefetched: Box<[u32; RUN_COMMANDS_MAX]>,
     /// Where [`Sessions::expired`] goes on: local, not replicated.
     cursor: u32,
 }
@@ -175,7 +178,7 @@ impl Sessions {
             last_holders: takeovers::LastHolders::new(),
             stale: Vec::with_capacity(limits.sessions_max),
             recent: 0,
-
+            prefetched: Box::new([0; RUN_COMMANDS_MAX]),
             cursor: NONE,
         }
     }

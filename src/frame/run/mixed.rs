@@ -15,6 +15,7 @@ use zerocopy::IntoBytes;
 use super::{Items, LENGTH_BYTES};
 use crate::frame::payload::CommandPrefix;
 use crate::limits::{COMMAND_PREFIX_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
+use crate::types::SessionId;
 
 /// The bytes that a mixed run stores before each command.
 const ITEM_HEAD_BYTES: usize = LENGTH_BYTES + COMMAND_PREFIX_BYTES;
@@ -42,6 +43,13 @@ pub(super) fn is_well_formed(payload: &[u8], commands: u64) -> bool {
         found += 1;
     }
     found == commands && items.0.is_empty()
+}
+
+/// The session of each command in the payload of a mixed run.
+#[inline]
+pub(crate) fn sessions(payload: &[u8]) -> impl Iterator<Item = SessionId> {
+    Items(payload.get(COMMAND_PREFIX_BYTES..).unwrap_or_default())
+        .map_while(|item| Some(SessionId(u64::from_le_bytes(*item.first_chunk()?))))
 }
 
 /// Builds the payload of a mixed run.

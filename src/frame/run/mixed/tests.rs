@@ -116,3 +116,11 @@ fn mixer_keeps_the_limits_of_a_run() {
         assert!(is_well_formed(payload, count as u64));
     }
 }
+
+#[test]
+fn sessions_are_listed_in_the_order_of_their_commands() {
+    let sent = [(7, 0), (9, 33), (7, 5)].map(|(session, bytes)| (session, 1, 0, vec![1; bytes]));
+    let (_, payload) = frame(Sequence(0), &sent);
+    assert_eq!(sessions(&payload).collect::<Vec<_>>(), [7, 9, 7].map(SessionId));
+    assert_eq!(sessions(&[]).count(), 0);
+}

@@ -1,6 +1,7 @@
 //! Applies a mixed run. Each command takes the path that it would take in a frame of its own.
 
 use super::{Reach, Replied};
+use crate::frame::run::mixed::sessions;
 use crate::frame::{FrameHeader, Kind};
 use crate::limits::COMMAND_PREFIX_BYTES;
 use crate::service::Service;
@@ -33,8 +34,14 @@ impl<S: Service> State<S> {
         let through = if has_skip { sequence } else { reach.through.min(header.sequence()) };
         let body = payload.get(COMMAND_PREFIX_BYTES..).unwrap_or_default();
         let mut items = self.items_from(body, index);
+        if index == 0 {
+            self.sessions.prefetch(sessions(payload));
+        }
+        let mut place = index as u8;
         loop {
             entering(sequence);
+            self.sessions.try_prefetched(place);
+            place = place.wrapping_add(1);
             let reply = self.command(Kind::Command, items.next().unwrap_or_default(), skip, other);
             if let Some((session, command, answer)) = reply {
                 replied(self, session, command, answer);
