@@ -93,6 +93,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 let reach = Reach::new(through, self.applier.output.room());
                 let (state, other) = (&mut self.state, &mut outcome);
                 let replied = if leads && header.is_mixed_run() {
+                    if before.next() == header.first_sequence() {
+                        self.clients.prefetch(payload);
+                    }
                     let reply = |state: &State<S>, session, command, answer| {
                         self.clients.reply(state, session, command, answer);
                     };

@@ -1,9 +1,11 @@
 //! Writes the replies to applied commands into their channels, in order, and sends them.
 
+use core::hint::black_box;
+
 use super::{CHANNELS_MAX, Clients};
-use crate::frame::run::LENGTH_BYTES;
+use crate::frame::run::{LENGTH_BYTES, mixed};
 use crate::journal::SegmentMemory;
-use crate::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX};
+use crate::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use crate::replica::core::{Core, Now};
 use crate::service::Service;
 use crate::session::{Answer, Kept, Outcome, SHORT_BYTES, Sessions, State, Verdict};
@@ -63,6 +65,21 @@ impl Clients {
             | Outcome::TimerFired
             | Outcome::Malformed => {}
         }
+    }
+
+    /// Reads the memory that [`Clients::reply`] will need for the mixed run in `payload`. In these
+    /// short loops, the cache misses of several sessions overlap.
+    #[inline(never)]
+    pub(in crate::replica) fn prefetch(&self, payload: &[u8]) {
+        let (mut channels, mut count) = ([ChannelIndex(0); RUN_COMMANDS_MAX], 0);
+        for (channel, session) in channels.iter_mut().zip(mixed::sessions(payload)) {
+            *channel = self.channels.find(session).unwrap_or(ChannelIndex(0));
+            count += 1;
+        }
+        black_box(channels[..count].iter().fold(0, |read, &channel| {
+            let answered = self.ingress[channel.0 as usize].answered;
+            read ^ u64::from(answered.is_some()) ^ self.channels.touch(channel)
+        }));
     }
 
     /// Sends the reply of the command that was just applied, straight from the service's buffer.

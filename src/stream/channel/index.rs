@@ -15,6 +15,7 @@ impl SessionIndex {
         let slots = (2 * sessions.max(1)).next_power_of_two();
         Self { slots: vec![(EMPTY, 0); slots].into_boxed_slice() }
     }
+    #[inline]
     pub(crate) fn find(&self, session: u64) -> Option<u32> {
         let slot = self.slots[self.locate(session)];
         (slot.0 == session && session != EMPTY).then_some(slot.1)
@@ -49,6 +50,7 @@ impl SessionIndex {
     }
 
     /// The slot that holds `session`, or the empty slot where it would go.
+    #[inline]
     fn locate(&self, session: u64) -> usize {
         let mask = self.slots.len() - 1;
         let mut at = self.home(session);
@@ -57,6 +59,7 @@ impl SessionIndex {
         }
         at
     }
+    #[inline]
     fn home(&self, session: u64) -> usize {
         let mixed = session.wrapping_mul(0x9E37_79B9_7F4A_7C15);
         (mixed >> 32) as usize & (self.slots.len() - 1)

@@ -257,6 +257,7 @@ impl ChannelTable {
     }
     /// The channel of a session.
     #[must_use]
+    #[inline]
     pub fn find(&self, session: SessionId) -> Option<ChannelIndex> {
         self.index.find(session.0).map(ChannelIndex)
     }

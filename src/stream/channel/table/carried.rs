@@ -265,6 +265,13 @@ impl ChannelTable {
         self.end(self.via(channel).map_or(channel, |via| via.channel))
     }
 
+    /// Reads the fields that an answer to a carried session needs. The result means nothing.
+    #[inline(always)]
+    pub(crate) fn touch(&self, channel: ChannelIndex) -> u64 {
+        let NodeChannel { end, route, .. } = &self.channels[channel.0 as usize];
+        end.session().0 ^ u64::from(route.is_carried() ^ end.mac().is_some())
+    }
+
     #[inline(never)]
     pub(super) fn answer_carried(
         &mut self,
