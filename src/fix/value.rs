@@ -1,5 +1,7 @@
 //! Reads and writes the values of fields, without allocating.
 
+use core::cell::Cell;
+
 use jiff::civil::{Date, Time};
 use jiff::tz::Offset;
 use smallvec::SmallVec;
@@ -175,12 +177,27 @@ pub(super) fn two_digits(number: u32) -> [u8; 2] {
     [b'0' + (number / 10 % 10) as u8, b'0' + (number % 10) as u8]
 }
 
-/// A `UTCTimestamp` in milliseconds.
+thread_local! {
+    /// The millisecond that this thread has written last, and its text. No time has the initial number.
+    static LAST_TIME: Cell<(u64, [u8; 21])> = const { Cell::new((u64::MAX, [0; 21])) };
+}
+
+/// A `UTCTimestamp` in milliseconds. A busy thread writes the same one many times.
 pub(super) fn time_text(time: Timestamp) -> [u8; 21] {
-    let instant = jiff::Timestamp::from_second((time.0 / 1_000_000_000).cast_signed());
+    let (millisecond, (last, mut text)) = (time.0 / 1_000_000, LAST_TIME.get());
+    if millisecond != last {
+        text = calendar_text(millisecond);
+        LAST_TIME.set((millisecond, text));
+    }
+    text
+}
+
+#[inline(never)]
+fn calendar_text(millisecond: u64) -> [u8; 21] {
+    let instant = jiff::Timestamp::from_second((millisecond / 1000).cast_signed());
     let civil = Offset::UTC.to_datetime(instant.expect("64 bits end in the year 2554"));
     let year = u32::from(civil.year().unsigned_abs());
-    let millis = (time.0 / 1_000_000 % 1000) as u32;
+    let millis = (millisecond % 1000) as u32;
     let part = |part: i8| two_digits(part.unsigned_abs().into());
     let mut text = *b"YYYYMMDD-hh:mm:ss.fff";
     text[..2].copy_from_slice(&two_digits(year / 100));
@@ -285,6 +302,21 @@ mod tests {
         for nanos in (0..=1000).map(|step| u64::MAX / 1000 * step) {
             let instant = jiff::Timestamp::from_nanosecond(nanos.into()).unwrap();
             assert_eq!(text(Timestamp(nanos)), instant.strftime("%Y%m%d-%H:%M:%S%.3f").to_string());
+        }
+    }
+
+    #[test]
+    fn time_is_right_whichever_was_written_before() {
+        let steps = [
+            (0, "00.000"),
+            (999_999, "00.000"),
+            (1_000_000, "00.001"),
+            (1_001_000_000, "01.001"),
+            (1_000_999_999, "01.000"),
+            (1, "00.000"),
+        ];
+        for (nanos, seconds) in steps {
+            assert_eq!(text(Timestamp(nanos)), format!("19700101-00:00:{seconds}"));
         }
     }
 
