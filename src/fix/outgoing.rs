@@ -26,26 +26,28 @@ impl Outgoing {
     }
 
     /// Starts a message with this `MsgType`.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn new(kind: &str) -> Self {
         let mut message = Self { bytes: Buffer::new() };
-        message.field(tag::MSG_TYPE, kind);
+        if let [letter @ b' '..=b'~'] = *kind.as_bytes() {
+            message.bytes.extend_from_slice(&[b'3', b'5', b'=', letter, SOH]);
+        } else {
+            message.field(tag::MSG_TYPE, kind);
+        }
         message
     }
 
     /// Adds a field, unless the value is empty or `None`. A field separator in the value becomes a
     /// space, so text cannot add fields.
-    #[inline]
+    #[inline(always)]
     pub fn field(&mut self, tag: u32, value: impl FieldValue) -> &mut Self {
         let before = self.bytes.len();
         self.start_field(tag);
         let start = self.bytes.len();
         value.append_to_buffer(&mut self.bytes);
         if value.may_have_separator() {
-            for byte in self.bytes[start..].iter_mut().filter(|byte| **byte == SOH) {
-                *byte = b' ';
-            }
+            self.blank_separators(start);
         }
         if self.bytes.len() == start {
             self.bytes.truncate(before);
@@ -53,6 +55,14 @@ impl Outgoing {
             self.bytes.extend_from_slice(&[SOH]);
         }
         self
+    }
+
+    /// Not inlined, so that each call of [`Outgoing::field`] stays short.
+    #[inline(never)]
+    fn blank_separators(&mut self, start: usize) {
+        for byte in self.bytes[start..].iter_mut().filter(|byte| **byte == SOH) {
+            *byte = b' ';
+        }
     }
 
     /// Writes the tag and `=`. Most tags are constants, for which this compiles to one store.

@@ -104,9 +104,10 @@ pub(crate) struct Route<'a> {
 }
 
 impl<'a> Stored<'a> {
-    pub(super) fn encode(message: &Outgoing, number: u64, time: Timestamp) -> Buffer {
+    /// Returns the parts of the record, so that the caller can write them into a buffer of its own.
+    pub(super) fn encode(message: &Outgoing, number: u64, time: Timestamp) -> impl FieldValue {
         let (kind, fields) = split_once(message.as_bytes(), SOH).unwrap_or_default();
-        to_buffer(((kind, ("\x0134=", number)), (("\x0152=", time), ("\x01", fields))))
+        ((kind, ("\x0134=", number)), (("\x0152=", time), ("\x01", fields)))
     }
 
     pub(crate) fn read(record: &'a [u8]) -> Option<Self> {
@@ -152,7 +153,7 @@ mod tests {
     fn written(created: u64, now: u64, is_resent: bool) -> Vec<u8> {
         let mut news = Outgoing::new("B");
         news.data(354, 355, b"\x0152=19700101-00:00:00.000\x01");
-        let (record, mut out) = (Stored::encode(&news, 1, second(created)), Vec::new());
+        let (record, mut out) = (to_buffer(Stored::encode(&news, 1, second(created))), Vec::new());
         Stored::read(&record).unwrap().write(ROUTE, second(now), is_resent, &mut out);
         out
     }

@@ -7,6 +7,7 @@ use jiff::tz::Offset;
 use smallvec::SmallVec;
 
 pub(crate) use super::buffer::Buffer;
+use super::wire::SOH;
 use crate::types::Timestamp;
 
 /// What [`Outgoing::field`](super::Outgoing::field) can write. A pair writes both of its parts.
@@ -22,7 +23,7 @@ pub trait FieldValue {
         out.extend_from_slice(&bytes);
     }
 
-    /// False if no value of this type has a field separator.
+    /// False if the value is known to have no field separator.
     #[doc(hidden)]
     #[inline]
     fn may_have_separator(&self) -> bool {
@@ -75,7 +76,7 @@ impl FieldValue for String {
 }
 
 impl FieldValue for char {
-    other_methods!(self => true);
+    other_methods!(self => *self == char::from(SOH));
 
     #[inline]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -286,6 +287,14 @@ mod tests {
         value.append(&mut released);
         assert_eq!(*released, *to_buffer(value));
         String::from_utf8(released.to_vec()).unwrap()
+    }
+
+    #[test]
+    fn any_message_type_is_written_as_a_field() {
+        let types = [("8", "35=8\x01"), ("AE", "35=AE\x01"), ("\x01", "35= \x01"), ("", "")];
+        for (kind, expected) in types {
+            assert_eq!(Outgoing::new(kind).as_bytes(), expected.as_bytes());
+        }
     }
 
     #[test]

@@ -51,7 +51,7 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         let mut news = Outgoing::new("B");
         news.field(tag::HEADLINE, "Logon refused").field(tag::LINES_OF_TEXT, 1);
-        let record = Stored::encode(news.field(tag::TEXT, text), 0, self.cx.time);
+        let record = to_buffer(Stored::encode(news.field(tag::TEXT, text), 0, self.cx.time));
         publish(self.cx, self.name, &record);
         self.close(text);
     }

@@ -28,7 +28,8 @@ use self::unconfirmed::Unconfirmed;
 use super::input::{Input, Received, Request, is_session_message};
 use super::record::{Instruction, Stored};
 use super::terms::Terms;
-use super::{Message, Outgoing, Version, tag};
+use super::value::Buffer;
+use super::{FieldValue, Message, Outgoing, Version, tag};
 use crate::service::{Context, IdentityName, StreamName};
 use crate::typed::{Cx, Machine, Map, OrderedMap};
 use crate::types::{SessionId, Timestamp};
@@ -267,7 +268,10 @@ impl Sessions {
 }
 
 fn store<M: Machine>(cx: &mut Cx<'_, M>, to: IdentityName, message: &Outgoing, number: u64) {
-    publish(cx, to, &Stored::encode(message, number, cx.time));
+    // `to_buffer` would copy the whole buffer when it returns.
+    let mut record = Buffer::new();
+    Stored::encode(message, number, cx.time).append_to_buffer(&mut record);
+    publish(cx, to, &record);
 }
 
 fn publish<M: Machine>(cx: &mut Cx<'_, M>, to: IdentityName, record: &[u8]) {

@@ -6,7 +6,7 @@ use quorate::typed::prelude::*;
 
 use super::super::{Context, Error, Exchange};
 use super::Fix;
-use super::reports::Execution;
+use super::reports::{EXECUTION_REPORT, Execution};
 
 const READERS_PER_TRADER_MAX: usize = 4;
 /// Values of `PartyIDSource` and `PartyRole`.
@@ -105,7 +105,8 @@ impl Fix {
         execution: &Execution,
     ) -> Outgoing {
         let (version, owner) = (self.sessions.version(to), self.owner(trader));
-        let mut report = execution.write(cx, version);
+        let mut report = Outgoing::new(EXECUTION_REPORT);
+        execution.write(cx, version, &mut report);
         if to != owner && version == Version::Fix42 {
             report.field(tag::CLIENT_ID, owner.as_str());
         } else if to != owner {

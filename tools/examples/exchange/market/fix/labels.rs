@@ -48,13 +48,18 @@ impl Labels {
         Self { account: self.account, ..Self::of(cx, request).or(self) }
     }
 
-    /// Starts a message to the trader, in which the sub-IDs change places.
+    /// Starts a message to the trader.
     pub(super) fn start(self, kind: &str) -> Outgoing {
         let mut message = Outgoing::new(kind);
-        self.target.write(tag::SENDER_SUB_ID, &mut message);
-        self.sender.write(tag::TARGET_SUB_ID, &mut message);
-        self.account.write(tag::ACCOUNT, &mut message);
+        self.write(&mut message);
         message
+    }
+
+    /// Adds the first fields of a message to the trader, in which the sub-IDs change places.
+    pub(super) fn write(&self, message: &mut Outgoing) {
+        self.target.write(tag::SENDER_SUB_ID, message);
+        self.sender.write(tag::TARGET_SUB_ID, message);
+        self.account.write(tag::ACCOUNT, message);
     }
 }
 

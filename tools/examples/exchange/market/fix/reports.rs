@@ -9,6 +9,8 @@ use super::labels::Labels;
 use super::requests::Refusal;
 use super::{Fix, Order, PRICE_PLACES, has_old_rules};
 
+pub(super) const EXECUTION_REPORT: &str = "8";
+
 /// Values of `ExecType`. The last four are also those of `OrdStatus`.
 const NEW: char = '0';
 const REPLACED: char = '5';
@@ -45,9 +47,9 @@ pub(super) struct Execution {
 }
 
 impl Head {
-    fn write(&self, cx: &Context<'_>, version: Version) -> Outgoing {
-        let Self { id, mut kind, mut status, labels } = *self;
-        let mut report = labels.start("8");
+    fn write(&self, cx: &Context<'_>, version: Version, report: &mut Outgoing) {
+        let Self { id, mut kind, mut status, .. } = *self;
+        self.labels.write(report);
         if version == Version::Fix42 {
             report.field(tag::EXEC_TRANS_TYPE, if kind == ORDER_STATUS { '3' } else { '0' });
             match kind {
@@ -64,7 +66,6 @@ impl Head {
             .field(tag::EXEC_TYPE, kind)
             .field(tag::ORD_STATUS, status)
             .field(tag::TRANSACT_TIME, cx.time);
-        report
     }
 
     /// Writes a report that repeats the request, because there is no order.
@@ -74,7 +75,8 @@ impl Head {
         version: Version,
         request: Message<'_>,
     ) -> Outgoing {
-        let mut report = self.write(cx, version);
+        let mut report = Outgoing::new(EXECUTION_REPORT);
+        self.write(cx, version, &mut report);
         // `Symbol` and `Side` are required, but a mass status may have neither. 7 is "undisclosed".
         let or = |tag, missing: &'static str| {
             request.get(tag).or((self.kind == ORDER_STATUS).then_some(missing.as_bytes()))
@@ -93,11 +95,12 @@ impl Head {
 }
 
 impl Execution {
-    pub(super) fn write(&self, cx: &Context<'_>, version: Version) -> Outgoing {
+    /// Adds the fields to a new `report`. Returning an `Outgoing` would copy its whole buffer.
+    pub(super) fn write(&self, cx: &Context<'_>, version: Version, report: &mut Outgoing) {
         let Self { head, order, fill } = self;
-        let mut report = head.write(cx, version);
-        order.client_id.write(tag::CL_ORD_ID, &mut report);
-        order.previous_id.unwrap_or_default().write(tag::ORIG_CL_ORD_ID, &mut report);
+        head.write(cx, version, report);
+        order.client_id.write(tag::CL_ORD_ID, report);
+        order.previous_id.unwrap_or_default().write(tag::ORIG_CL_ORD_ID, report);
         let average = order.turnover * 100 / i64::from(order.executed.max(1));
         report
             .field(tag::ORDER_ID, order.id)
@@ -121,7 +124,6 @@ impl Execution {
                 report.field(tag::TRD_MATCH_ID, trade);
             }
         }
-        report
     }
 
     fn leaves(&self) -> u32 {
@@ -201,7 +203,8 @@ impl Fix {
         }
 
         let owner = self.owner(account);
-        let report = execution.write(cx, self.sessions.version(owner));
+        let mut report = Outgoing::new(EXECUTION_REPORT);
+        execution.write(cx, self.sessions.version(owner), &mut report);
         self.send(cx, owner, &report);
         self.send_copies(cx, account, &execution);
     }
