@@ -15,6 +15,7 @@ use crate::types::Timestamp;
 pub(super) const IN_BODY: u8 = 1;
 pub(super) const GROUP: u8 = 2;
 pub(super) const DATA: u8 = 4;
+const DEPTH_OFFSET: usize = 7;
 
 /// A validated message, or one entry of a repeating group. It lacks `BeginString`, `BodyLength`
 /// and `CheckSum`.
@@ -91,7 +92,10 @@ impl<'a> Message<'a> {
     pub fn fields(mut self) -> impl Iterator<Item = Field<'a>> {
         core::iter::from_fn(move || {
             let ((field, level), start) = (self.take()?, self);
-            self.skip_while(|_, depth| depth > level);
+            // Few fields start a group, so the next field's depth is read without decoding it.
+            if self.0.get(DEPTH_OFFSET).is_some_and(|&depth| depth > level) {
+                self.skip_while(|_, depth| depth > level);
+            }
             Some(Field { members: start.before(self), ..field })
         })
     }
@@ -120,6 +124,7 @@ impl<'a> Message<'a> {
         }
     }
 
+    #[inline]
     fn before(self, rest: Self) -> Self {
         Self(&self.0[..self.0.len() - rest.0.len()])
     }
@@ -214,5 +219,21 @@ impl<'de> Deserialize<'de> for Fields {
             return Err(D::Error::custom("only a gateway can send FIX messages"));
         }
         deserializer.deserialize_bytes(Bytes)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_skip_the_entries_of_a_group_at_any_depth() {
+        let mut fields = Fields::default();
+        for (tag, depth) in [(35, 0), (453, 0), (448, 1), (802, 1), (523, 2), (452, 1), (55, 0)] {
+            fields.push(tag, b"1", 0, depth);
+        }
+        let tags = |message: Message<'_>| message.fields().map(|it| it.tag).collect::<Vec<_>>();
+        assert_eq!(tags(fields.message()), [35, 453, 55]);
+        assert_eq!(fields.message().group(453).map(tags).collect::<Vec<_>>(), [[448, 802, 452]]);
     }
 }

@@ -94,7 +94,7 @@ impl Exchange {
 
     /// Acknowledges a valid order, matches it, and rests or cancels what is left. `old` is the
     /// order that it replaces, which has left the book but not yet the feed.
-    fn accept(
+    pub(super) fn accept(
         &mut self,
         cx: &mut Context<'_>,
         account: u32,

@@ -6,8 +6,6 @@ use quorate::typed::prelude::*;
 use super::super::Context;
 use super::{ClientId, Fix, has_old_rules};
 
-const TAGS: [u32; 3] = [tag::ACCOUNT, tag::SENDER_SUB_ID, tag::TARGET_SUB_ID];
-
 /// `Account` and the sub-IDs, as the trader has sent them. A missing one is empty.
 #[derive(Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
 pub(super) struct Labels {
@@ -19,18 +17,27 @@ pub(super) struct Labels {
 impl Labels {
     /// Leaves out the values that are too long. The old rules repeat none.
     pub(super) fn of(cx: &Context<'_>, request: Message<'_>) -> Self {
-        if has_old_rules(cx) {
-            return Self::default();
-        }
-        let [account, sender, target] =
-            TAGS.map(|tag| ClientId::read(request, tag).unwrap_or_default());
-        Self { account, sender, target }
+        Self::read(cx, request).0
     }
 
-    /// Whether [`Labels::of`] leaves nothing out.
-    pub(super) fn fit(request: Message<'_>) -> bool {
-        let mut labels = request.fields().filter(|field| TAGS.contains(&field.tag));
-        labels.all(|field| ClientId::read(request, field.tag).is_some())
+    /// Like [`Labels::of`], and also returns false if a value is too long.
+    pub(super) fn read(cx: &Context<'_>, request: Message<'_>) -> (Self, bool) {
+        let (mut labels, mut fit) = (Self::default(), true);
+        if has_old_rules(cx) {
+            return (labels, fit);
+        }
+        for field in request.fields() {
+            let label = match field.tag {
+                tag::ACCOUNT => &mut labels.account,
+                tag::SENDER_SUB_ID => &mut labels.sender,
+                tag::TARGET_SUB_ID => &mut labels.target,
+                _ => continue,
+            };
+            let value = ClientId::read(request, field.tag);
+            *label = value.unwrap_or_default();
+            fit &= value.is_some();
+        }
+        (labels, fit)
     }
 
     /// Takes the missing values from `other`.

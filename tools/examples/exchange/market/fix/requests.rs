@@ -48,8 +48,19 @@ const PRICE: Refusal =
 const LIMIT: Refusal = refusal(3, "The account has too many orders");
 const LABELS: Refusal =
     refusal(OTHER, "Account, SenderSubID and TargetSubID must have at most 40 characters");
+const HAS_TOKEN: &str = "`terms` has checked the limit of tokens";
 const CONDITIONS: Conditions =
     Conditions { capacity: code(b'P'), sweep: code(b'N'), minimum: 0, cross: code(b'N') };
+
+/// What a valid order or replacement asks for.
+struct Checked {
+    /// The token is not set yet.
+    terms: Terms,
+    /// The value of `Side`.
+    side: char,
+    locate: u16,
+    labels: Labels,
+}
 
 impl Exchange {
     pub(super) fn enter(
@@ -59,7 +70,8 @@ impl Exchange {
         message: Message<'_>,
     ) -> Result<(), Refusal> {
         let client_id = self.unused_id(account, message)?;
-        let (mut terms, side) = self.terms(cx, account, message, self.book.count(account))?;
+        let Checked { mut terms, side, locate, labels } =
+            self.terms(cx, account, message, self.book.count(account))?;
         let order = Order {
             id: self.fix.next_id(cx),
             replacements: 0,
@@ -73,9 +85,9 @@ impl Exchange {
             turnover: 0,
         };
         terms.token = order.token();
-        let request = Request::Enter { terms, conditions: CONDITIONS, customer: None };
-        self.fix.label(order.id, Labels::of(cx, message));
-        self.submit(cx, account, &order, &request);
+        self.store(account, &order, labels);
+        // `handle` would only check the terms again, and look for a token that has a new `OrderID`.
+        self.accept(cx, account, locate, terms, CONDITIONS, None).expect(HAS_TOKEN);
         Ok(())
     }
 
@@ -119,9 +131,9 @@ impl Exchange {
                 order.quantity = old.executed;
             }
         } else if message.kind() == "G" {
-            let terms = self.terms(cx, account, message, 0);
-            let (terms, _) = terms.map_err(|why| Refusal { reason: OTHER, ..why })?;
-            let Terms { shares, price, time_in_force, display, .. } = terms;
+            let checked = self.terms(cx, account, message, 0);
+            let checked = checked.map_err(|why| Refusal { reason: OTHER, ..why })?;
+            let Terms { shares, price, time_in_force, display, .. } = checked.terms;
             // Only the old rules get here with such a quantity.
             if shares <= old.executed {
                 return Err(refusal(0, "OrderQty must exceed the executed quantity"));
@@ -130,10 +142,10 @@ impl Exchange {
             let (token, Conditions { sweep, minimum, .. }) = (order.token(), CONDITIONS);
             let new = Replacement { token, shares, price, time_in_force, display, sweep, minimum };
             request = Request::Replace { old: old.token(), new };
-            labels = Labels::of(cx, message).or(labels);
+            labels = checked.labels.or(labels);
         }
-        self.fix.label(id, labels);
-        self.submit(cx, account, &order, &request);
+        self.store(account, &order, labels);
+        self.handle(cx, account, &request).expect(HAS_TOKEN);
         Ok(())
     }
 
@@ -159,10 +171,10 @@ impl Exchange {
         self.accounts.get(&account).map_or(0, |account| account.tokens)
     }
 
-    fn submit(&mut self, cx: &mut Context<'_>, account: u32, order: &Order, request: &Request) {
+    fn store(&mut self, account: u32, order: &Order, labels: Labels) {
+        self.fix.label(order.id, labels);
         self.fix.ids.insert((account, order.client_id), order.id);
         self.fix.open.insert((account, order.id), *order);
-        self.handle(cx, account, request).expect("`terms` has checked the limit of tokens");
     }
 
     pub(super) fn unused_id(
@@ -178,20 +190,21 @@ impl Exchange {
         Ok(key.1)
     }
 
-    /// Returns valid terms without a token, and the value of `Side`.
+    /// Checks an order or a replacement. `resting` counts the account's other orders.
     fn terms(
         &self,
         cx: &Context<'_>,
         account: u32,
         message: Message<'_>,
         resting: u32,
-    ) -> Result<(Terms, char), Refusal> {
+    ) -> Result<Checked, Refusal> {
         if message.get(tag::ORD_TYPE) != Some(b"2") {
             return Err(refusal(UNSUPPORTED, "OrdType must be 2"));
         }
         let is_old = has_old_rules(cx);
         check_fields(message, if is_old { &[] } else { &INFORMATIVE_IN_4_2 })?;
-        if !is_old && !Labels::fit(message) {
+        let (labels, fit) = Labels::read(cx, message);
+        if !fit {
             return Err(LABELS);
         }
         let (side, letter) = match message.get(tag::SIDE) {
@@ -219,7 +232,9 @@ impl Exchange {
             display: code(b'Y'),
         };
         match self.check(&terms, CONDITIONS, resting) {
-            Ok(_) if self.tokens_used(account) < TOKENS_PER_ACCOUNT_MAX => Ok((terms, side)),
+            Ok(locate) if self.tokens_used(account) < TOKENS_PER_ACCOUNT_MAX => {
+                Ok(Checked { terms, side, locate, labels })
+            }
             Err(b'C') => Err(refusal(2, "The market is closed")),
             Err(b'S') => Err(SYMBOL),
             Err(b'X') => Err(PRICE),
