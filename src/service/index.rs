@@ -11,6 +11,8 @@ use super::hash::mix;
 const VACANT: u32 = u32::MAX;
 /// An [`Index::compact`] keeps up to this many keys in its small table, of 256 KiB.
 const COMPACT_KEYS: usize = 4096;
+/// This many consecutive keys are placed together.
+const GROUP_KEYS: u64 = 8;
 
 /// The map.
 #[derive(Clone, Debug)]
@@ -158,9 +160,11 @@ impl Index {
     fn mask(&self) -> usize {
         self.entries.len() - 1
     }
+    /// Ids usually come from a counter, so consecutive keys share cache lines. The entry between two of
+    /// them is left out, which keeps the searches short.
     #[inline]
     fn home(&self, key: u64) -> usize {
-        mix(key, 0) as usize & self.mask()
+        mix(key / GROUP_KEYS, 0).wrapping_add(key % GROUP_KEYS * 2) as usize & self.mask()
     }
     /// Where `key` is, or the vacant entry where it would go: there always is one, half of them are.
     #[inline]
@@ -175,7 +179,7 @@ impl Index {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::HashMap;
+    use std::collections::{BTreeSet, HashMap};
 
     use proptest::prelude::*;
 
@@ -213,6 +217,29 @@ mod tests {
             (0..keys).for_each(|key| index.set(key.into(), key));
             assert!(index.is_full() && index.entries.len() > small);
             assert!((0..keys).all(|key| index.remove(key.into()) == Some(key)));
+        }
+    }
+
+    #[test]
+    fn consecutive_keys_share_cache_lines() {
+        let index = Index::new(8192);
+        let line = |key| index.home(key) * size_of::<Entry>() / 64;
+        let lines: BTreeSet<_> = (1..=1000).map(line).collect();
+        // Keys that are placed independently would use about 890.
+        assert!(lines.len() < 600, "{} cache lines", lines.len());
+    }
+
+    #[test]
+    fn searches_in_a_full_index_stay_short_for_regular_keys() {
+        const KEYS: usize = 4096;
+        for step in [1, 2, 3, 8, 1000, 1 << 32] {
+            let mut index = Index::new(KEYS);
+            let keys = (1..=2 * KEYS as u64).map(|n| n * step);
+            keys.clone().take(KEYS).for_each(|key| index.set(key, 0));
+            let passed = |key| index.find(key).wrapping_sub(index.home(key)) & index.mask();
+            // Half of the searches fail.
+            let entries: usize = keys.map(passed).sum();
+            assert!(entries < 3 * 2 * KEYS, "{entries} entries passed with a step of {step}");
         }
     }
 
