@@ -102,9 +102,10 @@ proptest! {
             let through = Sequence(packed.state.sequence().0 + step);
             let (mut other, mut outcomes) = (Outcome::None, Vec::new());
             let reach = Reach::new(through, 0);
-            let last = packed.state.apply_mixed_run(&header, &payload, reach, &mut other, &mut |_| {}, &mut |_, session, client_sequence, answer| {
+            let replied = &mut |_: &_, session, client_sequence, answer| {
                 outcomes.push(Outcome::Replied { session, client_sequence, answer });
-            });
+            };
+            let last = packed.state.apply_mixed_run(&header, &payload, reach, &mut other, &mut |_| {}, replied);
             outcomes.extend(last.is_none().then_some(other));
             prop_assert!(packed.state.sequence() <= through);
             for outcome in outcomes {
