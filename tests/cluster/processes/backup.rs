@@ -261,9 +261,9 @@ fn a_backup_becomes_a_group_of_its_own_with_the_state_and_the_replies_it_had() {
     let plan = format!("{}{}", out(&unconfirmed), err(&unconfirmed));
     assert!(plan.contains("old cluster is not changed") && !plan.contains("stop all"), "{plan}");
     for node in 0..3 {
-        let plain = restore(&new, node, &to, &[]);
-        assert_eq!(plain.status.code(), Some(2));
-        assert!(err(&plain).contains("--as-new-cluster"), "{}", err(&plain));
+        let ordinary = restore(&new, node, &to, &[]);
+        assert_eq!(ordinary.status.code(), Some(2));
+        assert!(err(&ordinary).contains("--as-new-cluster"), "{}", err(&ordinary));
         let done = json(&restore(&new, node, &to, &as_new));
         assert_eq!(
             (&done["group"], &done["of_group"]),
