@@ -24,21 +24,13 @@ fn wait_for(group: &mut Group, control: &str, value: &str) -> Vec<Value> {
     })
 }
 
-#[test]
-fn durability_that_a_key_sets_comes_from_the_configuration() {
-    // The key has its default value, so only its origin makes the difference.
-    let mut group = Group::start(1, "echo", &[SMALL, &["group.durability.leader=disk"]].concat());
-    let statuses = wait_for(&mut group, "durability", "disk/memory");
-    assert_eq!(statuses[0]["controls"]["durability"]["from"], "configuration");
-}
-
 /// Also checks: who does not lead refuses an order, and says who does.
 #[test]
 fn a_control_is_set_by_name_told_by_all_nodes_and_outlives_a_restart() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     assert_eq!(leader(&mut group), 0);
     let all = out(&group.run(1, "set", &[]));
-    assert!(all.contains("durability   disk/memory    default"), "{all}");
+    assert!(all.contains("durability   disk/memory    configuration"), "{all}");
     assert!(all.contains("takeover     manual         default"), "{all}");
     assert!(all.contains("start-wait   5s             default"), "{all}");
     // Refused by name, before or by the node.

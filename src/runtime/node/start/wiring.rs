@@ -122,7 +122,7 @@ pub(crate) fn wire(
     let state = &replayed.state;
     let (sleepers, multicast) = (bells.wakers(), network.is_multicast());
     let identity = identity(settings, state.service().name(), multicast);
-    let cluster_settings = ClusterSettings::new(state, settings);
+    let cluster_settings = ClusterSettings::new(state, settings.group.durability);
     let (rotation, census) = RotationHandler::new();
     let registry = state.identities().registry();
     let (identities, identity_link) =

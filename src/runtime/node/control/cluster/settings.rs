@@ -9,7 +9,6 @@ use crate::frame::controls::{GroupControl, InForce, Who};
 use crate::link::{CoreToControl, Durability};
 use crate::runtime::admin::protocol::{Answer, Refusal, Response, Setting};
 use crate::runtime::admin::status::{Control, Controls};
-use crate::runtime::config::{Origin, Settings};
 use crate::service::Service;
 use crate::session::State;
 
@@ -18,22 +17,12 @@ use crate::session::State;
 pub(crate) struct ClusterSettings {
     /// The configured durability, which applies until the log changes it.
     initial_durability: Durability,
-    /// Whether this node's configuration sets a key of `group.durability`.
-    is_durability_configured: bool,
     logged: [Option<InForce>; GroupControl::COUNT],
 }
 
 impl ClusterSettings {
-    pub(crate) fn new<S: Service>(state: &State<S>, settings: &Settings) -> Self {
-        let is_durability_configured = settings.effective().iter().any(|(key, assigned)| {
-            key.starts_with("group.durability.")
-                && assigned.as_ref().is_some_and(|assigned| assigned.origin != Origin::Default)
-        });
-        Self {
-            initial_durability: settings.group.durability,
-            is_durability_configured,
-            logged: GroupControl::ALL.map(|control| state.control(control)),
-        }
+    pub(crate) fn new<S: Service>(state: &State<S>, initial_durability: Durability) -> Self {
+        Self { initial_durability, logged: GroupControl::ALL.map(|control| state.control(control)) }
     }
 
     pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
@@ -73,13 +62,7 @@ impl ClusterSettings {
     fn describe(&self, control: GroupControl) -> Control {
         let logged = self.logged[control.index()];
         let (initial, origin) = match control {
-            GroupControl::Durability => {
-                let initial = self.initial_durability.value();
-                // The log keeps the value of the configuration that the cluster was bootstrapped with.
-                let is_default =
-                    !self.is_durability_configured && logged.is_none_or(|set| set.value == initial);
-                (initial, if is_default { "default" } else { "configuration" })
-            }
+            GroupControl::Durability => (self.initial_durability.value(), "configuration"),
             GroupControl::Takeover | GroupControl::StartWait => (control.unset(), "default"),
         };
         let change = logged.filter(|set| !set.by.bytes().is_empty());
