@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::files::{DiskError, FileDisk, LOCK_NAME};
@@ -84,8 +85,11 @@ impl BackupFolder {
         let mut name = path.file_name().map_or_else(OsString::new, OsString::from);
         name.push(PARTIAL_SUFFIX);
         let partial = path.with_file_name(name);
-        if let Ok(replaced) = fs::metadata(&path) {
-            create_directory_like(&partial, &replaced).map_err(host(&partial))?;
+        if let Ok(replaced) = fs::symlink_metadata(&path) {
+            check_replaceable(&path, &replaced).map_err(host(&path))?;
+            create_directory_like(&partial, &replaced)
+                .map_err(with_advice)
+                .map_err(host(&partial))?;
         }
         let disk = FileDisk::open(&partial).map_err(|error| match error {
             DiskError::InUse { directory: path, .. } => BackupFolderError::InUse { path },
@@ -137,6 +141,26 @@ impl BackupFolder {
     }
 }
 
+/// Refuses a target that the final rename could not replace, before anything is written beside it.
+fn check_replaceable(path: &Path, found: &fs::Metadata) -> io::Result<()> {
+    let parent = fs::metadata(path.parent().unwrap_or(path))?;
+    if found.is_dir() && found.dev() == parent.dev() {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "a backup cannot replace a mount point or a symbolic link; name a new directory inside it",
+    ))
+}
+
+fn with_advice(error: io::Error) -> io::Error {
+    if error.kind() != ErrorKind::PermissionDenied {
+        return error;
+    }
+    let advice = "a backup is written beside its target and then renamed, so name a new directory \
+                  inside one that this user can write";
+    io::Error::new(error.kind(), format!("{error}; {advice}"))
+}
+
 fn is_of_a_backup(name: &str) -> bool {
     let bare = name.strip_suffix(".new").unwrap_or(name);
     bare == MANIFEST_NAME
@@ -175,6 +199,19 @@ mod tests {
             fs::remove_dir_all(&path).unwrap();
         }
         assert!(!directory.path().join("monday.partial").exists());
+    }
+
+    #[test]
+    fn target_that_cannot_be_replaced_is_refused_before_anything_is_written() {
+        let directory = TestDirectory::new("backup-link");
+        let [empty, link] = ["empty", "link"].map(|name| directory.path().join(name));
+        fs::create_dir(&empty).unwrap();
+        std::os::unix::fs::symlink(&empty, &link).unwrap();
+        let refused = BackupFolder::begin(&link).unwrap_err();
+        assert!(refused.to_string().contains("name a new directory inside it"), "{refused}");
+        assert!(!directory.path().join("link.partial").exists());
+        BackupFolder::begin(&link.join("monday")).unwrap().finish().unwrap();
+        assert!(empty.join("monday").is_dir());
     }
 
     #[test]
