@@ -40,6 +40,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The time for a member's DNS lookup and the connections to all its addresses.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(20);
 const PROBING: &str = "probing the other members";
+const TOO_SLOW: &str = "a DNS lookup has not finished in time. Repair DNS or, if the silent nodes \
+                        are certainly down, name them with --assume-down";
 
 #[derive(Default)]
 struct Responses {
@@ -193,7 +195,7 @@ fn canvass(
 /// Connects to the catch-up ports of silent members, in the background. A member's kernel accepts
 /// the connection even if the process hangs or has other keys, or a firewall drops UDP.
 pub(crate) struct PortProbe {
-    results: Receiver<(NodeId, io::Result<bool>)>,
+    results: Receiver<(NodeId, Result<bool, ForcedRecoveryError>)>,
     deadline: Instant,
 }
 
@@ -205,7 +207,7 @@ impl PortProbe {
             let name = list.host(node).map(str::to_owned);
             let probe = move || {
                 // This fails only if another member has already decided the result.
-                let _ = sender.send((node, is_open(address, name.as_deref())));
+                let _ = sender.send((node, is_open(node, address, name.as_deref())));
             };
             let thread = thread::Builder::new().name("quorate-probe".to_owned());
             thread.spawn(probe).map_err(host(PROBING))?;
@@ -215,25 +217,53 @@ impl PortProbe {
 
     /// Whether all ports have proved closed. Fails if one is open or cannot be checked.
     pub(crate) fn has_passed(&self) -> Result<bool, ForcedRecoveryError> {
-        let error = loop {
+        loop {
             match self.results.try_recv() {
                 Ok((_, Ok(false))) => {}
                 Ok((node, Ok(true))) => return Err(OverrideRefusal::Listening(node).into()),
-                Ok((_, Err(error))) => break error,
+                Ok((_, Err(error))) => return Err(error),
                 Err(TryRecvError::Disconnected) => return Ok(true),
                 Err(TryRecvError::Empty) if Instant::now() < self.deadline => return Ok(false),
-                Err(TryRecvError::Empty) => break ErrorKind::TimedOut.into(),
+                Err(TryRecvError::Empty) => {
+                    return Err(host(PROBING)(io::Error::new(ErrorKind::TimedOut, TOO_SLOW)).into());
+                }
             }
-        };
-        Err(host(PROBING)(error).into())
+        }
     }
 }
 
 /// Tries `address`, and the other addresses of the DNS name.
-fn is_open(address: SocketAddr, name: Option<&str>) -> io::Result<bool> {
-    let named = name.map(|name| (name, address.port()).to_socket_addrs()).transpose()?;
+fn is_open(
+    node: NodeId,
+    address: SocketAddr,
+    name: Option<&str>,
+) -> Result<bool, ForcedRecoveryError> {
+    let resolve = |name: &str| {
+        (name, address.port()).to_socket_addrs().map_err(|why| ForcedRecoveryError::Unresolved {
+            node,
+            host: name.to_owned(),
+            why: why.to_string(),
+        })
+    };
+    let named = name.map(resolve).transpose()?;
     let others = named.into_iter().flatten();
     let others = others.filter(|other| *other != address && other.is_ipv4() == address.is_ipv4());
     let mut all = core::iter::once(address).chain(others);
     Ok(all.any(|at| TcpStream::connect_timeout(&at, CONNECT_TIMEOUT).is_ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_lookup_names_the_member_and_the_remedy() {
+        // The lookup of a name with a NUL fails before any name server is asked.
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
+        let text = is_open(NodeId(2), address, Some("london\0")).unwrap_err().to_string();
+        assert!(
+            text.contains("cannot resolve london") && text.contains("--assume-down 2"),
+            "{text}"
+        );
+    }
 }
