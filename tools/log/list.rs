@@ -97,6 +97,7 @@ impl Listing {
             return Ok(Listed { code: EXIT_DONE, entries: 0, end: None });
         }
         if self.reverse {
+            self.selection.stretch().warn_if_start_is_missing(reader);
             return self.backward(out, reader, visit);
         }
         self.selection.stretch().start(reader);

@@ -1,6 +1,7 @@
 //! The flags that select entries by position, sequence number, term, time, kind, session or content.
 
 use core::ops::Range;
+use std::sync::Once;
 
 use quorate::frame::holder::HolderRecord;
 use quorate::frame::payload::{CommandPrefix, SessionClose};
@@ -9,6 +10,7 @@ use quorate::frame::{Kind, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment::reader::Found;
 use quorate::limits::COMMAND_PREFIX_BYTES;
+use quorate::runtime::terminal::complain;
 use quorate::types::{Position, Sequence, Timestamp};
 use regex::bytes::Regex;
 use zerocopy::FromBytes;
@@ -131,6 +133,7 @@ impl Stretch {
     /// Moves the reader to the segment in which the range begins, judging by its position, sequence
     /// number and time bounds.
     pub(crate) fn start(&self, reader: &mut LogReader) {
+        self.warn_if_start_is_missing(reader);
         let position = self.position.as_ref().map(|range| Position(range.start));
         let sequence = self.sequence.as_ref().map(|range| Sequence(range.start));
         let since = self.since.map(|since| Timestamp(since.0.saturating_sub(TIME_SLACK_NS)));
@@ -143,6 +146,28 @@ impl Stretch {
                 && sequence.is_none_or(|sequence| start.sequence < sequence)
                 && (since.is_none() || earliest.is_some_and(|at| start.position <= at.position))
         });
+    }
+
+    /// Warns, once, if the range names a start that is earlier than the first segment.
+    pub(crate) fn warn_if_start_is_missing(&self, reader: &LogReader) {
+        static WARNED: Once = Once::new();
+        // A segment with a damaged header is reported as a problem instead.
+        let Some(Ok(first)) = reader.segments().first().map(|segment| segment.header) else {
+            return;
+        };
+        let (sequence, position) = (first.before.sequence.0.saturating_add(1), first.before.position.0);
+        // A range without a start has the start 0.
+        let starts_before = |range: Option<&Range<u64>>, first: u64| {
+            range.is_some_and(|range| (1..first).contains(&range.start))
+        };
+        if starts_before(self.sequence.as_ref(), sequence) || starts_before(self.position.as_ref(), position) {
+            WARNED.call_once(|| {
+                complain(&format_args!(
+                    "the range starts before this log, which begins with entry {sequence} at \
+                     position {position}; look for earlier entries in an archive or a backup"
+                ));
+            });
+        }
     }
 
     /// Whether it is the whole log.

@@ -21,6 +21,23 @@ fn file_of(made: &Log, sequence: u64) -> String {
 }
 
 #[test]
+fn range_that_starts_before_the_log_is_reported() {
+    let (folder, made, path) = long();
+    fs::remove_file(folder.0.join(FIRST)).unwrap();
+    let first = made.starts[1].sequence.0 + 1;
+    let warnings = |args: &[&str]| {
+        let text = err(&log(&[&["dump", &path], args].concat()));
+        text.matches(&format!("begins with entry {first} ")).count()
+    };
+    let early = format!("{}..", first - 1);
+    assert_eq!(warnings(&["--sequence", &early]), 1);
+    assert_eq!(warnings(&["--sequence", &early, "--reverse"]), 1);
+    assert_eq!(warnings(&["--position", "64.."]), 1);
+    assert_eq!(warnings(&["--sequence", &format!("{first}..")]), 0);
+    assert_eq!(warnings(&["--sequence", "..3000"]), 0);
+}
+
+#[test]
 fn entries_are_selected_by_their_bytes_and_by_their_clients_numbers() {
     let (_folder, _, path) = long();
     let pick = |args: &[&str]| sequences(&[&["dump", &path], args].concat());
