@@ -155,12 +155,15 @@ impl Stretch {
         let Some(Ok(first)) = reader.segments().first().map(|segment| segment.header) else {
             return;
         };
-        let (sequence, position) = (first.before.sequence.0.saturating_add(1), first.before.position.0);
+        let (sequence, position) =
+            (first.before.sequence.0.saturating_add(1), first.before.position.0);
         // A range without a start has the start 0.
         let starts_before = |range: Option<&Range<u64>>, first: u64| {
             range.is_some_and(|range| (1..first).contains(&range.start))
         };
-        if starts_before(self.sequence.as_ref(), sequence) || starts_before(self.position.as_ref(), position) {
+        if starts_before(self.sequence.as_ref(), sequence)
+            || starts_before(self.position.as_ref(), position)
+        {
             WARNED.call_once(|| {
                 complain(&format_args!(
                     "the range starts before this log, which begins with entry {sequence} at \

@@ -22,7 +22,7 @@ impl Ended {
     pub const fn text(self) -> &'static str {
         match self {
             Self::Orderly => "all acknowledged entries are on disk",
-            Self::Renewed => "a restart is required",
+            Self::Renewed => "a restart is required, which `quorate node` does by itself",
             Self::Alone => "a restart is required to continue as the only voter",
             Self::Unsynced => "the disk did not sync all acknowledged entries in time",
             Self::Halted => "halted; see the preceding events",
