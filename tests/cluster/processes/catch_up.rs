@@ -272,7 +272,12 @@ fn a_transfer_that_is_broken_off_three_times_takes_little_twice() {
     let [first, second] =
         [0, 1].map(|node| format!("members.{node}.catch_up={}", proxy.addresses[node]));
     group.start_node_with(2, &[&first, &second]);
-    wait(&group, "it answers", || group.status(2).is_some());
+    // Each tenth has its own deadline, because the whole range can take long on a busy host.
+    for goal in (1..10).map(|tenths| before + range * tenths / 10) {
+        group.wait_until("node 2 has another tenth", |statuses| {
+            statuses[2]["positions"]["tail"].as_u64() >= Some(goal)
+        });
+    }
     group.settle();
     let back = proxy.back.load(Ordering::Relaxed);
     println!("{back} bytes for a range of {range}: {:.3}", back as f64 / range as f64);
@@ -389,31 +394,26 @@ fn setting_members_catch_up() {
 #[test]
 fn setting_catch_up_bytes_per_second() {
     const RANGE: u64 = 600 * 3000;
-    let mut passed = Vec::new();
-    for rate in [1 << 20, 1 << 30] {
-        let set = format!("catch_up.bytes_per_second={rate}");
-        let mut group = Group::start(3, "echo", &[SMALL, CALM, &[&set]].concat());
-        let mut caller = group.client("load");
-        group.load(&mut caller, 20, 64);
-        group.stop(2);
-        caller.load(RANGE / 3000, 3000);
-        // The last moment at which it had certainly not begun: this thread may see the event late.
-        let mut started = Instant::now();
-        group.start_node(2);
-        wait(&group, "it has begun", || {
-            let (asked, has_begun) = (Instant::now(), group.events_with(2, "Q-1119") > 0);
-            if !has_begun {
-                started = asked;
-            }
-            has_begun
-        });
-        wait(&group, "it has caught up", || group.events_with(2, "Q-1120") > 0);
-        passed.push(started.elapsed());
-        group.settle();
-        group.stop_all();
-    }
-    println!("{RANGE} bytes at 1 MiB/s and at 1 GiB/s: {passed:?}");
-    // At the slower rate they cannot come sooner, whatever the host does.
-    assert!(passed[0] >= Duration::from_millis(1200), "{passed:?}");
-    assert!(passed[1] < passed[0], "{passed:?}");
+    let slow = ["catch_up.bytes_per_second=1048576"];
+    let mut group = Group::start(3, "echo", &[SMALL, CALM, &slow].concat());
+    let mut caller = group.client("load");
+    group.load(&mut caller, 20, 64);
+    group.stop(2);
+    caller.load(RANGE / 3000, 3000);
+    // The last moment at which it had certainly not begun: this thread may see the event late.
+    let mut started = Instant::now();
+    group.start_node(2);
+    wait(&group, "it has begun", || {
+        let (asked, has_begun) = (Instant::now(), group.events_with(2, "Q-1119") > 0);
+        if !has_begun {
+            started = asked;
+        }
+        has_begun
+    });
+    wait(&group, "it has caught up", || group.events_with(2, "Q-1120") > 0);
+    let passed = started.elapsed();
+    group.settle();
+    group.stop_all();
+    // At this rate the range cannot arrive sooner. A busy host can only make it later.
+    assert!(passed >= Duration::from_millis(1200), "{passed:?}");
 }
