@@ -424,6 +424,10 @@ impl World {
                     self.stop_as_it_must();
                     return Ok(());
                 }
+                if self.plan.far.0 > 0 && self.now.plus(2 * Nanos::SECOND) >= until {
+                    // A client that a remote observer forwards may be too slow to use up its budget.
+                    self.clients.iter_mut().for_each(|client| client.budget = 0);
+                }
                 if self.clients_are_answered() {
                     self.paths.heal();
                     let until = self.now.plus(AGREE_NS);
