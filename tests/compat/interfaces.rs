@@ -75,6 +75,8 @@ fn released_subcommands_and_flags_are_accepted() {
         add_help(program, &mut documented);
     }
     let mut lost = missing("commands.txt", &documented);
+    // `simulate` exists only with the feature `sim`, which `cargo test -p quorate` leaves out.
+    lost.retain(|line| cfg!(feature = "sim") || !line.starts_with("quorate simulate"));
     lost.retain(|line| !is_hidden_alias(line));
     assert_none(&lost);
 }

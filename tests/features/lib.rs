@@ -1,0 +1,1 @@
+//! This crate is empty. Its manifest selects the features that `cargo test` enables.
