@@ -1,7 +1,1 @@
-//! The ledger as a complete node program. `ledger --help` lists its subcommands.
-
-mod service;
-
-fn main() -> std::process::ExitCode {
-    quorate::main(service::Ledger::default)
-}
+../../../64d6fc3b/examples/ledger/main.rs
