@@ -1,7 +1,7 @@
 //! The examples of each release, which only have to compile. Nothing calls them, so no code is generated for them.
 //!
-//! The exchange needs a crate root of its own: see `64d6fc3b/exchange.rs`, and `d5a20ae4/examples.rs`,
-//! which has all examples of that release.
+//! The exchange needs a crate root of its own: see `64d6fc3b/exchange.rs`. Each later release has such a root,
+//! `COMMIT/examples.rs`, for all of its examples.
 #![allow(warnings, clippy::all, clippy::pedantic)] // frozen, so they cannot follow new lints
 
 #[rustfmt::skip]
