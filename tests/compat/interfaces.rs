@@ -21,7 +21,7 @@ use serde_json::Value;
 
 use crate::group::{Folder, Group, PATIENCE, SMALL, err, out, quorate_at};
 
-const RELEASES: &[&str] = &["64d6fc3b", "d5a20ae4"];
+const RELEASES: &[&str] = &["64d6fc3b", "d5a20ae4", "9e3cac74"];
 const PROGRAMS: &[(&str, &str)] = &[
     ("quorate", env!("CARGO_BIN_EXE_quorate")),
     ("quorate-log", env!("CARGO_BIN_EXE_quorate-log")),
@@ -33,6 +33,7 @@ const OPEN_LABELS: &[&str] = &[
     "counterparty",
     "group",
     "group_name",
+    "identity",
     "le",
     "member",
     "mode",
@@ -48,6 +49,7 @@ const NODE_REPORTS: &[&str] = &[
     "members",
     "site list",
     "operator list",
+    "upgrade status",
     "replay",
     "tail --no-follow",
 ];
