@@ -4,7 +4,7 @@
 # Usage: write-fixtures.sh RELEASE PROGRAMS OUTPUT
 #   RELEASE   the release's commit; write-fixtures/RELEASE.sh describes its fixtures
 #   PROGRAMS  folder with the release's `quorate` and `quorate-log`, from 64d6fc3b on its example `ledger`,
-#             and from d5a20ae4 on its example `exchange` with the feature `fix`
+#             and from d5a20ae4 on its example `exchange` with the feature `fix`; a recipe may name further programs
 #   OUTPUT    new folder for the archives, such as tests/compat/fixtures/f03a5c2
 #
 # Each archive holds a group's configuration, keys and data directories, and in expected/ what the release reported about them.

@@ -4,6 +4,7 @@ mod finalize;
 mod release_0_1_0;
 mod release_0_1_1;
 mod release_0_1_2;
+mod release_0_1_3;
 
 use std::fs;
 use std::net::TcpListener;
@@ -31,6 +32,8 @@ impl Drop for Process {
 /// An unpacked fixture.
 struct Fixture {
     group: Group,
+    /// The feature level that its cluster reaches without an operator.
+    feature_level: u64,
     /// Its members' addresses are in its log, so only one process on a host can run it at a time.
     _addresses: TcpListener,
 }
@@ -45,12 +48,13 @@ impl Fixture {
         succeeded(&tar.output().unwrap());
         let group = Group::of_files(folder, files);
         (0..files.len()).for_each(|node| forget_creation_time(group.data(node)));
+        let feature_level = if release == release_0_1_3::RELEASE { 5 } else { 4 };
         let mut lock = group.nodes[0].settings.members[0].data;
         lock.set_port(lock.port() - 1);
         let deadline = Instant::now() + PATIENCE;
         loop {
             match TcpListener::bind(lock) {
-                Ok(listener) => return Self { group, _addresses: listener },
+                Ok(listener) => return Self { group, feature_level, _addresses: listener },
                 Err(error) => assert!(Instant::now() < deadline, "{lock}: {error}"),
             }
             std::thread::sleep(Duration::from_millis(50));
@@ -94,8 +98,9 @@ impl Fixture {
     fn start(mut self) -> Self {
         self.group = self.group.start_all();
         assert_eq!(self.send(&["--query"], &self.expected("query")), self.expected("answer"));
-        self.group.wait_until("the cluster has switched to feature level 4", |statuses| {
-            statuses.iter().all(|status| status["words"]["feature_level"] == 4)
+        let level = self.feature_level;
+        self.group.wait_until(&format!("the cluster is at feature level {level}"), |statuses| {
+            statuses.iter().all(|status| status["words"]["feature_level"] == level)
         });
         self.group.settle();
         self
