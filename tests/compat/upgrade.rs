@@ -1,7 +1,8 @@
 //! A group of each release is upgraded to this build node by node, while a client of that release sends commands.
 //!
 //! Run it with `cargo test-upgrade`. It builds each release from Git, unless a variable names a folder with that release's
-//! `quorate`: `QUORATE_PROGRAMS_D5A20AE4`, `QUORATE_PROGRAMS_64D6FC3B`, and `QUORATE_PROGRAMS_F03A5C2` or `QUORATE_OLD_PROGRAMS`.
+//! `quorate`: `QUORATE_PROGRAMS_9E3CAC74`, `QUORATE_PROGRAMS_D5A20AE4`, `QUORATE_PROGRAMS_64D6FC3B`, and
+//! `QUORATE_PROGRAMS_F03A5C2` or `QUORATE_OLD_PROGRAMS`.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 #[path = "../support/group.rs"]
@@ -59,6 +60,14 @@ static RELEASE_0_1_2: Release = Release {
     version: "0.1.2",
     variables: &["QUORATE_PROGRAMS_D5A20AE4"],
     feature_level: 4,
+    program: OnceLock::new(),
+};
+
+static RELEASE_0_1_3: Release = Release {
+    commit: "9e3cac74",
+    version: "0.1.3",
+    variables: &["QUORATE_PROGRAMS_9E3CAC74"],
+    feature_level: 5,
     program: OnceLock::new(),
 };
 
@@ -123,6 +132,16 @@ impl Release {
     /// Output streams need feature level 3.
     fn has_streams(&self) -> bool {
         self.feature_level >= 3
+    }
+
+    /// Whether an upgrade from this release has a feature level to finalize.
+    fn needs_finalizing(&self) -> bool {
+        self.feature_level < FEATURE_LEVEL
+    }
+
+    /// Whether an upgraded cluster stays at this release's feature level until it is finalized.
+    fn allows_rollback(&self) -> bool {
+        self.feature_level >= UNFINALIZED_LEVEL
     }
 }
 
@@ -364,16 +383,17 @@ fn assert_finalizing_is_refused(group: &Group, node: usize, reason: &str) {
     assert!(output.status.code() == Some(1) && err(&output).contains(reason), "{output:?}");
 }
 
-/// Replaces each node by the previous release, and then by this build again. Each starts from a
+/// Replaces each node by the release, and then by this build again. Each starts from a
 /// snapshot, a node state and output files that the other has written.
 fn go_back_and_forward(
+    release: &Release,
     group: &mut Group,
     load: &Load,
     wait_for_subscriber: impl Fn(&mut Group, u64),
 ) {
     for is_back in [true, false] {
         for node in 0..3 {
-            let mut snapshot = RELEASE_0_1_2.quorate();
+            let mut snapshot = release.quorate();
             snapshot.args(["snapshot", "--wait", "40", "--config"]).arg(&group.nodes[node].file);
             succeeded(&snapshot.output().unwrap());
             let taken = group.status(node).unwrap()["snapshot"]["newest"].clone();
@@ -384,20 +404,37 @@ fn go_back_and_forward(
                 group.stop(node);
             }
             load.advance(group, 50);
-            let program = if is_back { RELEASE_0_1_2.quorate() } else { quorate() };
+            let program = if is_back { release.quorate() } else { quorate() };
             group.start_node_as(node, program, &[]);
             wait_until_current(group);
             let status = group.status(node).unwrap();
             assert_eq!(status["snapshot"]["newest"], taken, "{}", group.told(node));
-            assert_eq!(status["upgrade"].is_null(), is_back);
-            lead_from(&RELEASE_0_1_2, group, node, load);
+            let version = if is_back { release.version } else { env!("CARGO_PKG_VERSION") };
+            assert_eq!(status["version"], version);
+            lead_from(release, group, node, load);
             wait_for_subscriber(group, load.answered());
         }
-        wait_for_level(group, UNFINALIZED_LEVEL);
+        wait_for_level(group, release.feature_level);
         for node in 0..3 {
             assert_eq!(group.status(node).unwrap()["output_history"]["state"], "complete");
         }
     }
+}
+
+/// Checks that the status lists the release's client but not `new_session`, and finalizes the upgrade.
+fn finalize(release: &Release, group: &mut Group, load: &Load, new_session: u64) {
+    let status = upgrade_status(group, 0);
+    assert_eq!(status["state"], "not_finalized", "{status}");
+    assert_eq!(status["packs_runs"], release.feature_level >= UNFINALIZED_LEVEL, "{status}");
+    load.advance(group, 20);
+    location::eventually("the release's client to be listed", || {
+        let status = upgrade_status(group, 0);
+        let clients = status["old_clients"].as_array().unwrap();
+        assert!(clients.iter().all(|client| client["session"] != new_session), "{status}");
+        let address = status["old_clients"][0]["address"].as_str().unwrap_or_default();
+        address.starts_with("127.0.0.1:").then_some(()).ok_or_else(|| status.to_string())
+    });
+    succeeded(&group.run(0, "upgrade finalize", &[]));
 }
 
 fn upgrade(release: &Release, init_flags: &[&str]) {
@@ -438,29 +475,19 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
         wait_until_current(&mut group);
         lead_from(release, &mut group, node, &load);
         assert_group_table(release, &group, node);
-        if node < 2 {
+        if node < 2 && release.needs_finalizing() {
             let reason = format!("node 2 runs release {}", release.version);
             assert_finalizing_is_refused(&group, node, &reason);
         }
     }
-    wait_for_level(&mut group, UNFINALIZED_LEVEL);
-    if release.feature_level == UNFINALIZED_LEVEL {
-        go_back_and_forward(&mut group, &load, wait_for_subscriber);
+    wait_for_level(&mut group, release.feature_level.max(UNFINALIZED_LEVEL));
+    if release.allows_rollback() {
+        go_back_and_forward(release, &mut group, &load, wait_for_subscriber);
     }
-    let status = upgrade_status(&group, 0);
-    assert_eq!(status["state"], "not_finalized", "{status}");
-    assert_eq!(status["packs_runs"], release.feature_level == UNFINALIZED_LEVEL, "{status}");
     let new_client = group.client("new");
-    let new_session = new_client.session().0;
-    load.advance(&mut group, 20);
-    location::eventually("the release's client to be listed", || {
-        let status = upgrade_status(&group, 0);
-        let clients = status["old_clients"].as_array().unwrap();
-        assert!(clients.iter().all(|client| client["session"] != new_session), "{status}");
-        let address = status["old_clients"][0]["address"].as_str().unwrap_or_default();
-        address.starts_with("127.0.0.1:").then_some(()).ok_or_else(|| status.to_string())
-    });
-    succeeded(&group.run(0, "upgrade finalize", &[]));
+    if release.needs_finalizing() {
+        finalize(release, &mut group, &load, new_client.session().0);
+    }
     wait_for_level(&mut group, FEATURE_LEVEL);
     load.advance(&mut group, 20);
     // Positions from before the switch must resume after it.
@@ -478,7 +505,9 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
     }
     group.settle();
     group.stop_all();
-    assert_directory_is_refused(release, &group);
+    if release.needs_finalizing() {
+        assert_directory_is_refused(release, &group);
+    }
     assert_eq!(group.replay_all().commands.len() as u64, sent, "each command is applied once");
 }
 
@@ -505,6 +534,11 @@ fn group_of_64d6fc3b_with_encrypted_unicast_upgrades_under_load() {
 #[test]
 fn cluster_of_d5a20ae4_upgrades_goes_back_and_finalizes_under_load() {
     upgrade(&RELEASE_0_1_2, &[]);
+}
+
+#[test]
+fn cluster_of_9e3cac74_upgrades_and_goes_back_under_load() {
+    upgrade(&RELEASE_0_1_3, &[]);
 }
 
 /// Sends lines that a leader packs if it may.
@@ -538,10 +572,18 @@ fn cluster_that_d5a20ae4_has_packed_keeps_packing() {
 
 #[test]
 fn d5a20ae4_reads_the_backups_and_generated_files_of_an_unfinalized_cluster() {
-    let release = &RELEASE_0_1_2;
+    assert_reads_backups_and_generated_files(&RELEASE_0_1_2);
+}
+
+#[test]
+fn release_9e3cac74_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
+    assert_reads_backups_and_generated_files(&RELEASE_0_1_3);
+}
+
+fn assert_reads_backups_and_generated_files(release: &Release) {
     let mut group = release.found(1, "sequencer", &[]);
     group.start_node_as(0, release.quorate(), &[]);
-    wait_for_level(&mut group, UNFINALIZED_LEVEL);
+    wait_for_level(&mut group, release.feature_level);
     group.stop(0);
     group.start_node(0);
     send_lines(&group, quorate(), 1000);
