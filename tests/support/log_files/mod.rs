@@ -301,17 +301,6 @@ pub const FIRST_COMMAND: u64 = 3;
 
 /// Writes a log of segments of `segment_bytes` with holes: each holds `entries` commands, then padding. All is committed.
 pub fn write_sparse(folder: &Path, segment_bytes: u64, segments: u64, entries: u64) {
-    write_segments(folder, segment_bytes, segments, entries, b"sparse");
-}
-
-/// As [`write_sparse`], of these commands.
-pub fn write_segments(
-    folder: &Path,
-    segment_bytes: u64,
-    segments: u64,
-    entries: u64,
-    command: &[u8],
-) {
     let mut made = Log::new();
     made.tail.term = Term(1);
     for number in 0..segments {
@@ -320,7 +309,7 @@ pub fn write_segments(
         made.bytes.clear();
         for entry in 1..=entries {
             let prefix = Log::prefix(2, number * entries + entry);
-            let payload = [prefix.as_bytes(), command].concat();
+            let payload = [prefix.as_bytes(), b"sparse"].concat();
             made.frame([Kind::Command as u8, 0], 32 + payload.len() as u32, &payload);
         }
         let left = before.position.plus(segment_bytes).since(made.tail.position);
