@@ -1,183 +1,163 @@
-//! Quorate beside its peers and the machine's floors: one table, all of it measured in turn in the same minutes.
+//! Compares Quorate with Aeron Cluster in alternating rounds: latency, throughput and failover.
 //!
-//! `quorate-bench` measures Quorate, raw UDP and the bare skeleton; this program starts it anew in each round, and in between
-//! takes turns with everybody else. What is not installed is left out by name. Ratios are medians of those within a round.
+//! This program only starts others, so it needs no optimised build.
 
-#[cfg(feature = "aeron")]
-mod aeron;
-mod etcd;
-#[allow(dead_code)] // nobody counts one party here
-#[path = "../../../benches/instructions/group.rs"]
-mod group;
-#[path = "../../../benches/instructions/memory.rs"]
-mod memory;
-#[path = "../../../benches/instructions/numbering.rs"]
-mod numbering;
-mod omni;
-mod raft_rs;
-mod streams;
-mod table;
-mod tcp;
+mod bench;
+mod chart;
+mod cluster;
+#[path = "../../bench/hosts.rs"]
+#[allow(dead_code)] // no path is cut here
+mod hosts;
+mod load;
+mod results;
+mod settings;
+#[path = "../../bench/svg.rs"]
+mod svg;
+mod trials;
+mod tuning;
 
-use std::env;
+use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::{env, fs};
 
-use group::Group;
-use quorate_peers::Bench;
-use streams::Streams;
-use table::{Table, Times};
+use serde_json::{Value, json};
 
-/// Bytes of a command, and of what goes there and back.
-const BYTES: usize = group::COMMAND_BYTES;
-/// One segment of the cores' log holds so many: a turn may end before its time.
-const COMMITS_MAX: usize = 100_000;
-const USAGE: &str = "usage: quorate-peers [--rounds N] [--seconds S] [--wait HOW] [--loss SHARE] [--bench PROGRAM]
-  --rounds N        rounds, in each of which everybody takes a turn [default: 5]
-  --seconds S       of each turn [default: 1]
-  --wait HOW        how the ends of both streams wait: yield or spin [default: yield]
-  --loss SHARE      of the datagrams that both streams drop, up to 0.5; then only they are measured [default: 0]
-  --bench PROGRAM   an optimised quorate-bench, with quorate beside it [default: target/release of this repository]";
+use cluster::{Cluster, Java};
+use load::Load;
+use results::Results;
+use settings::{Settings, Syncing};
+use trials::{Candidate, choose, drop_losers};
+use tuning::FAILOVER;
 
-/// What [`group`] counts in: here nobody counts instructions.
-fn counted<T>(work: impl FnOnce() -> T) -> T {
-    work()
-}
-
-/// What the program is told.
-struct Settings {
-    rounds: usize,
-    turn: Duration,
-    spins: bool,
-    loss: f64,
-    bench: Bench,
-}
-
-impl Settings {
-    fn read(words: impl Iterator<Item = String>) -> Result<Self, String> {
-        let (mut rounds, mut turn) = (5, Duration::from_secs(1));
-        let (mut spins, mut loss, mut bench) = (false, 0.0, None);
-        let mut words = words;
-        while let Some(flag) = words.next() {
-            let value = words.next().ok_or(USAGE)?;
-            let wrong = || format!("{flag} {value}: not a number that can be\n{USAGE}");
-            match flag.as_str() {
-                "--rounds" => {
-                    rounds = value.parse().ok().filter(|n| *n > 0).ok_or_else(wrong)?;
-                }
-                "--seconds" => {
-                    let seconds = value.parse().ok().filter(|s| (0.05..=60.0).contains(s));
-                    turn = Duration::from_secs_f64(seconds.ok_or_else(wrong)?);
-                }
-                "--wait" if ["yield", "spin"].contains(&&*value) => spins = value == "spin",
-                "--loss" => {
-                    let share = value.parse().ok().filter(|loss| (0.0..=0.5).contains(loss));
-                    loss = share.ok_or_else(wrong)?;
-                }
-                "--bench" => bench = Some(value.into()),
-                _ => return Err(USAGE.to_owned()),
-            }
-        }
-        Ok(Self { rounds, turn, spins, loss, bench: Bench::find(bench)? })
-    }
-
-    /// Flags of `quorate-bench`.
-    fn one_turn(&self) -> String {
-        format!("--rounds 1 --seconds {}", self.turn.as_secs_f64())
-    }
-}
+/// Unmeasured load before each measurement, as in `quorate-bench`.
+const LEAD_IN_MS: u64 = 300;
+/// A cluster with short timeouts can fail to form while its JVMs start.
+const FAILOVER_ATTEMPTS: usize = 3;
 
 fn main() -> ExitCode {
-    let settings = Settings::read(env::args().skip(1));
-    match settings.and_then(|settings| run(&settings)) {
+    let words: Vec<String> = env::args().skip(1).collect();
+    let is_valid = match &words[..] {
+        [flag, report] if flag == "--draw" => draw(report).map(|()| true),
+        _ => Settings::read(words.into_iter()).and_then(|settings| run(&settings)),
+    };
+    match is_valid {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(1),
         Err(why) => {
-            eprintln!("quorate-peers: {why}");
+            eprintln!("aeron-cluster: {why}");
             ExitCode::from(2)
         }
     }
 }
 
-/// Prints the tables. Returns whether `quorate-bench` believes all of its rounds.
-fn run(settings: &Settings) -> Result<bool, String> {
-    let mut streams = Streams::new(settings);
-    #[cfg(feature = "aeron")]
-    if let Some(number) =
-        env::var(streams::TURN_VARIABLE).ok().and_then(|text| text.parse::<usize>().ok())
-    {
-        let (case, _) = streams.0.get(number).ok_or("there is no such case")?;
-        println!("{}", aeron::turn(*case).map_err(|error| error.to_string())?);
-        return Ok(true);
-    }
-    if !cfg!(feature = "aeron") {
-        println!("Aeron: left out: it is built with `--features aeron`");
-    }
-    let mut doubts = Vec::new();
-    for round in 1..=settings.rounds {
-        eprintln!("streams, round {round} of {}", settings.rounds);
-        streams.round(settings, &mut doubts)?;
-    }
-    print!("{streams}");
-    if settings.loss == 0.0 {
-        commits(settings, &mut doubts)?;
-    }
-    doubts.iter().for_each(|why| println!("*** INVALID: {why}"));
-    Ok(doubts.is_empty())
+/// Prints the chart of a saved report.
+fn draw(path: &str) -> Result<(), String> {
+    let text = fs::read(path).map_err(|error| format!("{path}: {error}"))?;
+    let report = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
+    print!("{}", chart::draw(&report).ok_or(format!("{path}: the run did not measure `curve`"))?);
+    Ok(())
 }
 
-/// The floors of a round trip, groups of three, and their algorithms alone.
-fn commits(settings: &Settings, doubts: &mut Vec<String>) -> Result<(), String> {
-    let turn = settings.one_turn();
-    let mut back = Table::new("there and back", "quorate, the stream under the log");
-    let mut commit = Table::new("committed by three nodes", "quorate");
-    let mut alone =
-        Table::new("the algorithm alone: three nodes on one thread", "quorate, with its client");
-    let mut etcd = match etcd::Group::start() {
-        Ok(group) => Some(group),
-        Err(why) => {
-            println!("etcd: left out: {why}");
-            None
-        }
-    };
-    for round in 1..=settings.rounds {
-        eprintln!("round {round} of {}", settings.rounds);
-        let rtt = settings.bench.run(&format!("rtt --payload {BYTES} {turn}"), doubts)?;
-        back.add("shared memory, a word", Times::told(&rtt["shared_memory_ns"], 1e-3));
-        back.add("UDP", Times::told(&rtt["raw_udp_us"], 1.0));
-        back.add("TCP", tcp::turn(settings.turn).map_err(|error| format!("TCP: {error}"))?);
-        let stream = format!("stream --media unicast --rates 0 --payloads {BYTES} {turn}");
-        let own = &settings.bench.run(&stream, doubts)?["streams"][0];
-        back.add("quorate, the stream under the log", Times::told(&own["us"], 1.0));
-        commit.add(
-            "the bare skeleton: forwards, and keeps nothing",
-            Times::told(&rtt["skeleton_us"], 1.0),
-        );
-        commit.add("quorate", Times::told(&rtt["commit_us"], 1.0));
-        if let Some(etcd) = &mut etcd {
-            commit.add("etcd, always on its disk", etcd.turn(settings.turn)?);
-        }
-        let mut cores = Group::start();
-        alone.add("quorate, with its client", timed(settings.turn, || cores.send(1, 1, None)));
-        let mut raft = raft_rs::Group::start()?;
-        alone.add("raft (crate)", timed(settings.turn, || raft.commit()));
-        let mut omni = omni::Group::start()?;
-        alone.add("omnipaxos (crate)", timed(settings.turn, || omni.commit()));
+/// Prints the comparison. Returns whether it is valid.
+fn run(settings: &Settings) -> Result<bool, String> {
+    let java = Java::build()?;
+    let mut results = Results::new(java.artifact(), settings);
+    results.save()?;
+    compare_speed(settings, &java, &mut results)?;
+    compare_failover(settings, &java, &mut results)?;
+    results.is_complete = true;
+    print!("{results}");
+    if settings.json {
+        println!("{}", results.to_json());
     }
-    for table in [back, commit, alone] {
-        println!("\n{table}");
+    results.save()?;
+    Ok(results.doubts.is_empty())
+}
+
+/// Measures each load with Aeron's best configuration for it.
+fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Result<(), String> {
+    let mut candidates = Vec::new();
+    for tuning in &settings.tunings {
+        eprintln!("trying the configuration {}", tuning.name);
+        match Candidate::try_out(settings, java, tuning) {
+            Ok(candidate) => {
+                results.add_trial(candidate.to_json(&settings.loads));
+                candidates.push(candidate);
+                drop_losers(&mut candidates, &settings.loads);
+            }
+            Err(why) => results.doubt(format!("configuration {} failed: {why}", tuning.name)),
+        }
+        results.save()?;
+    }
+    if candidates.is_empty() {
+        return Err("no configuration of Aeron works".to_owned());
+    }
+    for round in 1..=settings.rounds {
+        eprintln!("latency and throughput, round {round} of {}", settings.rounds);
+        for &load in &settings.loads {
+            compare_load(settings, load, &mut candidates, results);
+            results.save()?;
+        }
     }
     Ok(())
 }
 
-/// Runs `commit` again and again: how long each took.
-fn timed(turn: Duration, mut commit: impl FnMut()) -> Times {
-    let (begin, mut last, mut times) = (Instant::now(), Instant::now(), Vec::new());
-    while last.duration_since(begin) < turn && times.len() < COMMITS_MAX {
-        commit();
-        let now = Instant::now();
-        times.push(now.duration_since(last));
-        last = now;
+/// Adds one round of a load. A measurement that fails leaves a gap, and makes the run invalid.
+fn compare_load(
+    settings: &Settings,
+    load: Load,
+    candidates: &mut [Candidate],
+    results: &mut Results,
+) {
+    let own = quorate(settings, &load.line(settings), results);
+    let mut measured = BTreeMap::new();
+    for (figure, (index, variant)) in load.figures().iter().zip(choose(candidates, load)) {
+        let Candidate { tuning, cluster, .. } = &mut candidates[index];
+        let (name, client) = (tuning.name, load.describe(variant));
+        let other = measured.entry((index, variant)).or_insert_with(|| {
+            let result = cluster.measure(&load.orders(variant, LEAD_IN_MS, settings.turn_ms));
+            let mut doubt = |why: &str| results.doubt(format!("Aeron, {}: {why}", figure.key));
+            let result = result.inspect_err(|why| doubt(why)).unwrap_or_default();
+            if result["complete"] == false {
+                doubt("it missed the rate, so its latencies are lower bounds");
+            }
+            result
+        });
+        results.add(&figure.key, name, &client, [figure.of_quorate(&own), figure.of_aeron(other)]);
     }
-    Times::of(times)
+}
+
+/// Kills the leader of a new cluster of each kind in each round.
+fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> Result<(), String> {
+    let (tuning, timeout) = (&FAILOVER, Some(settings.leader_timeout_ms));
+    let attempt = || Cluster::start(java, settings, tuning, timeout)?.fail_over();
+    let sync = if settings.syncing == Syncing::All { " --durability disk/disk" } else { "" };
+    let line = format!("failover --kinds kill --rounds 1{sync}");
+    for round in 1..=settings.kills {
+        eprintln!("failover, round {round} of {}", settings.kills);
+        let own = quorate(settings, &line, results);
+        let mut other = attempt();
+        for _ in 1..FAILOVER_ATTEMPTS {
+            let Err(why) = &other else { break };
+            eprintln!("retrying: {why}");
+            other = attempt();
+        }
+        let other = other.unwrap_or_else(|why| {
+            results.doubt(format!("failover round {round}: {why}"));
+            json!({})
+        });
+        let round = [&own["kinds"]["kill"]["each_ms"][0], &other["outage_ms"]].map(Value::as_f64);
+        results.add("outage_ms", tuning.name, "1,000 a second", round);
+        results.save()?;
+    }
+    Ok(())
+}
+
+/// Returns the report of `quorate-bench`, or null if it failed.
+fn quorate(settings: &Settings, line: &str, results: &mut Results) -> Value {
+    let mut doubts = Vec::new();
+    let report = settings.bench.run(&settings.dir, line, &mut doubts);
+    let report = report.map_err(|why| doubts.push(why)).unwrap_or_default();
+    doubts.into_iter().for_each(|why| results.doubt(why));
+    report
 }

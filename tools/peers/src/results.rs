@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::{fmt, fs};
 
-use quorate_peers::median;
 use serde_json::{Value, json};
 
 use crate::chart;
@@ -146,4 +145,11 @@ impl fmt::Display for Results {
 
 fn cell(value: Option<f64>, digits: usize) -> String {
     format!("{:>14}", value.map_or("-".to_owned(), |value| format!("{value:.digits$}")))
+}
+
+/// The median of the values that are present.
+pub(crate) fn median(values: impl Iterator<Item = Option<f64>>) -> Option<f64> {
+    let mut values: Vec<f64> = values.flatten().collect();
+    values.sort_by(f64::total_cmp);
+    values.get(values.len() / 2).copied()
 }

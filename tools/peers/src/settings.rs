@@ -3,8 +3,7 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use quorate_peers::Bench;
-
+use crate::bench::Bench;
 use crate::load::Load;
 use crate::tuning::{TUNINGS, Tuning};
 

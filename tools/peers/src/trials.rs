@@ -1,10 +1,10 @@
 //! Finds the best way to run Aeron for each figure: a configuration of the members, and a setting of the client.
 
-use quorate_peers::median;
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Java};
 use crate::load::Load;
+use crate::results::median;
 use crate::settings::Settings;
 use crate::tuning::Tuning;
 
