@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered};
+use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use quorate::client::ClientState;
 use quorate::runtime::ConnectOptions;
 use quorate::types::{Nanos, Sequence};
@@ -109,6 +109,13 @@ fn a_follower_is_lost_and_the_client_does_not_notice() {
         assert_eq!(caller.host.client.session(), Some(caller.session()));
         group.start_node(dead);
         group.settle();
+        // Its hot tier outlived the process, so it lost nothing that it had acknowledged.
+        let told = group.told(dead);
+        let start = told.lines().rfind(|line| line.contains("started")).unwrap();
+        assert!(
+            start.contains("hot_intact=true") && start.contains("provisional=false"),
+            "{start}"
+        );
     }
     assert_eq!(group.term(), term, "nobody was elected meanwhile");
     finish(group, vec![caller]);
@@ -204,18 +211,19 @@ impl Load {
     }
 }
 
-/// Hands the lead over; a target that has not caught up yet may be refused for a moment.
-fn hand_over(group: &mut Group, from: usize, to: usize, how: &[&str]) {
+/// Hands the lead over; a target that has not caught up yet may be refused for a moment. Returns what the command printed.
+fn hand_over(group: &mut Group, from: usize, to: usize, how: &[&str]) -> String {
     let deadline = Instant::now() + PATIENCE;
-    loop {
+    let printed = loop {
         let output = group.run(from, how[0], &how[1..]);
         if output.status.success() {
-            break;
+            break out(&output);
         }
         assert!(Instant::now() < deadline, "from {from} to {to}: {}", err(&output));
         thread::sleep(Duration::from_millis(20));
-    }
+    };
     assert_eq!(leader(group), to);
+    printed
 }
 
 #[test]
@@ -245,7 +253,9 @@ fn the_lead_goes_to_a_chosen_node_three_times() {
     for (from, to) in [(0, 2), (2, 1), (1, 0)] {
         caller.load(20, 64);
         // By its name; the node with the best place in the list is not asked.
-        hand_over(&mut group, from, to, &["transfer", "--to", &format!("node-{to}")]);
+        let how = ["transfer", "--to", &format!("node-{to}"), "--json"];
+        let printed = hand_over(&mut group, from, to, &how);
+        assert!(printed.contains(&format!("\"leader\":{to}")), "{printed}");
     }
     caller.load(20, 64);
     assert_eq!(group.term(), term + 3);

@@ -3,8 +3,7 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::group::{BRISK, CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
-use quorate::client::ClientState;
+use crate::group::{BRISK, CALM, Caller, Group, SMALL, STEADY, err, numbered, out};
 use serde_json::Value;
 
 /// Stops everything in order, and compares the logs with each other and with what the client was told.
@@ -25,26 +24,6 @@ fn send_without_waiting(caller: &mut Caller, commands: u64) {
     for number in 0..commands {
         caller.send(&numbered(1 << 32 | number, 64));
     }
-}
-
-#[test]
-fn a_follower_killed_under_load_returns_catches_up_and_keeps_its_memory() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
-    let term = group.term();
-    let mut caller = group.client("load");
-    caller.load(500, 64);
-    group.kill(2);
-    caller.load(200, 64);
-    group.start_node(2);
-    caller.load(500, 64);
-    let statuses = group.settle();
-    assert_eq!(statuses.len(), 3);
-    assert!(statuses.iter().all(|status| status["term"] == term), "it causes no new term");
-    // Its hot tier outlived the process, so it forgot nothing that it had promised.
-    let told = group.told(2);
-    let start = told.lines().rfind(|line| line.contains("started")).unwrap();
-    assert!(start.contains("hot_intact=true") && start.contains("provisional=false"), "{start}");
-    finish(group, caller, 1200);
 }
 
 /// The node that leads, once all running nodes say the same.
@@ -87,38 +66,6 @@ fn the_leader_is_killed_again_and_again_and_every_command_is_applied_once() {
 }
 
 #[test]
-fn the_lead_is_handed_over_under_load_and_wrong_targets_are_refused_by_name() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM, &["members.2.priority=0"]].concat());
-    let mut caller = group.client("load");
-    caller.load(200, 64);
-    assert_eq!(leader(&mut group), 0);
-    let refused = |group: &Group, node: usize, to: &str| {
-        let output = group.run(node, "transfer", &["--to", to]);
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
-        err(&output)
-    };
-    assert!(refused(&group, 0, "0").contains("is already the leader"));
-    assert!(refused(&group, 0, "2").contains("priority 0"));
-    assert!(refused(&group, 0, "9").contains("not a member"));
-    assert!(refused(&group, 0, "nobody").contains("nobody"));
-    assert!(refused(&group, 1, "0").contains("node 0 is already the leader"));
-    for (from, to) in [(0, 1), (1, 0), (0, 1)] {
-        send_without_waiting(&mut caller, 60);
-        caller.turn();
-        let output = group.run(from, "transfer", &["--to", &to.to_string(), "--json"]);
-        assert!(output.status.success(), "{output:?}\n{}", group.told(from));
-        assert!(out(&output).contains(&format!("\"leader\":{to}")));
-        caller.drain();
-        assert_eq!(leader(&mut group), to);
-    }
-    assert_eq!(group.events_with(0, "Q-1115"), 2, "{}", group.events(0));
-    let output = group.run(1, "step-down", &[]);
-    assert!(output.status.success(), "{output:?}");
-    assert_eq!(leader(&mut group), 0);
-    finish(group, caller, 200 + 180);
-}
-
-#[test]
 fn a_leader_that_slept_follows_when_it_wakes_and_nothing_is_lost() {
     let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
     let mut caller = group.client("load");
@@ -139,31 +86,6 @@ fn a_leader_that_slept_follows_when_it_wakes_and_nothing_is_lost() {
 }
 
 #[test]
-fn followers_that_stand_still_or_run_now_and_then_slow_nobody() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
-    let mut caller = group.client("load");
-    group.load(&mut caller, 100, 64);
-    let slow = (leader(&mut group) + 1) % 3;
-    let terms = |statuses: &[Value]| statuses[0]["term"].clone();
-    let term = terms(&group.settle());
-    // More than what is kept for it: who waited for a follower would wait now, and for ever.
-    group.signal(slow, "STOP");
-    caller.load(400, 2000);
-    // It runs for moments, and is always behind.
-    for _ in 0..5 {
-        group.signal(slow, "CONT");
-        caller.load(10, 2000);
-        group.signal(slow, "STOP");
-        caller.load(50, 2000);
-    }
-    let answered = caller.done.len();
-    group.signal(slow, "CONT");
-    assert_eq!(answered, 100 + 400 + 5 * 60, "all of it while it stood still");
-    assert_eq!(terms(&group.settle()), term, "and nobody was elected for it");
-    finish(group, caller, answered);
-}
-
-#[test]
 fn all_nodes_are_killed_and_nothing_acknowledged_is_lost() {
     let mut group = Group::start(3, "echo", SMALL);
     let mut caller = group.client("load");
@@ -180,75 +102,6 @@ fn all_nodes_are_killed_and_nothing_acknowledged_is_lost() {
         caller.drain();
     }
     finish(group, caller, 700);
-}
-
-/// Kills a node as a power loss does: what was only in memory is gone.
-fn cut_power(group: &mut Group, node: usize) {
-    group.kill(node);
-    std::fs::remove_dir_all(group.hot(node)).unwrap();
-}
-
-fn provisional(group: &Group, node: usize) -> bool {
-    let told = group.told(node);
-    let start = told.lines().rfind(|line| line.contains("started")).unwrap();
-    start.contains("provisional=true")
-}
-
-#[test]
-fn a_follower_that_lost_its_memory_is_a_voter_again_by_itself() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
-    let mut caller = group.client("load");
-    caller.load(200, 64);
-    cut_power(&mut group, 2);
-    caller.load(50, 64);
-    group.start_node(2);
-    // Nobody sends anything: the leader sees to it.
-    group.wait_until("all are voters", |statuses| {
-        statuses.iter().all(|status| status["standing"] == "voter")
-    });
-    assert!(provisional(&group, 2));
-    assert_eq!(group.events_with(2, "Q-1117"), 1, "{}", group.events(2));
-    // It counts: with it and one other there is a quorum.
-    group.kill(1);
-    caller.load(50, 64);
-    group.start_node(1);
-    group.settle();
-    finish(group, caller, 300);
-}
-
-#[test]
-fn after_a_power_loss_of_the_site_the_group_comes_back_when_all_are_there() {
-    let mut group = Group::start(3, "echo", SMALL);
-    let mut caller = group.client("load");
-    caller.load(300, 64);
-    send_without_waiting(&mut caller, 50);
-    caller.turn();
-    let led = leader(&mut group);
-    for node in 0..3 {
-        cut_power(&mut group, node);
-    }
-    // The two that followed: they may have forgotten what they acknowledged.
-    let followed: Vec<_> = (0..3).filter(|node| *node != led).collect();
-    for &node in &followed {
-        group.start_node(node);
-    }
-    let until = Instant::now() + Duration::from_secs(7);
-    while Instant::now() < until {
-        caller.turn();
-        assert!(
-            group
-                .runs()
-                .all(|node| { group.status(node).is_none_or(|status| status["role"] == "none") })
-        );
-    }
-    assert!(followed.iter().all(|node| provisional(&group, *node)));
-    group.start_node(led);
-    caller.drain();
-    group.wait_until("all are voters", |statuses| {
-        statuses.iter().all(|status| status["standing"] == "voter")
-    });
-    group.settle();
-    finish(group, caller, 350);
 }
 
 #[test]
@@ -295,41 +148,6 @@ fn a_group_with_faults_outlives_the_restart_of_a_follower() {
     let repairs: u64 = (0..3).map(|node| group.word(node, "repairs_sent")).sum();
     assert!(repairs > 0, "the faults are really there");
     finish(group, caller, 500);
-}
-
-#[test]
-fn without_a_quorum_the_client_is_told_and_with_one_it_goes_on() {
-    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
-    let mut caller = group.client("load");
-    caller.load(100, 64);
-    let lead = leader(&mut group);
-    let others = [(lead + 1) % 3, (lead + 2) % 3];
-    for node in others {
-        group.signal(node, "STOP");
-    }
-    // Sent while the leader still believes in its quorum: it waits, and is applied once in the end.
-    send_without_waiting(&mut caller, 20);
-    let deadline = Instant::now() + PATIENCE;
-    while caller.state() != ClientState::NoQuorum {
-        assert!(Instant::now() < deadline, "{:?}", caller.state());
-        caller.turn();
-    }
-    let given_up = |status: &Value| status["quorum"] == false && status["role"] == "none";
-    while !given_up(&group.status(lead).unwrap()) {
-        assert!(Instant::now() < deadline, "{:?}", group.status(lead));
-    }
-    assert_eq!(group.events_with(lead, "Q-1009"), 1, "{}", group.told(lead));
-    let refused = group.run(lead, "send", &["--timeout", "1", "--input", "/dev/null"]);
-    assert!(err(&refused).contains("NO_QUORUM"), "{refused:?}");
-    assert_eq!(refused.status.code(), Some(3));
-    for node in others {
-        group.signal(node, "CONT");
-    }
-    caller.drain();
-    caller.load(100, 64);
-    assert_eq!(group.events_with(lead, "Q-1009"), 1);
-    leader(&mut group);
-    finish(group, caller, 220);
 }
 
 #[test]

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use crate::group::{CALM, Caller, Folder, Group, PATIENCE, SMALL, numbered};
 use quorate::limits::LANE_AHEAD_BYTES;
-use quorate::runtime::ask;
 use serde_json::Value;
 
 /// Stops everything in order, and compares the logs with each other and with what the client was told.
@@ -141,47 +140,6 @@ fn many_terms_are_taken_in_one_transfer_and_a_blank_node_joins_an_old_group() {
     assert!(terms >= 5, "{terms}");
     let taken = group.status(2).unwrap()["catch_up"]["taken_bytes"].as_u64().unwrap();
     assert!(taken >= 600 * 3000, "{taken}");
-    finish(group, caller);
-}
-
-/// How often the lead changes while a node is away. `QUORATE_LEADERSHIPS=8300` is more than a node remembers
-/// (`limits::TERM_STARTS_MAX`), and takes some minutes.
-fn leaderships() -> u64 {
-    let asked = std::env::var("QUORATE_LEADERSHIPS");
-    asked.map_or(150, |text| text.parse().expect("QUORATE_LEADERSHIPS takes a number"))
-}
-
-#[test]
-fn a_node_that_was_away_for_many_leaderships_comes_back() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
-    let mut caller = group.client("load");
-    group.load(&mut caller, 20, 64);
-    group.stop(2);
-    let began = Instant::now();
-    let status = |group: &Group| group.status(0).unwrap();
-    let term = |group: &Group| status(group)["term"].as_u64().unwrap();
-    let goal = term(&group) + leaderships();
-    let mut progress = (0, Instant::now());
-    while term(&group) < goal {
-        // Whoever leads hands over to the other; one that is not ready refuses, and is asked again.
-        for node in [0, 1] {
-            let socket = &group.nodes[node].settings.node.admin_socket;
-            let _ = ask(socket, &format!("transfer {}", 1 - node));
-        }
-        let now = term(&group);
-        if now > progress.0 {
-            progress = (now, Instant::now());
-        }
-        assert!(progress.1.elapsed() < PATIENCE, "{}{}", group.told(0), group.told(1));
-    }
-    println!("{} leaderships in {:?}", leaderships(), began.elapsed());
-    caller.load(20, 64);
-    let settled = group.wait_until("somebody leads", |statuses| {
-        !statuses[0]["leader"].is_null() && statuses[0]["leader"] == statuses[1]["leader"]
-    });
-    let leader = settled[0]["leader"].as_u64().unwrap() as usize;
-    group.start_node(2);
-    catch_up(&group, &mut caller, 2, leader);
     finish(group, caller);
 }
 

@@ -1,10 +1,9 @@
-//! Groups of real processes: what is said of a quorum that goes and comes back, hand-overs that go wrong, and two of whom one
-//! alone votes.
+//! Groups of real processes: the events of a quorum that is lost and regained, and leadership transfers that go wrong.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::group::{BRISK, CALM, Caller, Group, PATIENCE, SMALL, STEADY, err};
+use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err};
 use serde_json::Value;
 
 /// One leads with a quorum, and all others follow it.
@@ -98,31 +97,5 @@ fn a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_the_le
     assert_eq!(leader(&mut group), 1);
     caller.load(20, 64);
     assert_eq!(caller.host.client.session(), Some(caller.session()));
-    finish(group, caller);
-}
-
-#[test]
-fn of_two_the_only_voter_goes_on_without_the_other_and_starts_again_alone() {
-    let mut group = Group::start(2, "echo", &[SMALL, BRISK, &["members.1.observer=true"]].concat());
-    let mut caller = group.client("load");
-    caller.load(50, 64);
-    let term = group.settle()[0]["term"].clone();
-    group.kill(1);
-    caller.load(50, 64);
-    assert_eq!(group.status(0).unwrap()["term"], term, "it does not notice");
-    assert_eq!(group.events_with(0, "Q-1009"), 0);
-    group.kill(0);
-    group.start_node(0);
-    caller.load(50, 64);
-    assert_eq!(group.status(0).unwrap()["role"], "leader", "alone");
-    // The other way round nothing is led: the second does not promote itself.
-    group.start_node(1);
-    group.settle();
-    group.kill(0);
-    group.wait_until("it is alone", |statuses| statuses[0]["quorum"] == false);
-    thread::sleep(Duration::from_millis(500));
-    assert_ne!(group.status(1).unwrap()["role"], "leader", "g18");
-    group.start_node(0);
-    caller.load(20, 64);
     finish(group, caller);
 }

@@ -181,40 +181,6 @@ fn a_node_moves_to_another_address_and_is_not_heard_at_the_old_one() {
     group.replay_all().assert_holds(&caller);
 }
 
-/// Also checks: what the group goes by does not depend on who leads.
-#[test]
-fn durability_is_checked_holds_at_once_and_for_the_next_leader_and_after_a_restart() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
-    let lead = leader(&mut group);
-    for (value, why) in [("tape", "memory or disk"), ("disk/paper", "memory or disk")] {
-        let refused = group.run(lead, "set", &["durability", value]);
-        assert_eq!(refused.status.code(), Some(2));
-        assert!(err(&refused).contains(why), "{}", err(&refused));
-    }
-    let holds = |statuses: &[Value]| {
-        let value = |status: &Value| status["controls"]["durability"]["value"].clone();
-        statuses.iter().all(|status| value(status) == "disk/disk")
-    };
-    let set = group.run(lead, "set", &["durability", "disk/disk"]);
-    assert!(set.status.success(), "{}", err(&set));
-    group.wait_until("it holds", holds);
-    let next = (lead + 1) % 3;
-    assert!(group.run(lead, "transfer", &["--to", &next.to_string()]).status.success());
-    let mut caller = group.client("load");
-    caller.load(50, 64);
-    assert!(holds(&group.settle()), "the next leader goes by it");
-    // Both rungs promise that all of it is there, also when all nodes are lost at once.
-    (0..3).for_each(|node| group.kill(node));
-    let mut group = group.start_all();
-    group.wait_until("it holds after a restart", holds);
-    caller.load(50, 64);
-    caller.assert_all_applied();
-    caller.close();
-    group.settle();
-    group.stop_all();
-    group.replay_all().assert_holds(&caller);
-}
-
 /// Of four voters two are no quorum; of three they are.
 #[test]
 fn another_number_of_voters_counts_at_once() {

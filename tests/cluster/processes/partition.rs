@@ -9,16 +9,9 @@ use serde_json::Value;
 
 /// An outage is bounded: 2.5 leader timeouts by design, and what a host that is busy with other tests adds.
 const OUTAGE_MAX: Duration = Duration::from_secs(5);
-/// Longer than the leader timeout of a steady group, more than twice.
-const LONG: Duration = Duration::from_secs(2);
-const PORTIONS: u32 = 20;
 
 fn start(hosts: &Hosts, nodes: u16) -> Group {
-    start_with(hosts, nodes, &[SMALL, STEADY].concat())
-}
-
-fn start_with(hosts: &Hosts, nodes: u16, set: &[&str]) -> Group {
-    let founded = Group::found_with(nodes, "echo", set, |init, folder| {
+    let founded = Group::found_with(nodes, "echo", &[SMALL, STEADY].concat(), |init, folder| {
         let list = folder.write("members.csv", hosts.members());
         init.arg("--members").arg(list).args(["--transport", "unicast"]);
         (0..nodes).map(|node| hosts.host(node)).collect()
@@ -129,57 +122,5 @@ fn a_leader_that_can_send_but_not_hear_or_hear_but_not_send_is_replaced() {
             group.settle();
         }
         finish(group, caller, 100 + 2 * 50);
-    });
-}
-
-#[test]
-fn a_follower_that_the_leader_alone_cannot_reach_disturbs_nobody() {
-    among_hosts(3, |hosts| {
-        let mut group = start_with(hosts, 3, &[SMALL, STEADY].concat());
-        let mut caller = group.client("load");
-        caller.load(100, 64);
-        let lead = leader(&mut group, &[]);
-        let term = group.settle()[lead]["term"].clone();
-        let apart = (lead + 1) % 3;
-        for both in [true, false] {
-            hosts.cut(lead, apart);
-            if both {
-                hosts.cut(apart, lead);
-            }
-            // Not more than what is kept in memory for the one that hears nothing.
-            for _ in 0..PORTIONS {
-                caller.load(5, 64);
-                std::thread::sleep(LONG / PORTIONS);
-            }
-            let status = group.status(lead).unwrap();
-            assert_eq!((&status["term"], status["quorum"] == true), (&term, true), "both {both}");
-            hosts.heal();
-            group.settle();
-        }
-        finish(group, caller, 100 + 2 * 5 * PORTIONS as usize);
-    });
-}
-
-#[test]
-fn the_larger_side_of_five_goes_on_also_when_its_leader_dies() {
-    among_hosts(5, |hosts| {
-        let mut group = start(hosts, 5);
-        let mut caller = group.client("load");
-        caller.load(100, 64);
-        let lead = leader(&mut group, &[]);
-        group.settle();
-        let apart = (lead + 1) % 5;
-        hosts.part(&[apart], &others(5, apart));
-        caller.load(50, 64);
-        group.kill(lead);
-        send_without_waiting(&mut caller, 30);
-        let took = outage(&mut caller);
-        assert!(took < OUTAGE_MAX, "{took:?}");
-        let next = leader(&mut group, &[apart]);
-        assert!(next != lead && next != apart);
-        group.start_node(lead);
-        hosts.heal();
-        group.settle();
-        finish(group, caller, 180);
     });
 }

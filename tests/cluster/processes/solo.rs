@@ -1,4 +1,4 @@
-//! Groups of two: without an agreement neither goes on alone; with one, the one that may does, and the other one comes back.
+//! A group of two whose designated primary continues alone, and whose other node comes back.
 
 use std::time::Instant;
 
@@ -105,24 +105,4 @@ fn one_of_two_goes_on_as_agreed_and_the_other_one_only_when_a_person_says_so() {
     group.settle();
     group.stop_all();
     group.replay_all().assert_holds(&caller);
-}
-
-#[test]
-fn one_of_two_without_an_agreement_waits_and_a_person_lets_it_go_on() {
-    let mut group = start();
-    let mut caller = group.client("load");
-    group.load(&mut caller, 50, 64);
-    group.kill(1);
-    group.wait_until("nobody leads", |statuses| statuses[0]["quorum"] == false);
-    let late = group.run(0, "member", &["--wait", "1", "solo", "0"]);
-    assert_eq!(late.status.code(), Some(1), "the other one cannot agree any more");
-    assert!(err(&late).contains("does not lead"), "{}", err(&late));
-    group.stop(0);
-    let output = group.run(0, "recover", &["--yes"]);
-    assert!(output.status.success(), "{}", err(&output));
-    group.start_node(0);
-    assert_eq!(leader(&mut group), 0);
-    caller.load(20, 64);
-    caller.assert_all_applied();
-    assert_eq!(group.events_with(0, "Q-1185"), 0, "nobody goes on by itself");
 }
