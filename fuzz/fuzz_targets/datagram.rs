@@ -4,5 +4,7 @@
 
 #[path = "../../tests/support/datagram_feed.rs"]
 mod datagram_feed;
+#[path = "../../tests/support/memory_network.rs"]
+mod memory_network;
 
 libfuzzer_sys::fuzz_target!(|input: &[u8]| datagram_feed::feed(input));

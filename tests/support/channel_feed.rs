@@ -7,7 +7,6 @@
 #[allow(dead_code)] // it also has a log without a core
 mod memory;
 
-use std::cell::RefCell;
 use std::net::SocketAddr;
 
 use quorate::client::{Client, ClientSettings, Gateway, SessionEvent, SessionOptions};
@@ -17,51 +16,32 @@ use quorate::node::{CoreParts, test_settings};
 use quorate::replica::{CoreSettings, Now};
 use quorate::service::Echo;
 use quorate::session::{SessionLimits, StateLimits};
-use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
-use quorate::stream::transport::network::{Destination, Network};
+use quorate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, parse};
 use quorate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
 use zerocopy::IntoBytes;
+
+use crate::memory_network::{Port, endpoint};
 
 const GROUP: GroupId = GroupId(3);
 /// The offsets of changes are taken modulo this.
 const OFFSETS: usize = 4096;
 
-type Datagrams = Vec<(SocketAddr, Vec<u8>)>;
-
-struct Wire {
-    inboxes: [Datagrams; 3],
-    masks: std::vec::IntoIter<u8>,
-}
-
-struct End<'a> {
-    own: u16,
-    wire: &'a RefCell<Wire>,
-    batch: Datagrams,
-}
-
 fn address(end: u16) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], end + 1))
 }
 
-impl Network for End<'_> {
-    fn poll(&mut self) -> usize {
-        self.batch = std::mem::take(&mut self.wire.borrow_mut().inboxes[usize::from(self.own)]);
-        self.batch.len()
-    }
-    fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
-        (self.batch[index].0, &self.batch[index].1)
-    }
-    fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        let Destination::Address(to) = to else { return };
-        let (mut wire, mut bytes) = (self.wire.borrow_mut(), bytes.to_vec());
-        if header.kind == DatagramKind::Data as u8 {
-            bytes.iter_mut().zip(&mut wire.masks).for_each(|(byte, mask)| *byte ^= mask);
-        }
-        let datagram = [header.as_bytes(), prefix, &bytes].concat();
-        wire.inboxes[usize::from(to.port() - 1)].push((address(self.own), datagram));
-    }
-    fn body_bytes(&self, _: usize) -> usize {
-        60_000
+/// Delivers what all ports have sent, and applies the next `masks` to the channel bytes.
+fn carry(ports: &[Port], masks: &mut impl Iterator<Item = u8>) {
+    for (from, port) in (0..).zip(ports) {
+        port.take_sent(|to, datagram| {
+            if matches!(parse(datagram, GROUP), Ok((_, DatagramKind::Data, _))) {
+                let headers = size_of::<DatagramHeader>() + size_of::<ChannelHeader>();
+                for (byte, mask) in datagram.iter_mut().skip(headers).zip(&mut *masks) {
+                    *byte ^= mask;
+                }
+            }
+            ports[usize::from(to.port() - 1)].deliver(address(from), datagram);
+        });
     }
 }
 
@@ -89,20 +69,26 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
     for &[low, high, mask] in input.as_chunks().0 {
         masks[usize::from(u16::from_le_bytes([low, high])) % OFFSETS] = mask;
     }
-    let wire = &RefCell::new(Wire { inboxes: Default::default(), masks: masks.into_iter() });
-    let end = |own| End { own, wire, batch: Vec::new() };
+    let mut masks = masks.into_iter();
+    let mut ports = Vec::new();
+    let mut end = || {
+        let (network, port) = endpoint();
+        ports.push(port);
+        network
+    };
     let segment = Some(memory::Memory::new());
-    let mut node: CoreParts<_, _, _> = CoreParts::empty(settings(), Echo::new(), end(0), segment);
+    let mut node: CoreParts<_, _, _> = CoreParts::empty(settings(), Echo::new(), end(), segment);
     node.bootstrap(NodeId(0), NodeId(0));
     let client_settings = |seed| ClientSettings::new(GROUP, vec![address(0)], seed);
-    let mut client = Client::new(client_settings(1), end(1)).expect("the defaults");
-    let mut gateway = Gateway::new(client_settings(2), end(2)).expect("the defaults");
+    let mut client = Client::new(client_settings(1), end()).expect("the defaults");
+    let mut gateway = Gateway::new(client_settings(2), end()).expect("the defaults");
     let mut keys = [(); 2].map(|()| gateway.open(SessionOptions::default()).expect("the defaults"));
     let mut answers = [0; 2];
     for turn in 1..30 {
         let at = Nanos(turn * Nanos::MILLISECOND);
         node.core.step(Now { at, time: Timestamp(at.0) });
         node.control.from_core.try_iter().for_each(drop);
+        carry(&ports, &mut masks);
         for command in [&b"one"[..], b"", b"three"] {
             let _ = (client.send(command), gateway.send(keys[0], command));
         }
@@ -117,6 +103,7 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
         gateway.poll(at, |_, event| {
             answers[1] += usize::from(matches!(event, SessionEvent::Answer(_)));
         });
+        carry(&ports, &mut masks);
     }
     let mut before = Predecessor::genesis(GROUP);
     for (_, header, payload) in node.core.log().frames(Position(0), Position(u64::MAX)) {

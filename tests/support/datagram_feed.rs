@@ -5,9 +5,7 @@
 //! datagram is taken as it is (0), or given a header that is let in (bit 0) and the right lane, or question (bit 1), from
 //! the right address (bit 2).
 
-use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::rc::Rc;
 
 use quorate::client::{Client, ClientSettings, ReadConsistency, Reader};
 use quorate::stream::channel::message::{AnswerHeader, AnswerKind};
@@ -15,10 +13,11 @@ use quorate::stream::transport::datagram::{
     ChannelHeader, DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE,
     WelcomeBody, parse,
 };
-use quorate::stream::transport::network::{Destination, Network};
 use quorate::stream::{ChannelTable, ChannelTableSettings};
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, Sequence, SessionId};
 use zerocopy::{FromBytes, IntoBytes};
+
+use crate::memory_network::{MemoryNetwork, Port, endpoint};
 
 const GROUP: GroupId = GroupId(7);
 const SESSION: u64 = 3;
@@ -29,51 +28,19 @@ fn peer() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], 9))
 }
 
-/// A datagram and where it comes from.
-type Datagram = Option<(SocketAddr, Vec<u8>)>;
-
-/// One datagram in, the last hello out.
-#[derive(Default)]
-struct Tap {
-    batch: Datagram,
-    sent: Rc<RefCell<Vec<u8>>>,
-    next: Rc<RefCell<Datagram>>,
-}
-
-impl Network for Tap {
-    fn poll(&mut self) -> usize {
-        self.batch = self.next.borrow_mut().take();
-        usize::from(self.batch.is_some())
-    }
-    fn datagram(&self, _index: usize) -> (SocketAddr, &[u8]) {
-        let (from, bytes) = self.batch.as_ref().expect("poll said so");
-        (*from, bytes)
-    }
-    fn send(&mut self, _to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        if header.kind == DatagramKind::Hello as u8 {
-            *self.sent.borrow_mut() = prefix.to_vec();
-        }
-        assert!(bytes.len() < 1 << 20);
-    }
-    fn body_bytes(&self, prefix: usize) -> usize {
-        1_408 - size_of::<DatagramHeader>() - prefix
-    }
-}
-
 /// Feeds all records of `input`.
 pub(crate) fn feed(input: &[u8]) {
     let settings =
         ChannelTableSettings { lanes: 2, pool_bytes: 8 << 20, ..ChannelTableSettings::default() };
     let mut lanes = ChannelTable::new(&settings);
     lanes.open(Nanos(1), SessionId(SESSION), NODE_EPOCH, peer()).expect("room");
-    let tap = Tap::default();
-    let (sent, incoming) = (tap.sent.clone(), tap.next.clone());
-    let mut client = Client::new(ClientSettings::new(GROUP, vec![peer()], 1), tap).expect("good");
+    let (network, client_port) = endpoint();
+    let mut client =
+        Client::new(ClientSettings::new(GROUP, vec![peer()], 1), network).expect("good");
     let mut now = Nanos(1_000_000);
-    let tap = Tap::default();
-    let answers = tap.next.clone();
-    let mut reader = Reader::new(GROUP, NONCE, tap);
-    let client_epoch = welcome(&mut client, now, &sent, &incoming);
+    let (network, reader_port) = endpoint();
+    let mut reader = Reader::new(GROUP, NONCE, network);
+    let client_epoch = welcome(&mut client, now, &client_port);
     let mut rest = input;
     while let [length, mode, behind @ ..] = rest {
         let (bytes, behind) = behind.split_at(behind.len().min(usize::from(*length)));
@@ -82,11 +49,11 @@ pub(crate) fn feed(input: &[u8]) {
         let from = if mode & 4 == 0 { peer() } else { SocketAddr::from(([9, 9, 9, 9], 9)) };
         feed_node(&mut lanes, now, from, &dress(bytes, *mode, NODE_EPOCH));
         let _ = client.send(&bytes[..bytes.len() / 2]);
-        *incoming.borrow_mut() = Some((from, dress(bytes, *mode, client_epoch)));
+        client_port.deliver(from, &dress(bytes, *mode, client_epoch));
         client.poll(now, |answer| assert!(answer.reply.len() <= 1 << 20));
         assert!(client.unanswered() <= 256);
         let number = reader.ask(now, peer(), bytes, ReadConsistency::default()).unwrap_or(1);
-        *answers.borrow_mut() = Some((from, dress_answer(bytes, *mode, number)));
+        reader_port.deliver(from, &dress_answer(bytes, *mode, number));
         reader.poll(now, |reading| assert!(reading.reply.len() <= 1 << 16));
     }
     lanes.close_all();
@@ -96,14 +63,14 @@ pub(crate) fn feed(input: &[u8]) {
 }
 
 /// Brings the client to an open lane; returns its epoch.
-fn welcome(
-    client: &mut Client<Tap>,
-    now: Nanos,
-    sent: &Rc<RefCell<Vec<u8>>>,
-    incoming: &Rc<RefCell<Datagram>>,
-) -> u64 {
+fn welcome(client: &mut Client<MemoryNetwork>, now: Nanos, port: &Port) -> u64 {
     client.poll(now, |_| {});
-    let hello = sent.borrow().clone();
+    let mut hello = Vec::new();
+    port.take_sent(|_, datagram| {
+        if let Ok((_, DatagramKind::Hello, body)) = parse(datagram, GROUP) {
+            hello = body.to_vec();
+        }
+    });
     let word = |at: usize| u64::from_le_bytes(hello[at..at + 8].try_into().expect("8 bytes"));
     let (nonce, epoch) = (word(0), word(16));
     let body = WelcomeBody {
@@ -115,7 +82,7 @@ fn welcome(
         in_flight_max: 16.into(),
     };
     let header = DatagramHeader::new(DatagramKind::Welcome, GROUP, None, Leadership::default());
-    *incoming.borrow_mut() = Some((peer(), [header.as_bytes(), body.as_bytes()].concat()));
+    port.deliver(peer(), &[header.as_bytes(), body.as_bytes()].concat());
     client.poll(now, |_| {});
     assert!(client.session().is_some());
     epoch
@@ -174,5 +141,5 @@ fn feed_node(lanes: &mut ChannelTable, now: Nanos, from: SocketAddr, bytes: &[u8
         let _ = lanes.answer(lane, answer, &[&vec![1; bytes]]);
     }
     let template = DatagramHeader::new(DatagramKind::Data, GROUP, None, Leadership::default());
-    lanes.transmit(now, &mut Tap::default(), &template, 4);
+    lanes.transmit(now, &mut endpoint().0, &template, 4);
 }

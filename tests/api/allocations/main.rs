@@ -3,6 +3,8 @@
 #![allow(unsafe_code)] // a global allocator cannot be written without
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
+#[path = "../../support/memory_network.rs"]
+mod memory_network;
 mod network;
 #[path = "../../support/ports.rs"]
 mod ports;

@@ -1,8 +1,6 @@
 //! Once built, neither the stream machine nor lanes nor a client take memory: counted by the allocator itself.
 
-use std::cell::RefCell;
 use std::net::SocketAddr;
-use std::rc::Rc;
 
 use quorate::client::{Client, ClientSettings, ClientState};
 use quorate::stream::channel::message::{AnswerHeader, AnswerKind};
@@ -18,6 +16,7 @@ use quorate::types::{GroupId, Leadership, Nanos, Position, Sequence, SessionId};
 use zerocopy::{FromBytes, IntoBytes};
 
 use crate::allocations_of;
+use crate::memory_network::{MemoryNetwork, endpoint_with_capacity};
 
 #[test]
 fn sender_and_receiver_take_no_memory_after_construction() {
@@ -59,63 +58,8 @@ fn sender_and_receiver_take_no_memory_after_construction() {
     assert_eq!(count, 0);
 }
 
-const SLOT_BYTES: usize = 1_500;
-
-/// A wire without allocations: slots of fixed size, one way.
-struct Wire {
-    slots: Box<[u8]>,
-    lengths: Vec<usize>,
-}
-
-struct Pipe {
-    incoming: Rc<RefCell<Wire>>,
-    outgoing: Rc<RefCell<Wire>>,
-    batch: Wire,
-    from: SocketAddr,
-}
-
-fn wire() -> Wire {
-    Wire { slots: vec![0; 512 * SLOT_BYTES].into(), lengths: Vec::with_capacity(512) }
-}
-
-impl Network for Pipe {
-    fn poll(&mut self) -> usize {
-        core::mem::swap(&mut self.batch, &mut self.incoming.borrow_mut());
-        self.incoming.borrow_mut().lengths.clear();
-        self.batch.lengths.len()
-    }
-    fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
-        let start = index * SLOT_BYTES;
-        (self.from, &self.batch.slots[start..start + self.batch.lengths[index]])
-    }
-    fn send(&mut self, _to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        let mut wire = self.outgoing.borrow_mut();
-        let room = self.body_bytes(prefix.len());
-        let (mut header, mut rest) = (*header, bytes);
-        loop {
-            let (now, behind) = rest.split_at(room.min(rest.len()));
-            let mut at = wire.lengths.len() * SLOT_BYTES;
-            let start = at;
-            for part in [header.as_bytes(), prefix, now] {
-                wire.slots[at..at + part.len()].copy_from_slice(part);
-                at += part.len();
-            }
-            assert!(wire.lengths.len() < 512, "the wire is drained each round");
-            wire.lengths.push(at - start);
-            header.position = (header.position.get() + now.len() as u64).into();
-            rest = behind;
-            if rest.is_empty() {
-                return;
-            }
-        }
-    }
-    fn body_bytes(&self, prefix: usize) -> usize {
-        1_408 - size_of::<DatagramHeader>() - prefix
-    }
-}
-
 /// Everything the node does in one step: welcomes, takes commands, answers with their bytes.
-fn step_node(now: Nanos, lanes: &mut ChannelTable, network: &mut Pipe, reply: &mut [u8]) {
+fn step_node(now: Nanos, lanes: &mut ChannelTable, network: &mut MemoryNetwork, reply: &mut [u8]) {
     let group = GroupId(1);
     let header = |kind| DatagramHeader::new(kind, group, None, Leadership::default());
     let count = network.poll();
@@ -158,17 +102,10 @@ fn step_node(now: Nanos, lanes: &mut ChannelTable, network: &mut Pipe, reply: &m
 
 #[test]
 fn lanes_and_client_take_no_memory_after_construction() {
-    let (up, down) = (Rc::new(RefCell::new(wire())), Rc::new(RefCell::new(wire())));
     let node_address = SocketAddr::from(([127, 0, 0, 1], 1));
     let client_address = SocketAddr::from(([127, 0, 0, 1], 2));
-    let pipe = |incoming: &Rc<RefCell<Wire>>, outgoing: &Rc<RefCell<Wire>>, from| Pipe {
-        incoming: incoming.clone(),
-        outgoing: outgoing.clone(),
-        batch: wire(),
-        from,
-    };
-    let mut node_network = pipe(&up, &down, client_address);
-    let client_network = pipe(&down, &up, node_address);
+    let (mut node_network, node_port) = endpoint_with_capacity(512);
+    let (client_network, client_port) = endpoint_with_capacity(512);
     let settings =
         ChannelTableSettings { lanes: 4, pool_bytes: 8 << 20, ..ChannelTableSettings::default() };
     let mut lanes = ChannelTable::new(&settings);
@@ -189,7 +126,9 @@ fn lanes_and_client_take_no_memory_after_construction() {
                 assert!(answer.reply.iter().all(|&byte| byte == 7));
                 answers += 1;
             });
+            client_port.take_sent(|_, datagram| node_port.deliver(client_address, datagram));
             step_node(now, &mut lanes, &mut node_network, &mut reply);
+            node_port.take_sent(|_, datagram| client_port.deliver(node_address, datagram));
         }
     });
     assert_eq!(count, 0);

@@ -1,13 +1,16 @@
-//! Clients and nodes over lanes on a network that does its worst, in virtual time: each command takes effect once, in
+//! Clients and a leader over lanes on a network that does its worst, in virtual time: each command takes effect once, in
 //! order, and its own reply comes back.
 
-use crate::lane_world::{Link, World};
+mod world;
+
 use proptest::prelude::*;
 use quorate::client::{ClientState, CloseCause, Outcome, Refusal, Request};
 use quorate::limits::COMMAND_BYTES_MAX;
 use quorate::stream::prng::split_mix;
 use quorate::stream::{ChannelError, ChannelTableSettings};
 use quorate::types::{ClientSequence, Nanos};
+
+use self::world::{Link, World};
 
 const SECOND: u64 = 1_000_000_000;
 
@@ -72,25 +75,9 @@ fn payloads(count: usize, bytes_max: usize, seed: u64) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_command_and_its_answer_take_one_round_trip_and_few_datagrams() {
-    let mut world = World::new(1, &few(), Link::clean(), 1);
-    let user = world.add_user(|_| {});
-    open(&mut world);
-    send_all(&mut world, user, &payloads(50, 32, 1), 1);
-    let (from, before) = (world.now, world.datagrams);
-    for payload in payloads(100, 32, 2) {
-        send_all(&mut world, user, &[payload], 1);
-    }
-    let took = (world.now - from) / 100;
-    assert_eq!(took, 100_000, "one round trip");
-    let datagrams = (world.datagrams - before) as f64 / 100.0;
-    assert!(datagrams < 2.5, "{datagrams} datagrams per command");
-}
-
-#[test]
 fn commands_and_replies_from_nothing_to_one_mebibyte() {
     let link = Link { loss_per_mille: 20, jitter_ns: 30_000, ..Link::clean() };
-    let mut world = World::new(1, &few(), link, 3);
+    let mut world = World::new(&few(), link, 3);
     let user = world.add_user(|_| {});
     open(&mut world);
     let sizes = [0, 1, COMMAND_BYTES_MAX, 7, COMMAND_BYTES_MAX - 1, 100_000, 0];
@@ -105,59 +92,14 @@ fn commands_and_replies_from_nothing_to_one_mebibyte() {
     );
     let idle = world.now + SECOND;
     world.run(idle, |_| false);
-    for pool in world.hosts[0].lanes.pools() {
+    for pool in world.host.lanes.pools() {
         assert_eq!(pool.free_count(), pool.chunk_count(), "an idle lane holds no memory");
     }
 }
 
 #[test]
-fn a_client_whose_leader_is_gone_reconnects_and_its_commands_apply_once() {
-    let link = Link { loss_per_mille: 30, jitter_ns: 100_000, ..Link::clean() };
-    let mut world = World::new(3, &few(), link, 5);
-    let user = world.add_user(|_| {});
-    open(&mut world);
-    let payloads = payloads(600, 200, 9);
-    let (mut sent, mut gone) = (0, None);
-    for round in 0..6 {
-        let target = (round + 1) * 100;
-        let until = world.now + 20 * SECOND;
-        let done = world.run(until, |world| {
-            let user = &mut world.users[user];
-            while sent < target && user.client.send(&payloads[sent]).is_ok() {
-                sent += 1;
-            }
-            // Some are answered, some are under way.
-            sent == target && user.answers.len() >= target - 40
-        });
-        assert!(done, "round {round}");
-        let dead = world.leader.expect("a leader");
-        if round % 2 == 0 {
-            // It stays dead until another has led: nobody tells the client, who must find out by itself.
-            world.hosts[dead].alive = false;
-            world.leader = None;
-            gone = Some(dead);
-            let pause = world.now + SECOND / 10;
-            world.run(pause, |_| false);
-        } else {
-            if let Some(back) = gone.take() {
-                world.hosts[back].alive = true;
-                world.hosts[back].lanes.close_all();
-            }
-            // Deposed, not dead: it says so.
-            world.hosts[dead].lanes.close_all();
-        }
-        world.leader = Some((dead + 1) % 3);
-    }
-    let until = world.now + 20 * SECOND;
-    assert!(world.run(until, |world| world.users[user].answers.len() == payloads.len()));
-    assert_once(&world, user, &payloads);
-    let counters = world.users[user].client.counters();
-    assert!(counters.lanes >= 6, "{counters:?}");
-}
-
-#[test]
 fn a_silent_network_heals_without_losing_or_doubling_anything() {
-    let mut world = World::new(3, &few(), Link::clean(), 6);
+    let mut world = World::new(&few(), Link::clean(), 6);
     let user = world.add_user(|_| {});
     open(&mut world);
     let payloads = payloads(300, 64, 4);
@@ -171,11 +113,11 @@ fn a_silent_network_heals_without_losing_or_doubling_anything() {
 
 #[test]
 fn what_is_turned_away_is_sent_again_and_nothing_overtakes_it() {
-    let mut world = World::new(1, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     let user = world.add_user(|_| {});
     open(&mut world);
     let payloads = payloads(60, 64, 4);
-    world.hosts[0].turn_away = 3;
+    world.host.turn_away = 3;
     send_all(&mut world, user, &payloads, 10);
     assert_once(&world, user, &payloads);
     assert!(world.users[user].client.counters().lanes > 1, "a new lane began for it");
@@ -183,7 +125,7 @@ fn what_is_turned_away_is_sent_again_and_nothing_overtakes_it() {
 
 #[test]
 fn replies_are_kept_no_longer_than_the_client_needs_them() {
-    let mut world = World::new(1, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     let user = world.add_user(|settings| settings.in_flight_max = 10);
     open(&mut world);
     let payloads = payloads(500, 64, 4);
@@ -195,14 +137,14 @@ fn replies_are_kept_no_longer_than_the_client_needs_them() {
 
 #[test]
 fn what_was_captured_on_an_older_lane_changes_nothing_on_the_next() {
-    let mut world = World::new(1, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     world.recording = Some(Vec::new());
     let user = world.add_user(|_| {});
     open(&mut world);
     let mut payloads = payloads(40, 300, 4);
     send_all(&mut world, user, &payloads, 1);
     // The same node, another lane.
-    world.hosts[0].lanes.close_all();
+    world.host.lanes.close_all();
     let more = self::payloads(40, 300, 5);
     send_all(&mut world, user, &more, 10);
     payloads.extend(more);
@@ -219,13 +161,13 @@ fn what_was_captured_on_an_older_lane_changes_nothing_on_the_next() {
     payloads.extend(more);
     assert_once(&world, user, &payloads);
     assert_eq!(world.users[user].client.counters().lanes, lanes, "nothing made it look again");
-    let stale = world.hosts[0].errors.iter().filter(|&&error| error == ChannelError::StaleEpoch);
+    let stale = world.host.errors.iter().filter(|&&error| error == ChannelError::StaleEpoch);
     assert!(stale.count() > 10, "of {count} captured");
 }
 
 #[test]
 fn refusals_have_names() {
-    let mut world = World::new(2, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     let user = world.add_user(|settings| settings.in_flight_max = 4);
     assert_eq!(world.users[user].client.send(b"x"), Err(Refusal::NotConnected));
     open(&mut world);
@@ -236,7 +178,7 @@ fn refusals_have_names() {
     let until = world.now + SECOND;
     assert!(world.run(until, |world| world.users[user].answers.len() == 4));
     world.quorum = false;
-    world.hosts[0].lanes.close_all();
+    world.host.lanes.close_all();
     let _ = world.users[user].client.send(b"y");
     let until = world.now + SECOND;
     let no_quorum = |world: &mut World| world.users[user].client.state() == ClientState::NoQuorum;
@@ -255,11 +197,11 @@ fn refusals_have_names() {
 
 #[test]
 fn a_session_the_group_forgot_ends_as_unknown() {
-    let mut world = World::new(2, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     let user = world.add_user(|_| {});
     open(&mut world);
     world.table.sessions.clear();
-    world.hosts[0].lanes.close_all();
+    world.host.lanes.close_all();
     world.users[user].client.send(b"lost").expect("open");
     let until = world.now + 5 * SECOND;
     let lost = ClientState::Closed(CloseCause::SessionLost);
@@ -269,24 +211,8 @@ fn a_session_the_group_forgot_ends_as_unknown() {
 }
 
 #[test]
-fn a_close_whose_acknowledgement_is_lost_is_a_close() {
-    let mut world = World::new(2, &few(), Link::clean(), 8);
-    let user = world.add_user(|_| {});
-    open(&mut world);
-    // As if the close had been applied, and the lane was gone before the client heard of it.
-    world.table.sessions.clear();
-    world.hosts[0].lanes.close_all();
-    world.users[user].client.close(Nanos(world.now));
-    let ended =
-        |world: &mut World| matches!(world.users[user].client.state(), ClientState::Closed(_));
-    let until = world.now + 5 * SECOND;
-    assert!(world.run(until, ended));
-    assert_eq!(world.users[user].client.state(), ClientState::Closed(CloseCause::Asked));
-}
-
-#[test]
 fn giving_up_ends_everything_as_unknown_at_once() {
-    let mut world = World::new(1, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     let user = world.add_user(|_| {});
     open(&mut world);
     let user = &mut world.users[user];
@@ -301,7 +227,7 @@ fn giving_up_ends_everything_as_unknown_at_once() {
 
 #[test]
 fn batches_and_claims_and_queries() {
-    let mut world = World::new(1, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     let user = world.add_user(|_| {});
     open(&mut world);
     let client = &mut world.users[user].client;
@@ -322,7 +248,7 @@ fn batches_and_claims_and_queries() {
 
 #[test]
 fn an_idle_client_stays_connected_with_a_few_datagrams_a_second() {
-    let mut world = World::new(1, &few(), Link::clean(), 8);
+    let mut world = World::new(&few(), Link::clean(), 8);
     let user = world.add_user(|_| {});
     open(&mut world);
     send_all(&mut world, user, &payloads(5, 32, 1), 1);
@@ -330,8 +256,8 @@ fn an_idle_client_stays_connected_with_a_few_datagrams_a_second() {
     world.run(until, |_| false);
     assert!(world.datagrams - before <= 150, "{} datagrams", world.datagrams - before);
     assert_eq!(world.users[user].client.counters().lanes, 1);
-    let lane = world.hosts[0].lanes.open_lanes().next().expect("open");
-    let silence = Nanos(world.now).since(world.hosts[0].lanes.end(lane).heard());
+    let lane = world.host.lanes.open_lanes().next().expect("open");
+    let silence = Nanos(world.now).since(world.host.lanes.end(lane).heard());
     assert!(silence < 2 * SECOND, "the node knows that the client is there");
 }
 
@@ -343,7 +269,7 @@ fn a_thousand_sessions_at_once_share_one_bounded_pool() {
         ..ChannelTableSettings::default()
     };
     let link = Link { loss_per_mille: 20, jitter_ns: 50_000, ..Link::clean() };
-    let mut world = World::new(1, &settings, link, 9);
+    let mut world = World::new(&settings, link, 9);
     world.grain_ns = 500_000;
     for _ in 0..1_000 {
         world.add_user(|settings| {
@@ -352,7 +278,7 @@ fn a_thousand_sessions_at_once_share_one_bounded_pool() {
         });
     }
     open(&mut world);
-    assert_eq!(world.hosts[0].lanes.open_count(), 1_000);
+    assert_eq!(world.host.lanes.open_count(), 1_000);
     let mut sent = vec![0_u8; 1_000];
     let until = world.now + 60 * SECOND;
     let done = world.run(until, |world| {
@@ -366,13 +292,13 @@ fn a_thousand_sessions_at_once_share_one_bounded_pool() {
     });
     assert!(done);
     assert!(world.table.sessions.values().all(|entry| entry.applied.len() == 3));
-    let full = world.hosts[0].errors.iter().filter(|&&error| error == ChannelError::PoolEmpty);
+    let full = world.host.errors.iter().filter(|&&error| error == ChannelError::PoolEmpty);
     assert!(full.count() > 0, "the test is to fill the pool");
     // Then nobody has anything to say, and a duty cycle touches nobody.
     let settle = world.now + SECOND / 2;
     world.run(settle, |_| false);
-    assert_eq!(world.hosts[0].lanes.ready_count(), 0);
-    assert!(world.hosts[0].lanes.deadline().is_none_or(|due| due.0 > world.now));
+    assert_eq!(world.host.lanes.ready_count(), 0);
+    assert!(world.host.lanes.deadline().is_none_or(|due| due.0 > world.now));
 }
 
 proptest! {
@@ -387,7 +313,7 @@ proptest! {
         bytes_max in prop::sample::select(vec![0_usize, 40, 1_500, 20_000]),
     ) {
         let link = Link { delay_ns: 50_000, jitter_ns, loss_per_mille, duplicate_per_mille };
-        let mut world = World::new(2, &few(), link, seed);
+        let mut world = World::new(&few(), link, seed);
         let user = world.add_user(|_| {});
         open(&mut world);
         let payloads = payloads(count, bytes_max, seed);

@@ -8,8 +8,8 @@ mod channel_feed;
 mod datagram_feed;
 #[path = "../../support/lane_feed.rs"]
 mod lane_feed;
-#[path = "../../support/lane_world.rs"]
-mod lane_world;
+#[path = "../../support/memory_network.rs"]
+mod memory_network;
 #[path = "../../support/ports.rs"]
 mod ports;
 #[path = "../../support/programs.rs"]

@@ -1,18 +1,13 @@
-//! Clients and nodes on one lossy network in virtual time. The nodes share one exactly-once table, as replicas do, and one
-//! of them leads; what they do with a command is to note it and to answer with its bytes turned round.
+//! Clients and a stub leader on a lossy network, in virtual time. The leader records each command, and replies with its bytes
+//! reversed. Unlike a real core, it can be made to refuse commands, or to forget a channel or a session.
 
-#![allow(dead_code)] // each user takes what it needs
-
-use std::cell::RefCell;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap, VecDeque};
-use std::net::SocketAddr;
-use std::rc::Rc;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use quorate::client::{Client, ClientSettings, Outcome, Request};
 use quorate::limits::{COMMAND_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
 use quorate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind, RequestKind};
-use quorate::stream::channel::redirect::RedirectText;
 use quorate::stream::prng::split_mix;
 use quorate::stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, RefuseBody, RefuseReason,
@@ -23,53 +18,12 @@ use quorate::stream::{ChannelError, ChannelIndex, ChannelTable, ChannelTableSett
 use quorate::types::{ClientSequence, GroupId, Leadership, Nanos, NodeId, Sequence, SessionId};
 use zerocopy::{FromBytes, IntoBytes};
 
-pub(crate) const GROUP: GroupId = GroupId(77);
+use crate::memory_network::{MemoryNetwork, Port, endpoint};
 
-/// What is on the wire of one host: what came in, what goes out.
-#[derive(Default, Debug)]
-pub(crate) struct Wire {
-    pub(crate) inbox: VecDeque<(SocketAddr, Vec<u8>)>,
-    pub(crate) outbox: Vec<(SocketAddr, Vec<u8>)>,
-}
+const GROUP: GroupId = GroupId(77);
+const LEADER: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1)), 9_000);
 
-#[derive(Debug)]
-pub(crate) struct MemoryNetwork {
-    wire: Rc<RefCell<Wire>>,
-    batch: Vec<(SocketAddr, Vec<u8>)>,
-    datagram_bytes: usize,
-}
-
-impl Network for MemoryNetwork {
-    fn poll(&mut self) -> usize {
-        self.batch = self.wire.borrow_mut().inbox.drain(..).collect();
-        self.batch.len()
-    }
-    fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
-        let (from, bytes) = &self.batch[index];
-        (*from, bytes)
-    }
-    fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        let Destination::Address(to) = to else { panic!("lanes go to addresses") };
-        let room = self.body_bytes(prefix.len());
-        let mut header = *header;
-        let mut rest = bytes;
-        loop {
-            let (now, behind) = rest.split_at(room.min(rest.len()));
-            let datagram = [header.as_bytes(), prefix, now].concat();
-            self.wire.borrow_mut().outbox.push((to, datagram));
-            header.position = (header.position.get() + now.len() as u64).into();
-            rest = behind;
-            if rest.is_empty() {
-                break;
-            }
-        }
-    }
-    fn body_bytes(&self, prefix: usize) -> usize {
-        self.datagram_bytes - size_of::<DatagramHeader>() - prefix
-    }
-}
-
-/// The exactly-once table that all nodes share.
+/// The leader's sessions, by which it applies each command once.
 #[derive(Default)]
 pub(crate) struct Table {
     pub(crate) sessions: BTreeMap<u64, Entry>,
@@ -128,11 +82,9 @@ impl Table {
 }
 
 pub(crate) struct Host {
-    pub(crate) address: SocketAddr,
     pub(crate) lanes: ChannelTable,
-    pub(crate) alive: bool,
     network: MemoryNetwork,
-    wire: Rc<RefCell<Wire>>,
+    port: Port,
     pub(crate) errors: Vec<ChannelError>,
     /// Commands to be turned away with back-pressure before one is taken.
     pub(crate) turn_away: u32,
@@ -141,7 +93,7 @@ pub(crate) struct Host {
 pub(crate) struct User {
     pub(crate) client: Client<MemoryNetwork>,
     address: SocketAddr,
-    wire: Rc<RefCell<Wire>>,
+    port: Port,
     pub(crate) answers: Vec<(Request, Outcome, Sequence, Vec<u8>)>,
 }
 
@@ -163,9 +115,8 @@ type InFlight = Reverse<(u64, u64, SocketAddr, SocketAddr, Vec<u8>)>;
 
 pub(crate) struct World {
     pub(crate) now: u64,
-    pub(crate) hosts: Vec<Host>,
+    pub(crate) host: Host,
     pub(crate) users: Vec<User>,
-    pub(crate) leader: Option<usize>,
     pub(crate) quorum: bool,
     pub(crate) table: Table,
     pub(crate) link: Link,
@@ -181,35 +132,18 @@ pub(crate) struct World {
     random: u64,
 }
 
-fn host_address(index: usize) -> SocketAddr {
-    SocketAddr::from(([10, 0, 0, 1 + index as u8], 9_000))
-}
 fn user_address(index: usize) -> SocketAddr {
     SocketAddr::from(([10, 1, (index >> 8) as u8, index as u8], 4_000))
 }
-fn network(wire: &Rc<RefCell<Wire>>) -> MemoryNetwork {
-    MemoryNetwork { wire: wire.clone(), batch: Vec::new(), datagram_bytes: 1_408 }
-}
 
 impl World {
-    pub(crate) fn new(hosts: usize, lanes: &ChannelTableSettings, link: Link, seed: u64) -> Self {
-        let host = |index| {
-            let wire = Rc::default();
-            Host {
-                address: host_address(index),
-                lanes: ChannelTable::new(lanes),
-                alive: true,
-                network: network(&wire),
-                wire,
-                errors: Vec::new(),
-                turn_away: 0,
-            }
-        };
+    pub(crate) fn new(lanes: &ChannelTableSettings, link: Link, seed: u64) -> Self {
+        let (network, port) = endpoint();
+        let lanes = ChannelTable::new(lanes);
         Self {
             now: 1_000_000,
-            hosts: (0..hosts).map(host).collect(),
+            host: Host { lanes, network, port, errors: Vec::new(), turn_away: 0 },
             users: Vec::new(),
-            leader: Some(0),
             quorum: true,
             table: Table::default(),
             link,
@@ -222,17 +156,15 @@ impl World {
             random: seed,
         }
     }
-    pub(crate) fn members(&self) -> Vec<SocketAddr> {
-        self.hosts.iter().map(|host| host.address).collect()
-    }
+
     /// Adds a client with the default settings, changed by `change`.
     pub(crate) fn add_user(&mut self, change: impl Fn(&mut ClientSettings)) -> usize {
         let index = self.users.len();
-        let mut settings = ClientSettings::new(GROUP, self.members(), split_mix(&mut self.random));
+        let mut settings = ClientSettings::new(GROUP, vec![LEADER], split_mix(&mut self.random));
         change(&mut settings);
-        let wire = Rc::default();
-        let client = Client::new(settings, network(&wire)).expect("good settings");
-        self.users.push(User { client, address: user_address(index), wire, answers: Vec::new() });
+        let (network, port) = endpoint();
+        let client = Client::new(settings, network).expect("good settings");
+        self.users.push(User { client, address: user_address(index), port, answers: Vec::new() });
         index
     }
 
@@ -246,10 +178,9 @@ impl World {
             // What `done` has sent goes out.
             self.settle();
             let users = self.users.iter().map(|user| user.client.deadline().0);
-            let hosts = self.hosts.iter().filter(|host| host.alive);
-            let hosts = hosts.filter_map(|host| host.lanes.deadline()).map(|due| due.0);
+            let host = self.host.lanes.deadline().map(|due| due.0);
             let arrival = self.queue.peek().map(|Reverse((due, ..))| *due);
-            let due = users.chain(hosts).chain(arrival).min().unwrap_or(u64::MAX);
+            let due = users.chain(host).chain(arrival).min().unwrap_or(u64::MAX);
             if due > until {
                 self.now = until;
                 return done(self);
@@ -260,7 +191,7 @@ impl World {
                     break;
                 }
                 let Reverse((_, _, from, to, bytes)) = self.queue.pop().expect("peeked");
-                self.arrive(from, to, bytes);
+                self.arrive(from, to, &bytes);
             }
         }
     }
@@ -275,7 +206,7 @@ impl World {
         let now = Nanos(self.now);
         for index in 0..self.users.len() {
             let user = &mut self.users[index];
-            if user.wire.borrow().inbox.is_empty() && user.client.deadline() > now {
+            if !user.port.has_input() && user.client.deadline() > now {
                 continue;
             }
             let answers = &mut user.answers;
@@ -287,63 +218,41 @@ impl World {
                     answer.reply.to_vec(),
                 ));
             });
-            let (address, sent) =
-                (user.address, core::mem::take(&mut user.wire.borrow_mut().outbox));
-            self.put(address, sent);
+            let (address, port) = (user.address, user.port.clone());
+            port.take_sent(|to, bytes| self.put(address, to, bytes));
         }
-        for index in 0..self.hosts.len() {
-            if self.hosts[index].alive {
-                self.step_host(index);
-            }
-            let host = &mut self.hosts[index];
-            let (address, sent) =
-                (host.address, core::mem::take(&mut host.wire.borrow_mut().outbox));
-            if self.hosts[index].alive {
-                self.put(address, sent);
-            }
-        }
+        self.step_host();
+        self.host.port.clone().take_sent(|to, bytes| self.put(LEADER, to, bytes));
     }
 
-    fn put(&mut self, from: SocketAddr, datagrams: Vec<(SocketAddr, Vec<u8>)>) {
-        for (to, bytes) in datagrams {
-            self.datagrams += 1;
-            if let Some(recording) = &mut self.recording {
-                recording.push((from, to, bytes.clone()));
-            }
-            if split_mix(&mut self.random) % 1_000 < self.link.loss_per_mille {
-                continue;
-            }
-            let twice = split_mix(&mut self.random) % 1_000 < self.link.duplicate_per_mille;
-            for _ in 0..=usize::from(twice) {
-                let jitter = split_mix(&mut self.random) % (self.link.jitter_ns + 1);
-                let due = self.now + self.link.delay_ns + jitter;
-                self.queue.push(Reverse((due, self.ticket, from, to, bytes.clone())));
-                self.ticket += 1;
-            }
+    fn put(&mut self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
+        self.datagrams += 1;
+        if let Some(recording) = &mut self.recording {
+            recording.push((from, to, bytes.to_vec()));
         }
-    }
-
-    fn arrive(&mut self, from: SocketAddr, to: SocketAddr, bytes: Vec<u8>) {
-        if self.blackout.contains(&self.now) {
+        if split_mix(&mut self.random) % 1_000 < self.link.loss_per_mille {
             return;
         }
-        let wire = match (
-            self.hosts.iter().find(|host| host.address == to && host.alive),
-            self.users.iter().find(|user| user.address == to),
-        ) {
-            (Some(host), _) => &host.wire,
-            (_, Some(user)) => &user.wire,
-            _ => return,
-        };
-        wire.borrow_mut().inbox.push_back((from, bytes));
+        let twice = split_mix(&mut self.random) % 1_000 < self.link.duplicate_per_mille;
+        for _ in 0..=usize::from(twice) {
+            let jitter = split_mix(&mut self.random) % (self.link.jitter_ns + 1);
+            let due = self.now + self.link.delay_ns + jitter;
+            self.queue.push(Reverse((due, self.ticket, from, to, bytes.to_vec())));
+            self.ticket += 1;
+        }
     }
 
-    fn step_host(&mut self, index: usize) {
-        let (now, leads) = (Nanos(self.now), self.leader == Some(index));
-        let leader = self.leader.map(host_address);
-        let host = &mut self.hosts[index];
+    fn arrive(&self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
+        if !self.blackout.contains(&self.now) {
+            let user = self.users.iter().find(|user| user.address == to);
+            user.map_or(&self.host.port, |user| &user.port).deliver(from, bytes);
+        }
+    }
+
+    fn step_host(&mut self) {
+        let (now, host) = (Nanos(self.now), &mut self.host);
         let count = host.network.poll();
-        let node = Some(NodeId(index as u16));
+        let node = Some(NodeId(0));
         let header = |kind| DatagramHeader::new(kind, GROUP, node, Leadership::default());
         for at in 0..count {
             let (from, bytes) = host.network.datagram(at);
@@ -352,12 +261,7 @@ impl World {
             let to = Destination::Address(from);
             if received.flags & FLAG_LANE != 0 {
                 let lane = &body[..size_of::<ChannelHeader>().min(body.len())];
-                if !leads {
-                    let mut header = header(DatagramKind::Redirect);
-                    header.flags = FLAG_LANE;
-                    let text = RedirectText::new(leader);
-                    host.network.send(to, &header, lane, text.as_bytes());
-                } else if let Err(error) = host.lanes.on_datagram(now, from, received, kind, body) {
+                if let Err(error) = host.lanes.on_datagram(now, from, received, kind, body) {
                     host.errors.push(error);
                     if matches!(error, ChannelError::UnknownSession { .. }) {
                         let mut header = header(DatagramKind::Refuse);
@@ -373,10 +277,7 @@ impl World {
             }
             let Ok((hello, _)) = HelloBody::ref_from_prefix(body) else { continue };
             let (nonce, session) = (hello.nonce.get(), hello.session.get());
-            if !leads {
-                let text = RedirectText::new(leader);
-                host.network.send(to, &header(DatagramKind::Redirect), &[], text.as_bytes());
-            } else if !self.quorum || session > 0 && !self.table.sessions.contains_key(&session) {
+            if !self.quorum || session > 0 && !self.table.sessions.contains_key(&session) {
                 let reason =
                     if self.quorum { RefuseReason::UnknownSession } else { RefuseReason::NoQuorum };
                 let refuse = refuse(nonce, reason);
@@ -397,7 +298,7 @@ impl World {
                 }
             }
         }
-        if self.quorum && leads {
+        if self.quorum {
             // Until every message is taken, or one finds no room for its answer.
             while let Some(lane) = host.lanes.next_ready() {
                 if !take(host, &mut self.table, now, lane) {
@@ -406,10 +307,8 @@ impl World {
                 }
             }
         }
-        if leads {
-            let header = header(DatagramKind::Data);
-            while host.lanes.transmit(now, &mut host.network, &header, 64) > 0 {}
-        }
+        let header = header(DatagramKind::Data);
+        while host.lanes.transmit(now, &mut host.network, &header, 64) > 0 {}
     }
 }
 
