@@ -5,9 +5,11 @@ use crate::group::SMALL;
 
 const BACKUP: &str = "how-to/back-up-and-restore.md";
 const KEYS: &str = "how-to/keys-and-certificates.md";
+const KEYS_BY_HAND: &str = "reference/keys.md";
 const LIMITS: &str = "how-to/raise-a-limit.md";
 const POINT: &str = "how-to/restore-to-a-point.md";
 const QUORUM_LOSS: &str = "how-to/recover-from-quorum-loss.md";
+const RECOVERY_CASES: &str = "reference/recovery-cases.md";
 
 #[test]
 fn everything_rotates_from_one_host_through_crashes() {
@@ -51,13 +53,13 @@ fn everything_rotates_from_one_host_through_crashes() {
 fn keys_and_the_authority_rotate_and_all_nodes_restart() {
     Runbook::start(3, &[])
         .shell("cp group.key old.key")
-        .follow(KEYS, "Rotate keys")
+        .follow(KEYS_BY_HAND, "Rotate keys")
         .replace(
             "# Restart every client with client.key.",
             "unload; load --set keys.file=client.key; progress",
         )
         .shell("progress; if echo x | quorate send --set keys.file=old.key --timeout 1; then false; fi")
-        .follow(KEYS, "Replace the authority")
+        .follow(KEYS_BY_HAND, "Replace the authority")
         .follow("how-to/upgrade.md", "Rolling upgrade or restart")
         // A follower forwards this over TLS.
         .shell("settle 0 1 2; for n in 0 1 2; do quorate member priority $n high --config node-$n.toml; done")
@@ -197,7 +199,7 @@ fn diverged_node_adopts_the_history_of_the_cluster() {
 #[test]
 fn cluster_adopts_the_history_of_a_diverged_node() {
     two_histories()
-        .follow(QUORUM_LOSS, "Keep the node's history")
+        .follow(RECOVERY_CASES, "Keep the node's history")
         .replace("quorate recover", "quorate recover --yes")
         .shell("abandon; mv lost acknowledged; settle 0; load")
         .run();
