@@ -1,6 +1,6 @@
 // Relay connects a QuickFIX/Go initiator to stdin and stdout. It takes the path of a settings file
 // with one session, and runs until stdin ends. The manual's page
-// docs/how-to/test-with-fix-engines.md describes the lines.
+// docs/internals/test-with-fix-engines.md describes the lines.
 package main
 
 import (

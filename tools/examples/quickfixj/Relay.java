@@ -17,7 +17,7 @@ import quickfix.field.PossResend;
 
 /**
  * Connects a QuickFIX/J initiator to stdin and stdout. The manual's page {@code
- * docs/how-to/test-with-fix-engines.md} describes the lines.
+ * docs/internals/test-with-fix-engines.md} describes the lines.
  */
 public final class Relay extends ApplicationAdapter {
   /** The session while it is logged on, and otherwise null. */
