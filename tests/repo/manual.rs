@@ -11,6 +11,8 @@ use super::source::{files, root};
 type Pages = BTreeMap<PathBuf, String>;
 
 const RUNBOOKS: &str = "docs/how-to/respond-to-alerts.md";
+/// That page in the built site, where Prometheus serves it.
+const RUNBOOKS_URL: &str = "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html";
 
 #[test]
 fn links_and_anchors_resolve() {
@@ -47,7 +49,7 @@ fn every_alert_links_to_its_runbook() {
     let mut alerts = BTreeSet::new();
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
-        let link = format!("runbook: \"{RUNBOOKS}#{}\"", name.to_lowercase());
+        let link = format!("runbook: \"{RUNBOOKS_URL}#{}\"", name.to_lowercase());
         assert!(rule.contains(&link), "{name} lacks the annotation {link}");
         let entry = format!("](#{})", name.to_lowercase());
         assert!(index.contains(&entry), "the table at the top of {RUNBOOKS} lacks {name}");

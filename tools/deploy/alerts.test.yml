@@ -19,7 +19,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate}
             exp_annotations:
               summary: "No node of quorate has a quorum. The cluster commits nothing."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenoquorum"
   - name: NoQuorum, when no node answers
     interval: 10s
     input_series:
@@ -34,7 +34,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate}
             exp_annotations:
               summary: "No node of quorate has a quorum. The cluster commits nothing."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenoquorum"
   - name: NodeDown
     interval: 10s
     input_series:
@@ -47,7 +47,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a does not answer scrapes."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratenodedown"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenodedown"
   - name: NodeNotReady
     interval: 10s
     input_series:
@@ -61,7 +61,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a is not ready, although its cluster has a quorum. Run quorate health."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratenodenotready"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenodenotready"
   - name: Diverged
     interval: 10s
     input_series:
@@ -74,7 +74,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
               summary: "The log of a contradicts the cluster. Run quorate site rejoin after a take-over, or else quorate recover."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratediverged"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratediverged"
   - name: SplitBrain
     interval: 10s
     input_series:
@@ -87,7 +87,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
               summary: "a hears a second cluster with another history. Stop one with quorate stop --cluster."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesplitbrain"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesplitbrain"
   - name: TimerFailing
     interval: 10s
     input_series:
@@ -100,7 +100,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
               summary: "A timer keeps failing on a. See event Q-1501."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratetimerfailing"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratetimerfailing"
   - name: QueryPanicked
     interval: 10s
     input_series:
@@ -113,7 +113,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "The service panicked on a query on a. See event Q-1500."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratequerypanicked"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratequerypanicked"
   - name: ConsumerStalled
     interval: 10s
     input_series:
@@ -126,7 +126,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "No consumer acknowledges the service events of a."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateconsumerstalled"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateconsumerstalled"
   - name: StateDisputed
     interval: 10s
     input_series:
@@ -139,7 +139,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
               summary: "The state of a differs from another node. Start the absent voters."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratestatedisputed"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratestatedisputed"
   - name: CoreStalled
     interval: 10s
     input_series:
@@ -152,7 +152,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
               summary: "The core thread of a does not cycle. The service may hang."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratecorestalled"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecorestalled"
   - name: ControlStalled
     interval: 10s
     input_series:
@@ -165,7 +165,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
               summary: "The control thread of a does not cycle, so the node cannot vote."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratecontrolstalled"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecontrolstalled"
   - name: FrequentLeaderChanges
     interval: 10s
     input_series:
@@ -178,7 +178,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate}
             exp_annotations:
               summary: "quorate changed its leader more than 3 times in 15 minutes."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratefrequentleaderchanges"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefrequentleaderchanges"
   - name: MemberLagging
     interval: 10s
     input_series:
@@ -191,7 +191,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a, name: b}
             exp_annotations:
               summary: "Member b is more than 16 MiB behind the leader."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratememberlagging"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratememberlagging"
   - name: SlowCommits
     interval: 10s
     input_series:
@@ -206,7 +206,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "The 99th percentile of commits on a is above 25 ms."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateslowcommits"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateslowcommits"
   - name: SlowSyncs
     interval: 10s
     input_series:
@@ -221,7 +221,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "The 99th percentile of disk syncs on a is above 100 ms."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateslowsyncs"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateslowsyncs"
   - name: RefusingClients
     interval: 10s
     input_series:
@@ -234,7 +234,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a, reason: no_space}
             exp_annotations:
               summary: "a keeps refusing clients: no_space."
-              runbook: "docs/how-to/respond-to-alerts.md#quoraterefusingclients"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoraterefusingclients"
   - name: CapacityNearlyFull
     interval: 10s
     input_series:
@@ -248,7 +248,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a, limit: sessions_max}
             exp_annotations:
               summary: "a uses more than 80% of sessions_max."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratecapacitynearlyfull"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecapacitynearlyfull"
       - {eval_time: 17m, alertname: QuorateCapacityNearlyFull}
   - name: DiskLow
     interval: 10s
@@ -262,7 +262,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a, state: low}
             exp_annotations:
               summary: "The disk of a has little free space."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratedisklow"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratedisklow"
   - name: DiskUnusable
     interval: 10s
     input_series:
@@ -275,7 +275,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a, state: full}
             exp_annotations:
               summary: "The disk of a is full."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratediskunusable"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratediskunusable"
   - name: InodesLow
     interval: 10s
     input_series:
@@ -288,7 +288,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "The disk of a has few free inodes."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateinodeslow"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateinodeslow"
   - name: RetentionFailing
     interval: 10s
     input_series:
@@ -301,7 +301,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "Old log cannot be archived or deleted on a."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateretentionfailing"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateretentionfailing"
   - name: SnapshotFailing
     interval: 10s
     input_series:
@@ -314,7 +314,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "Snapshots fail on a, so its log cannot be deleted."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesnapshotfailing"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesnapshotfailing"
   - name: SiteLagging
     interval: 10s
     input_series:
@@ -327,7 +327,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, site: b}
             exp_annotations:
               summary: "Site b is more than 5 s behind. A take-over would lose those commands."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesitelagging"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesitelagging"
   - name: SiteNotReady
     interval: 10s
     input_series:
@@ -340,7 +340,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, site: b}
             exp_annotations:
               summary: "Site b has no current majority. Run quorate site list."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesitenotready"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesitenotready"
   - name: SiteSwitchStalled
     interval: 10s
     input_series:
@@ -353,7 +353,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a sees an unfinished site switch. Run quorate site list."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesiteswitchstalled"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesiteswitchstalled"
   - name: Corruption
     interval: 10s
     input_series:
@@ -366,7 +366,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a found corrupt files. Check its disk."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratecorruption"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecorruption"
   - name: ClockUnsynchronised and ClockInaccurate
     interval: 10s
     input_series:
@@ -385,18 +385,18 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a, state: unsynchronised}
             exp_annotations:
               summary: "The clock state of a is unsynchronised."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateclockunsynchronised"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateclockunsynchronised"
           - exp_labels: {severity: warning, job: quorate, instance: c, state: unknown}
             exp_annotations:
               summary: "The clock state of c is unknown."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateclockunsynchronised"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateclockunsynchronised"
       - eval_time: 12m
         alertname: QuorateClockInaccurate
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, instance: b}
             exp_annotations:
               summary: "The estimated clock error of b is above 10 ms."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateclockinaccurate"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateclockinaccurate"
   - name: CertificateExpiring
     interval: 10s
     input_series:
@@ -409,7 +409,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a, certificate: node}
             exp_annotations:
               summary: "The node certificate of a expires within 30 days."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratecertificateexpiring"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecertificateexpiring"
   - name: LocationIncident
     interval: 10s
     input_series:
@@ -422,7 +422,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate}
             exp_annotations:
               summary: "A location of quorate has a new incident. Run quorate location incidents."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratelocationincident"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratelocationincident"
   - name: GatewayDown
     interval: 10s
     input_series:
@@ -439,7 +439,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate-fix, instance: a}
             exp_annotations:
               summary: "The FIX gateway a does not answer scrapes."
-              runbook: "docs/how-to/respond-to-alerts.md#quorategatewaydown"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorategatewaydown"
   - name: GatewayReloadFailed
     interval: 10s
     input_series:
@@ -452,7 +452,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate-fix, instance: a}
             exp_annotations:
               summary: "The FIX gateway a has refused its changed file, and uses the previous settings."
-              runbook: "docs/how-to/respond-to-alerts.md#quorategatewayreloadfailed"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorategatewayreloadfailed"
   - name: FixThrottled
     interval: 10s
     input_series:
@@ -467,7 +467,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate-fix, instance: a, counterparty: ALICE}
             exp_annotations:
               summary: "ALICE has exceeded its throttle at a."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratefixthrottled"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixthrottled"
   - name: FixAbsent
     interval: 10s
     input_series:
@@ -484,7 +484,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate-fix, counterparty: ALICE}
             exp_annotations:
               summary: "ALICE has not been logged on for 10 minutes of an open period."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
   - name: FixMessagesLost
     interval: 10s
     input_series:
@@ -497,7 +497,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate-fix, instance: a, counterparty: ALICE}
             exp_annotations:
               summary: "FIX messages of ALICE may be lost. Reconcile its orders."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratefixmessageslost"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixmessageslost"
   - name: FixBacklog, which a connection or a stale node does not raise
     interval: 10s
     input_series:
@@ -517,7 +517,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, identity: alice}
             exp_annotations:
               summary: "alice is not logged on, and may lack FIX reports."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratefixbacklog"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixbacklog"
   - name: FixSuspended
     interval: 10s
     input_series:
@@ -531,7 +531,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, identity: alice}
             exp_annotations:
               summary: "The FIX session of alice is suspended."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratefixsuspended"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixsuspended"
   - name: OutputLost
     interval: 10s
     input_series:
@@ -544,7 +544,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
               summary: "a lacks output messages that no member has."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateoutputlost"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateoutputlost"
   - name: OutputMissing
     interval: 10s
     input_series:
@@ -558,7 +558,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a has lacked output messages for 5 minutes."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateoutputmissing"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateoutputmissing"
   - name: OutputFailing
     interval: 10s
     input_series:
@@ -571,7 +571,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "The output files of a are failing, corrupt or slow. Check its disk."
-              runbook: "docs/how-to/respond-to-alerts.md#quorateoutputfailing"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateoutputfailing"
   - name: SubscribersStalled
     interval: 10s
     input_series:
@@ -584,7 +584,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a has subscribers that do not read."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersstalled"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesubscribersstalled"
   - name: SubscribersRefused
     interval: 10s
     input_series:
@@ -597,7 +597,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a keeps refusing subscribers. See event Q-1330."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersrefused"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesubscribersrefused"
   - name: MoldFailing
     interval: 10s
     input_series:
@@ -610,7 +610,7 @@ tests:
           - exp_labels: {severity: warning, job: quorate, instance: a}
             exp_annotations:
               summary: "a cannot publish over MoldUDP64. See event Q-1331."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratemoldfailing"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratemoldfailing"
   - name: NoQuorum, in a job that also scrapes a FIX gateway
     interval: 10s
     input_series:
@@ -625,7 +625,7 @@ tests:
           - exp_labels: {severity: critical, job: quorate}
             exp_annotations:
               summary: "No node of quorate has a quorum. The cluster commits nothing."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenoquorum"
   # A restarted Prometheus writes no stale marker for a target that it has not reached since, so the last samples count for 5 minutes.
   - name: A site is lost while Prometheus restarts
     interval: 10s
@@ -645,14 +645,14 @@ tests:
           - exp_labels: {severity: critical, job: quorate}
             exp_annotations:
               summary: "No node of quorate has a quorum. The cluster commits nothing."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenoquorum"
       - eval_time: 6m
         alertname: QuorateSiteNotReady
         exp_alerts:
           - exp_labels: {severity: warning, job: quorate, site: paris}
             exp_annotations:
               summary: "Site paris has no current majority. Run quorate site list."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratesitenotready"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesitenotready"
       - {eval_time: 6m, alertname: QuorateSiteLagging}
       - {eval_time: 8m, alertname: QuorateNodeNotReady}
   - name: A FIX gateway and a node are lost while Prometheus restarts
@@ -674,6 +674,6 @@ tests:
           - exp_labels: {severity: warning, job: quorate-fix, counterparty: ALICE}
             exp_annotations:
               summary: "ALICE has not been logged on for 10 minutes of an open period."
-              runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
       - {eval_time: 16m, alertname: QuorateFixBacklog}
       - {eval_time: 16m, alertname: QuorateFixSuspended}

@@ -1,6 +1,6 @@
 # Prometheus alert rules. Give each cluster its own scrape job, with a name that starts with "quorate".
 # Adjust the latency and lag thresholds to your hardware. Test changes with: promtool test rules alerts.test.yml
-# Each `runbook` is a path in the Quorate repository. Put the address of your copy in front of it to get a link.
+# Each `runbook` links to the manual, which Prometheus serves if you start it with --web.user-assets=/usr/share/doc/quorate.
 # Rules that combine the gauges of several targets leave out those that are down. If Prometheus restarts while a target is lost,
 # it does not mark that target's series as stale, and their last values would count for 5 more minutes.
 groups:
@@ -19,221 +19,221 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No node of {{ $labels.job }} has a quorum. The cluster commits nothing."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratenoquorum"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratenoquorum"
       - alert: QuorateNodeDown
         expr: up{job=~"quorate.*"} == 0 unless on (job) quorate:gateway_job
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} does not answer scrapes."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratenodedown"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratenodedown"
       - alert: QuorateNodeNotReady
         expr: quorate_ready == 0 and on (job) sum by (job) (quorate_has_quorum unless on (job, instance) up == 0) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is not ready, although its cluster has a quorum. Run quorate health."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratenodenotready"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratenodenotready"
       - alert: QuorateDiverged
         expr: quorate_diverged == 1
         labels: {severity: critical}
         annotations:
           summary: "The log of {{ $labels.instance }} contradicts the cluster. Run quorate site rejoin after a take-over, or else quorate recover."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratediverged"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratediverged"
       - alert: QuorateSplitBrain
         expr: quorate_split_brain == 1
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} hears a second cluster with another history. Stop one with quorate stop --cluster."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratesplitbrain"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesplitbrain"
       - alert: QuorateTimerFailing
         expr: rate(quorate_timer_failures_total[1m]) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "A timer keeps failing on {{ $labels.instance }}. See event Q-1501."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratetimerfailing"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratetimerfailing"
       - alert: QuorateQueryPanicked
         expr: increase(quorate_query_panics_total[10m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "The service panicked on a query on {{ $labels.instance }}. See event Q-1500."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratequerypanicked"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratequerypanicked"
       - alert: QuorateConsumerStalled
         expr: sum without (code) (increase(quorate_events_total{code="Q-1502"}[3m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "No consumer acknowledges the service events of {{ $labels.instance }}."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateconsumerstalled"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateconsumerstalled"
       - alert: QuorateStateDisputed
         expr: sum without (code) (increase(quorate_events_total{code="Q-1503"}[3m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "The state of {{ $labels.instance }} differs from another node. Start the absent voters."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratestatedisputed"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratestatedisputed"
       - alert: QuorateCoreStalled
         expr: quorate_core_cycle_age_seconds > 1
         for: 5s
         labels: {severity: critical}
         annotations:
           summary: "The core thread of {{ $labels.instance }} does not cycle. The service may hang."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratecorestalled"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecorestalled"
       - alert: QuorateControlStalled
         expr: quorate_control_cycle_age_seconds > 5
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: "The control thread of {{ $labels.instance }} does not cycle, so the node cannot vote."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratecontrolstalled"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecontrolstalled"
       - alert: QuorateFrequentLeaderChanges
         expr: max by (job) (increase(quorate_leader_changes_total[15m])) > 3
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.job }} changed its leader more than 3 times in 15 minutes."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratefrequentleaderchanges"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefrequentleaderchanges"
       - alert: QuorateMemberLagging
         expr: quorate_member_lag_bytes > 16 * 1024 * 1024
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.name }} is more than 16 MiB behind the leader."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratememberlagging"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratememberlagging"
       - alert: QuorateSiteLagging
         expr: max by (job, site) (quorate_site_lag_seconds unless on (job, instance) up == 0) > 5
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "Site {{ $labels.site }} is more than 5 s behind. A take-over would lose those commands."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratesitelagging"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesitelagging"
       - alert: QuorateSiteNotReady
         expr: max by (job, site) (quorate_site_ready unless on (job, instance) up == 0) == 0
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "Site {{ $labels.site }} has no current majority. Run quorate site list."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratesitenotready"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesitenotready"
       - alert: QuorateSiteSwitchStalled
         expr: max by (job, instance) (quorate_site_active) == 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} sees an unfinished site switch. Run quorate site list."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratesiteswitchstalled"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesiteswitchstalled"
       - alert: QuorateSlowCommits
         expr: histogram_quantile(0.99, rate(quorate_commit_duration_seconds_bucket[5m])) > 0.025
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "The 99th percentile of commits on {{ $labels.instance }} is above 25 ms."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateslowcommits"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateslowcommits"
       - alert: QuorateSlowSyncs
         expr: histogram_quantile(0.99, rate(quorate_sync_duration_seconds_bucket[5m])) > 0.1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "The 99th percentile of disk syncs on {{ $labels.instance }} is above 100 ms."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateslowsyncs"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateslowsyncs"
       - alert: QuorateRefusingClients
         expr: rate(quorate_refusals_total{reason=~"back_pressure|no_space|sessions_full"}[1m]) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps refusing clients: {{ $labels.reason }}."
-          runbook: "docs/how-to/respond-to-alerts.md#quoraterefusingclients"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoraterefusingclients"
       - alert: QuorateCapacityNearlyFull
         expr: quorate_capacity_used / quorate_capacity_limit > 0.8
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} uses more than 80% of {{ $labels.limit }}."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratecapacitynearlyfull"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecapacitynearlyfull"
       - alert: QuorateDiskLow
         expr: quorate_disk_state{state="low"} == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has little free space."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratedisklow"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratedisklow"
       - alert: QuorateDiskUnusable
         expr: quorate_disk_state{state=~"full|stalled"} == 1
         for: 10s
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} is {{ $labels.state }}."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratediskunusable"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratediskunusable"
       - alert: QuorateInodesLow
         expr: quorate_disk_free_inodes < 1000
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} has few free inodes."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateinodeslow"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateinodeslow"
       - alert: QuorateRetentionFailing
         expr: quorate_retention_failing == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Old log cannot be archived or deleted on {{ $labels.instance }}."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateretentionfailing"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateretentionfailing"
       - alert: QuorateSnapshotFailing
         expr: quorate_snapshot_failing == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Snapshots fail on {{ $labels.instance }}, so its log cannot be deleted."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratesnapshotfailing"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesnapshotfailing"
       - alert: QuorateCorruption
         expr: quorate_corrupt_files > 0 or increase(quorate_corruptions_total[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} found corrupt files. Check its disk."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratecorruption"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecorruption"
       - alert: QuorateClockUnsynchronised
         expr: quorate_clock_state{state!="synchronised"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The clock state of {{ $labels.instance }} is {{ $labels.state }}."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateclockunsynchronised"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateclockunsynchronised"
       - alert: QuorateClockInaccurate
         expr: quorate_clock_estimated_error_seconds > 0.01 and ignoring (state) quorate_clock_state{state="synchronised"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The estimated clock error of {{ $labels.instance }} is above 10 ms."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateclockinaccurate"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateclockinaccurate"
       - alert: QuorateCertificateExpiring
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 30 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30 days."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratecertificateexpiring"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecertificateexpiring"
       - alert: QuorateLocationIncident
         expr: max by (job) (delta(quorate_location_incidents[15m])) > 0
         labels: {severity: warning}
         annotations:
           summary: "A location of {{ $labels.job }} has a new incident. Run quorate location incidents."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratelocationincident"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelocationincident"
       - alert: QuorateGatewayDown
         expr: up == 0 and on (job) quorate:gateway_job
         for: 30s
         labels: {severity: warning}
         annotations:
           summary: "The FIX gateway {{ $labels.instance }} does not answer scrapes."
-          runbook: "docs/how-to/respond-to-alerts.md#quorategatewaydown"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorategatewaydown"
       - alert: QuorateGatewayReloadFailed
         expr: quorate_fix_reload_failed == 1
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The FIX gateway {{ $labels.instance }} has refused its changed file, and uses the previous settings."
-          runbook: "docs/how-to/respond-to-alerts.md#quorategatewayreloadfailed"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorategatewayreloadfailed"
       - alert: QuorateFixThrottled
         expr: increase(quorate_fix_throttled_total[5m]) > 0 or increase(quorate_fix_floods_total[5m]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.counterparty }} has exceeded its throttle at {{ $labels.instance }}."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratefixthrottled"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixthrottled"
       - alert: QuorateFixAbsent
         expr: >
           max by (job, counterparty) (quorate_fix_schedule_open unless on (job, instance) up == 0) == 1
@@ -242,13 +242,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.counterparty }} has not been logged on for 10 minutes of an open period."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratefixabsent"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
       - alert: QuorateFixMessagesLost
         expr: increase(quorate_fix_losses_total[15m]) > 0
         labels: {severity: critical}
         annotations:
           summary: "FIX messages of {{ $labels.counterparty }} may be lost. Reconcile its orders."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratefixmessageslost"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixmessageslost"
       - alert: QuorateFixBacklog
         expr: >
           max by (job, identity) (quorate_fix_session_backlog_messages > 0 and quorate_fix_session_logged_on == 0
@@ -257,7 +257,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.identity }} is not logged on, and may lack FIX reports."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratefixbacklog"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixbacklog"
       - alert: QuorateFixSuspended
         expr: >
           max by (job, identity) (quorate_fix_session_suspended == 1
@@ -266,21 +266,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The FIX session of {{ $labels.identity }} is suspended."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratefixsuspended"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixsuspended"
       - alert: QuorateOutputLost
         expr: quorate_output_lost_messages > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} lacks output messages that no member has."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateoutputlost"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateoutputlost"
       - alert: QuorateOutputMissing
         expr: quorate_output_missing_messages > quorate_output_lost_messages
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has lacked output messages for 5 minutes."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateoutputmissing"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateoutputmissing"
       - alert: QuorateOutputFailing
         expr: >
           sum without (code) (increase(quorate_events_total{code=~"Q-132[0126]"}[5m]) > 0
@@ -288,21 +288,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The output files of {{ $labels.instance }} are failing, corrupt or slow. Check its disk."
-          runbook: "docs/how-to/respond-to-alerts.md#quorateoutputfailing"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateoutputfailing"
       - alert: QuorateSubscribersStalled
         expr: quorate_subscribers_stalled > 0
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has subscribers that do not read."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersstalled"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesubscribersstalled"
       - alert: QuorateSubscribersRefused
         expr: sum without (code) (increase(quorate_events_total{code="Q-1330"}[3m])) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} keeps refusing subscribers. See event Q-1330."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratesubscribersrefused"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesubscribersrefused"
       - alert: QuorateMoldFailing
         expr: >
           sum without (code) (increase(quorate_events_total{code=~"Q-1331"}[5m]) > 0
@@ -310,4 +310,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot publish over MoldUDP64. See event Q-1331."
-          runbook: "docs/how-to/respond-to-alerts.md#quoratemoldfailing"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratemoldfailing"
