@@ -1,5 +1,5 @@
 //! A typed service that publishes: it moves money between accounts, and reports each transfer on
-//! the stream `paid`. `quorate-bench service` measures it for the figures in the README.
+//! the stream `paid`. `quorate-bench service` measures it for the performance page.
 
 use quorate::typed::prelude::*;
 
