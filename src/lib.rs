@@ -62,78 +62,44 @@
 //!
 //! Without features the crate contains only code that does no I/O.
 
-#[cfg(not(target_pointer_width = "64"))]
-compile_error!("quorate needs a 64-bit host: it memory-maps segments and uses 64-bit positions");
-
-// The command line imports the library by name, as the tools do.
-#[cfg(any(feature = "main", all(test, feature = "sim-program")))]
-extern crate self as quorate;
-
+#[path = "api/client.rs"]
 pub mod client;
 pub mod conformance;
 #[cfg(feature = "fix")]
+#[path = "api/fix.rs"]
 pub mod fix;
-pub mod service;
 #[cfg(feature = "typed")]
 pub mod testing;
-#[cfg(feature = "typed")]
-pub mod typed;
-pub mod types;
 
 #[cfg(feature = "io")]
 mod api;
-// As test programs of their own, the campaigns and the models would need a second optimised build
-// of the library.
-#[cfg(all(test, feature = "sim"))]
-#[path = "../tests/model/mod.rs"]
-#[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code
-mod model;
-#[cfg(all(test, feature = "sim-program"))]
-#[path = "../tests/campaigns/mod.rs"]
-#[allow(clippy::unwrap_used)] // clippy does not recognise this module as test code
-mod seed_campaigns;
+
+#[doc(inline)]
+pub use quorate_base::types;
+#[doc(inline)]
+pub use quorate_machine::service;
+#[cfg(feature = "typed")]
+#[doc(inline)]
+pub use quorate_machine::{state, typed};
 
 // Internals. They stay public because released programs and the tools import them.
 #[cfg(feature = "main")]
 #[doc(hidden)]
-pub mod cli;
+pub use quorate_cli as cli;
+#[cfg(feature = "sim")]
 #[doc(hidden)]
-pub mod control;
+pub use quorate_sim as sim;
 #[doc(hidden)]
-pub mod edge;
-#[doc(hidden)]
-pub mod error;
-#[doc(hidden)]
-pub mod frame;
+pub use {
+    quorate_base::{error, frame, limits, link, mutants, text},
+    quorate_control as control, quorate_edge as edge, quorate_journal as journal,
+    quorate_machine::session,
+    quorate_node as node, quorate_replica as replica, quorate_stream as stream,
+    quorate_subscription as subscription,
+};
 #[cfg(feature = "io")]
 #[doc(hidden)]
-pub mod io;
-#[doc(hidden)]
-pub mod journal;
-#[doc(hidden)]
-pub mod limits;
-#[doc(hidden)]
-pub mod link;
-#[doc(hidden)]
-pub mod mutants;
-#[doc(hidden)]
-pub mod node;
-#[doc(hidden)]
-pub mod replica;
-#[cfg(feature = "io")]
-#[doc(hidden)]
-pub mod runtime;
-#[doc(hidden)]
-pub mod session;
-#[cfg(any(test, feature = "sim"))]
-#[doc(hidden)]
-pub mod sim;
-#[doc(hidden)]
-pub mod stream;
-#[doc(hidden)]
-pub mod subscription;
-#[doc(hidden)]
-pub mod text;
+pub use {quorate_io as io, quorate_runtime as runtime};
 
 #[cfg(feature = "io")]
 pub use api::{admin, config, environment, events, locations, log, subscribe};
@@ -160,3 +126,11 @@ pub use types::{Nanos, Sequence, SessionId, Timestamp};
 #[cfg(feature = "io")]
 #[doc(hidden)]
 pub use self::UdpClient as HostClient;
+
+#[cfg(feature = "main")]
+inventory::submit! {
+    quorate_runtime::terminal::Sources {
+        commit: option_env!("QUORATE_BUILD_COMMIT"),
+        checkout: option_env!("QUORATE_CHECKOUT"),
+    }
+}

@@ -20,8 +20,8 @@ fn main() {
     } else if !Path::new(".git").exists() {
         // Plain sources. A repository in a parent directory belongs to another project.
     } else if !is_release_profile() {
-        // Rerunning this script recompiles the library, so a development build does not record the
-        // commit. Its `--version` asks the checkout instead.
+        // Rerunning this script recompiles every program and test of this package, so a development
+        // build does not record the commit. Its `--version` asks the checkout instead.
         let checkout = var("CARGO_MANIFEST_DIR").expect("Cargo sets it for build scripts");
         println!("cargo::rustc-env=QUORATE_CHECKOUT={checkout}");
     } else if let Some(commit) = checked_out_commit() {
@@ -38,16 +38,11 @@ fn packaged_commit() -> Option<String> {
     Some(format!("{commit}{dirty}"))
 }
 
-/// Asks git for the commit, and has Cargo rerun this script when the answer may have changed.
+/// Asks git for the commit, and has Cargo ask again when the programs' sources change. A commit that
+/// changes none of them rebuilds nothing, so the programs go on naming the earlier one.
 fn checked_out_commit() -> Option<String> {
-    let branch = output("git", &["symbolic-ref", "--quiet", "HEAD"]);
-    let files = ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref());
-    let files = files.filter_map(|name| output("git", &["rev-parse", "--git-path", name]));
-    for path in files.chain(["src", "tools/log", "tools/bench"].map(String::from)) {
-        // Cargo treats a missing file as changed in every build.
-        if Path::new(&path).exists() {
-            println!("cargo::rerun-if-changed={path}");
-        }
+    for path in ["Cargo.toml", "Cargo.lock", "src", "tools/log", "tools/bench"] {
+        println!("cargo::rerun-if-changed={path}");
     }
     output("git", &["describe", "--always", "--dirty", "--abbrev=10", "--exclude=*"])
 }

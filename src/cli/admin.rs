@@ -5,17 +5,17 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate::runtime::admin::channel::AdminChannel;
-pub(crate) use quorate::runtime::admin::client::AdminClient as Admin;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::operator_file::OperatorFile;
-use quorate::runtime::admin::protocol::response::Exported;
-use quorate::runtime::admin::protocol::{Request, Route};
-use quorate::runtime::admin::{health_socket, remote_list};
-use quorate::runtime::config::Settings;
-use quorate::runtime::status::Health;
-use quorate::runtime::{AdminError, LocationCaller};
-use quorate::types::GroupId;
+use quorate_base::types::GroupId;
+use quorate_host::config::Settings;
+use quorate_runtime::admin::channel::AdminChannel;
+pub(crate) use quorate_runtime::admin::client::AdminClient as Admin;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::operator_file::OperatorFile;
+use quorate_runtime::admin::protocol::response::Exported;
+use quorate_runtime::admin::protocol::{Request, Route};
+use quorate_runtime::admin::{health_socket, remote_list};
+use quorate_runtime::status::Health;
+use quorate_runtime::{AdminError, LocationCaller};
 
 use super::failure::Failure;
 use super::flags::{ConfigFlags, directory};
@@ -154,9 +154,11 @@ impl Target {
 
 impl From<AdminError> for Failure {
     fn from(error: AdminError) -> Self {
+        #[deny(clippy::wildcard_enum_match_arm)]
         match error {
             AdminError::Refused(_) | AdminError::TimedOut(_) => Self::refused(error),
             AdminError::Unreachable { .. } | AdminError::Answer(_) => Self::failed(error),
+            _ => unreachable!("the lint above rejects a missing variant"),
         }
     }
 }

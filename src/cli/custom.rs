@@ -6,12 +6,12 @@ use std::process::ExitCode;
 
 use super::cluster::service_events::{Handler, NewHandler};
 use super::data::codec::Codec;
-use crate::Client;
-use crate::client::ClientConfig;
-use crate::link::ServiceEvent;
-use crate::runtime::config::GroupSettings;
-use crate::service::Service;
-use crate::typed::{Machine, Message};
+use quorate_base::link::ServiceEvent;
+use quorate_host::config::GroupSettings;
+use quorate_machine::service::Service;
+use quorate_machine::typed::{Machine, Message};
+use quorate_runtime::Client;
+use quorate_runtime::ClientConfig;
 
 /// Like [`main`](crate::main), with a handler for the service's events. `tools/examples/credit.rs` is
 /// a complete program.

@@ -5,10 +5,10 @@ use core::fmt::Display;
 use std::io::{self, Write};
 use std::path::Path;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::runtime::config::ConfigErrors;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::text::escape;
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate_base::text::escape;
+use quorate_host::config::ConfigErrors;
+use quorate_runtime::terminal::{complain, with_stdout};
 
 /// The result of a subcommand's `run`. `Ok` holds the exit code.
 pub type Outcome = Result<u8, Failure>;

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate::runtime::ClientConfig;
-use quorate::runtime::config::{
+use quorate_host::config::{
     ConfigBuilder, ConfigError, ConfigErrors, Origin, Rule, Settings, default_file,
 };
+use quorate_runtime::ClientConfig;
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args)]

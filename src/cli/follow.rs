@@ -3,8 +3,8 @@
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
-use quorate::io::log_reader::LogReader;
-use quorate::types::Timestamp;
+use quorate_base::types::Timestamp;
+use quorate_io::log_reader::LogReader;
 use serde::Deserialize;
 
 use super::failure::Failure;

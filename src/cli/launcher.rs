@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
-use quorate::runtime::config::VARIABLE_PREFIX;
+use quorate_host::config::VARIABLE_PREFIX;
 
 use super::failure::Failure;
 

@@ -4,11 +4,11 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use quorate::runtime::Host;
-use quorate::runtime::config::GroupSettings;
-use quorate::runtime::erased::AnyService;
-use quorate::runtime::node::start::application::Application;
-use quorate::service::Service;
+use quorate_host::config::GroupSettings;
+use quorate_machine::service::Service;
+use quorate_runtime::Host;
+use quorate_runtime::erased::AnyService;
+use quorate_runtime::node::start::application::Application;
 
 use super::data::codec::Codec;
 

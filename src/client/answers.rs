@@ -1,9 +1,9 @@
 //! What a node's answers mean.
 
 use super::{Answer, Outcome, Request};
-use crate::stream::channel::message::{AnswerHeader, AnswerKind};
-use crate::stream::channel::packed::{ANSWER_RUN, Replies};
-use crate::types::{ClientSequence, Sequence};
+use quorate_base::types::{ClientSequence, Sequence};
+use quorate_stream::channel::message::{AnswerHeader, AnswerKind};
+use quorate_stream::channel::packed::{ANSWER_RUN, Replies};
 
 /// What an answer means for its request.
 #[derive(Clone, Copy)]

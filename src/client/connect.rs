@@ -7,9 +7,9 @@
 
 use core::net::SocketAddr;
 
-use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
-use crate::stream::transport::round_trip;
-use crate::types::Nanos;
+use quorate_base::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
+use quorate_base::types::Nanos;
+use quorate_stream::transport::round_trip;
 
 /// First wait for an answer to a hello, in nanoseconds; it doubles with each round.
 const WAIT_MIN_NS: u64 = Nanos::MILLISECOND;

@@ -12,7 +12,7 @@
 //! | In a busy client, keep the run open for a moment | `session.rs` | `gathers_until` |
 //! | End the run, at the next poll or when it is full | `outbox.rs` | `seal` |
 //! | Send it, and keep it until it is answered | `session.rs` | `transmit` |
-//! | Replicate and apply it, on the nodes | `src/replica/mod.rs` | see the table there |
+//! | Replicate and apply it, on the nodes | `src/replica/lib.rs` | see the table there |
 //! | Receive the replies | `session.rs` | `on_datagram` |
 //! | Pass each reply to the handler | `session/delivery.rs` | `deliver`, `deliver_packed` |
 
@@ -25,14 +25,14 @@ use super::ticket::SessionTicket;
 use super::{
     Answer, ClientCounters, ClientState, CloseCause, Obstacle, Refusal, Request, Takeover,
 };
-use crate::stream::channel::message::RequestKind;
-use crate::stream::transport::network::Network;
-use crate::types::{ClientSequence, Nanos, SessionId};
+use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_stream::channel::message::RequestKind;
+use quorate_stream::transport::network::Network;
 
 /// The most batches of datagrams that one poll receives.
 const BATCHES_MAX: usize = 8;
 
-/// A polled client session over the network `N`. See the [module documentation](crate::client).
+/// A polled client session over the network `N`. See the [module documentation](crate).
 #[derive(Debug)]
 pub struct Client<N> {
     pub(super) network: N,
@@ -84,30 +84,30 @@ impl<N: Network> Client<N> {
     }
     /// Returns the first number under which this resumed client sent another command than the one
     /// that the cluster had applied. That command was rejected with
-    /// [`COMMAND_MISMATCH`](crate::service::Rejection::COMMAND_MISMATCH), and every command with an
-    /// unused number is now rejected with [`AFTER_MISMATCH`](crate::service::Rejection::AFTER_MISMATCH).
+    /// [`COMMAND_MISMATCH`](quorate_machine::service::Rejection::COMMAND_MISMATCH), and every command with an
+    /// unused number is now rejected with [`AFTER_MISMATCH`](quorate_machine::service::Rejection::AFTER_MISMATCH).
     #[must_use]
     pub fn mismatch(&self) -> Option<ClientSequence> {
         self.session.protocol.hold.mismatch
     }
     /// Whether the log has recorded that this client took the session from an earlier one.
-    #[cfg(any(test, feature = "io"))]
-    pub(crate) fn is_fenced(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_fenced(&self) -> bool {
         self.session.protocol.hold.is_fenced()
     }
     /// Authenticates the session. Call it before the first [`Client::poll`].
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn set_prover(&mut self, prover: crate::stream::auth::proof::Prover) {
+    #[doc(hidden)]
+    pub fn set_prover(&mut self, prover: quorate_stream::auth::proof::Prover) {
         self.session.protocol.prover = Some(prover);
     }
     /// Shares what earlier clients have seen. Call it before the first [`Client::poll`].
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn set_seen_history(&mut self, seen: super::SeenHistory) {
+    #[doc(hidden)]
+    pub fn set_seen_history(&mut self, seen: super::SeenHistory) {
         self.session.seen = seen;
     }
     /// The id in this client's hellos.
-    #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn id(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn id(&self) -> u64 {
         self.session.protocol.hold.claimant().id
     }
     /// Returns the state of the connection.
@@ -133,8 +133,8 @@ impl<N: Network> Client<N> {
         self.session.is_open().then(|| self.session.end.peer())
     }
     /// The number of the open channel, and the term of its leader.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn channel(&self) -> Option<(u64, crate::types::Leadership)> {
+    #[doc(hidden)]
+    pub fn channel(&self) -> Option<(u64, quorate_base::types::Leadership)> {
         let session = &self.session;
         session.is_open().then(|| (session.counters.lanes, session.scout.leadership()))
     }

@@ -5,9 +5,9 @@
 //! transmission and not from the command, so a client that sends less often never waits, however long
 //! its round trip is.
 
-use crate::limits::RUN_COMMANDS_MAX;
-use crate::stream::channel::packed::{PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
-use crate::types::Nanos;
+use quorate_base::limits::RUN_COMMANDS_MAX;
+use quorate_base::types::Nanos;
+use quorate_stream::channel::packed::{PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 
 /// The longest time for which a client that gathers commands holds one back, in nanoseconds.
 pub const GATHER_NS: u64 = 50 * Nanos::MICROSECOND;

@@ -7,7 +7,7 @@ use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Relaxed;
 use std::sync::Arc;
 
-use crate::types::{Generation, Nanos};
+use quorate_base::types::{Generation, Nanos};
 
 /// How long a client ignores another bootstrapped generation while its own one is silent. The ids
 /// of those have no order, and an operator may have created the cluster anew.
@@ -15,7 +15,7 @@ const PATIENCE_NS: u64 = 5 * Nanos::SECOND;
 
 /// The newest generation that has served a client. Clones share it, and must use the same clock.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SeenHistory(Arc<Seen>);
+pub struct SeenHistory(Arc<Seen>);
 
 #[derive(Debug, Default)]
 struct Seen {

@@ -2,8 +2,8 @@
 
 use core::fmt;
 
-use crate::limits::NODES_MAX;
-use crate::stream::transport::datagram::{
+use quorate_base::limits::NODES_MAX;
+use quorate_stream::transport::datagram::{
     REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NO_IDENTITY_KEY,
     REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
 };

@@ -7,15 +7,15 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::Request;
 use super::gather::Gathered;
-use crate::frame::run::LENGTH_BYTES;
-use crate::limits::LANE_MESSAGE_ALIGNMENT as ALIGNMENT;
-use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
-use crate::limits::RUN_COMMANDS_MAX;
-use crate::stream::channel::endpoint::Outgoing;
-use crate::stream::channel::lazy_buffer::Room;
-use crate::stream::channel::message::{RequestHeader, message_span};
-use crate::stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
-use crate::types::{ClientSequence, Position};
+use quorate_base::frame::run::LENGTH_BYTES;
+use quorate_base::limits::LANE_MESSAGE_ALIGNMENT as ALIGNMENT;
+use quorate_base::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
+use quorate_base::limits::RUN_COMMANDS_MAX;
+use quorate_base::types::{ClientSequence, Position};
+use quorate_stream::channel::endpoint::Outgoing;
+use quorate_stream::channel::lazy_buffer::Room;
+use quorate_stream::channel::message::{RequestHeader, message_span};
+use quorate_stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 
 /// There is no room for a message now.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -306,8 +306,8 @@ impl Outgoing for Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::channel::message::RequestKind;
     use proptest::prelude::*;
+    use quorate_stream::channel::message::RequestKind;
 
     fn put(outbox: &mut Outbox, number: u64, payload: &[u8]) -> bool {
         let Ok(place) = outbox.find_room((HEADER_BYTES + payload.len()) as u32) else {

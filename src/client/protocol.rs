@@ -14,15 +14,15 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::takeover::Hold;
 use super::{CloseCause, Obstacle, Request, SessionTicket};
-use crate::stream::auth::channel_mac::ChannelMac;
-use crate::stream::auth::proof::Prover;
-use crate::stream::channel::message::{RequestHeader, RequestKind};
-use crate::stream::prng::Prng;
-use crate::stream::transport::datagram::{
+use quorate_base::prng::Prng;
+use quorate_base::types::{ClientSequence, SessionId};
+use quorate_stream::auth::channel_mac::ChannelMac;
+use quorate_stream::auth::proof::Prover;
+use quorate_stream::channel::message::{RequestHeader, RequestKind};
+use quorate_stream::transport::datagram::{
     HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
     RefuseReason, WelcomeBody,
 };
-use crate::types::{ClientSequence, SessionId};
 
 #[derive(Debug)]
 pub(super) struct Protocol {

@@ -11,15 +11,15 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::Obstacle;
 use super::history::SeenHistory;
-use crate::limits::{LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX, NODES_MAX};
-use crate::service::Rejection;
-use crate::stream::channel::local_read::{
+use quorate_base::limits::{LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX, NODES_MAX};
+use quorate_base::types::{GroupId, Leadership, Nanos, NodeId, Position, Sequence, Term};
+use quorate_machine::service::Rejection;
+use quorate_stream::channel::local_read::{
     ANY_AGE_NS, LocalAnswerBody, LocalOutcome, LocalQueryBody,
 };
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, RefuseBody, parse};
-use crate::stream::transport::network::{Destination, Network};
-use crate::stream::transport::round_trip;
-use crate::types::{GroupId, Leadership, Nanos, NodeId, Position, Sequence, Term};
+use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, RefuseBody, parse};
+use quorate_stream::transport::network::{Destination, Network};
+use quorate_stream::transport::round_trip;
 
 /// The maximum number of queries that one reader has in flight.
 pub const READS_MAX: usize = 8;
@@ -213,8 +213,8 @@ impl<N: Network> Reader<N> {
         }
     }
     /// Shares what other clients have seen.
-    #[cfg(feature = "io")]
-    pub(crate) fn set_seen_history(&mut self, seen: SeenHistory) {
+    #[doc(hidden)]
+    pub fn set_seen_history(&mut self, seen: SeenHistory) {
         self.seen = seen;
     }
     /// The network, to change its settings.

@@ -10,12 +10,12 @@ use core::net::SocketAddr;
 
 use zerocopy::IntoBytes;
 
-use crate::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
-use crate::stream::ChannelEnd;
-use crate::stream::channel::redirect::parse_redirect;
-use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{Leadership, Nanos};
+use quorate_base::limits::{LEADER_TIMEOUT_NS_DEFAULT, scaled_wait_ns};
+use quorate_base::types::{Leadership, Nanos};
+use quorate_stream::ChannelEnd;
+use quorate_stream::channel::redirect::parse_redirect;
+use quorate_stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// Silence before the first question, at the default leader timeout. No election ends sooner.
 const SILENCE_NS: u64 = 18 * Nanos::MILLISECOND;
@@ -74,7 +74,6 @@ impl Scout {
         Some(self.shortest_ns?.max(end.sender().round_trip(0).smoothed_ns()))
     }
 
-    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(super) fn leadership(&self) -> Leadership {
         self.leadership
     }
@@ -149,8 +148,8 @@ impl Scout {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::EndSettings;
-    use crate::types::{GroupId, Term};
+    use quorate_base::types::{GroupId, Term};
+    use quorate_stream::EndSettings;
 
     const MS: u64 = Nanos::MILLISECOND;
 

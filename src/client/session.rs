@@ -20,20 +20,20 @@ use super::settings::ClientSettings;
 use super::takeover::Hold;
 use super::ticket::SessionTicket;
 use super::{Answer, ClientCounters, ClientState, CloseCause, Refusal, Request};
-use crate::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
-use crate::stream::ChannelEnd;
-use crate::stream::channel::lazy_buffer::Room;
-use crate::stream::channel::message::{RequestHeader, RequestKind, message_length};
-use crate::stream::channel::pool::Pool;
-use crate::stream::channel::redirect::parse_redirect;
-use crate::stream::channel::reply_time::ReplyTime;
-use crate::stream::prng::Prng;
-use crate::stream::transport::datagram::{
+use quorate_base::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX, SESSION_IN_FLIGHT_MAX};
+use quorate_base::prng::Prng;
+use quorate_base::types::{ClientSequence, Leadership, Nanos};
+use quorate_stream::ChannelEnd;
+use quorate_stream::channel::lazy_buffer::Room;
+use quorate_stream::channel::message::{RequestHeader, RequestKind, message_length};
+use quorate_stream::channel::pool::Pool;
+use quorate_stream::channel::redirect::parse_redirect;
+use quorate_stream::channel::reply_time::ReplyTime;
+use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, FLAG_RUNS, RefuseBody,
     RefuseReason, WelcomeBody, parse,
 };
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{ClientSequence, Leadership, Nanos};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// The memory for replies that are being received, and the size of its chunks.
 const POOL_BYTES: usize = 4 * 1024 * 1024;

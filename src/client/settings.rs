@@ -3,11 +3,11 @@
 use core::net::SocketAddr;
 
 use super::ticket::SessionTicket;
-use crate::limits::{
+use quorate_base::limits::{
     LANE_MESSAGE_BYTES_MAX, LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, SESSION_IN_FLIGHT_MAX,
 };
-use crate::stream::EndSettings;
-use crate::types::{GroupId, Nanos};
+use quorate_base::types::{GroupId, Nanos};
+use quorate_stream::EndSettings;
 
 /// Longest name of a client, in bytes of UTF-8.
 pub const CLIENT_NAME_BYTES_MAX: usize = 64;

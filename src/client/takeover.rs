@@ -1,12 +1,12 @@
 //! A client's hold on its session: how it takes the session over, and learns that it has lost it.
 
 use super::{Answer, Outcome, Request, SessionTicket};
-use crate::service::Rejection;
-use crate::service::hash::mix;
-use crate::stream::channel::claimant::{ClaimKind, Claimant, ID_BIT, SESSION_FENCED_ONLY};
-use crate::stream::channel::message::{REQUEST_RECALL, RequestHeader, RequestKind};
-use crate::stream::transport::datagram::FLAG_FENCED;
-use crate::types::{ClientSequence, Sequence, SessionId};
+use quorate_base::types::{ClientSequence, Sequence, SessionId};
+use quorate_machine::service::Rejection;
+use quorate_machine::service::hash::mix;
+use quorate_stream::channel::claimant::{ClaimKind, Claimant, ID_BIT, SESSION_FENCED_ONLY};
+use quorate_stream::channel::message::{REQUEST_RECALL, RequestHeader, RequestKind};
+use quorate_stream::transport::datagram::FLAG_FENCED;
 
 /// What the earlier clients of a session had achieved when it was taken over. None of their
 /// commands can be applied any more.
@@ -75,7 +75,6 @@ impl Hold {
     }
 
     /// Whether a leader has said that the log names this client.
-    #[cfg(any(test, feature = "io"))]
     pub(super) fn is_fenced(&self) -> bool {
         self.standing == ClaimKind::Holds
     }

@@ -3,8 +3,8 @@
 use core::fmt;
 use core::str::FromStr;
 
-use crate::stream::prng::Prng;
-use crate::types::{ClientSequence, SessionId};
+use quorate_base::prng::Prng;
+use quorate_base::types::{ClientSequence, SessionId};
 
 /// The most channels that one client opens. The next client's epochs start this much higher.
 const LANES_PER_LIFE: u64 = 1 << 32;
@@ -39,8 +39,9 @@ impl SessionTicket {
         self.next
     }
     /// The ticket for a client that resends from an earlier command.
-    #[cfg(feature = "io")]
-    pub(crate) fn with_next(self, next: ClientSequence) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_next(self, next: ClientSequence) -> Self {
         Self { next, ..self }
     }
     /// The ticket for the next client, whose epochs are above all of the previous client's.

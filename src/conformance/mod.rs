@@ -12,10 +12,9 @@ pub mod disk;
 pub mod hot_tier;
 #[doc(hidden)]
 pub mod network;
-pub mod service;
 #[cfg(feature = "io")]
 pub mod storage;
-mod subject;
 #[cfg(feature = "io")]
 pub mod transport;
-pub mod upgrade;
+
+pub use quorate_machine::conformance::{service, upgrade};

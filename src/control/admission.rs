@@ -5,11 +5,11 @@
 
 use core::fmt;
 
-use crate::control::event::{Event, IntruderReason};
-use crate::control::message::Envelope;
-use crate::frame::crc::crc32c;
-use crate::limits::NODES_MAX;
-use crate::types::NodeId;
+use crate::event::{Event, IntruderReason};
+use crate::message::Envelope;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::NodeId;
 
 #[doc(hidden)]
 pub use self::PeerValidator as Door;
@@ -262,8 +262,8 @@ impl PeerValidator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::message::Message;
-    use crate::types::Leadership;
+    use crate::message::Message;
+    use quorate_base::types::Leadership;
 
     fn envelope(node: u16) -> Envelope {
         Envelope { from: NodeId(node), leadership: Leadership::default(), message: Message::Stand }

@@ -17,20 +17,20 @@ pub use super::monitor::state_hashes as hashes;
 
 #[doc(hidden)]
 pub mod changes {
-    pub use crate::control::membership::changes::*;
+    pub use crate::membership::changes::*;
 }
 
 #[doc(hidden)]
 pub mod constants {
-    pub use crate::control::admission::*;
+    pub use crate::admission::*;
 }
 
 #[doc(hidden)]
 pub mod event_code {
-    pub use crate::control::event::code::*;
+    pub use crate::event::code::*;
 }
 
 #[doc(hidden)]
 pub mod lane {
-    pub use crate::control::catch_up::*;
+    pub use crate::catch_up::*;
 }

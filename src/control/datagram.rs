@@ -2,21 +2,21 @@
 //! configuration and release, a message about skipped entries, a limit on the log's growth, or a
 //! node's room.
 
-use crate::control::admission::GroupConstants;
-use crate::control::cluster::limits::RoomReport;
-use crate::control::cluster::skip::{SkipMessage, skip_count, with_skip_count};
-use crate::control::forced_recovery::online::Notice;
-use crate::control::forced_recovery::precedence::HistoryNotice;
-use crate::control::message::{ControlDatagram, ControlError, Envelope, feature_level};
-use crate::control::monitor::backlog::{decode_limit, encode_limit};
-use crate::control::sites::progress::ProgressReport;
-use crate::frame::versions::VersionRange;
-use crate::types::{GroupId, NodeId, Timestamp};
+use crate::admission::GroupConstants;
+use crate::cluster::limits::RoomReport;
+use crate::cluster::skip::{SkipMessage, skip_count, with_skip_count};
+use crate::forced_recovery::online::Notice;
+use crate::forced_recovery::precedence::HistoryNotice;
+use crate::message::{ControlDatagram, ControlError, Envelope, feature_level};
+use crate::monitor::backlog::{decode_limit, encode_limit};
+use crate::sites::progress::ProgressReport;
+use quorate_base::frame::versions::VersionRange;
+use quorate_base::types::{GroupId, NodeId, Timestamp};
 
 /// A decoded control datagram, without its MAC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[allow(clippy::large_enum_variant)] // nearly all datagrams are of the large kind
-pub(crate) enum Datagram {
+pub enum Datagram {
     Election(Envelope, Sender),
     Skip(NodeId, SkipMessage),
     /// The sender asks the leader to append at most this many bytes a second.
@@ -29,7 +29,7 @@ pub(crate) enum Datagram {
 
 /// What a node says about itself beside an election message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Sender {
+pub struct Sender {
     pub(crate) constants: GroupConstants,
     /// How many skipped entries it knows.
     pub(crate) skipped: usize,
@@ -52,7 +52,8 @@ pub(crate) struct Release {
 
 impl Datagram {
     /// `wall` is the sender's wall clock, which [`ControlDatagram::clock`] reads.
-    pub(crate) fn encode(&self, group: GroupId, wall: Timestamp) -> ControlDatagram {
+    #[must_use]
+    pub fn encode(&self, group: GroupId, wall: Timestamp) -> ControlDatagram {
         match *self {
             Self::Skip(from, message) => message.encode(group, from),
             Self::Progress(from, report) => report.encode(group, from),
@@ -74,7 +75,7 @@ impl Datagram {
         }
     }
 
-    pub(crate) fn decode(bytes: &[u8], group: GroupId) -> Result<Self, ControlError> {
+    pub fn decode(bytes: &[u8], group: GroupId) -> Result<Self, ControlError> {
         if let Some((from, message)) = SkipMessage::decode(bytes, group) {
             return Ok(Self::Skip(from, message));
         }
@@ -99,7 +100,8 @@ impl Datagram {
     }
 
     /// The node that the datagram claims to come from.
-    pub(crate) const fn sender(&self) -> NodeId {
+    #[must_use]
+    pub const fn sender(&self) -> NodeId {
         match *self {
             Self::Election(Envelope { from, .. }, _)
             | Self::Skip(from, _)

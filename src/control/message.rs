@@ -3,12 +3,12 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::control::admission::GroupConstants;
-use crate::control::monitor::disk::DiskState;
-use crate::frame::levels::NEWEST_LEVEL;
-use crate::frame::versions::VersionRange;
-use crate::link::Recency;
-use crate::types::{
+use crate::admission::GroupConstants;
+use crate::monitor::disk::DiskState;
+use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::frame::versions::VersionRange;
+use quorate_base::link::Recency;
+use quorate_base::types::{
     Generation, GroupId, Incarnation, Leadership, NodeId, Position, Sequence, Tail, Term,
 };
 
@@ -415,7 +415,7 @@ impl ControlDatagram {
     }
 
     /// Adds the sender's wall clock, if this kind of message carries it.
-    pub(crate) fn with_clock(mut self, wall: crate::types::Timestamp) -> Self {
+    pub(crate) fn with_clock(mut self, wall: quorate_base::types::Timestamp) -> Self {
         if let Some(field) = self.clock_field() {
             field.set(wall.0);
         }
@@ -423,9 +423,10 @@ impl ControlDatagram {
     }
 
     /// The sender's wall clock, if the datagram in `bytes` carries it.
-    pub(crate) fn clock(bytes: &[u8]) -> Option<crate::types::Timestamp> {
+    #[must_use]
+    pub fn clock(bytes: &[u8]) -> Option<quorate_base::types::Timestamp> {
         let wall = Self::read_from_bytes(bytes).ok()?.clock_field()?.get();
-        (wall != 0).then_some(crate::types::Timestamp(wall))
+        (wall != 0).then_some(quorate_base::types::Timestamp(wall))
     }
 }
 
@@ -607,7 +608,7 @@ mod tests {
             let wire = envelope.encode(GroupId(5), &constants);
             assert_eq!(Envelope::decode(wire.as_bytes(), GroupId(5)), Ok((envelope, constants)));
             assert_eq!(ControlDatagram::clock(wire.as_bytes()), None);
-            let wall = crate::types::Timestamp(77);
+            let wall = quorate_base::types::Timestamp(77);
             let timed = wire.with_clock(wall);
             assert_eq!(Envelope::decode(timed.as_bytes(), GroupId(5)), Ok((envelope, constants)));
             let carries =

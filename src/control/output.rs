@@ -3,20 +3,20 @@
 use core::net::SocketAddr;
 use std::collections::VecDeque;
 
-use crate::control::catch_up::{CatchUpRequest, MatchAnswer};
-use crate::control::datagram::Datagram;
-use crate::control::event::Event;
-use crate::control::monitor::histories::Superseded;
-use crate::frame::entry_id::EntryId;
-use crate::frame::members::sites::SiteName;
-use crate::frame::skip::Resolution;
-use crate::link::{ControlToCore, HardState, ListRequest, LogChunk};
-use crate::types::{Generation, NodeId, Position, Sequence};
+use crate::catch_up::{CatchUpRequest, MatchAnswer};
+use crate::datagram::Datagram;
+use crate::event::Event;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::frame::skip::Resolution;
+use quorate_base::generations::Superseded;
+use quorate_base::link::{ControlToCore, HardState, ListRequest, LogChunk};
+use quorate_base::types::{Generation, NodeId, Position, Sequence};
 
 /// An action that the driver must carry out before it polls for the next one.
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)] // member lists are rare
-pub(crate) enum Output {
+pub enum Output {
     ToCore(ControlToCore),
     /// Ask the core to append a member list. The request may be dropped, and is then repeated.
     AppendMembers(ListRequest),
@@ -40,7 +40,7 @@ pub(crate) enum Output {
 
 /// Something that must survive a power loss.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Record {
+pub enum Record {
     /// The term and the vote. The node halts if they cannot be stored.
     HardState(HardState),
     /// The log uses this feature level, so older releases must refuse the data directory.
@@ -58,7 +58,7 @@ pub(crate) enum Record {
 
 /// Something that an operator should know. The driver formats it.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Report {
+pub enum Report {
     Event(Event),
     /// A candidate has copied the whole log of a node that cannot lead.
     LogSynced,
@@ -109,7 +109,7 @@ pub(crate) enum Report {
 
 /// Why a node ends. If several reasons arise together, the last variant wins.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Stop {
+pub enum Stop {
     /// Stop cleanly, and start again.
     Restart(Restart),
     /// Stop cleanly with the cluster, whose last entry has this end and sequence number.
@@ -122,7 +122,7 @@ pub(crate) enum Stop {
 
 /// Why a node restarts.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Restart {
+pub enum Restart {
     /// The snapshot at this position has been fetched completely.
     Snapshot(Position),
     /// The node has left its generation for a forced one, or must change its log while stopped.
@@ -133,18 +133,18 @@ pub(crate) enum Restart {
 
 /// The outputs that the driver has not polled yet.
 #[derive(Debug, Default)]
-pub(in crate::control) struct Outputs(VecDeque<Output>);
+pub(crate) struct Outputs(VecDeque<Output>);
 
 impl Outputs {
-    pub(in crate::control) fn push(&mut self, output: Output) {
+    pub(crate) fn push(&mut self, output: Output) {
         self.0.push_back(output);
     }
 
-    pub(in crate::control) fn pop(&mut self) -> Option<Output> {
+    pub(crate) fn pop(&mut self) -> Option<Output> {
         self.0.pop_front()
     }
 
-    pub(in crate::control) fn report(&mut self, report: Report) {
+    pub(crate) fn report(&mut self, report: Report) {
         self.push(Output::Report(report));
     }
 }

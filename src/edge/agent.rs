@@ -14,7 +14,7 @@ use super::negotiation::{Hello, Situation, Verdict};
 use super::site::{Site, SiteInput, SiteOutput, SiteRecord};
 use super::token::Token;
 use super::watch::{SiteWatch, WatchOutput};
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// An action that the edge agent asks its host to perform.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::calls::Request;
 use super::task::text_of;
 use super::wire::{EdgeFrameError, HandoffFrame};
-use crate::frame::locations::{RecordId, Text, is_id};
+use quorate_base::frame::locations::{RecordId, Text, is_id};
 
 /// The allowed timeout of a call, in milliseconds.
 pub const CALL_MS: core::ops::RangeInclusive<u32> = 1..=3_600_000;

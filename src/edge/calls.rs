@@ -12,7 +12,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// The most requests that one side can have open.
 pub const CALLS_MAX: usize = 1024;
@@ -247,7 +247,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::edge::random::Random;
+    use crate::random::Random;
 
     /// Two sides and an ordered connection that can break. The callee sometimes restarts.
     struct World {

@@ -7,7 +7,7 @@ use super::call::CALL_MS;
 use super::calls::CallId;
 use super::task::text_of;
 use super::wire::{EdgeFrameError, HandoffFrame};
-use crate::frame::locations::{RecordId, is_id};
+use quorate_base::frame::locations::{RecordId, is_id};
 
 /// The client hello, which authenticates a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -15,11 +15,11 @@ use super::negotiation::Verdict;
 use super::profile::Profile;
 use super::token::{Epoch, Side, Token};
 use super::watch::{BEAT_NS, RETRY_NS, SILENCE_NS};
-use crate::frame::controls::Who;
-use crate::frame::locations::{
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::locations::{
     AssignmentRecord, Body, Kept, LocationRecord, Ordered, Record, RecordId,
 };
-use crate::types::{Leadership, Nanos, Sequence};
+use quorate_base::types::{Leadership, Nanos, Sequence};
 
 /// The interval at which a record is resubmitted until it appears in the log.
 const LOG_AGAIN_NS: u64 = 50 * Nanos::MILLISECOND;

@@ -1,7 +1,7 @@
 //! Paces an edge's copy of the cluster's log. It requests one piece at a time, and keeps pieces small
 //! enough that control messages on the same connection are not delayed for long.
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// The minimum and maximum size of a piece.
 pub(super) const COPY_PIECE_BYTES: (usize, usize) = (4 * 1024, 60 * 1024);

@@ -6,7 +6,7 @@
 //! * The caller must persist a new highest token before it replies.
 
 use super::token::{Claim, Epoch, Token};
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// Why a guard rejected a request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -71,7 +71,7 @@ impl<T> Journal<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::edge::random::Random;
+    use crate::random::Random;
 
     #[test]
     fn a_full_journal_refuses_what_is_new_and_keeps_the_oldest() {

@@ -4,9 +4,9 @@
 use zerocopy::FromZeros;
 
 use super::token::{Claim, Epoch, Side, Token};
-use crate::frame::locations::{LedgerRecord, SpanRecord};
-use crate::limits::LOCATION_SPANS_MAX;
-use crate::types::{Nanos, Timestamp};
+use quorate_base::frame::locations::{LedgerRecord, SpanRecord};
+use quorate_base::limits::LOCATION_SPANS_MAX;
+use quorate_base::types::{Nanos, Timestamp};
 
 /// How often an open span is extended. If the side dies, its end is known only to this precision.
 const RENEW_NS: u64 = 30 * Nanos::SECOND;

@@ -6,8 +6,8 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::copier::COPY_PIECE_BYTES;
 use super::wire::{EdgeFrameError, HandoffFrame};
-use crate::limits::LOG_MAX;
-use crate::types::{Chain, Position};
+use quorate_base::limits::LOG_MAX;
+use quorate_base::types::{Chain, Position};
 
 /// The length of the prefix of a segment's header page that describes where a log begins.
 pub const LOG_START_BYTES: usize = 128;

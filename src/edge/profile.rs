@@ -5,7 +5,7 @@
 //! * With a lease, the cluster waits for the lease, the clock drift and a margin before it takes over.
 
 use super::token::{Epoch, Side};
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// The margin between the end of a lease and a failover. A replaced leader may extend the lease for
 /// [`FORMER_NS`](super::FORMER_NS) after its successor starts counting, and modules get a second to exit.

@@ -11,8 +11,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::token::Token;
-use crate::frame::locations::{RecordId, STAGES};
-use crate::types::Nanos;
+use quorate_base::frame::locations::{RecordId, STAGES};
+use quorate_base::types::Nanos;
 
 /// The most modules that can be starting at the same time.
 const COMING_UP_MAX: usize = 8;
@@ -359,8 +359,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::edge::random::Random;
-    use crate::edge::{Claim, Epoch};
+    use crate::random::Random;
+    use crate::{Claim, Epoch};
 
     const SECOND: u64 = Nanos::SECOND;
     const TERMS: Terms = Terms { stop_ns: 5 * SECOND, check_ns: 0 };

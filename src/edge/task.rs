@@ -6,7 +6,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::calls::{Request, Response};
 use super::token::{Claim, Epoch, Token};
 use super::wire::{EdgeFrameError, HandoffFrame};
-use crate::frame::locations::{RecordId, is_id};
+use quorate_base::frame::locations::{RecordId, is_id};
 
 /// Maximum length of a task's argument or reply, in bytes.
 pub const TASK_TEXT_BYTES_MAX: usize = 2048;

@@ -1,7 +1,7 @@
 //! The edge's connection monitor: heartbeats, reconnects and failure detection. An idle, broken or
 //! half-open connection looks the same after three seconds.
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// The heartbeat interval of both sides.
 pub const BEAT_NS: u64 = Nanos::SECOND;

@@ -17,8 +17,8 @@ use super::task::{
     append_task, read_answer, read_task,
 };
 use super::token::{Epoch, Side};
-use crate::frame::locations::{Record, RecordId, is_id};
-use crate::limits::LOCATION_RECORDS_MAX;
+use quorate_base::frame::locations::{Record, RecordId, is_id};
+use quorate_base::limits::LOCATION_RECORDS_MAX;
 
 /// The protocol version.
 const VERSION: u8 = 2;
@@ -396,9 +396,9 @@ mod tests {
     use zerocopy::FromZeros;
 
     use super::*;
-    use crate::edge::{Act, Claim, Here, LOG_START_BYTES, Ownership, Pointed, TaskEnd, Token};
-    use crate::frame::locations::{Body, ModuleRecord, Ordered, Text};
-    use crate::types::{Chain, Position};
+    use crate::{Act, Claim, Here, LOG_START_BYTES, Ownership, Pointed, TaskEnd, Token};
+    use quorate_base::frame::locations::{Body, ModuleRecord, Ordered, Text};
+    use quorate_base::types::{Chain, Position};
 
     fn text<const N: usize>(text: &str) -> Text<N> {
         Text::new(text).expect("short")
@@ -568,7 +568,7 @@ mod tests {
 
     #[test]
     fn seeds_of_the_fuzz_target_are_frames() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/fuzz/corpus/edge_frame");
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../fuzz/corpus/edge_frame");
         let mut kinds = std::collections::BTreeSet::new();
         for seed in std::fs::read_dir(folder).expect("it is there") {
             let path = seed.expect("a file").path();

@@ -7,9 +7,9 @@
 
 use core::sync::atomic::{AtomicI64, Ordering};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
-use crate::types::{Nanos, Timestamp};
+use quorate_base::types::{Nanos, Timestamp};
 
 #[doc(hidden)]
 pub use self::SystemClock as HostClock;
@@ -35,22 +35,6 @@ impl SystemClock {
         assert!(answer == 0, "every Linux has a monotonic clock");
         let seconds = time.tv_sec.cast_unsigned() * Nanos::SECOND;
         Nanos(seconds + time.tv_nsec.cast_unsigned())
-    }
-}
-
-impl From<Timestamp> for SystemTime {
-    fn from(time: Timestamp) -> Self {
-        UNIX_EPOCH + Duration::from_nanos(time.0)
-    }
-}
-
-impl TryFrom<SystemTime> for Timestamp {
-    type Error = core::num::TryFromIntError;
-
-    /// Fails for a time before 1970 or after July 2554.
-    fn try_from(time: SystemTime) -> Result<Self, Self::Error> {
-        let nanos = time.duration_since(UNIX_EPOCH).map_or(u128::MAX, |since| since.as_nanos());
-        nanos.try_into().map(Self)
     }
 }
 
@@ -81,7 +65,8 @@ impl Anchor {
     }
 
     /// The nanoseconds to add to the monotonic clock to get wall time.
-    pub(crate) fn offset(self) -> i64 {
+    #[must_use]
+    pub fn offset(self) -> i64 {
         self.wall.0.wrapping_sub(self.monotonic.0).cast_signed()
     }
 }
@@ -156,6 +141,8 @@ pub fn wall_time() -> Timestamp {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
 
     fn anchor(monotonic: u64, wall: u64) -> Anchor {

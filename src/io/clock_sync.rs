@@ -10,18 +10,18 @@ use std::sync::OnceLock;
 
 /// The kernel's view of the wall clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct ClockSync {
-    pub(crate) is_synchronised: bool,
+pub struct ClockSync {
+    pub is_synchronised: bool,
     /// The bound on the error. It grows by 500 us a second until the time service renews it.
-    pub(crate) max_error_us: u64,
-    pub(crate) estimated_error_us: u64,
+    pub max_error_us: u64,
+    pub estimated_error_us: u64,
 }
 
 impl ClockSync {
     /// Asks the kernel, and changes nothing.
     ///
     /// Under a system call filter, the first call forks. Make it before the process has much memory.
-    pub(crate) fn read() -> io::Result<Self> {
+    pub fn read() -> io::Result<Self> {
         static IS_SAFE: OnceLock<bool> = OnceLock::new();
         if !*IS_SAFE.get_or_init(|| !has_filter() || child_survives_the_call()) {
             return Err(denied());

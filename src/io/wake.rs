@@ -12,7 +12,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd};
 use std::sync::Arc;
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// The most file descriptors that a transport may ask the core thread to wait on.
 pub const WAITS_MAX: usize = 7;
@@ -77,7 +77,7 @@ impl Waker {
     }
 }
 
-impl crate::link::Wake for Waker {
+impl quorate_base::link::Wake for Waker {
     fn wake(&self) {
         Self::wake(self);
     }

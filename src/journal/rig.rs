@@ -1,6 +1,8 @@
 //! A test fixture: a node without a network. It runs the hot log, the sync thread and the segment
 //! allocator on an in-memory disk and hot tier, and can be crashed at any point. After each start it
 //! checks that everything reported as durable is still there.
+#![allow(clippy::unwrap_used, clippy::new_without_default)] // only tests use this
+#![cfg_attr(not(test), allow(dead_code))]
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -19,23 +21,24 @@ use super::storage::SegmentMemory;
 use super::storage::memory_disk::{MemoryDisk, MemoryFile};
 use super::sync::{Syncer, SyncerSettings};
 use super::{HeapHotTier, HeapMemory, HeapView};
-use crate::frame::payload::TermStart;
-use crate::frame::{Kind, Predecessor};
-use crate::limits::SEGMENT_BYTES_MIN;
-use crate::link::{
+use quorate_base::frame::payload::TermStart;
+use quorate_base::frame::{Kind, Predecessor};
+use quorate_base::limits::SEGMENT_BYTES_MIN;
+use quorate_base::link::{
     ControlLink, CoreLink, CoreToSync, SegmentRetired, SharedWords, SyncToCore, link,
 };
-use crate::types::{
+use quorate_base::types::{
     CutEpoch, Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term,
     Timestamp,
 };
 
-pub(crate) const SEGMENT: u64 = SEGMENT_BYTES_MIN;
-pub(crate) const GROUP: GroupId = GroupId(0xFEED);
-pub(crate) const GENERATION: Generation = Generation { counter: 1, random: 0xABCD };
+pub const SEGMENT: u64 = SEGMENT_BYTES_MIN;
+pub const GROUP: GroupId = GroupId(0xFEED);
+pub const GENERATION: Generation = Generation { counter: 1, random: 0xABCD };
 
 /// Writes a snapshot with arbitrary state after the entry `before`.
-pub(crate) fn write_snapshot(disk: &MemoryDisk, before: Predecessor) -> Position {
+#[must_use]
+pub fn write_snapshot(disk: &MemoryDisk, before: Predecessor) -> Position {
     let mut pace = |_| Ok(());
     let mut writer = SnapshotWriter::create(disk, before, &mut pace).unwrap();
     let state: Vec<_> = (0..150_000_u32).map(|n| (n * 7 + n / 251) as u8).collect();
@@ -56,27 +59,27 @@ pub(crate) fn write_snapshot(disk: &MemoryDisk, before: Predecessor) -> Position
 }
 
 /// The host: the state that outlives the process, and what the tests expect of it.
-pub(crate) struct Rig {
-    pub(crate) disk: MemoryDisk,
+pub struct Rig {
+    pub disk: MemoryDisk,
     pub(crate) tier: HeapHotTier,
     pub(crate) boot: u8,
     pub(crate) node: Option<Node>,
-    pub(crate) settings: RecoverySettings,
-    pub(crate) syncer: SyncerSettings,
-    pub(crate) now: Nanos,
+    pub settings: RecoverySettings,
+    pub syncer: SyncerSettings,
+    pub now: Nanos,
     /// The end of every frame in the current log, by position.
-    pub(crate) ends: BTreeMap<Position, Predecessor>,
+    pub ends: BTreeMap<Position, Predecessor>,
     /// The highest durable position reported to the core in the current truncation epoch.
-    pub(crate) reported: Position,
+    pub reported: Position,
 }
 
 /// The process.
-pub(crate) struct Node {
-    pub(crate) log: HotLog<HeapMemory>,
+pub struct Node {
+    pub log: HotLog<HeapMemory>,
     pub(crate) core: CoreLink<HeapMemory>,
-    pub(crate) syncer: Syncer<MemoryDisk, HeapView>,
+    pub syncer: Syncer<MemoryDisk, HeapView>,
     pub(crate) allocator: SegmentAllocator<MemoryDisk, HeapHotTier>,
-    pub(crate) shared: Arc<SharedWords>,
+    pub shared: Arc<SharedWords>,
     pub(crate) state: Arc<NodeStateStore<MemoryFile>>,
     pub(crate) epoch: CutEpoch,
     pub(crate) cutting: Option<Predecessor>,
@@ -87,7 +90,8 @@ pub(crate) struct Node {
 }
 
 impl Rig {
-    pub(crate) fn new() -> Self {
+    #[must_use]
+    pub fn new() -> Self {
         let mut settings = RecoverySettings::new(GROUP, NodeId(0), SEGMENT);
         settings.hot_bytes = SEGMENT;
         Self {
@@ -104,7 +108,8 @@ impl Rig {
     }
 
     /// A running rig whose cluster is bootstrapped and whose log holds the start of term 1.
-    pub(crate) fn started() -> Self {
+    #[must_use]
+    pub fn started() -> Self {
         let mut rig = Self::new();
         rig.start().unwrap();
         let leadership = Leadership { generation: GENERATION, term: Term(1) };
@@ -113,12 +118,12 @@ impl Rig {
         rig
     }
 
-    pub(crate) fn node(&mut self) -> &mut Node {
+    pub fn node(&mut self) -> &mut Node {
         self.node.as_mut().expect("the node runs")
     }
 
     /// Runs recovery and starts the state machines. Checks that nothing reported durable is missing.
-    pub(crate) fn start(&mut self) -> Result<(), RecoveryError> {
+    pub fn start(&mut self) -> Result<(), RecoveryError> {
         assert!(self.node.is_none());
         let state =
             NodeStateStore::open(&self.disk, GROUP, NodeId(0)).map_err(RecoveryError::NodeState)?;
@@ -192,20 +197,20 @@ impl Rig {
     }
 
     /// The process dies.
-    pub(crate) fn crash_process(&mut self) {
+    pub fn crash_process(&mut self) {
         self.node = None;
         self.disk.crash_process();
     }
 
     /// Simulates a power loss: the hot tier is lost, and `seed` decides which unsynced writes survive.
-    pub(crate) fn power_loss(&mut self, seed: u64) {
+    pub fn power_loss(&mut self, seed: u64) {
         self.node = None;
         self.disk.crash(seed);
         self.boot += 1;
         self.tier = HeapHotTier::new(SEGMENT, u64::from(self.boot));
     }
 
-    pub(crate) fn append_term_start(&mut self, term: u32) {
+    pub fn append_term_start(&mut self, term: u32) {
         let base = self.node().log.tail().position;
         let payload = TermStart {
             generation: GENERATION.to_u64().into(),
@@ -217,12 +222,12 @@ impl Rig {
         self.append_kind(Kind::TermStart, term, payload.as_bytes());
     }
 
-    pub(crate) fn append(&mut self, payload: &[u8]) {
+    pub fn append(&mut self, payload: &[u8]) {
         let term = self.node().log.tail().term.0;
         self.append_kind(Kind::Command, term, payload);
     }
 
-    pub(crate) fn append_kind(&mut self, kind: Kind, term: u32, payload: &[u8]) {
+    pub fn append_kind(&mut self, kind: Kind, term: u32, payload: &[u8]) {
         for _ in 0..1000 {
             if self.node().log.room_for(payload.len()) {
                 break;
@@ -247,7 +252,7 @@ impl Rig {
     }
 
     /// Steps the segment allocator until it is idle, and adds its segments to the log.
-    pub(crate) fn keep(&mut self) {
+    pub fn keep(&mut self) {
         let now = self.now;
         let node = self.node();
         for _ in 0..100 {
@@ -269,7 +274,7 @@ impl Rig {
     }
 
     /// Steps the sync thread once, and handles its reports as the core would.
-    pub(crate) fn step_sync(&mut self) -> usize {
+    pub fn step_sync(&mut self) -> usize {
         self.now = self.now.plus(Nanos::MILLISECOND);
         let now = self.now;
         let work = self.node().syncer.step(now);
@@ -301,7 +306,7 @@ impl Rig {
     }
 
     /// Requests a truncation as the core does: the shared counters first, then the message.
-    pub(crate) fn ask_cut(&mut self, at: Predecessor) {
+    pub fn ask_cut(&mut self, at: Predecessor) {
         self.reported = self.reported.min(at.position);
         let node = self.node();
         node.epoch = CutEpoch(node.epoch.0 + 1);
@@ -314,7 +319,7 @@ impl Rig {
     }
 
     /// Steps sync until it has nothing to do, settling included.
-    pub(crate) fn sync_all(&mut self) {
+    pub fn sync_all(&mut self) {
         self.node().syncer.set_settle_delay_ns(0);
         for _ in 0..10_000 {
             if self.step_sync() == 0 && self.step_sync() == 0 {
@@ -325,7 +330,7 @@ impl Rig {
     }
 
     /// Appends frames of varying sizes until the log reaches `position`.
-    pub(crate) fn fill_to(&mut self, position: u64) {
+    pub fn fill_to(&mut self, position: u64) {
         let mut size = 1;
         while self.node().log.tail().position.0 < position {
             size = (size * 7 + 13) % 900;
@@ -334,12 +339,12 @@ impl Rig {
         }
     }
 
-    pub(crate) fn tail(&mut self) -> Predecessor {
+    pub fn tail(&mut self) -> Predecessor {
         self.node().log.tail()
     }
 
     /// The bytes of the log in the durable files.
-    pub(crate) fn payload(&self, base: u64) -> Vec<u8> {
+    pub fn payload(&self, base: u64) -> Vec<u8> {
         let name = super::segment_name(Position(base));
         self.disk.bytes(&name).expect("the file is there")[4096..].to_vec()
     }

@@ -6,90 +6,91 @@ use crossbeam_channel::Sender;
 
 use super::CoreParts;
 use super::settings::{LevelMarkers, NodeSettings};
-use crate::control::changes::Changes;
-use crate::control::cluster::limits::{Limit, Limits};
-use crate::control::cluster::skips::Skips;
-use crate::control::controller::{Controller, ControllerSettings};
-use crate::control::forced_recovery::overwrite::Modes;
-use crate::control::forced_recovery::precedence;
-use crate::frame::capacity::LimitId;
-use crate::frame::controls::GroupControl;
-use crate::frame::members::MemberList;
-use crate::journal::recovery::Recovered;
-use crate::journal::segment::allocator::SegmentAllocator;
-use crate::journal::state::node_state::NodeStateStore;
-use crate::journal::sync::Syncer;
-use crate::journal::{Disk, HotTier};
-use crate::link::{ControlLink, CoreWakers, EventSender, ListInForce, Shared};
-use crate::replica::alone::agreed;
-use crate::replica::apply::output::OutputTap;
-use crate::replica::clients::identities::IdentityLink;
-use crate::replica::cluster::fix_sessions::FixLink;
-use crate::replica::maintenance::skip_files::StoredPause;
-use crate::replica::members::in_force;
-use crate::replica::{Core, Start};
-use crate::service::{Capacity, Service};
-use crate::session::{Checkpoint, State};
-use crate::stream::transport::network::Network;
-use crate::types::{Applied, Commit, Nanos};
+use quorate_base::frame::capacity::LimitId;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::members::MemberList;
+use quorate_base::generations;
+use quorate_base::link::{ControlLink, CoreWakers, EventSender, ListInForce, Shared};
+use quorate_base::types::{Applied, Commit, Nanos};
+use quorate_control::changes::Changes;
+use quorate_control::cluster::limits::{Limit, Limits};
+use quorate_control::cluster::skips::Skips;
+use quorate_control::controller::{Controller, ControllerSettings};
+use quorate_control::forced_recovery::overwrite::Modes;
+use quorate_journal::recovery::Recovered;
+use quorate_journal::segment::allocator::SegmentAllocator;
+use quorate_journal::state::node_state::NodeStateStore;
+use quorate_journal::sync::Syncer;
+use quorate_journal::{Disk, HotTier};
+use quorate_machine::service::{Capacity, Service};
+use quorate_machine::session::{Checkpoint, State};
+use quorate_replica::alone::agreed;
+use quorate_replica::apply::output::OutputTap;
+use quorate_replica::clients::identities::IdentityLink;
+use quorate_replica::cluster::fix_sessions::FixLink;
+use quorate_replica::maintenance::skip_files::StoredPause;
+use quorate_replica::members::in_force;
+use quorate_replica::{Core, Start};
+use quorate_stream::transport::network::Network;
 
 /// A node's storage after recovery.
-pub(crate) struct RecoveredLog<D: Disk, H: HotTier> {
-    pub(crate) disk: D,
-    pub(crate) hot: H,
-    pub(crate) store: Arc<NodeStateStore<D::File>>,
-    pub(crate) recovered: Recovered<H::Memory, H::View>,
-    pub(crate) markers: LevelMarkers,
+pub struct RecoveredLog<D: Disk, H: HotTier> {
+    pub disk: D,
+    pub hot: H,
+    pub store: Arc<NodeStateStore<D::File>>,
+    pub recovered: Recovered<H::Memory, H::View>,
+    pub markers: LevelMarkers,
 }
 
 /// A node's state after the replay.
-pub(crate) struct ReplayedState<S> {
-    pub(crate) state: State<S>,
-    pub(crate) applied: Applied,
+pub struct ReplayedState<S> {
+    pub state: State<S>,
+    pub applied: Applied,
     /// The pause, and whether the node has certainly never applied its entry.
-    pub(crate) pause: Option<(StoredPause, bool)>,
+    pub pause: Option<(StoredPause, bool)>,
 }
 
 /// What connects the core to the threads that its host creates.
-pub(crate) struct Connections {
-    pub(crate) shared: Shared,
-    pub(crate) wakers: CoreWakers,
+pub struct Connections {
+    pub shared: Shared,
+    pub wakers: CoreWakers,
     /// Receives the service's events.
-    pub(crate) outlet: Option<EventSender>,
+    pub outlet: Option<EventSender>,
     /// Receives the messages that the service publishes.
-    pub(crate) output: Option<OutputTap>,
+    pub output: Option<OutputTap>,
     /// Receives the replay hashes.
-    pub(crate) recorder: Option<Sender<Checkpoint>>,
-    pub(crate) identities: Option<IdentityLink>,
-    pub(crate) fix: Option<FixLink>,
+    pub recorder: Option<Sender<Checkpoint>>,
+    pub identities: Option<IdentityLink>,
+    pub fix: Option<FixLink>,
 }
 
 /// The state machines of the core, sync, segment allocator and control threads.
-pub(crate) struct Parts<D: Disk, H: HotTier, N, S> {
-    pub(crate) core: Core<N, H::Memory, S>,
-    pub(crate) syncer: Syncer<D, H::View>,
-    pub(crate) allocator: SegmentAllocator<D, H>,
-    pub(crate) control: ControlStart,
+pub struct Parts<D: Disk, H: HotTier, N, S> {
+    pub core: Core<N, H::Memory, S>,
+    pub syncer: Syncer<D, H::View>,
+    pub allocator: SegmentAllocator<D, H>,
+    pub control: ControlStart,
 }
 
 /// The controller before its start. Its modes and addresses depend on the logged member list.
-pub(crate) struct ControlStart {
+pub struct ControlStart {
     /// The newest member list in the log, or an empty one.
-    pub(crate) logged: MemberList,
-    pub(crate) settings: ControllerSettings,
+    pub logged: MemberList,
+    pub settings: ControllerSettings,
     link: ControlLink,
     shared: Shared,
 }
 
 impl ControlStart {
-    pub(crate) fn start(self, now: Nanos, modes: Modes) -> (Controller, ControlLink) {
+    #[must_use]
+    pub fn start(self, now: Nanos, modes: Modes) -> (Controller, ControlLink) {
         let settings = ControllerSettings { modes, ..self.settings };
         (Controller::new(now, settings, self.shared), self.link)
     }
 }
 
 impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
-    pub(crate) fn new(
+    pub fn new(
         settings: &NodeSettings,
         log: RecoveredLog<D, H>,
         mut replayed: ReplayedState<S>,
@@ -101,7 +102,6 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         let (log, views) = settings.hot_log(&mut recovered);
         let mut controller = controller_settings(settings, &recovered, &mut replayed, &markers);
         let ReplayedState { state, applied, .. } = replayed;
-        #[cfg(any(test, feature = "sim"))]
         controller.members.plant(settings.mutants);
         if agreed(&log, &state, applied.0, settings.node).is_some() {
             controller.members.grant();
@@ -122,7 +122,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         if let Some(sessions) = controller.limits.get(LimitId::SESSIONS) {
             core_settings.lanes_max = sessions.room as usize;
         }
-        let CoreParts { mut core, control: link, sync, allocator, shared } =
+        let CoreParts { mut core, control: link, sync, allocator, shared, .. } =
             CoreParts::connect(core_settings, network, log, state, shared, wakers, start);
         core.pause_before(controller.skips.pause());
         core.set_outlet(outlet);
@@ -173,7 +173,7 @@ fn controller_settings<M, V, S: Service>(
     let mut election = settings.election(&recovered.state, recovered.stateless);
     if recovered.last.generation.counter > 0 {
         election.generation_random =
-            precedence::restored(settings.started_at, election.generation_random);
+            generations::restored(settings.started_at, election.generation_random);
     }
     for control in GroupControl::ALL {
         if let Some(set) = state.control(control) {
@@ -185,7 +185,7 @@ fn controller_settings<M, V, S: Service>(
         skips.pause_before(entry, unapplied, since, recovered.tail.position);
     }
     let limits = LimitId::all().filter_map(|id| {
-        let Capacity { name, limit: in_force, room, used } = state.capacity(id)?;
+        let Capacity { name, limit: in_force, room, used, .. } = state.capacity(id)?;
         Some(Limit { id, name, in_force, room, is_measured: used.is_some() })
     });
     ControllerSettings {

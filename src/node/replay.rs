@@ -1,42 +1,42 @@
 //! The first steps of a start: recovering the log, and rebuilding the state from it.
 
-use crate::journal::output::{OutputSettings, QueueWakers};
-use crate::journal::recovery::{
+use quorate_base::types::{Commit, Position};
+use quorate_journal::output::{OutputSettings, QueueWakers};
+use quorate_journal::recovery::{
     Boot, Recovered, RecoveryError, RecoverySettings, Rollback, VoterHints, is_logged_voter,
     recover_unless_lost, recover_with_rollback,
 };
-use crate::journal::snapshot::set_aside_for;
-use crate::journal::state::node_state::{NodeState, NodeStateStore};
-use crate::journal::{Disk, HotTier};
-use crate::replica::maintenance::output_start::{OutputStart, StartedOutput};
-use crate::replica::maintenance::skip_files::{SkipFiles, StoredPause, TextFiles};
-use crate::replica::maintenance::skip_startup::{ReplayFailure, StartupReplay};
-use crate::replica::{ReplayLog, Replayed};
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{Commit, Position};
+use quorate_journal::snapshot::set_aside_for;
+use quorate_journal::state::node_state::{NodeState, NodeStateStore};
+use quorate_journal::{Disk, HotTier};
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_replica::maintenance::output_start::{OutputStart, StartedOutput};
+use quorate_replica::maintenance::skip_files::{SkipFiles, StoredPause, TextFiles};
+use quorate_replica::maintenance::skip_startup::{ReplayFailure, StartupReplay};
+use quorate_replica::{ReplayLog, Replayed};
 
 /// What the host knows about this start.
 #[derive(Clone, Copy)]
-pub(crate) struct RecoveryStart {
-    pub(crate) boot: Boot,
+pub struct RecoveryStart {
+    pub boot: Boot,
     /// The node is configured as an observer.
-    pub(crate) observer: bool,
+    pub observer: bool,
     /// With hints, the only voter refuses to start if it has lost synced entries.
-    pub(crate) hints: Option<VoterHints>,
+    pub hints: Option<VoterHints>,
 }
 
 /// The result of [`recover`].
-pub(crate) struct Recovery<H: HotTier> {
-    pub(crate) recovered: Recovered<H::Memory, H::View>,
+pub struct Recovery<H: HotTier> {
+    pub recovered: Recovered<H::Memory, H::View>,
     /// Set if the data directory may have lost acknowledged entries.
-    pub(crate) rollback: Option<Rollback>,
+    pub rollback: Option<Rollback>,
     /// The node is configured as an observer, and the log has not promoted it.
-    pub(crate) is_observer: bool,
+    pub is_observer: bool,
 }
 
 /// Recovers the log.
-pub(crate) fn recover<D: Disk, H: HotTier>(
+pub fn recover<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
     settings: &RecoverySettings,
@@ -55,16 +55,16 @@ pub(crate) fn recover<D: Disk, H: HotTier>(
 }
 
 /// How a replay opens the output store.
-pub(crate) struct OutputSetup<'a, S> {
-    pub(crate) settings: OutputSettings,
-    pub(crate) wakers: QueueWakers,
+pub struct OutputSetup<'a, S> {
+    pub settings: OutputSettings,
+    pub wakers: QueueWakers,
     /// Creates the state before the first entry, from which old messages are rebuilt.
-    pub(crate) fresh: &'a dyn Fn() -> State<S>,
+    pub fresh: &'a dyn Fn() -> State<S>,
 }
 
 /// How far a replay has got.
 #[derive(Clone, Copy)]
-pub(crate) enum Progress {
+pub enum Progress {
     /// The state is at `from`, and the entries up to `goal` follow.
     Restored { from: Position, goal: Position },
     /// The entry that ends here is applied.
@@ -72,16 +72,16 @@ pub(crate) enum Progress {
 }
 
 /// The result of [`replay`].
-pub(crate) struct Replay<D: Disk> {
-    pub(crate) replayed: Replayed,
+pub struct Replay<D: Disk> {
+    pub replayed: Replayed,
     /// The new name of each snapshot in `replayed.refused`, if it was set aside.
-    pub(crate) set_aside: Vec<Option<String>>,
-    pub(crate) pause: Option<StoredPause>,
-    pub(crate) output: Option<StartedOutput<D>>,
+    pub set_aside: Vec<Option<String>>,
+    pub pause: Option<StoredPause>,
+    pub output: Option<StartedOutput<D>>,
 }
 
 /// Restores the newest usable snapshot into `state`, and applies the committed entries after it.
-pub(crate) fn replay<D: Disk + Clone, M, V, S: Service>(
+pub fn replay<D: Disk + Clone, M, V, S: Service>(
     log: &ReplayLog<'_, D>,
     recovered: &Recovered<M, V>,
     files: &SkipFiles<impl TextFiles>,

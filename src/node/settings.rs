@@ -2,88 +2,89 @@
 
 use core::net::SocketAddr;
 
-use crate::control::admission::{Constant, GroupConstants};
-use crate::control::cluster::feature_level::FeatureLevels;
-use crate::control::disk::DiskSettings;
-use crate::control::election::{ElectionSettings, Member};
-use crate::control::message::VoterStatus;
-use crate::frame::levels::SERVICE_LEVEL;
-use crate::frame::members::MemberList;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
-use crate::journal::recovery::Recovered;
-use crate::journal::segment::allocator::AllocatorSettings;
-use crate::journal::state::node_state::NodeState;
-use crate::journal::sync::SyncerSettings;
-use crate::link::{Durability, Identity};
-use crate::mutants::{Mutant, Mutants};
-use crate::replica::{CoreSettings, Peer};
-use crate::service::{BookLimits, Service};
-use crate::session::{State, StateLimits};
-use crate::types::{GroupId, NodeId, Position, Timestamp};
+use quorate_base::frame::levels::SERVICE_LEVEL;
+use quorate_base::frame::members::MemberList;
+use quorate_base::link::{Durability, Identity};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{GroupId, NodeId, Position, Timestamp};
+use quorate_control::admission::{Constant, GroupConstants};
+use quorate_control::cluster::feature_level::FeatureLevels;
+use quorate_control::disk::DiskSettings;
+use quorate_control::election::{ElectionSettings, Member};
+use quorate_control::message::VoterStatus;
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::{HeaderPage, HotLog, HotSettings};
+use quorate_journal::recovery::Recovered;
+use quorate_journal::segment::allocator::AllocatorSettings;
+use quorate_journal::state::node_state::NodeState;
+use quorate_journal::sync::SyncerSettings;
+use quorate_machine::service::{BookLimits, Service};
+use quorate_machine::session::{State, StateLimits};
+use quorate_replica::{CoreSettings, Peer};
 
 /// A configured member.
-pub(crate) struct NodeMember {
-    pub(crate) node: NodeId,
-    pub(crate) data: SocketAddr,
-    pub(crate) voter: bool,
-    pub(crate) priority: u8,
+pub struct NodeMember {
+    pub node: NodeId,
+    pub data: SocketAddr,
+    pub voter: bool,
+    pub priority: u8,
     /// The data and control addresses as they are configured, which may be DNS names.
-    pub(crate) endpoints: [String; 2],
+    pub endpoints: [String; 2],
 }
 
 /// The random numbers of one start. They are separate because peers see the last two.
 #[derive(Clone, Copy)]
-pub(crate) struct Seeds {
-    pub(crate) core: u64,
-    pub(crate) election: u64,
-    pub(crate) instance: u64,
-    pub(crate) generation: u64,
+pub struct Seeds {
+    pub core: u64,
+    pub election: u64,
+    pub instance: u64,
+    pub generation: u64,
 }
 
 /// The marker files of feature levels in a data directory.
-pub(crate) struct LevelMarkers {
-    pub(crate) used: Vec<u64>,
-    pub(crate) is_finalizing: bool,
+pub struct LevelMarkers {
+    pub used: Vec<u64>,
+    pub is_finalizing: bool,
 }
 
 /// Everything that the parts of a node are configured with. [`CoreSettings`] explains most fields.
-pub(crate) struct NodeSettings {
-    pub(crate) group: GroupId,
-    pub(crate) node: NodeId,
-    pub(crate) members: Vec<NodeMember>,
+pub struct NodeSettings {
+    pub group: GroupId,
+    pub node: NodeId,
+    pub members: Vec<NodeMember>,
     /// The same members as a list, which holds until the log has one.
-    pub(crate) list: MemberList,
+    pub list: MemberList,
     /// The highest feature level of this release.
-    pub(crate) feature_level: u64,
-    pub(crate) segment_bytes: u64,
-    pub(crate) window_bytes: u64,
-    pub(crate) command_bytes_max: usize,
-    pub(crate) durability: Durability,
-    pub(crate) hash_interval: u64,
-    pub(crate) limits: StateLimits,
-    pub(crate) book: BookLimits,
-    pub(crate) heartbeat_ns: u64,
-    pub(crate) leader_timeout_ns: u64,
-    pub(crate) start_wait_ns: u64,
+    pub feature_level: u64,
+    pub segment_bytes: u64,
+    pub window_bytes: u64,
+    pub command_bytes_max: usize,
+    pub durability: Durability,
+    pub hash_interval: u64,
+    pub limits: StateLimits,
+    pub book: BookLimits,
+    pub heartbeat_ns: u64,
+    pub leader_timeout_ns: u64,
+    pub start_wait_ns: u64,
     /// The length of one second of a designated primary's wait, ns.
-    pub(crate) primary_second_ns: u64,
-    pub(crate) session_timeout_ns: (u64, u64),
-    pub(crate) multicast: bool,
-    pub(crate) client_pool_bytes: usize,
-    pub(crate) sync_batch_bytes_max: u64,
-    pub(crate) segments_ahead: u64,
+    pub primary_second_ns: u64,
+    pub session_timeout_ns: (u64, u64),
+    pub multicast: bool,
+    pub client_pool_bytes: usize,
+    pub sync_batch_bytes_max: u64,
+    pub segments_ahead: u64,
     /// The most term starts that the hot log remembers.
-    pub(crate) terms_max: usize,
-    pub(crate) disk: DiskSettings,
-    pub(crate) seeds: Seeds,
+    pub terms_max: usize,
+    pub disk: DiskSettings,
+    pub seeds: Seeds,
     /// The wall time of this start, which ranks a cluster that is restored from a backup.
-    pub(crate) started_at: Timestamp,
-    pub(crate) mutants: Mutants,
+    pub started_at: Timestamp,
+    pub mutants: Mutants,
 }
 
 /// The voter status of a node after recovery.
-pub(crate) const fn voter_status(state: &NodeState, stateless: bool) -> VoterStatus {
+#[must_use]
+pub const fn voter_status(state: &NodeState, stateless: bool) -> VoterStatus {
     match (stateless, state.provisional) {
         (true, _) => VoterStatus::Stateless,
         (false, true) => VoterStatus::Provisional,
@@ -92,7 +93,8 @@ pub(crate) const fn voter_status(state: &NodeState, stateless: bool) -> VoterSta
 }
 
 impl NodeSettings {
-    pub(crate) fn core(&self, identity: Identity) -> CoreSettings {
+    #[must_use]
+    pub fn core(&self, identity: Identity) -> CoreSettings {
         let peer = |it: &NodeMember| Peer { node: it.node, address: it.data, voter: it.voter };
         CoreSettings {
             group: self.group,
@@ -117,7 +119,8 @@ impl NodeSettings {
     }
 
     /// The election's settings, before the log's cluster settings are applied to them.
-    pub(crate) fn election(&self, state: &NodeState, stateless: bool) -> ElectionSettings {
+    #[must_use]
+    pub fn election(&self, state: &NodeState, stateless: bool) -> ElectionSettings {
         let member =
             |it: &NodeMember| Member { node: it.node, voter: it.voter, priority: it.priority };
         ElectionSettings {
@@ -141,7 +144,8 @@ impl NodeSettings {
         }
     }
 
-    pub(crate) fn syncer(&self) -> SyncerSettings {
+    #[must_use]
+    pub fn syncer(&self) -> SyncerSettings {
         SyncerSettings {
             batch_bytes_max: self.sync_batch_bytes_max,
             mutants: self.mutants,
@@ -158,7 +162,8 @@ impl NodeSettings {
     }
 
     /// What nodes compare when they meet. `service` is the name of the service that runs.
-    pub(crate) fn constants(&self, service: &str) -> GroupConstants {
+    #[must_use]
+    pub fn constants(&self, service: &str) -> GroupConstants {
         let mut members: Vec<_> = self.members.iter().collect();
         if self.mutants.has(Mutant::OwnMemberFirst) {
             members.sort_by_key(|member| member.node != self.node);
@@ -191,11 +196,7 @@ impl NodeSettings {
     }
 
     /// The feature levels that the data directory and the state show to be in use.
-    pub(crate) fn levels<S: Service>(
-        &self,
-        markers: &LevelMarkers,
-        state: &State<S>,
-    ) -> FeatureLevels {
+    pub fn levels<S: Service>(&self, markers: &LevelMarkers, state: &State<S>) -> FeatureLevels {
         let has_marker = |level| markers.used.contains(&level);
         let mut levels =
             FeatureLevels::new(self.node, self.feature_level, has_marker, self.mutants);
@@ -209,7 +210,7 @@ impl NodeSettings {
     }
 
     /// Moves the recovered segments into a hot log. Also returns their views, oldest first.
-    pub(crate) fn hot_log<M: SegmentMemory, V>(
+    pub fn hot_log<M: SegmentMemory, V>(
         &self,
         recovered: &mut Recovered<M, V>,
     ) -> (HotLog<M>, Vec<(Position, V)>) {

@@ -29,24 +29,26 @@ use super::leader::{LeaderPart, Leading};
 use super::notify::Notifier;
 use super::settings::CoreSettings;
 use super::stages::Stages;
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
-use crate::limits::NAK_RANGES_MAX;
-use crate::link::{
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::NAK_RANGES_MAX;
+use quorate_base::link::{
     ControlToCore, CoreEvent, CoreLink, CoreToControl, CoreWakers, DurabilityLevel, Recency,
     SegmentRetired, Shared, Stage, SyncToCore, mail,
 };
-use crate::mutants::Mutant;
-use crate::service::{Role, Service};
-use crate::session::State;
-use crate::stream::auth::proof::HelloProof;
-use crate::stream::channel::claimant::Claimant;
-use crate::stream::transport::datagram::{
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{
+    Applied, Commit, CutEpoch, Durable, Leadership, Nanos, Position, Timestamp,
+};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
+use quorate_machine::service::{Role, Service};
+use quorate_machine::session::State;
+use quorate_stream::auth::proof::HelloProof;
+use quorate_stream::channel::claimant::Claimant;
+use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, MatchAnswer, MatchRequest, NakRange, StatusBody, parse,
 };
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Nanos, Position, Timestamp};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// The clock readings for one duty cycle, taken once at its start.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -279,7 +281,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Connects the core to the output store, which must match the state.
-    pub(crate) fn set_output(&mut self, output: OutputTap) {
+    pub fn set_output(&mut self, output: OutputTap) {
         self.applier.output = output;
     }
 
@@ -430,7 +432,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn recency(&self) -> Recency {
         let tail = self.log.tail().position;
         let last = self.log.last_leadership();
-        Recency { last, tail: crate::types::Tail(tail) }
+        Recency { last, tail: quorate_base::types::Tail(tail) }
     }
 
     /// Stops leading or following. The log is not changed.

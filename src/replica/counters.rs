@@ -3,13 +3,13 @@
 use core::sync::atomic::Ordering::{Relaxed, Release};
 
 use super::core::{Core, Now, Work};
-use crate::journal::SegmentMemory;
-use crate::link::CoreRole;
-use crate::service::Service;
-use crate::stream::DataOutcome;
-use crate::stream::channel::message::AnswerKind;
-use crate::stream::transport::datagram::{RefuseReason, StatusBody};
-use crate::stream::transport::network::Network;
+use quorate_base::link::CoreRole;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::DataOutcome;
+use quorate_stream::channel::message::AnswerKind;
+use quorate_stream::transport::datagram::{RefuseReason, StatusBody};
+use quorate_stream::transport::network::Network;
 
 /// The core's counters. They are not atomic, and are copied to the shared page every few milliseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -5,9 +5,9 @@
 
 use super::core::{Core, Work};
 use super::observe::{Observation, RoleState};
-use crate::journal::SegmentMemory;
-use crate::service::Service;
-use crate::stream::transport::network::Network;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Checks the duty cycle that began at `before`.

@@ -3,15 +3,15 @@
 use core::mem;
 
 use super::core::{Core, Now};
-use crate::journal::SegmentMemory;
-use crate::limits::MAILBOX_DEPTH;
-use crate::link::{CoreEvent, CoreToControl, CoreWakers, TransferNotice};
-use crate::service::Service;
-use crate::stream::transport::datagram::{
+use quorate_base::limits::MAILBOX_DEPTH;
+use quorate_base::link::{CoreEvent, CoreToControl, CoreWakers, TransferNotice};
+use quorate_base::types::{Leadership, Nanos};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::datagram::{
     DATAGRAM_VERSION, DatagramError, DatagramHeader, DatagramKind,
 };
-use crate::stream::transport::network::Network;
-use crate::types::{Leadership, Nanos};
+use quorate_stream::transport::network::Network;
 
 /// Minimum time between two wake-ups of control, ns. A suppressed wake-up follows when it ends.
 const WAKE_INTERVAL_NS: u64 = 500 * Nanos::MICROSECOND;

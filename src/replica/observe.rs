@@ -1,14 +1,14 @@
 //! A read-only view of a core, for tests and the simulator's invariant checks.
 
 use super::core::{Core, Work};
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
-use crate::link::Durability;
-use crate::service::Service;
-use crate::session::State;
-use crate::stream::transport::network::Network;
-use crate::types::{Applied, Commit, CutEpoch, Durable, Leadership, Position};
+use quorate_base::frame::Predecessor;
+use quorate_base::link::Durability;
+use quorate_base::types::{Applied, Commit, CutEpoch, Durable, Leadership, Position};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_stream::transport::network::Network;
 
 /// A core's role and positions at one moment.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,11 +2,11 @@
 
 use core::net::SocketAddr;
 
-use crate::limits::NODES_MAX;
-use crate::link::{Durability, Identity};
-use crate::mutants::Mutants;
-use crate::session::StateLimits;
-use crate::types::{GroupId, NodeId};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::{Durability, Identity};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{GroupId, NodeId};
+use quorate_machine::session::StateLimits;
 
 /// Maximum peers of a core, itself included. A node that was removed from a full cluster is one extra.
 pub(super) const PEERS_MAX: usize = NODES_MAX + 1;

@@ -7,14 +7,14 @@ use core::sync::atomic::Ordering::Relaxed;
 use std::collections::VecDeque;
 
 use super::core::{Core, Now};
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::limits::STAGE_ROWS;
-use crate::link::{Shared, SharedWords, Stage};
-use crate::service::Service;
-use crate::stream::channel::endpoint::ChannelEnd;
-use crate::stream::transport::network::Network;
-use crate::types::{Nanos, Position, Sequence, SessionId};
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::STAGE_ROWS;
+use quorate_base::link::{Shared, SharedWords, Stage};
+use quorate_base::types::{Nanos, Position, Sequence, SessionId};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::channel::endpoint::ChannelEnd;
+use quorate_stream::transport::network::Network;
 
 /// Maximum sampled replies that are tracked until they are sent. Older ones get no timestamp.
 const REPLIES_MAX: usize = 64;

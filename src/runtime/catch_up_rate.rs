@@ -6,11 +6,11 @@
 
 use std::sync::Arc;
 
-use crate::control::catch_up::{CatchUpAnswer, RangeRequest, Source};
-use crate::journal::Disk;
-use crate::journal::segment::files::{LogFiles, gone_below};
-use crate::limits::{LANE_AHEAD_BYTES, LANE_PIECE_BYTES};
-use crate::types::{Nanos, Position};
+use quorate_base::limits::{LANE_AHEAD_BYTES, LANE_PIECE_BYTES};
+use quorate_base::types::{Nanos, Position};
+use quorate_control::catch_up::{CatchUpAnswer, RangeRequest, Source};
+use quorate_journal::Disk;
+use quorate_journal::segment::files::{LogFiles, gone_below};
 
 /// The burst allowed after a pause, in nanoseconds at the full rate. It is at least one chunk.
 const BURST_NS: u64 = 10 * Nanos::MILLISECOND;

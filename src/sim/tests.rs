@@ -1,7 +1,7 @@
 //! Tests of the simulator's determinism, and of remote observers.
 
 use super::*;
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 #[test]
 fn same_seed_produces_the_same_run() {
@@ -18,7 +18,7 @@ fn wiring_error_in_the_constants_is_found() {
     let mut plan = Plan::draw_short(0, Some(3));
     plan.only(&[]);
     assert!(run(&plan, false).violation.is_none());
-    plan.mutant = Some(crate::mutants::Mutant::OwnMemberFirst);
+    plan.mutant = Some(quorate_base::mutants::Mutant::OwnMemberFirst);
     let (_, violation) = run(&plan, false).violation.expect("the nodes refuse each other");
     assert_eq!(violation.checker, "liveness");
 }

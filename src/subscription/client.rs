@@ -9,11 +9,11 @@ use super::notice::{
 use super::position::StreamPosition;
 use super::server::HEARTBEAT_NS;
 use super::soup::{NOT_AUTHORIZED, PAYLOAD_BYTES_MAX, Packet};
-use crate::frame::lineage::Fingerprint;
-use crate::frame::output::StreamName;
-use crate::limits::FRAME_BYTES_MAX;
-use crate::text::escape;
-use crate::types::{Generation, Nanos, NodeId};
+use quorate_base::frame::lineage::Fingerprint;
+use quorate_base::frame::output::StreamName;
+use quorate_base::limits::FRAME_BYTES_MAX;
+use quorate_base::text::escape;
+use quorate_base::types::{Generation, Nanos, NodeId};
 
 /// A node that sends nothing for this long is abandoned.
 pub const SILENCE_NS: u64 = 3 * HEARTBEAT_NS;
@@ -407,7 +407,7 @@ impl Follower {
     }
 
     /// Abandons the current connection without blaming its node.
-    pub(crate) fn disconnect(&mut self, retry_at: Nanos) {
+    pub fn disconnect(&mut self, retry_at: Nanos) {
         self.phase = Phase::Disconnected { retry_at };
         (self.unread, self.offered, self.offer_is_stale) = (0..0, None, false);
         (self.message, self.offered_fingerprint) = (0..0, None);
@@ -453,19 +453,18 @@ impl Follower {
     }
 }
 
-#[cfg(feature = "io")]
 impl Follower {
-    pub(crate) fn ask_for_members(&mut self) {
+    pub fn ask_for_members(&mut self) {
         self.members = Some(String::new());
     }
 
     /// The output addresses that a node has sent since the last call.
-    pub(crate) fn take_members(&mut self) -> Option<String> {
+    pub fn take_members(&mut self) -> Option<String> {
         self.members.as_mut().filter(|list| !list.is_empty()).map(core::mem::take)
     }
 
     /// Replaces the nodes, of which there must be at least one. No connection may be open.
-    pub(crate) fn set_nodes(&mut self, nodes: &[NodeId]) {
+    pub fn set_nodes(&mut self, nodes: &[NodeId]) {
         if self.nodes.iter().map(|(node, _)| node).ne(nodes) {
             let next = self.nodes[self.current].0;
             self.nodes = nodes.iter().map(|&node| (node, None)).collect();
@@ -475,7 +474,8 @@ impl Follower {
     }
 
     /// The newest message at the first login to a current node.
-    pub(crate) fn last_at_login(&self) -> Option<u64> {
+    #[must_use]
+    pub fn last_at_login(&self) -> Option<u64> {
         self.last_at_login
     }
 }

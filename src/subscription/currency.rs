@@ -6,10 +6,9 @@
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::Acquire;
 
-use crate::control::controller::Controller;
-use crate::control::monitor::histories::Superseded;
-use crate::link::SharedWords;
-use crate::types::{Nanos, NodeId};
+use quorate_base::generations::Superseded;
+use quorate_base::link::SharedWords;
+use quorate_base::types::{Nanos, NodeId};
 
 /// An idle leader stretches its heartbeat interval by up to this factor.
 const IDLE_HEARTBEATS: u64 = 3;
@@ -22,7 +21,7 @@ const GRACE_NS: u64 = 1500 * Nanos::MILLISECOND;
 
 /// Why a node is not current.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Stale {
+pub enum Stale {
     #[error("the node was removed from the cluster")]
     Removed,
     #[error("the node's log has diverged from the cluster's")]
@@ -37,25 +36,6 @@ pub(crate) enum Stale {
     Behind,
 }
 
-impl Stale {
-    /// The cause that holds whatever the node's lag is, if there is one.
-    pub(crate) fn of(controller: &Controller) -> Option<Self> {
-        let histories = controller.histories();
-        if histories.has_diverged() {
-            return Some(Self::Diverged);
-        }
-        if let Some(why) = controller.superseded() {
-            return Some(Self::Superseded(why));
-        }
-        match histories.rival() {
-            _ if controller.is_removed() => Some(Self::Removed),
-            Some(rival) => Some(Self::SplitBrain(rival.node)),
-            None if !controller.view().quorum() => Some(Self::NoQuorum),
-            None => controller.catch_up().is_behind().then_some(Self::Behind),
-        }
-    }
-}
-
 /// A commit position, and when the leader stated it.
 #[derive(Clone, Copy, Debug)]
 struct Report {
@@ -66,7 +46,7 @@ struct Report {
 /// Measures in time how far the applied state trails the leader, so that the verdict does not
 /// depend on the load.
 #[derive(Debug)]
-pub(crate) struct Lag {
+pub struct Lag {
     max_ns: u64,
     /// The oldest sampled report that is not applied yet.
     target: Option<Report>,
@@ -75,7 +55,8 @@ pub(crate) struct Lag {
 }
 
 impl Lag {
-    pub(crate) fn new(heartbeat_ns: u64) -> Self {
+    #[must_use]
+    pub fn new(heartbeat_ns: u64) -> Self {
         Self {
             max_ns: LAG_MAX_NS + IDLE_HEARTBEATS * heartbeat_ns,
             target: None,
@@ -84,7 +65,7 @@ impl Lag {
     }
 
     /// A leader must apply its own log, and a follower what its leader has committed.
-    pub(crate) fn look(&mut self, leads: bool, quorum: bool, words: &SharedWords) {
+    pub fn look(&mut self, leads: bool, quorum: bool, words: &SharedWords) {
         let load = |word: &AtomicU64| word.load(Acquire);
         let (at, commit) = if leads {
             (&words.core_clock, &words.verified)
@@ -115,12 +96,14 @@ impl Lag {
         }
     }
 
-    pub(crate) fn ns(&self, now: Nanos) -> Option<u64> {
+    #[must_use]
+    pub fn ns(&self, now: Nanos) -> Option<u64> {
         self.current_as_of.map(|at| now.since(at))
     }
 
     /// The verdict on a node. `known` is a cause that holds whatever the lag is.
-    pub(crate) fn judge(&self, now: Nanos, known: Option<Stale>) -> Verdict {
+    #[must_use]
+    pub fn judge(&self, now: Nanos, known: Option<Stale>) -> Verdict {
         let lags = self.ns(now).is_none_or(|ns| ns > self.max_ns);
         Verdict { stale: known.or(lags.then_some(Stale::Behind)), at: now }
     }
@@ -128,8 +111,8 @@ impl Lag {
 
 /// Whether a node was current at some time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Verdict {
-    pub(crate) stale: Option<Stale>,
+pub struct Verdict {
+    pub stale: Option<Stale>,
     at: Nanos,
 }
 
@@ -142,7 +125,7 @@ impl Default for Verdict {
 /// What the output server may do. Stored messages are true on every node that has not diverged,
 /// but only a current node may imply that there are no newer ones.
 #[derive(Debug)]
-pub(crate) struct Currency {
+pub struct Currency {
     stale: Option<Stale>,
     last_current: Nanos,
 }
@@ -155,7 +138,7 @@ impl Default for Currency {
 
 impl Currency {
     /// Takes the newest verdict. It expires, in case the thread that judges hangs.
-    pub(crate) fn update(&mut self, verdict: Verdict, now: Nanos) {
+    pub fn update(&mut self, verdict: Verdict, now: Nanos) {
         let expired = now.since(verdict.at) > LAG_MAX_NS;
         self.stale = verdict.stale.or(expired.then_some(Stale::Behind));
         if self.stale.is_none() {
@@ -163,12 +146,14 @@ impl Currency {
         }
     }
 
-    pub(crate) fn stale(&self) -> Option<Stale> {
+    #[must_use]
+    pub fn stale(&self) -> Option<Stale> {
         self.stale
     }
 
     /// Whether the stored messages may be other than the cluster's.
-    pub(crate) fn has_diverged(&self) -> bool {
+    #[must_use]
+    pub fn has_diverged(&self) -> bool {
         matches!(self.stale, Some(Stale::Diverged | Stale::Superseded(_)))
     }
 

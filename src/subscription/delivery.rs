@@ -5,18 +5,18 @@
 use super::currency::{Currency, Stale};
 use super::notice::{Reason, Refusal};
 use super::server::{Connection, Phase};
-use crate::frame::lineage::Stamp;
-use crate::frame::output::StreamName;
-use crate::journal::output::{Cursor, OutputReader, ReadError};
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Generation, Nanos, Sequence};
+use quorate_base::frame::lineage::Stamp;
+use quorate_base::frame::output::StreamName;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Generation, Nanos, Sequence};
+use quorate_journal::output::{Cursor, OutputReader, ReadError};
 
 /// A subscriber's buffer holds at most this much and one more message. It is refilled only when
 /// the socket has taken all of it.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// Reads the committed log for one subscriber.
-pub(crate) trait LogFeed: Send {
+pub trait LogFeed: Send {
     /// The sequence number of the oldest entry.
     fn oldest(&self) -> u64;
     fn seek(&mut self, first: u64);
@@ -31,7 +31,7 @@ pub(crate) trait LogFeed: Send {
 }
 
 /// How far the server's copy of the identities trails the core's.
-pub(crate) trait Rights {
+pub trait Rights {
     /// The last change against which all subscribers were checked.
     fn checked(&self) -> Sequence;
     /// The last change that the core has applied. It rises before any later message is readable.
@@ -43,9 +43,9 @@ pub(super) enum Source {
     Log(Box<dyn LogFeed>),
 }
 
-pub(crate) struct Subscription<U> {
-    pub(crate) user: U,
-    pub(crate) stream: StreamName,
+pub struct Subscription<U> {
+    pub user: U,
+    pub stream: StreamName,
     /// Whether a log entry can end its right to read.
     pub(super) is_revocable: bool,
     /// The generation in the session's name.
@@ -57,7 +57,7 @@ pub(crate) struct Subscription<U> {
 }
 
 /// Checks a connection's deadlines. Sends its subscriber away if this node may serve it no further.
-pub(crate) fn tick<U>(
+pub fn tick<U>(
     connection: &mut Connection,
     subscription: Option<&Subscription<U>>,
     node: (&OutputReader, u64),
@@ -91,25 +91,24 @@ impl<U> Subscription<U> {
     }
 
     /// The number of messages that are not sent yet; unknown for the log.
-    #[cfg(feature = "io")]
-    pub(crate) fn unsent(&self, output: &OutputReader) -> Option<u64> {
+    pub fn unsent(&self, output: &OutputReader) -> Option<u64> {
         let Source::Stream(cursor) = &self.source else { return None };
         Some(output.next(self.stream).saturating_sub(cursor.next_number()))
     }
 
     /// Whether messages are held back until a change of the identities has been checked.
-    pub(crate) fn awaits_rights(&self, rights: &impl Rights) -> bool {
+    pub fn awaits_rights(&self, rights: &impl Rights) -> bool {
         self.is_revocable && is_unchecked(rights)
     }
 
-    pub(crate) fn can_fill(&self, connection: &Connection, node: (&OutputReader, u64)) -> bool {
+    pub fn can_fill(&self, connection: &Connection, node: (&OutputReader, u64)) -> bool {
         connection.phase() == Phase::Streaming
             && connection.pending().is_empty()
             && self.has_more(node)
     }
 
     /// Queues the next batch of messages, and returns their number.
-    pub(crate) fn fill(
+    pub fn fill(
         &mut self,
         connection: &mut Connection,
         (output, applied): (&mut OutputReader, u64),

@@ -6,9 +6,9 @@
 
 use super::notice::{Reason, Refusal};
 use super::soup::SESSION_BYTES;
-use crate::frame::lineage::{TAG_BASE, derived_tag};
-use crate::frame::output::StreamName;
-use crate::types::{Generation, NodeId};
+use quorate_base::frame::lineage::{TAG_BASE, derived_tag};
+use quorate_base::frame::output::StreamName;
+use quorate_base::types::{Generation, NodeId};
 
 /// The part of a session name that holds the stream's name. The rest is the generation's tag.
 pub(super) const NAME_BYTES: usize = SESSION_BYTES - 2;

@@ -9,14 +9,14 @@ use super::notice::Refusal;
 use super::resume::{Certainty, View};
 use super::server::{Connection, LAG_WAIT_NS, Request};
 use super::sessions::{UNNAMED, resumable_name};
-use crate::frame::lineage::Fingerprint;
-use crate::frame::output::{IdentityName, StreamName};
-use crate::journal::output::{Cursor, OutputReader, ReadError};
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Nanos, Sequence};
+use quorate_base::frame::lineage::Fingerprint;
+use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Nanos, Sequence};
+use quorate_journal::output::{Cursor, OutputReader, ReadError};
 
 /// The parts of a login that need keys or files.
-pub(crate) trait Host {
+pub trait Host {
     type User: Copy;
 
     /// Authenticates a request, and returns the stream and the claim that it names.
@@ -32,19 +32,19 @@ pub(crate) trait Host {
 }
 
 /// What a node knows when it answers logins.
-pub(crate) struct Logins<'a> {
-    pub(crate) output: &'a mut OutputReader,
-    pub(crate) currency: &'a Currency,
+pub struct Logins<'a> {
+    pub output: &'a mut OutputReader,
+    pub currency: &'a Currency,
     /// The last entry applied before the output was polled.
-    pub(crate) applied: u64,
+    pub applied: u64,
     /// The generation that the node follows.
-    pub(crate) generation: u64,
-    pub(crate) mutants: Mutants,
+    pub generation: u64,
+    pub mutants: Mutants,
 }
 
 impl Logins<'_> {
     /// Answers a connection in the phase `Requested`, unless it is to wait for a later call.
-    pub(crate) fn answer<H: Host>(
+    pub fn answer<H: Host>(
         &mut self,
         connection: &mut Connection,
         host: &H,
@@ -159,7 +159,7 @@ impl Logins<'_> {
 }
 
 /// What the node has of a stream other than the log.
-pub(crate) fn stream_view(
+pub fn stream_view(
     output: &mut OutputReader,
     stream: StreamName,
     applied: u64,

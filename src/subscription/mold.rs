@@ -5,7 +5,7 @@ use core::str::FromStr;
 
 use super::history::{Claim, History, session_name, split_session};
 use super::soup::SESSION_BYTES;
-use crate::types::{Generation, Nanos};
+use quorate_base::types::{Generation, Nanos};
 
 /// The size of a header, and of a request.
 pub const HEADER_BYTES: usize = 20;
@@ -114,7 +114,7 @@ pub fn answer(request: &[u8], history: &History) -> Option<Answer> {
 }
 
 /// As [`answer`]. `last_valid` returns the last number of the requested session, if it is known.
-pub(crate) fn answer_within(
+pub fn answer_within(
     request: &[u8],
     history: &History,
     last_valid: impl FnOnce(Claim) -> Option<u64>,

@@ -6,9 +6,9 @@ use core::fmt;
 use super::history::Claim;
 use super::position::from_hex;
 use super::soup::{NOT_AUTHORIZED, SESSION_NOT_AVAILABLE};
-use crate::frame::lineage::Fingerprint;
-use crate::frame::output::StreamName;
-use crate::types::Generation;
+use quorate_base::frame::lineage::Fingerprint;
+use quorate_base::frame::output::StreamName;
+use quorate_base::types::Generation;
 
 pub(super) const FINGERPRINT_NOTICE: &str = "fingerprint value=";
 /// A client sends this before its login. The server then sends it with the members' output addresses,

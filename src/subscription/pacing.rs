@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::mold::{HEADER_BYTES, Header, RequestFilter};
 use super::server::HEARTBEAT_NS;
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// Requests that may wait for the rate limit: in all, and from one receiver.
 const WAITING_MAX: usize = 256;
@@ -17,18 +17,19 @@ type Request = (SocketAddr, [u8; HEADER_BYTES]);
 
 /// Delays requests above the rate limit. Dropping one would cost its receiver a whole timeout.
 #[derive(Debug)]
-pub(crate) struct RequestQueue {
-    pub(crate) filter: RequestFilter,
+pub struct RequestQueue {
+    pub filter: RequestFilter,
     waiting: VecDeque<Request>,
 }
 
 impl RequestQueue {
-    pub(crate) fn new(filter: RequestFilter) -> Self {
+    #[must_use]
+    pub fn new(filter: RequestFilter) -> Self {
         Self { filter, waiting: VecDeque::new() }
     }
 
     /// Returns false if the datagram is ignored.
-    pub(crate) fn push(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
+    pub fn push(&mut self, from: SocketAddr, datagram: &[u8]) -> bool {
         let Ok(request) = datagram.try_into() else { return false };
         let own = || self.waiting.iter().filter(|(receiver, _)| *receiver == from);
         let queued = self.filter.is_listed(from.ip())
@@ -42,32 +43,34 @@ impl RequestQueue {
     }
 
     /// The oldest request, if the rate allows an answer now.
-    pub(crate) fn pop(&mut self, now: Nanos) -> Option<Request> {
+    pub fn pop(&mut self, now: Nanos) -> Option<Request> {
         let (from, _) = self.waiting.front()?;
         if self.filter.admit(from.ip(), now) { self.waiting.pop_front() } else { None }
     }
 
     /// When [`RequestQueue::pop`] will return a request.
-    pub(crate) fn deadline(&self) -> Option<Nanos> {
+    #[must_use]
+    pub fn deadline(&self) -> Option<Nanos> {
         self.waiting.front().map(|_| self.filter.admits_at())
     }
 }
 
 /// The end of a session, which is repeated like a heartbeat because any datagram may be lost.
 #[derive(Debug)]
-pub(crate) struct SessionEnd {
+pub struct SessionEnd {
     header: Header,
     left: u32,
     due: Nanos,
 }
 
 impl SessionEnd {
-    pub(crate) fn new(header: Header) -> Self {
+    #[must_use]
+    pub fn new(header: Header) -> Self {
         Self { header, left: END_REPEATS, due: Nanos(0) }
     }
 
     /// The datagram to send, if one is due.
-    pub(crate) fn poll(&mut self, now: Nanos) -> Option<Header> {
+    pub fn poll(&mut self, now: Nanos) -> Option<Header> {
         (self.left > 0 && now >= self.due).then(|| {
             (self.left, self.due) = (self.left - 1, now.plus(HEARTBEAT_NS));
             self.header
@@ -78,7 +81,7 @@ impl SessionEnd {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::subscription::mold::END_OF_SESSION;
+    use crate::mold::END_OF_SESSION;
 
     fn queue() -> RequestQueue {
         RequestQueue::new(RequestFilter::new(vec!["10.1.0.0/16".parse().unwrap()], 1000))

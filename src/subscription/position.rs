@@ -3,10 +3,10 @@
 use core::fmt;
 use core::str::FromStr;
 
-use crate::frame::crc::crc32c;
-use crate::frame::lineage::Fingerprint;
-use crate::frame::output::StreamName;
-use crate::types::Generation;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::lineage::Fingerprint;
+use quorate_base::frame::output::StreamName;
+use quorate_base::types::Generation;
 
 /// The place after one message of a stream, with a fingerprint of the history up to there.
 ///
@@ -14,10 +14,12 @@ use crate::types::Generation;
 /// `str::parse` reads it back, and detects text that was damaged or edited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StreamPosition {
-    pub(crate) stream: StreamName,
-    pub(crate) number: u64,
-    pub(crate) generation: Generation,
-    pub(crate) fingerprint: Fingerprint,
+    #[doc(hidden)]
+    pub stream: StreamName,
+    pub number: u64,
+    #[doc(hidden)]
+    pub generation: Generation,
+    pub fingerprint: Fingerprint,
 }
 
 /// Why a text is not a [`StreamPosition`].

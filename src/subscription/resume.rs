@@ -23,10 +23,10 @@ use super::history::{Claim, History, NOT_STARTED, NoStart, Start, tag_digits};
 use super::notice::{Reason, Refusal};
 use super::sessions;
 use super::soup::SESSION_BYTES;
-use crate::control::forced_recovery::precedence;
-use crate::frame::lineage::{Fingerprint, Lineage, Stamp, TERMS_KEPT, derived_tag};
-use crate::frame::output::StreamName;
-use crate::types::{Generation, Sequence};
+use quorate_base::frame::lineage::{Fingerprint, Lineage, Stamp, TERMS_KEPT, derived_tag};
+use quorate_base::frame::output::StreamName;
+use quorate_base::generations;
+use quorate_base::types::{Generation, Sequence};
 
 /// Finds the first stored message from a number on, and returns its number and stamp.
 pub(crate) type Stamps<'a> = &'a mut dyn FnMut(u64) -> io::Result<Option<(u64, Stamp)>>;
@@ -42,8 +42,8 @@ pub(crate) enum Certainty {
 
 /// What a node knows of one stream.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
-    pub(crate) history: History,
+pub struct View {
+    pub history: History,
     pub(crate) lineage: Arc<Lineage>,
     /// An entry that the lineage covers, and that is not before any message of `history`.
     pub(crate) applied: Sequence,
@@ -135,7 +135,7 @@ impl View {
         // A restore by 0.1.2 can keep the counter, but its terms then begin in the backup's generation.
         let may_be_restored = own.counter > 1 || terms.iter().any(|term| term.generation != own);
         claimed.outranks(own)
-            && (claimed.counter > own.counter || precedence::may_be_chosen_by(read.time, claimed))
+            && (claimed.counter > own.counter || generations::may_be_chosen_by(read.time, claimed))
             && own != NOT_STARTED
             && self.generation_of(Claim::Generation(claimed)).is_none()
             && !(may_be_restored && began_later)
@@ -214,7 +214,7 @@ impl View {
     }
 
     /// The generation of this history that a claim stands for.
-    pub(crate) fn generation_of(&self, claim: Claim) -> Option<Generation> {
+    pub fn generation_of(&self, claim: Claim) -> Option<Generation> {
         let History { generation: current, cuts, .. } = &self.history;
         let mut known = cuts.iter().map(|&(generation, _)| generation).chain([*current]);
         let start = |generation| self.lineage.start_of(generation);
@@ -233,7 +233,7 @@ impl View {
     }
 
     /// The last number that certainly has the same message here and wherever `generation` was read.
-    pub(crate) fn last_in(&self, generation: Generation, stamps: Stamps<'_>) -> io::Result<u64> {
+    pub fn last_in(&self, generation: Generation, stamps: Stamps<'_>) -> io::Result<u64> {
         let last = self.history.last_valid(Claim::Generation(generation)).unwrap_or(0);
         match self.lineage.end_of(generation) {
             Some(fork) if fork.shared < fork.last_entry => self.last_at(fork.shared, stamps),

@@ -5,11 +5,12 @@
 
 use super::notice::{Notice, SCHEMA_NOTICE};
 use super::soup::{PAYLOAD_BYTES_MAX, Packet};
-use crate::limits::SCHEMA_BYTES_MAX;
-use crate::text::escape;
+use quorate_base::limits::SCHEMA_BYTES_MAX;
+use quorate_base::text::escape;
 
 /// The bytes that a client sends.
-pub(crate) fn request(user: &[u8], password: &[u8]) -> Vec<u8> {
+#[must_use]
+pub fn request(user: &[u8], password: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::new();
     Packet::Debug(SCHEMA_NOTICE.as_bytes()).append(&mut bytes);
     Packet::Login { user, password, session: &[], next: 0 }.append(&mut bytes);
@@ -18,7 +19,7 @@ pub(crate) fn request(user: &[u8], password: &[u8]) -> Vec<u8> {
 
 /// Collects a node's answer.
 #[derive(Default)]
-pub(crate) struct SchemaReader {
+pub struct SchemaReader {
     input: Vec<u8>,
     json: Vec<u8>,
 }
@@ -26,7 +27,7 @@ pub(crate) struct SchemaReader {
 impl SchemaReader {
     /// Takes bytes from the node. Once they are complete, returns the schema's JSON, which is empty
     /// if the service has none.
-    pub(crate) fn receive(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub fn receive(&mut self, bytes: &[u8]) -> Result<Option<Vec<u8>>, String> {
         self.input.extend_from_slice(bytes);
         while let Some((packet, length)) =
             Packet::read(&self.input, PAYLOAD_BYTES_MAX).map_err(|error| error.to_string())?

@@ -6,8 +6,8 @@ use super::notice::{
     parse_fingerprint,
 };
 use super::soup::{PAYLOAD_BYTES_MAX, Packet, append_sequenced};
-use crate::frame::lineage::Fingerprint;
-use crate::types::Nanos;
+use quorate_base::frame::lineage::Fingerprint;
+use quorate_base::types::Nanos;
 
 /// The largest payload that a subscriber may send.
 pub const CLIENT_PAYLOAD_BYTES_MAX: usize = 256;
@@ -72,7 +72,6 @@ pub struct Connection {
     /// The members that the subscriber knows, if it has asked for them.
     members: Option<String>,
     /// The login asks for the schema instead of a stream.
-    #[cfg_attr(not(feature = "io"), allow(dead_code))]
     wants_schema: bool,
     request: Option<Request>,
     /// The login's session field, unless a notice has replaced it.
@@ -228,8 +227,7 @@ impl Connection {
     }
 
     /// Sends the members' output addresses to a subscriber that wants them and has other ones.
-    #[cfg(feature = "io")]
-    pub(crate) fn announce_members(&mut self, outputs: &str) {
+    pub fn announce_members(&mut self, outputs: &str) {
         if let Some(known) = &mut self.members
             && known != outputs
             && self.phase == Phase::Streaming
@@ -240,14 +238,13 @@ impl Connection {
     }
 
     /// The login request, if it asks for the schema.
-    #[cfg(feature = "io")]
-    pub(crate) fn schema_request(&self) -> Option<&Request> {
+    #[must_use]
+    pub fn schema_request(&self) -> Option<&Request> {
         self.request.as_ref().filter(|_| self.wants_schema)
     }
 
     /// Sends the schema's JSON, and closes the connection.
-    #[cfg(feature = "io")]
-    pub(crate) fn send_schema(&mut self, json: &[u8], now: Nanos) {
+    pub fn send_schema(&mut self, json: &[u8], now: Nanos) {
         for part in json.chunks(PAYLOAD_BYTES_MAX) {
             Packet::Unsequenced(part).append(&mut self.output);
         }
@@ -338,7 +335,6 @@ impl Connection {
 }
 
 /// Fingerprints, which only subscribers that have sent one receive.
-#[cfg_attr(not(feature = "io"), allow(dead_code))]
 impl Connection {
     /// The subscriber's fingerprint of the messages before its start.
     pub(crate) fn fingerprint(&self) -> Fingerprint {

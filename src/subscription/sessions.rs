@@ -10,13 +10,13 @@ use super::history::{
 use super::notice::Refusal;
 use super::server::{Connection, Request};
 use super::soup::SESSION_BYTES;
-use crate::frame::lineage::Lineage;
-use crate::frame::output::{IdentityName, StreamName};
-use crate::text::escape;
-use crate::types::Generation;
+use quorate_base::frame::lineage::Lineage;
+use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::text::escape;
+use quorate_base::types::Generation;
 
 /// What the node knows about a login and the other identities.
-pub(crate) trait Reader {
+pub trait Reader {
     /// The identity that has logged in; `None` for the holder of a key.
     fn identity(&self) -> Option<IdentityName>;
     fn may_read(&self, stream: StreamName) -> bool;
@@ -27,7 +27,7 @@ pub(crate) trait Reader {
 }
 
 /// The stream and the claim that a login names.
-pub(crate) fn requested(
+pub fn requested(
     connection: &Connection,
     request: &Request,
     reader: &impl Reader,
@@ -68,11 +68,8 @@ fn resolve(field: &[u8], reader: &impl Reader) -> Result<(StreamName, Claim), Re
 }
 
 /// The session name of a stream in one of the generations of `lineage`, or in an earlier one.
-pub(crate) fn name(
-    stream: StreamName,
-    generation: Generation,
-    lineage: &Lineage,
-) -> [u8; SESSION_BYTES] {
+#[must_use]
+pub fn name(stream: StreamName, generation: Generation, lineage: &Lineage) -> [u8; SESSION_BYTES] {
     let mut name = session_name(stream, generation);
     if let Some(fork) = lineage.start_of(generation) {
         name[NAME_BYTES..].copy_from_slice(&tag_digits(fork.tag));

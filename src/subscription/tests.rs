@@ -6,9 +6,9 @@ use super::mold::{self, Answer, Datagram, END_OF_SESSION, Header, Network, Reque
 use super::notice::{Notice, Reason, Refusal};
 use super::server::{Connection, Phase, Timeouts};
 use super::soup::{Malformed, PAYLOAD_BYTES_MAX, Packet};
-use crate::frame::output::StreamName;
-use crate::limits::GENERATIONS_KEPT;
-use crate::types::{Generation, Nanos, NodeId};
+use quorate_base::frame::output::StreamName;
+use quorate_base::limits::GENERATIONS_KEPT;
+use quorate_base::types::{Generation, Nanos, NodeId};
 
 const TRADES: StreamName = StreamName::public("trades");
 const OLD: Generation = Generation { counter: 0, random: 0 };

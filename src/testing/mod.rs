@@ -8,19 +8,15 @@
 //!
 //! Each takes a typed [`Machine`](crate::typed::Machine) or a raw [`Service`](crate::Service).
 
-mod entries;
-mod harness;
-mod instance;
-mod probe;
 #[cfg(feature = "io")]
 mod replay;
 #[cfg(feature = "sim")]
 mod simulation;
-mod step;
 
-pub use harness::{Harness, HarnessError};
+#[cfg(feature = "sim")]
+pub use quorate_machine::testing::Rng;
+pub use quorate_machine::testing::{Action, Entry, Harness, HarnessError, Rejected, Step};
 #[cfg(feature = "io")]
 pub use replay::{Replay, ReplayError, ReplayOptions};
 #[cfg(feature = "sim")]
-pub use simulation::{Cause, Failure, Rng, Simulation, Summary, Timers};
-pub use step::{Action, Entry, Rejected, Step};
+pub use simulation::{Cause, Failure, Simulation, Summary, Timers};

@@ -4,9 +4,6 @@ use core::fmt;
 use core::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
-use super::instance::Instance;
-use super::probe::{Probe, downcast};
-use super::step::{Entry, Step};
 use crate::frame::{Kind, Predecessor};
 use crate::io::disk::read_only::BesideDisk;
 use crate::io::log_reader::{LogReader, ReadOptions};
@@ -22,6 +19,9 @@ use crate::service::Service;
 use crate::session::StateLimits;
 use crate::text::escape;
 use crate::types::{Position, Sequence};
+use quorate_machine::testing::instance::Instance;
+use quorate_machine::testing::probe::{Probe, downcast};
+use quorate_machine::testing::step::{Entry, Step};
 
 type Fallible<T> = Result<T, Box<dyn core::error::Error>>;
 

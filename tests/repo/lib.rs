@@ -6,9 +6,10 @@
 
 mod error_texts;
 mod generated;
-mod layers;
+mod imports;
 mod manual;
 mod names;
+mod purity;
 mod runtime_layers;
 pub(crate) mod source;
 mod style;

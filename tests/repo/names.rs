@@ -2,12 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::layers::flatten;
-use super::runtime_layers::{imports_in, module_of};
-use super::source::{Source, sources};
+use super::imports::{flatten, imports_in, module_of};
+use super::source::{Source, files, sources};
 
 const FOLDERS: &[&str] = &[
-    "src/link",
+    "src/base/link",
     "src/replica",
     "src/control",
     "src/journal",
@@ -17,7 +16,8 @@ const FOLDERS: &[&str] = &[
     "src/runtime",
     "src/io",
     "src/client",
-    "src/session",
+    "src/host",
+    "src/machine/session",
 ];
 
 /// The modules whose `compat.rs` only has second paths to public modules.
@@ -47,16 +47,21 @@ const RETIRED: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn private_names_have_no_retired_word() {
+fn unreleased_names_have_no_retired_word() {
     let sources = sources(FOLDERS);
-    let found: Vec<_> =
-        sources.iter().filter(|source| !source.is_test()).flat_map(retired_words).collect();
+    let lists = files("tests/compat/api", "in").into_iter();
+    let lists: String = lists.map(|file| std::fs::read_to_string(file).unwrap()).collect();
+    let released = lists.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
+    let own = sources.iter().filter(|source| !source.is_test());
+    let found: Vec<_> = own.flat_map(|source| retired_words(source, &released)).collect();
     assert!(found.is_empty(), "retired words:\n{}", found.join("\n"));
 }
 
 #[test]
-fn retired_words_are_found_in_private_items_only() {
-    let found = |code| retired_words(&Source::of("src/x.rs", code));
+fn retired_words_are_found_in_unreleased_items_only() {
+    let released = ["Door", "rung"].into();
+    let found = |code| retired_words(&Source::of("src/x.rs", code), &released);
+    assert_eq!(found("pub struct Crew;").len(), 1);
     assert_eq!(
         found("pub(crate) struct OldDoor;"),
         ["src/x.rs:1: OldDoor: say \"validator or listener\""]
@@ -81,11 +86,11 @@ fn old_paths_are_not_imported() {
 #[test]
 fn old_modules_and_types_are_found() {
     let compat = Source::of("src/io/compat.rs", "pub use super::net::udp;");
-    let alias = Source::of("src/link.rs", "#[doc(hidden)]\npub use self::{Level as Rung};");
+    let alias = Source::of("src/base/link.rs", "#[doc(hidden)]\npub use self::{Level as Rung};");
     let old = [compat, alias].iter().flat_map(old_paths).collect();
     let found = |code| old_imports(&Source::of("src/io/x.rs", code), &old).len();
     assert_eq!(found("use super::udp::Udp;\nuse quorate::link::{Level, Rung};"), 2);
-    assert_eq!(found("use crate::io::net::udp;\nuse crate::link::Rungs;"), 0);
+    assert_eq!(found("use crate::net::udp;\nuse quorate_base::link::Rungs;"), 0);
 }
 
 /// The released paths that a file keeps for modules and types that have new ones.
@@ -108,7 +113,8 @@ fn old_imports(source: &Source, old: &BTreeSet<String>) -> Vec<String> {
     imports.map(|path| format!("{} imports {path}", source.path)).collect()
 }
 
-fn retired_words(source: &Source) -> Vec<String> {
+/// A public item may keep a name that is in `released`.
+fn retired_words(source: &Source, released: &BTreeSet<&str>) -> Vec<String> {
     let (mut found, mut in_struct) = (Vec::new(), false);
     for (index, line) in source.code_without_tests().lines().enumerate() {
         let line = line.trim();
@@ -118,7 +124,8 @@ fn retired_words(source: &Source) -> Vec<String> {
         };
         let items = words.windows(2).filter(declares).map(|pair| pair[1]);
         let field = line.split_once(": ").and_then(|(start, _)| start.rsplit(' ').next());
-        for name in items.chain(field.filter(|_| in_struct)).filter(|_| !line.starts_with("pub ")) {
+        let is_free = |name: &&str| !line.starts_with("pub ") || !released.contains(name);
+        for name in items.chain(field.filter(|_| in_struct)).filter(is_free) {
             let parts = parts(name);
             let retired = RETIRED.iter().filter(|(word, _)| parts.iter().any(|part| part == word));
             let place = format!("{}:{}", source.path, index + 1);

@@ -1,8 +1,8 @@
-//! The order of the folders in `src/runtime`, and the absence of import cycles among handlers.
+//! The order of the folders in `src/host` and `src/runtime`, and the absence of import cycles among handlers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::layers::flatten;
+use super::imports::{imports_in, module_of};
 use super::source::{Source, sources};
 
 /// The children of `runtime`, by layer. Each may import only its own layer and earlier ones.
@@ -39,44 +39,9 @@ const HANDLERS: &[&str] = &[
     "runtime::edge::leader",
 ];
 
-/// The module path of a file below `src`.
-pub(crate) fn module_of(source: &Source) -> Vec<&str> {
-    let parts = source.path.trim_end_matches(".rs").split('/').skip(1);
-    parts.filter(|part| *part != "mod").collect()
-}
-
 /// Every `crate::` and `super::` path that the file names outside its tests, as an absolute path.
 fn imports(source: &Source) -> Vec<String> {
     imports_in(source, &source.code_without_tests())
-}
-
-/// The same for `code`, which is all or part of the file's code. It may also name `quorate::`.
-pub(crate) fn imports_in(source: &Source, code: &str) -> Vec<String> {
-    let word = |c: char| c.is_alphanumeric() || c == '_' || c == ':';
-    let mut found = Vec::new();
-    for (at, _) in
-        ["crate::", "quorate::", "super::"].into_iter().flat_map(|it| code.match_indices(it))
-    {
-        if code[..at].ends_with(word) || code[..at].ends_with("(in ") {
-            continue;
-        }
-        let rest = &code[at..];
-        let end =
-            if code[..at].ends_with("use ") { rest.find(';') } else { rest.find(|c| !word(c)) };
-        for path in flatten("", &rest[..end.unwrap_or(rest.len())]) {
-            let mut absolute = module_of(source);
-            for part in path.split(" as ").next().unwrap().split("::") {
-                match part {
-                    "crate" | "quorate" => absolute.clear(),
-                    "super" => drop(absolute.pop()),
-                    "self" => {}
-                    _ => absolute.push(part),
-                }
-            }
-            found.push(absolute.join("::"));
-        }
-    }
-    found
 }
 
 fn upward_imports(source: &Source) -> Vec<String> {
@@ -120,7 +85,8 @@ fn cycles(sources: &[Source], folder: &str) -> Vec<String> {
 
 #[test]
 fn runtime_folders_import_only_lower_folders() {
-    let found: Vec<_> = sources(&["src/runtime"]).iter().flat_map(upward_imports).collect();
+    let found: Vec<_> =
+        sources(&["src/host", "src/runtime"]).iter().flat_map(upward_imports).collect();
     assert!(found.is_empty(), "imports against the order:\n{}", found.join("\n"));
 }
 
@@ -135,17 +101,17 @@ fn handlers_have_no_import_cycles() {
 
 #[test]
 fn upward_imports_and_cycles_are_found() {
-    let config = |text| upward_imports(&Source::of("src/runtime/config/keys.rs", text)).len();
-    assert_eq!(config("use super::value::Value;\nuse crate::runtime::names::Endpoint;"), 0);
-    assert_eq!(config("use crate::runtime::{names::Endpoint, node::Node};"), 1);
-    assert_eq!(config("fn f() -> super::super::node::Node {}"), 1);
-    assert_eq!(config("use crate::runtime::Engine;"), 1);
+    let admin = |text| upward_imports(&Source::of("src/runtime/admin/client.rs", text)).len();
+    assert_eq!(admin("use super::status::Status;\nuse quorate_host::names::Endpoint;"), 0);
+    assert_eq!(admin("use crate::{telemetry::counters, node::Node};"), 1);
+    assert_eq!(admin("fn f() -> super::super::node::Node {}"), 1);
+    assert_eq!(admin("use crate::Engine;"), 1);
 
     let handlers = |first, second| {
         let files = [Source::of("src/x/a.rs", first), Source::of("src/x/b.rs", second)];
         cycles(&files, "x").len()
     };
     assert_eq!(handlers("use super::b::B;", ""), 0);
-    assert_eq!(handlers("use super::b::B;", "use crate::x::a::A;"), 2);
+    assert_eq!(handlers("use super::b::B;", "use crate::a::A;"), 2);
     assert_eq!(handlers("use super::Thread;", ""), 1);
 }

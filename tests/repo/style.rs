@@ -79,18 +79,9 @@ fn every_dependency_has_its_reason() {
     let rows = rows.skip(1).take_while(|line| !line.starts_with("## "));
     let told: BTreeSet<_> =
         rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next()).collect();
-    let sections = ["dependencies", "dev-dependencies"].map(|name| manifest[name].as_table());
-    let targets = manifest["target"]
-        .as_table()
-        .unwrap()
-        .values()
-        .map(|target| target["dependencies"].as_table());
-    let real: BTreeSet<_> = sections
-        .into_iter()
-        .chain(targets)
-        .flatten()
-        .flat_map(|table| table.keys().map(String::as_str))
-        .collect();
+    let all = manifest["workspace"]["dependencies"].as_table().unwrap().keys();
+    let real: BTreeSet<_> =
+        all.map(String::as_str).filter(|name| !name.starts_with("quorate-")).collect();
     assert_eq!(told, real);
 }
 

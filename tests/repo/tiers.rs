@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::source::root;
+use super::source::{files, relative, root};
 
 /// Test programs with `test = false` that no `test-…` alias names.
 fn without_tier(manifest: &str, config: &str) -> Vec<String> {
@@ -26,6 +26,19 @@ fn every_slow_test_program_is_in_a_tier() {
     let read = |path| fs::read_to_string(root().join(path)).unwrap();
     let forgotten = without_tier(&read("Cargo.toml"), &read(".cargo/config.toml"));
     assert!(forgotten.is_empty(), "add {forgotten:?} to a test alias in .cargo/config.toml");
+}
+
+#[test]
+fn plain_cargo_test_covers_every_crate() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let manifest: toml::Table = manifest.parse().unwrap();
+    let tested = manifest["workspace"]["default-members"].as_array().unwrap();
+    let crates = files("src", "toml");
+    assert!(!crates.is_empty(), "the crates were found");
+    for file in crates {
+        let folder = relative(file.parent().unwrap());
+        assert!(tested.contains(&folder.as_str().into()), "add {folder} to default-members");
+    }
 }
 
 #[test]

@@ -166,7 +166,6 @@ fn identity_change(Change { name, id, action }: Change, who: &[u8]) -> Fields {
         Action::Revoke => ("identity-revoke", None),
         Action::Grant(owner) => ("identity-grant", Some(owner)),
         Action::Withdraw(owner) => ("identity-withdraw", Some(owner)),
-        _ => ("identity", None),
     };
     let mut fields = vec![
         ("key", json!(key)),

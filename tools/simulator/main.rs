@@ -1,11 +1,9 @@
 //! `quorate simulate` without the rest of the program, which takes twice as long to optimise.
 
-#[path = "../../src/cli/simulate.rs"]
-mod simulate;
-
 use std::process::ExitCode;
 
 use clap::Parser;
+use quorate::sim::command as simulate;
 
 #[derive(Parser)]
 enum Command {

@@ -2,17 +2,17 @@
 
 use std::io::{self, Write};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::net::peer::Peer;
-use quorate::journal::recovery::AcceptedLoss;
-use quorate::runtime::Host;
-use quorate::runtime::config::Settings;
-use quorate::runtime::node::recovery::accept_loss::{accept, plan};
-use quorate::runtime::terminal::with_stdout;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_host::config::Settings;
+use quorate_io::net::peer::Peer;
+use quorate_journal::recovery::AcceptedLoss;
+use quorate_runtime::Host;
+use quorate_runtime::node::recovery::accept_loss::{accept, plan};
+use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
 
 use super::recover::{Args, confirm};
-use crate::cli::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome};
 
 pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
     let directory = &settings.node.data_dir;

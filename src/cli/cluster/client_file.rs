@@ -1,15 +1,15 @@
 //! `quorate config client`: prints a client file with the cluster's current members.
 
-use quorate::runtime::ClientConfig;
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::config::Settings;
-use quorate::runtime::config::inherit::data_addresses;
-use quorate::runtime::node::recovery::stored_members::stored_members;
-use quorate::runtime::terminal::complain;
+use quorate_host::config::Settings;
+use quorate_host::config::inherit::data_addresses;
+use quorate_runtime::ClientConfig;
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::node::recovery::stored_members::stored_members;
+use quorate_runtime::terminal::complain;
 use serde_json::{Value, json};
 
-use crate::cli::admin::Admin;
-use crate::cli::failure::print_line;
+use crate::admin::Admin;
+use crate::failure::print_line;
 
 pub(super) fn print(settings: &Settings) -> u8 {
     let members = data_addresses(&newest_list(settings));

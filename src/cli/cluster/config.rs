@@ -5,18 +5,18 @@ use std::path::PathBuf;
 
 use serde_json::json;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::runtime::config::{
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate_host::config::{
     ConfigErrors, Rule, Settings, reference_json, reference_markdown, settings_json, settings_toml,
 };
-use quorate::runtime::read_keys;
-use quorate::runtime::subscription::capacity::Capacity;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::stream::auth::keys::Encryption;
+use quorate_host::subscription::capacity::Capacity;
+use quorate_runtime::read_keys;
+use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_stream::auth::keys::Encryption;
 
 use super::config_files::{self, Findings};
-use crate::cli::failure::Outcome;
-use crate::cli::flags::ConfigFlags;
+use crate::failure::Outcome;
+use crate::flags::ConfigFlags;
 
 /// Check or show a configuration, or describe all keys
 #[derive(clap::Subcommand)]

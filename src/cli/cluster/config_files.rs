@@ -5,12 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::SystemTime;
 
-use quorate::io::disk::archive::ArchiveFolder;
-use quorate::runtime::admin::operators::OperatorList;
-use quorate::runtime::config::Settings;
-use quorate::runtime::{Credentials, GuardKey, WebCertificate, check_drivers, read_keys};
-use quorate::stream::auth::keys::KeyKind;
-use quorate::text::escape;
+use quorate_base::text::escape;
+use quorate_host::config::Settings;
+use quorate_io::disk::archive::ArchiveFolder;
+use quorate_runtime::admin::operators::OperatorList;
+use quorate_runtime::{Credentials, GuardKey, WebCertificate, check_drivers, read_keys};
+use quorate_stream::auth::keys::KeyKind;
 
 use super::delta_control;
 

@@ -5,10 +5,10 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use quorate::runtime::config::Settings;
-use quorate::runtime::node::recovery::stored_members::stored_members;
-use quorate::runtime::terminal::complain;
-use quorate::text::{escape, read_to_string_lossy};
+use quorate_base::text::{escape, read_to_string_lossy};
+use quorate_host::config::Settings;
+use quorate_runtime::node::recovery::stored_members::stored_members;
+use quorate_runtime::terminal::complain;
 
 use super::delta_profile::{self, Profile};
 use super::member_file::{self, MemberFileError};

@@ -1,7 +1,7 @@
 //! Reads Delta Control's variables from `delta.profile`. The file is a shell script, but is never
 //! run: a variable that is set in a way that only a shell could evaluate is an error.
 
-use quorate::text::escape;
+use quorate_base::text::escape;
 
 use super::shell::{Command, commands};
 

@@ -2,16 +2,16 @@
 
 use std::io::{self, Write};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::net::peer::Peer;
-use quorate::runtime::config::Settings;
-use quorate::runtime::events::loss_json;
-use quorate::runtime::node::giving_up::{DiscardPlan, give_up, look};
-use quorate::runtime::terminal::with_stdout;
-use quorate::service::Service;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_host::config::Settings;
+use quorate_io::net::peer::Peer;
+use quorate_machine::service::Service;
+use quorate_runtime::events::loss_json;
+use quorate_runtime::node::giving_up::{DiscardPlan, give_up, look};
+use quorate_runtime::terminal::with_stdout;
 
 use super::recover::{Args, confirm};
-use crate::cli::failure::Outcome;
+use crate::failure::Outcome;
 
 pub(super) fn run<S: Service>(
     settings: &Settings,

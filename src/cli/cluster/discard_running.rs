@@ -3,17 +3,17 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::admin::recovery::SurplusState;
-use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::with_stdout;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_host::config::Settings;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::admin::recovery::SurplusState;
+use quorate_runtime::terminal::with_stdout;
 use serde_json::{Value, json};
 
 use super::recover::{Args, confirm};
-use crate::cli::admin::Admin;
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::Admin;
+use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a superseded node gets to find a leader and to compare its log.

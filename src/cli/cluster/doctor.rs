@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::runtime::config::units;
-use quorate::runtime::doctor::{DoctorOptions, examine};
-use quorate::runtime::terminal::with_stdout;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_host::config::units;
+use quorate_runtime::doctor::{DoctorOptions, examine};
+use quorate_runtime::terminal::with_stdout;
 
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
+use crate::failure::{Failure, Outcome};
+use crate::flags::ConfigFlags;
 
 /// Check this host and its connections to the other members
 ///
@@ -33,8 +33,8 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let settings = args.config.settings()?;
-    let options =
-        DoctorOptions { timeout: Duration::from_millis(args.timeout_ms), tuning: args.tuning };
+    let mut options = DoctorOptions::default();
+    (options.timeout, options.tuning) = (Duration::from_millis(args.timeout_ms), args.tuning);
     let report = examine(&settings, &options)
         .map_err(|error| Failure::failed(format!("cannot run the checks: {error}")))?;
     Ok(with_stdout(|out| {

@@ -4,19 +4,19 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::runtime::admin::client::decode;
-use quorate::runtime::admin::group::{GroupStatus, MemberRow, Observation};
-use quorate::runtime::admin::protocol::{Refusal, Request, Route};
-use quorate::runtime::members::{Member, Members};
-use quorate::runtime::status::{Role, Status};
-use quorate::runtime::terminal::{Screen, with_stdout};
-use quorate::text::escape;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::text::escape;
+use quorate_runtime::admin::client::decode;
+use quorate_runtime::admin::group::{GroupStatus, MemberRow, Observation};
+use quorate_runtime::admin::protocol::{Refusal, Request, Route};
+use quorate_runtime::members::{Member, Members};
+use quorate_runtime::status::{Role, Status};
+use quorate_runtime::terminal::{Screen, with_stdout};
 use serde_json::{Value, json};
 
 use super::status::Unanswered;
-use crate::cli::admin::{Admin, Target};
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::{Admin, Target};
+use crate::failure::{Failure, Outcome};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 const HEADINGS: [&str; 9] =
@@ -116,7 +116,7 @@ fn cells(row: &MemberRow) -> [String; 9] {
         Some(Role::Leader) => "leader",
         _ if !row.voter => "observer",
         Some(Role::Follower) => "follower",
-        Some(Role::None) => "none",
+        Some(_) => "none",
         None => "-",
     };
     let level = row.feature_level.map(|level| format!(" (level {level})")).unwrap_or_default();

@@ -2,16 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::runtime::AdminError;
-use quorate::runtime::config::units;
-use quorate::runtime::status::{Disk, Health, OutputHistory, VoterStatus};
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::text::{counted, escape};
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::text::{counted, escape};
+use quorate_host::config::units;
+use quorate_runtime::AdminError;
+use quorate_runtime::status::{Disk, Health, OutputHistory, VoterStatus};
+use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
-use crate::cli::admin::{NodeFlags, Target};
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::{NodeFlags, Target};
+use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long `--synced` waits for the node's trial write.
@@ -79,7 +79,8 @@ fn check(target: &Target, synced: bool) -> Result<(Health, OutputHistory), Failu
     }
     let status = match target.admin().status() {
         Err(error @ AdminError::Unreachable { .. }) => {
-            let silent = Health { problems: vec![error.to_string()], ..Health::default() };
+            let mut silent = Health::default();
+            silent.problems.push(error.to_string());
             return Ok((target.outage().unwrap_or(silent), OutputHistory::default()));
         }
         status => status?,

@@ -8,24 +8,24 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use quorate::error::EXIT_DONE;
-use quorate::frame::members::sites::SiteName;
-use quorate::io::random::random_u64;
-use quorate::limits::NODES_MAX;
-use quorate::runtime::config::{
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{GroupId, NodeId};
+use quorate_host::config::{
     Bootstrap, BootstrapMember, SERVICES, TransportKind, certificate_name, write_members,
 };
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{Authority, Endpoint, draw_key, draw_secret};
-use quorate::stream::auth::keys::{Encryption, KeyKind, Keyring};
-use quorate::types::{GroupId, NodeId};
+use quorate_io::random::random_u64;
+use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_runtime::{Authority, Endpoint, draw_key, draw_secret};
+use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
 
 use super::delta_control;
 use super::member_file::{self, ListedNode, MemberFileError};
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::{SetFlags, directory};
-use crate::cli::program::is_custom;
-use crate::cli::security::cert::DAYS;
+use crate::failure::{Failure, Outcome};
+use crate::flags::{SetFlags, directory};
+use crate::program::is_custom;
+use crate::security::cert::DAYS;
 
 /// Port pairs to try before giving up.
 const PORT_TRIES: usize = 200;

@@ -4,13 +4,13 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 
-use quorate::frame::members::sites::SiteName;
-use quorate::runtime::Endpoint;
-use quorate::runtime::config::{
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::text::{escape, read_to_string_lossy};
+use quorate_host::config::{
     ConfigErrors, MemberLine, MemberLineError, line_error, read_members_and_sites,
 };
-use quorate::runtime::terminal::complain;
-use quorate::text::{escape, read_to_string_lossy};
+use quorate_runtime::Endpoint;
+use quorate_runtime::terminal::complain;
 
 /// Largest member list, in bytes.
 const FILE_BYTES_MAX: usize = 1 << 20;

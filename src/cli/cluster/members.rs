@@ -7,23 +7,23 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::Subcommand;
-use quorate::error::EXIT_DONE;
-use quorate::frame::members::sites::SiteName;
-use quorate::limits::{SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
-use quorate::runtime::Endpoint;
-use quorate::runtime::admin::client::decode;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::{self, MemberAction, Request, Route};
-use quorate::runtime::config::inherit::underived_keys;
-use quorate::runtime::config::{ConfigBuilder, joining_file, priority, units};
-use quorate::runtime::members::{Member, Members};
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::text::escape;
-use quorate::types::NodeId;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::limits::{SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_host::config::inherit::underived_keys;
+use quorate_host::config::{ConfigBuilder, joining_file, priority, units};
+use quorate_runtime::Endpoint;
+use quorate_runtime::admin::client::decode;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::{self, MemberAction, Request, Route};
+use quorate_runtime::members::{Member, Members};
+use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::Value;
 
-use crate::cli::admin::{Admin, NodeFlags};
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::{Admin, NodeFlags};
+use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How long to wait for a new leader before the old one is removed or demoted.
@@ -89,7 +89,7 @@ enum Change {
         #[arg(long)]
         again: bool,
         /// Write a configuration file for the new node, based on this node's, into this directory
-        #[arg(long, value_name = "DIR", value_parser = crate::cli::flags::directory())]
+        #[arg(long, value_name = "DIR", value_parser = crate::flags::directory())]
         dir: Option<PathBuf>,
     },
     /// Make an observer a voter, once it has all committed entries

@@ -5,20 +5,20 @@ use std::sync::atomic::AtomicBool;
 
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
-use quorate::client::ClientConfig;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE};
-use quorate::io::memory::bus_error::exit_on_mapping_fault;
-use quorate::runtime::node::start::restart_loop::Launcher;
-use quorate::runtime::node::threads::placement::Placement;
-use quorate::runtime::terminal::complain;
-use quorate::runtime::{Ended, Host, Node, NodeOptions};
-use quorate::service::{Service, ServiceKind};
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
+use quorate_io::memory::bus_error::exit_on_mapping_fault;
+use quorate_machine::service::{Service, ServiceKind};
+use quorate_runtime::ClientConfig;
+use quorate_runtime::node::start::restart_loop::Launcher;
+use quorate_runtime::node::threads::placement::Placement;
+use quorate_runtime::terminal::complain;
+use quorate_runtime::{Ended, Host, Node, NodeOptions};
 
 use super::systemd::Notifier;
 use super::{delta_control, service_events};
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
-use crate::cli::program::Program;
+use crate::failure::{Failure, Outcome};
+use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// Run a node in the foreground
 ///
@@ -106,7 +106,7 @@ pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), Failure> {
 /// Makes this process exit when `parent` does.
 pub(crate) fn end_with(parent: Option<u32>) -> Result<(), Failure> {
     let Some(parent) = parent else { return Ok(()) };
-    quorate::io::process::die_with_parent(parent).map_err(|error| {
+    quorate_io::process::die_with_parent(parent).map_err(|error| {
         Failure::failed(format_args!("cannot watch parent process {parent}: {error}"))
     })
 }

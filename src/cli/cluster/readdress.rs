@@ -4,16 +4,16 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate::error::EXIT_DONE;
-use quorate::io::disk::ownership::Owner;
-use quorate::runtime::config::{ConfigBuilder, Origin, Settings};
-use quorate::runtime::node::readdress;
-use quorate::runtime::terminal::with_stdout;
-use quorate::text::counted;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::counted;
+use quorate_host::config::{ConfigBuilder, Origin, Settings};
+use quorate_io::disk::ownership::Owner;
+use quorate_runtime::node::readdress;
+use quorate_runtime::terminal::with_stdout;
 
 use super::member_file::{self, MemberFileError};
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
+use crate::failure::{Failure, Outcome};
+use crate::flags::ConfigFlags;
 
 /// Change the addresses of all members while the cluster is stopped
 ///
@@ -105,7 +105,7 @@ fn edit(config: &ConfigFlags, settings: &Settings, list: &Path) -> Result<Edit, 
 /// converted to UTF-8 with LF.
 fn editable_text(path: &Path) -> io::Result<String> {
     let bytes = fs::read(path)?;
-    let decoded = quorate::text::read_to_string(&bytes[..], bytes.len())?;
+    let decoded = quorate_base::text::read_to_string(&bytes[..], bytes.len())?;
     let same_lines = |raw: &String| raw.lines().count() == decoded.lines().count();
     Ok(String::from_utf8(bytes)
         .ok()

@@ -1,16 +1,16 @@
 //! `quorate recover --rebuild-state`: lets a node start again after its state has diverged.
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::disk::files::FileDisk;
-use quorate::io::net::peer::Peer;
-use quorate::runtime::config::Settings;
-use quorate::runtime::node::recovery::divergence;
-use quorate::runtime::node::recovery::rebuild::Base;
-use quorate::runtime::terminal::with_stdout;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_host::config::Settings;
+use quorate_io::disk::files::FileDisk;
+use quorate_io::net::peer::Peer;
+use quorate_runtime::node::recovery::divergence;
+use quorate_runtime::node::recovery::rebuild::Base;
+use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
 
 use super::recover::{Args, confirm};
-use crate::cli::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome};
 
 pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
     let directory = &settings.node.data_dir;

@@ -2,26 +2,26 @@
 
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::disk::files::DiskError;
-use quorate::io::net::peer::Peer;
-use quorate::limits::NODES_MAX;
-use quorate::runtime::NodeError;
-use quorate::runtime::admin::protocol::response::OfferedPlan;
-use quorate::runtime::admin::protocol::{Request, Route};
-use quorate::runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
-use quorate::runtime::config::{Settings, units};
-use quorate::runtime::node::survivor::{
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::text::escape;
+use quorate_host::config::{Settings, units};
+use quorate_io::disk::files::DiskError;
+use quorate_io::net::peer::Peer;
+use quorate_runtime::NodeError;
+use quorate_runtime::admin::protocol::response::OfferedPlan;
+use quorate_runtime::admin::protocol::{Request, Route};
+use quorate_runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
+use quorate_runtime::node::survivor::{
     ForcedRecoveryError, Survey, force_stopped, survey_assuming,
 };
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::text::escape;
+use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
 use super::{delta_control, discard, discard_running, recover_running};
-use crate::cli::admin::NodeFlags;
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::program::Program;
+use crate::admin::NodeFlags;
+use crate::failure::{Failure, Outcome};
+use crate::program::Program;
 
 /// Force a new cluster from this node after permanent quorum loss
 ///

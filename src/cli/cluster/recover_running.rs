@@ -3,16 +3,16 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::response::OfferedPlan;
-use quorate::runtime::admin::protocol::{Request, Route, codec};
-use quorate::runtime::admin::recovery::Progress;
-use quorate::runtime::terminal::complain;
-use quorate::text::escape;
+use quorate_base::text::escape;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::response::OfferedPlan;
+use quorate_runtime::admin::protocol::{Request, Route, codec};
+use quorate_runtime::admin::recovery::Progress;
+use quorate_runtime::terminal::complain;
 use serde_json::Value;
 
-use crate::cli::admin::Admin;
-use crate::cli::failure::Failure;
+use crate::admin::Admin;
+use crate::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const PLAN_TIMEOUT: Duration = Duration::from_secs(30);

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 
-use crate::client::ClientConfig;
-use crate::io::process::panic_shield::Shield;
-use crate::io::process::unread::unread_bytes;
-use crate::link::{EventReceiver, EventSender, ServiceEvent, outlet};
-use crate::runtime::terminal::complain;
-use crate::service::{MessageKind, Service};
-use crate::text::escape;
+use quorate_base::link::{EventReceiver, EventSender, ServiceEvent, outlet};
+use quorate_base::text::escape;
+use quorate_io::process::panic_shield::Shield;
+use quorate_io::process::unread::unread_bytes;
+use quorate_machine::service::{MessageKind, Service};
+use quorate_runtime::ClientConfig;
+use quorate_runtime::terminal::complain;
 
 const IDLE: Duration = Duration::from_secs(60);
 /// How often the reader's progress is checked while it has lines to read.

@@ -3,17 +3,17 @@
 use std::io::Write;
 use std::time::Duration;
 
-use quorate::error::EXIT_DONE;
-use quorate::frame::controls::GroupControl;
-use quorate::frame::versions::SERVICE_VERSION_NAME;
-use quorate::runtime::admin::protocol::{Request, Setting};
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::with_stdout;
-use quorate::text::escape;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::versions::SERVICE_VERSION_NAME;
+use quorate_base::text::escape;
+use quorate_host::config::units;
+use quorate_runtime::admin::protocol::{Request, Setting};
+use quorate_runtime::terminal::with_stdout;
 use serde_json::{Value, json};
 
-use crate::cli::admin::NodeFlags;
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::NodeFlags;
+use crate::failure::{Failure, Outcome};
 
 /// Show or change the cluster's dynamic settings
 ///

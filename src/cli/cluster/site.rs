@@ -4,23 +4,23 @@ use std::io::{self, Write};
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::frame::members::sites::SiteName;
-use quorate::limits::NODES_MAX;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::admin::protocol::response::OfferedPlan;
-use quorate::runtime::admin::recovery::{Plan, PlanRequest};
-use quorate::runtime::admin::sites::{Site, SiteList};
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::text::escape;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::text::escape;
+use quorate_host::config::units;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::admin::protocol::response::OfferedPlan;
+use quorate_runtime::admin::recovery::{Plan, PlanRequest};
+use quorate_runtime::admin::sites::{Site, SiteList};
+use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::{Value, json};
 
 use super::recover::ask_operator;
 use super::recover_running;
-use crate::cli::admin::{Admin, NodeFlags};
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::{Admin, NodeFlags};
+use crate::failure::{Failure, Outcome};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a node may take to notice what has happened at the other site.

@@ -2,18 +2,18 @@
 
 use std::time::Duration;
 
-use quorate::error::EXIT_DONE;
-use quorate::frame::entry_id::EntryId;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::codec::Reply;
-use quorate::runtime::admin::protocol::response::Resolving;
-use quorate::runtime::admin::protocol::{Refusal, Request, Route};
-use quorate::runtime::config::units;
-use quorate::runtime::node::{PauseError, pause_before};
-use quorate::runtime::terminal::with_stdout;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_host::config::units;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::codec::Reply;
+use quorate_runtime::admin::protocol::response::Resolving;
+use quorate_runtime::admin::protocol::{Refusal, Request, Route};
+use quorate_runtime::node::{PauseError, pause_before};
+use quorate_runtime::terminal::with_stdout;
 
-use crate::cli::admin::{Admin, NodeFlags};
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::{Admin, NodeFlags};
+use crate::failure::{Failure, Outcome};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 

@@ -4,21 +4,21 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
-use quorate::runtime::UpgradeState;
-use quorate::runtime::admin::channel::AdminChannel;
-use quorate::runtime::admin::client::decode;
-use quorate::runtime::admin::protocol::{Request, Route};
-use quorate::runtime::counters::{CountersError, show};
-use quorate::runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
-use quorate::runtime::terminal::with_stdout;
-use quorate::text::counted;
-use quorate::text::escape;
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate_base::text::counted;
+use quorate_base::text::escape;
+use quorate_runtime::UpgradeState;
+use quorate_runtime::admin::channel::AdminChannel;
+use quorate_runtime::admin::client::decode;
+use quorate_runtime::admin::protocol::{Request, Route};
+use quorate_runtime::counters::{CountersError, show};
+use quorate_runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
+use quorate_runtime::terminal::with_stdout;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use crate::cli::admin::{NodeFlags, Target};
-use crate::cli::failure::{Failure, Outcome};
+use crate::admin::{NodeFlags, Target};
+use crate::failure::{Failure, Outcome};
 
 /// The counters that the text output lists.
 const COUNTERS: [&str; 12] = [

@@ -4,16 +4,16 @@ use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use quorate::io::disk::files::LOCK_NAME;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::{Request, Route};
-use quorate::runtime::config::units;
-use quorate::runtime::status::{GroupEnd, GroupStop, Status};
-use quorate::runtime::terminal::complain;
+use quorate_host::config::units;
+use quorate_io::disk::files::LOCK_NAME;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::{Request, Route};
+use quorate_runtime::status::{GroupEnd, GroupStop, Status};
+use quorate_runtime::terminal::complain;
 use serde_json::{Value, json};
 
-use crate::cli::admin::{Admin, NodeFlags};
-use crate::cli::failure::{Failure, Outcome, print_line};
+use crate::admin::{Admin, NodeFlags};
+use crate::failure::{Failure, Outcome, print_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A program that embeds the node may keep the data directory locked after the node has stopped.
@@ -134,7 +134,7 @@ fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
 
 #[cfg(test)]
 mod tests {
-    use quorate::io::disk::files::FileDisk;
+    use quorate_io::disk::files::FileDisk;
 
     use super::*;
 

@@ -2,17 +2,17 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::config::units;
-use quorate::runtime::members::Members;
-use quorate::runtime::status::Role;
-use quorate::text::escape;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_host::config::units;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::members::Members;
+use quorate_runtime::status::Role;
 use serde_json::json;
 
-use crate::cli::admin::{Admin, NodeFlags};
-use crate::cli::failure::{Failure, Outcome, print_line};
+use crate::admin::{Admin, NodeFlags};
+use crate::failure::{Failure, Outcome, print_line};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 

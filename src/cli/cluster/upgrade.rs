@@ -3,16 +3,16 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use quorate::error::EXIT_DONE;
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::with_stdout;
-use quorate::runtime::{UpgradeState, UpgradeStatus};
-use quorate::text::escape;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_host::config::units;
+use quorate_runtime::terminal::with_stdout;
+use quorate_runtime::{UpgradeState, UpgradeStatus};
 use serde_json::json;
 
 use super::group_status::print_table;
-use crate::cli::admin::NodeFlags;
-use crate::cli::failure::Outcome;
+use crate::admin::NodeFlags;
+use crate::failure::Outcome;
 
 /// Show the releases in the cluster, or finalize an upgrade
 ///

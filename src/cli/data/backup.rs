@@ -6,31 +6,31 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::json;
 
-use quorate::io::LogReader;
-use quorate::io::disk::backup_folder::{BackupFolder, BackupFolderError};
-use quorate::io::disk::read_only::BesideDisk;
-use quorate::io::log_reader::{OpenError, ReadOptions, Tiers};
-use quorate::io::process::background;
-use quorate::journal::Disk;
-use quorate::journal::backup::{BackupError, Context, Flaw, Taken, Taking, take_with};
-use quorate::journal::output::OUTPUT_FOLDER;
-use quorate::journal::snapshot::SnapshotReader;
-use quorate::journal::state::divergence::DivergencePoint;
-use quorate::journal::state::service_name;
-use quorate::runtime::config::{Settings, units};
-use quorate::runtime::node::description;
-use quorate::runtime::state_limits;
-use quorate::runtime::status::Status;
-use quorate::runtime::terminal::complain;
-use quorate::service::Echo;
-use quorate::session::State;
-use quorate::text::counted;
-use quorate::types::{Generation, GroupId, Position, Timestamp};
+use quorate_base::text::counted;
+use quorate_base::types::{Generation, GroupId, Position, Timestamp};
+use quorate_host::config::{Settings, units};
+use quorate_io::LogReader;
+use quorate_io::disk::backup_folder::{BackupFolder, BackupFolderError};
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::log_reader::{OpenError, ReadOptions, Tiers};
+use quorate_io::process::background;
+use quorate_journal::Disk;
+use quorate_journal::backup::{BackupError, Context, Flaw, Taken, Taking, take_with};
+use quorate_journal::output::OUTPUT_FOLDER;
+use quorate_journal::snapshot::SnapshotReader;
+use quorate_journal::state::divergence::DivergencePoint;
+use quorate_journal::state::service_name;
+use quorate_machine::service::Echo;
+use quorate_machine::session::State;
+use quorate_runtime::node::description;
+use quorate_runtime::state_limits;
+use quorate_runtime::status::Status;
+use quorate_runtime::terminal::complain;
 
-use crate::cli::admin::Admin;
-use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::ConfigFlags;
-use crate::cli::program::Program;
+use crate::admin::Admin;
+use crate::failure::{Failure, Outcome, print_line};
+use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// The default copy rate, which leaves most of a disk's bandwidth to the log.
 const BYTES_PER_SECOND: u64 = 64 << 20;
@@ -86,7 +86,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     })?;
     let from = BesideDisk::new(&settings.node.data_dir);
     let mut limit = || committed(&settings).ok().map(|extent| extent.limit);
-    if quorate::runtime::node::has_diverged(&settings) {
+    if quorate_runtime::node::has_diverged(&settings) {
         complain(
             &"warning: this node's state has diverged (Q-1105 or Q-1106); its snapshots may be wrong",
         );

@@ -4,11 +4,13 @@ use std::sync::{Mutex, PoisonError};
 
 use serde::de::IgnoredAny;
 
-use quorate::service::describe::{Description, Value};
-use quorate::service::{MessageKind, Rejection, Service, ServiceKind, StreamName, TextForm};
-use quorate::text::escape;
-use quorate::typed::schema::Shape;
-use quorate::typed::{MACHINE_ERROR, Schema, UNKNOWN_MESSAGE};
+use quorate_base::text::escape;
+use quorate_machine::service::describe::{Description, Value};
+use quorate_machine::service::{
+    MessageKind, Rejection, Service, ServiceKind, StreamName, TextForm,
+};
+use quorate_machine::typed::schema::Shape;
+use quorate_machine::typed::{MACHINE_ERROR, Schema, UNKNOWN_MESSAGE};
 
 /// The text form of the program's service. Without one, a line is the message, byte for byte.
 #[derive(Clone, Copy)]

@@ -2,16 +2,17 @@
 
 use std::path::PathBuf;
 
-use quorate::client::{ClientConfig, ClientState, ConnectError};
-use quorate::limits::COMMAND_BYTES_MAX;
-use quorate::runtime::config::{ConfigBuilder, GroupSettings, Settings};
-use quorate::runtime::{ConnectOptions, UdpClient, UdpReader};
-use quorate::text::escape;
-use quorate::types::{Nanos, NodeId};
+use quorate_base::limits::COMMAND_BYTES_MAX;
+use quorate_base::text::escape;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_client::ClientState;
+use quorate_host::config::{ConfigBuilder, GroupSettings, Settings};
+use quorate_runtime::{ClientConfig, ConnectError};
+use quorate_runtime::{ConnectOptions, UdpClient, UdpReader};
 
-use crate::cli::failure::Failure;
-use crate::cli::flags::ConfigFlags;
-use crate::cli::security::credential::CredentialFlag;
+use crate::failure::Failure;
+use crate::flags::ConfigFlags;
+use crate::security::credential::CredentialFlag;
 
 /// The keys without a default. Nothing uses these values.
 const REQUIRED_KEYS: [(&str, &str); 6] = [
@@ -77,10 +78,9 @@ impl ClientFlags {
         let layers = ConfigBuilder::new().set("group.service", client.service.name());
         let layers = REQUIRED_KEYS.iter().fold(layers, |layers, (key, text)| layers.set(key, text));
         // The session learns the cluster's limit from the leader.
-        Ok(GroupSettings {
-            command_bytes_max: COMMAND_BYTES_MAX,
-            ..set.apply(layers).check()?.group.clone()
-        })
+        let mut group = set.apply(layers).check()?.group.clone();
+        group.command_bytes_max = COMMAND_BYTES_MAX;
+        Ok(group)
     }
 }
 

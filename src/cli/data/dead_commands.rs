@@ -3,10 +3,10 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use quorate::frame::Kind;
-use quorate::frame::payload::{CommandPrefix, SessionClose};
-use quorate::limits::SESSIONS_MAX;
-use quorate::log::Found;
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::{CommandPrefix, SessionClose};
+use quorate_base::limits::SESSIONS_MAX;
+use quorate_journal::segment::reader::Found;
 use zerocopy::FromBytes;
 
 /// Why a command had no effect.

@@ -4,16 +4,16 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::complain;
-use quorate::runtime::{AdminError, EventPage, EventReader};
-use quorate::text::escape;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_host::config::units;
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::terminal::complain;
+use quorate_runtime::{AdminError, EventPage, EventReader};
 
-use crate::cli::admin::{Admin, NodeFlags, Target};
-use crate::cli::failure::{Failure, Outcome, with_output};
-use crate::cli::follow::{StoredEvent, event_code, follow_events};
+use crate::admin::{Admin, NodeFlags, Target};
+use crate::failure::{Failure, Outcome, with_output};
+use crate::follow::{StoredEvent, event_code, follow_events};
 
 /// How often `--follow` checks the file for new events.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -10,16 +10,16 @@ use std::{mem, thread, vec};
 
 use serde_json::json;
 
-use quorate::error::EXIT_DONE;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::MessageKind;
-use quorate::service::built_in::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
-use quorate::text::{Lines, ReadError, editor_artifact, escape};
-use quorate::typed::Schema;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::{Lines, ReadError, editor_artifact, escape};
+use quorate_machine::service::MessageKind;
+use quorate_machine::service::built_in::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
+use quorate_machine::typed::Schema;
+use quorate_runtime::terminal::{complain, with_stdout};
 
 use super::codec::Codec;
 use super::json_input::{self, JsonInput};
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// Validation stops after this many invalid lines.
 const ERRORS_MAX: usize = 10;
@@ -41,7 +41,7 @@ pub(crate) struct InputFlags {
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Ignore the cluster's schema, and send bytes
-    #[arg(long, hide = crate::cli::program::is_custom())]
+    #[arg(long, hide = crate::program::is_custom())]
     pub(super) raw: bool,
 }
 

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 use std::mem;
 
-use quorate::typed::Schema;
-use quorate::typed::schema::Shape;
+use quorate_machine::typed::Schema;
+use quorate_machine::typed::schema::Shape;
 
 /// The longest line. Programs save a whole array on one line.
 pub(super) const LINE_BYTES_MAX: usize = 256 << 20;
@@ -210,7 +210,7 @@ mod tests {
     use serde::de::DeserializeOwned;
     use serde::{Deserialize, Serialize};
 
-    use quorate::typed::{Message, Types};
+    use quorate_machine::typed::{Message, Types};
 
     use super::*;
 

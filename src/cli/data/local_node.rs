@@ -3,11 +3,11 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use quorate::runtime::AdminError;
-use quorate::runtime::config::Settings;
-use quorate::runtime::status::VoterStatus;
+use quorate_host::config::Settings;
+use quorate_runtime::AdminError;
+use quorate_runtime::status::VoterStatus;
 
-use crate::cli::admin::Admin;
+use crate::admin::Admin;
 
 /// How long a node gets to end an election or its start.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
-use quorate::runtime::terminal::complain;
-use quorate::text::counted;
-use quorate::types::Position;
+use quorate_base::text::counted;
+use quorate_base::types::Position;
+use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
+use quorate_runtime::terminal::complain;
 
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// Fails if the log in `directory` is shorter than its other files record. Warns about entries
 /// after `limit`, the end of the committed log on disk, unless a running node is still writing them.

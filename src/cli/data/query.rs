@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use quorate::client::{Lag, ReadConsistency, ReadOutcome};
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::limits::LOCAL_QUESTION_BYTES_MAX;
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{Read, ReadError, UdpReader};
-use quorate::service::{MessageKind, Rejection};
-use quorate::types::{Nanos, NodeId, Sequence};
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate_base::limits::LOCAL_QUESTION_BYTES_MAX;
+use quorate_base::types::{Nanos, NodeId, Sequence};
+use quorate_client::{Lag, ReadConsistency, ReadOutcome};
+use quorate_host::config::units;
+use quorate_machine::service::{MessageKind, Rejection};
+use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_runtime::{Read, ReadError, UdpReader};
 
 use super::codec::Codec;
 use super::connection::ClientFlags;
 use super::input::{Format, Input, InputFlags, Next};
 use super::schema::{Learned, of_nodes};
 use super::send::{self, reply_json};
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::program::Program;
+use crate::failure::{Failure, Outcome};
+use crate::program::Program;
 
 /// Query one node's local state and print the answers
 ///

@@ -4,20 +4,24 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::client::ClientConfig;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::ServiceKind;
-use quorate::subscribe::{Message, Start, StreamName, StreamPosition, SubscribeError, Subscriber};
-use quorate::subscription::history::Claim;
-use quorate::subscription::notice::parse_generation;
-use quorate::types::NodeId;
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate_base::frame::output::StreamName;
+use quorate_base::types::NodeId;
+use quorate_host::config::units;
+use quorate_machine::service::ServiceKind;
+use quorate_runtime::ClientConfig;
+use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_runtime::{Message, Subscriber};
+use quorate_subscription::client::SubscribeError;
+use quorate_subscription::history::Claim;
+use quorate_subscription::history::Start;
+use quorate_subscription::notice::parse_generation;
+use quorate_subscription::position::StreamPosition;
 
 use super::codec::Codec;
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
-use crate::cli::program::Program;
+use crate::failure::{Failure, Outcome};
+use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// How often an idle subscription checks whether it has caught up.
 const IDLE: Duration = Duration::from_millis(50);

@@ -5,24 +5,24 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::io::disk::read_only::BesideDisk;
-use quorate::io::log_reader::{LogReader, ReadOptions, Tiers};
-use quorate::limits::REPLY_BYTES_MAX;
-use quorate::replica::{Place, ReplayLog};
-use quorate::runtime::node::check_service;
-use quorate::runtime::state_limits;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::service::{MessageKind, Rejection, Reply};
-use quorate::session::State;
-use quorate::text::escape;
-use quorate::types::{Position, Sequence};
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::limits::REPLY_BYTES_MAX;
+use quorate_base::text::escape;
+use quorate_base::types::{Position, Sequence};
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
+use quorate_machine::service::{MessageKind, Rejection, Reply};
+use quorate_machine::session::State;
+use quorate_replica::{Place, ReplayLog};
+use quorate_runtime::node::check_service;
+use quorate_runtime::state_limits;
+use quorate_runtime::terminal::{complain, with_stdout};
 
 use super::codec::Codec;
 use super::send::reply_json;
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
-use crate::cli::program::Program;
+use crate::failure::{Failure, Outcome};
+use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// Rebuild the service's state at any entry, and print its hash
 ///

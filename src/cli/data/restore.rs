@@ -5,24 +5,24 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use quorate::error::EXIT_FINDINGS;
-use quorate::frame::members::MemberRole;
-use quorate::io::disk::files::FileDisk;
-use quorate::io::disk::read_only::BesideDisk;
-use quorate::journal::backup::point::{Plan, PlanError};
-use quorate::journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
-use quorate::runtime::admin::members::Member;
-use quorate::runtime::config::Settings;
-use quorate::runtime::node::recovery::stored_members::stored_members;
-use quorate::runtime::terminal::complain;
-use quorate::types::GroupId;
+use quorate_base::error::EXIT_FINDINGS;
+use quorate_base::frame::members::MemberRole;
+use quorate_base::types::GroupId;
+use quorate_host::config::Settings;
+use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_journal::backup::point::{Plan, PlanError};
+use quorate_journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
+use quorate_runtime::admin::members::Member;
+use quorate_runtime::node::recovery::stored_members::stored_members;
+use quorate_runtime::terminal::complain;
 
 use super::backup::{PaceFlags, streams_at};
 use super::restore_point::{self, PointFlags};
-use crate::cli::cluster::recover::ask_operator;
-use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::ConfigFlags;
-use crate::cli::program::Program;
+use crate::cluster::recover::ask_operator;
+use crate::failure::{Failure, Outcome, print_line};
+use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// Restore a backup into a node's empty data directory
 ///

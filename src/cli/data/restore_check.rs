@@ -1,22 +1,22 @@
 //! Checks, before a restore, that this program and configuration would replay a backup unchanged.
 
-use quorate::frame::versions::VersionRange;
-use quorate::io::disk::read_only::BesideDisk;
-use quorate::journal::backup::{Manifest, read_manifest};
-use quorate::journal::snapshot::SnapshotError;
-use quorate::journal::state::description::Description;
-use quorate::journal::state::service_name;
-use quorate::replica::ReplayLog;
-use quorate::runtime::config::Settings;
-use quorate::runtime::node::description;
-use quorate::runtime::state_limits;
-use quorate::runtime::terminal::complain;
-use quorate::service::image::ImageError;
-use quorate::service::{Service, ServiceKind};
-use quorate::session::State;
-use quorate::text::escape::quoted;
+use quorate_base::frame::versions::VersionRange;
+use quorate_base::text::escape::quoted;
+use quorate_host::config::Settings;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_journal::backup::{Manifest, read_manifest};
+use quorate_journal::snapshot::SnapshotError;
+use quorate_journal::state::description::Description;
+use quorate_journal::state::service_name;
+use quorate_machine::service::image::ImageError;
+use quorate_machine::service::{Service, ServiceKind};
+use quorate_machine::session::State;
+use quorate_replica::ReplayLog;
+use quorate_runtime::node::description;
+use quorate_runtime::state_limits;
+use quorate_runtime::terminal::complain;
 
-use crate::cli::program;
+use crate::program;
 
 /// Returns the difference as an error. Damage is left for the restore to report. `version` is the
 /// service version of a log that is restored to another entry than the backup's last.

@@ -5,14 +5,14 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use quorate::io::disk::read_only::BesideDisk;
-use quorate::journal::backup::Flaw;
-use quorate::journal::backup::point::{Entry, Gap, Plan, Source, Target};
-use quorate::runtime::terminal::complain;
-use quorate::text::{counted, escape};
-use quorate::types::{Sequence, Timestamp};
+use quorate_base::text::{counted, escape};
+use quorate_base::types::{Sequence, Timestamp};
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_journal::backup::Flaw;
+use quorate_journal::backup::point::{Entry, Gap, Plan, Source, Target};
+use quorate_runtime::terminal::complain;
 
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// The most files that warnings name.
 const FLAWS_SHOWN: usize = 20;

@@ -1,16 +1,16 @@
 //! `quorate schema`, and how `send`, `query` and `subscribe` learn or check the cluster's schema.
 
-use quorate::client::{Outcome as Answered, ReadConsistency, ReadOutcome, Refusal};
-use quorate::runtime::terminal::complain;
-use quorate::runtime::{ReadError, UdpClient, UdpReader};
-use quorate::service::Rejection;
-use quorate::text::escape;
-use quorate::typed::Schema;
-use quorate::types::{Nanos, NodeId};
+use quorate_base::text::escape;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_client::{Outcome as Answered, ReadConsistency, ReadOutcome, Refusal};
+use quorate_machine::service::Rejection;
+use quorate_machine::typed::Schema;
+use quorate_runtime::terminal::complain;
+use quorate_runtime::{ReadError, UdpClient, UdpReader};
 
 use super::codec::Codec;
 use super::connection::{ClientFlags, Connection};
-use crate::cli::failure::{Failure, Outcome, print_line};
+use crate::failure::{Failure, Outcome, print_line};
 
 const TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
 

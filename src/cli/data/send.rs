@@ -10,25 +10,27 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use zerocopy::IntoBytes;
 
-use quorate::client::{Answer, Outcome, Refusal, Request};
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate::runtime::UdpClient;
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::complain;
-use quorate::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS};
-use quorate::service::built_in::book::{Query, report};
-use quorate::service::describe::Description;
-use quorate::service::{MessageKind, Rejection};
-use quorate::text::escape;
-use quorate::types::Nanos;
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate_base::text::escape;
+use quorate_base::types::Nanos;
+use quorate_client::{Answer, Outcome, Refusal, Request};
+use quorate_host::config::units;
+use quorate_machine::service::built_in::book::command::{
+    KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS,
+};
+use quorate_machine::service::built_in::book::{Query, report};
+use quorate_machine::service::describe::Description;
+use quorate_machine::service::{MessageKind, Rejection};
+use quorate_runtime::UdpClient;
+use quorate_runtime::terminal::complain;
 
 use super::connection::{ClientFlags, Connection};
 use super::input::{Format, Input, InputFlags, Next, Requests};
 use super::output::Output;
 use super::session_file::SavedSession;
-use crate::cli::cluster::node::stop_on_signals;
-use crate::cli::failure::Failure;
-use crate::cli::program::Program;
+use crate::cluster::node::stop_on_signals;
+use crate::failure::Failure;
+use crate::program::Program;
 
 /// How often an idle client is polled while it waits for input.
 const IDLE_POLL: Duration = Duration::from_millis(10);

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
-use quorate::client::SessionTicket;
-use quorate::io::disk::ownership::create_replacement;
-use quorate::text::read_to_string;
+use quorate_base::text::read_to_string;
+use quorate_client::SessionTicket;
+use quorate_io::disk::ownership::create_replacement;
 
 /// Largest file, in bytes. A client holds at most 4 MiB of unanswered commands.
 const FILE_BYTES_MAX: usize = 16 << 20;

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use quorate::runtime::config::units;
+use quorate_host::config::units;
 use serde_json::json;
 
-use crate::cli::admin::NodeFlags;
-use crate::cli::failure::{Outcome, print_line};
+use crate::admin::NodeFlags;
+use crate::failure::{Outcome, print_line};
 
 /// Take a snapshot of a running node's state
 ///

@@ -7,21 +7,23 @@ use std::{mem, thread};
 
 use serde_json::json;
 
-use quorate::client::ClientConfig;
-use quorate::io::clock::SystemClock;
-use quorate::runtime::client::background::nanoseconds;
-use quorate::runtime::client::schema;
-use quorate::runtime::terminal::complain;
-use quorate::service::describe::Description;
-use quorate::subscribe::{Message, Start, StreamName};
-use quorate::typed::Schema;
+use quorate_base::frame::output::StreamName;
+use quorate_host::client::background::nanoseconds;
+use quorate_host::client::schema;
+use quorate_io::clock::SystemClock;
+use quorate_machine::service::describe::Description;
+use quorate_machine::typed::Schema;
+use quorate_runtime::ClientConfig;
+use quorate_runtime::Message;
+use quorate_runtime::terminal::complain;
+use quorate_subscription::history::Start;
 
 use super::codec::{Codec, with_value};
 use super::remote::{Extent, RemoteFlags};
 use super::tail;
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::flags::ConfigFlags;
-use crate::cli::program::Program;
+use crate::failure::{Failure, Outcome};
+use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// The pause between attempts to get the schema.
 const ASK_AGAIN: Duration = Duration::from_secs(5);

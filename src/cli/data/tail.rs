@@ -5,28 +5,30 @@ use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use quorate::client::ClientConfig;
-use quorate::error::EXIT_DONE;
-use quorate::frame::payload::CommandPrefix;
-use quorate::frame::{FrameHeader, Kind};
-use quorate::io::log_reader::{LogReader, ReadOptions};
-use quorate::log::Found;
-use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::complain;
-use quorate::service::MessageKind;
-use quorate::subscribe::{Start, StreamName, StreamPosition};
-use quorate::text::escape;
-use quorate::types::{Position, Sequence};
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::output::StreamName;
+use quorate_base::frame::payload::CommandPrefix;
+use quorate_base::frame::{FrameHeader, Kind};
+use quorate_base::text::escape;
+use quorate_base::types::{Position, Sequence};
+use quorate_host::config::Settings;
+use quorate_io::log_reader::{LogReader, ReadOptions};
+use quorate_journal::segment::reader::Found;
+use quorate_machine::service::MessageKind;
+use quorate_runtime::ClientConfig;
+use quorate_runtime::terminal::complain;
+use quorate_subscription::history::Start;
+use quorate_subscription::position::StreamPosition;
 use zerocopy::FromBytes;
 
 use super::codec::Codec;
 use super::dead_commands::DeadCommands;
 use super::local_node::{Stale, staleness};
 use super::remote::{Extent, RemoteFlags};
-use crate::cli::failure::{Failure, Outcome, with_output};
-use crate::cli::flags::ConfigFlags;
-use crate::cli::follow::LogFollower;
-use crate::cli::program::Program;
+use crate::failure::{Failure, Outcome, with_output};
+use crate::flags::ConfigFlags;
+use crate::follow::LogFollower;
+use crate::program::Program;
 
 /// How often an idle log is checked for new entries.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

@@ -6,21 +6,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use quorate::client::ClientState;
-use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::operator_file::OperatorFile;
-use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::with_stdout;
-use quorate::runtime::{ConnectOptions, UdpClient};
-use quorate::types::Nanos;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::types::Nanos;
+use quorate_client::ClientState;
+use quorate_host::config::Settings;
+use quorate_runtime::admin::operator_file::OperatorFile;
+use quorate_runtime::terminal::with_stdout;
+use quorate_runtime::{ConnectOptions, UdpClient};
 use serde_json::json;
 
 use super::group::{ASK_INTERVAL, Group, PATIENCE, this_program};
 use super::kill::leader;
 use super::load::Source;
 use super::{Args, check};
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::launcher::{self, Process};
+use crate::failure::{Failure, Outcome};
+use crate::launcher::{self, Process};
 
 const LOCATION: &str = "london";
 /// How long a node that has exited stays down.

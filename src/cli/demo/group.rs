@@ -10,17 +10,17 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
-use quorate::limits::SEGMENT_BYTES_DEFAULT;
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::config::{ConfigBuilder, Settings};
-use quorate::text::escape;
+use quorate_base::limits::SEGMENT_BYTES_DEFAULT;
+use quorate_base::text::escape;
+use quorate_host::config::{ConfigBuilder, Settings};
+use quorate_io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
+use quorate_runtime::admin::protocol::Request;
 
 use super::{Args, check};
-use crate::cli::cluster::init::free_doors;
-use crate::cli::cluster::status::request;
-use crate::cli::failure::Failure;
-use crate::cli::launcher::{self, Process};
+use crate::cluster::init::free_doors;
+use crate::cluster::status::request;
+use crate::failure::Failure;
+use crate::launcher::{self, Process};
 
 /// How long nodes may take to start, to settle, and to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use quorate::stream::prng::Prng;
+use quorate_base::prng::Prng;
 
 use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::load::{Load, Source};
 use super::{Args, check};
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// Minimum pause between kills. A random time up to as long is added, so that kills hit every phase of the heartbeat.
 const PAUSE: Duration = Duration::from_millis(200);

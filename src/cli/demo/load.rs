@@ -10,25 +10,25 @@ use std::time::Duration;
 
 use hdrhistogram::Histogram;
 
-use quorate::client::{Answer, ClientState, Outcome, Refusal, Request};
-use quorate::error::EXIT_USAGE;
-use quorate::io::clock::SystemClock;
-use quorate::limits::{COMMAND_BYTES_MAX, PIPELINE_MAX};
-use quorate::runtime::config::Settings;
-use quorate::runtime::{ConnectOptions, UdpClient};
-use quorate::service::ServiceKind;
-use quorate::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
-use quorate::service::built_in::book::report::stale_dropped;
-use quorate::service::built_in::generator::Generator;
-use quorate::stream::prng::Prng;
-use quorate::types::{ClientSequence, Nanos, SessionId};
+use quorate_base::error::EXIT_USAGE;
+use quorate_base::limits::{COMMAND_BYTES_MAX, PIPELINE_MAX};
+use quorate_base::prng::Prng;
+use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_client::{Answer, ClientState, Outcome, Refusal, Request};
+use quorate_host::config::Settings;
+use quorate_io::clock::SystemClock;
+use quorate_machine::service::ServiceKind;
+use quorate_machine::service::built_in::book::command::{KIND_LOBSTER_DROP_STALE, Lobster};
+use quorate_machine::service::built_in::book::report::stale_dropped;
+use quorate_machine::service::built_in::generator::Generator;
+use quorate_runtime::{ConnectOptions, UdpClient};
 
 use super::acknowledged::Acknowledged;
 use super::kill::Progress;
 use super::{Args, check, stopped};
-use crate::cli::data::codec::Codec;
-use crate::cli::data::input::{Format, Input, Next, Requests};
-use crate::cli::failure::Failure;
+use crate::data::codec::Codec;
+use crate::data::input::{Format, Input, Next, Requests};
+use crate::failure::Failure;
 
 /// Commands in flight at a fixed rate or while leaders are killed.
 const OUTSTANDING_MAX: usize = 64;

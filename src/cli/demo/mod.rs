@@ -16,19 +16,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::with_stdout;
-use quorate::service::ServiceKind;
-use quorate::text::counted;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::text::counted;
+use quorate_host::config::units;
+use quorate_machine::service::ServiceKind;
+use quorate_runtime::terminal::with_stdout;
 
 use self::group::Group;
 use self::load::Source;
 use self::report::Report;
-use crate::cli::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome};
 
 /// Whether the compiler has optimised this program. Otherwise its timings mean nothing.
-const IS_OPTIMISED: bool = !matches!(env!("QUORATE_OPT_LEVEL").as_bytes(), b"0");
+const IS_OPTIMISED: bool = !cfg!(debug_assertions);
 /// The default of `--commands`. A shorter run would end before the cluster reaches its full rate.
 const COMMANDS: u64 = if IS_OPTIMISED { 1_000_000 } else { 100_000 };
 /// The default of `--rate` with `--kill-leader`. At a fixed rate, an outage is measured from when a command was due.
@@ -130,7 +130,7 @@ impl Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let seed = args.seed.unwrap_or_else(|| quorate::io::random::random_u64() >> 16);
+    let seed = args.seed.unwrap_or_else(|| quorate_io::random::random_u64() >> 16);
     // Before the signal handlers, so that Ctrl-C also ends the validation of a long file.
     let source = Source::open(args, seed)?;
     let stop = Arc::new(AtomicBool::new(false));

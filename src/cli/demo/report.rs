@@ -7,7 +7,7 @@ use hdrhistogram::Histogram;
 use serde::Serialize;
 use serde_json::Value;
 
-use quorate::text::counted;
+use quorate_base::text::counted;
 
 use super::load::Load;
 use super::verify::Verified;

@@ -2,18 +2,18 @@
 
 use zerocopy::FromBytes;
 
-use quorate::frame::Kind;
-use quorate::frame::payload::CommandPrefix;
-use quorate::io::log_reader::{LogReader, ReadOptions};
-use quorate::runtime::config::Settings;
-use quorate::runtime::state_limits;
-use quorate::service::BuiltIn;
-use quorate::session::{Outcome, State};
-use quorate::types::{ClientSequence, Sequence, SessionId};
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::CommandPrefix;
+use quorate_base::types::{ClientSequence, Sequence, SessionId};
+use quorate_host::config::Settings;
+use quorate_io::log_reader::{LogReader, ReadOptions};
+use quorate_machine::service::BuiltIn;
+use quorate_machine::session::{Outcome, State};
+use quorate_runtime::state_limits;
 
 use super::group::Group;
 use super::load::Load;
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 /// The result for all logs.
 pub(super) struct Verified {

@@ -6,14 +6,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use quorate::error::EXIT_DONE;
-use quorate::frame::locations::{RecordId, is_id};
-use quorate::runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_nodes};
-use quorate::text::escape;
-use quorate::types::NodeId;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::locations::{RecordId, is_id};
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_nodes};
 
-use crate::cli::cluster::node::{OWN_PROGRAM, end_with, stop_on_signals};
-use crate::cli::failure::{Failure, Outcome};
+use crate::cluster::node::{OWN_PROGRAM, end_with, stop_on_signals};
+use crate::failure::{Failure, Outcome};
 
 /// Run the edge agent of a location
 ///

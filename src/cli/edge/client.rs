@@ -5,19 +5,17 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::edge::Claim;
-use quorate::error::EXIT_DONE;
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{
-    ClientEnd, ClientOptions, Endpoint, LocationClient, make_client_with_nodes,
-};
-use quorate::text::escape;
-use quorate::types::NodeId;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_edge::Claim;
+use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_runtime::{ClientEnd, ClientOptions, Endpoint, LocationClient, make_client_with_nodes};
 
 use super::agent::{node, parse_id};
 use super::location::{ModuleFields, set_of};
 use super::requests::{Timeout, exit_code};
-use crate::cli::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome};
 
 /// Seconds of a day.
 const DAY_S: u64 = 24 * 3600;

@@ -7,23 +7,23 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use jiff::Timestamp;
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::runtime::config::units;
-use quorate::runtime::location_views::{
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::text::{escape, read_to_string};
+use quorate_host::config::units;
+use quorate_runtime::location_views::{
     Clients, EdgeStatus, Incidents, Window, parse_module_settings, view,
 };
-use quorate::runtime::terminal::complain;
-use quorate::runtime::{
+use quorate_runtime::terminal::complain;
+use quorate_runtime::{
     LocationCaller, LocationError, charge_text, location_order, write_incidents, write_locations,
 };
-use quorate::text::{escape, read_to_string};
 use serde_json::{Map, Value, json};
 
 use super::openings::{openings, write_openings};
 use super::requests::{self, ModuleCommand, print_modules};
-use crate::cli::admin::NodeFlags;
-use crate::cli::cluster::status::Unanswered;
-use crate::cli::failure::{Failure, Outcome, with_output};
+use crate::admin::NodeFlags;
+use crate::cluster::status::Unanswered;
+use crate::failure::{Failure, Outcome, with_output};
 
 /// The longest settings file, with its indentation, bytes.
 const SETTINGS_FILE_BYTES_MAX: usize = 64 * 1024;

@@ -5,8 +5,8 @@ use std::io::{self, Write};
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use quorate::edge::Window;
-use quorate::runtime::location_views;
+use quorate_edge::Window;
+use quorate_runtime::location_views;
 use serde::Serialize;
 
 const COUNT: usize = 5;

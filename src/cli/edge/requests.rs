@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Subcommand;
-use quorate::edge::Act;
-use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
-use quorate::runtime::config::units;
-use quorate::runtime::location_views::{Module, ModuleReport, ModuleStatus, Stored, view};
-use quorate::runtime::terminal::{complain, with_stdout};
-use quorate::runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
-use quorate::text::escape;
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
+use quorate_base::text::escape;
+use quorate_edge::Act;
+use quorate_host::config::units;
+use quorate_runtime::location_views::{Module, ModuleReport, ModuleStatus, Stored, view};
+use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
 use serde_json::{Map, Value, json};
 
-use crate::cli::cluster::node::stop_on_signals;
+use crate::cluster::node::stop_on_signals;
 
 /// How often a module is asked what it has written.
 const LISTEN_INTERVAL: Duration = Duration::from_millis(200);

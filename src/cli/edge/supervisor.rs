@@ -1,10 +1,10 @@
 //! `quorate crew`: the module supervisor, which a node or an edge starts by itself.
 
-use crate::cli::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome};
 use std::path::PathBuf;
 
-use quorate::error::EXIT_DONE;
-use quorate::runtime::{SupervisorOptions, run_crew};
+use quorate_base::error::EXIT_DONE;
+use quorate_runtime::{SupervisorOptions, run_crew};
 
 /// Supervise module processes for a node or an edge (internal)
 #[derive(clap::Args)]

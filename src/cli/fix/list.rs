@@ -3,15 +3,15 @@
 use std::thread::sleep;
 use std::time::Duration;
 
-use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::fix_sessions::{FixPage, FixSession};
-use quorate::runtime::admin::protocol::Request;
-use quorate::text::escape;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::fix_sessions::{FixPage, FixSession};
+use quorate_runtime::admin::protocol::Request;
 use serde_json::json;
 
 use super::Args;
-use crate::cli::failure::{Failure, Outcome, with_output};
+use crate::failure::{Failure, Outcome, with_output};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 

@@ -5,19 +5,22 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use quorate::client::ClientConfig;
-use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::protocol::{Refusal, Route};
-use quorate::runtime::terminal::complain;
-use quorate::service::{IdentityName, MessageKind};
-use quorate::subscribe::{Start, StreamName, SubscribeError, Subscriber};
-use quorate::text::escape;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::output::StreamName;
+use quorate_base::text::escape;
+use quorate_machine::service::{IdentityName, MessageKind};
+use quorate_runtime::ClientConfig;
+use quorate_runtime::Subscriber;
+use quorate_runtime::admin::protocol::{Refusal, Route};
+use quorate_runtime::terminal::complain;
+use quorate_subscription::client::SubscribeError;
+use quorate_subscription::history::Start;
 use serde_json::json;
 
 use super::list::show;
 use super::transcript::{Line, Transcript};
-use crate::cli::data::codec::Codec;
-use crate::cli::failure::{Failure, Outcome, with_output};
+use crate::data::codec::Codec;
+use crate::failure::{Failure, Outcome, with_output};
 
 /// How often an idle subscription checks whether it has caught up.
 const IDLE: Duration = Duration::from_millis(50);

@@ -5,8 +5,8 @@ mod messages;
 mod operate;
 mod transcript;
 
-use quorate::runtime::config::units;
-use quorate::service::fix_acceptor::{Action, SEQUENCE_NUMBER_MAX};
+use quorate_host::config::units;
+use quorate_machine::service::fix_acceptor::{Action, SEQUENCE_NUMBER_MAX};
 
 use super::admin::NodeFlags;
 use super::data::codec::Codec;

@@ -6,21 +6,21 @@
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate::io::random::random_u64;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
-use quorate::runtime::admin::protocol::{Hex, Refusal, Request, Route};
-use quorate::runtime::terminal::complain;
-use quorate::service::fix_acceptor::{Action, Ending, Ticket};
-use quorate::service::{IdentityName, Rejection};
-use quorate::text::escape;
+use quorate_base::text::escape;
+use quorate_io::random::random_u64;
+use quorate_machine::service::fix_acceptor::{Action, Ending, Ticket};
+use quorate_machine::service::{IdentityName, Rejection};
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
+use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
+use quorate_runtime::terminal::complain;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Args;
 use super::list::{POLL_INTERVAL, current, show};
-use crate::cli::admin::Admin;
-use crate::cli::failure::{Failure, Outcome, print_line};
+use crate::admin::Admin;
+use crate::failure::{Failure, Outcome, print_line};
 
 /// A leader without log space or without a quorum drops an operation, so it is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -2,13 +2,13 @@
 
 use std::collections::HashSet;
 
-use quorate::frame::Kind;
-use quorate::frame::fix_operation::{Action, Operation};
-use quorate::frame::identities::SessionCredential;
-use quorate::frame::payload::{CommandPrefix, SessionOpen};
-use quorate::log::Found;
-use quorate::service::IdentityName;
-use quorate::text::escape;
+use quorate_base::frame::Kind;
+use quorate_base::frame::fix_operation::{Action, Operation};
+use quorate_base::frame::identities::SessionCredential;
+use quorate_base::frame::payload::{CommandPrefix, SessionOpen};
+use quorate_base::text::escape;
+use quorate_journal::segment::reader::Found;
+use quorate_machine::service::IdentityName;
 use serde_json::Value;
 use zerocopy::FromBytes;
 

@@ -5,20 +5,20 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use quorate::frame::locations::{RecordId, is_id};
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::config::Settings;
-use quorate::runtime::{
+use quorate_base::frame::locations::{RecordId, is_id};
+use quorate_base::text::escape;
+use quorate_base::types::GroupId;
+use quorate_host::config::Settings;
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::{
     Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_public,
     write_secret,
 };
-use quorate::text::escape;
-use quorate::types::GroupId;
 use serde_json::Map;
 
-use crate::cli::admin::{NodeFlags, Target};
-use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::ConfigFlags;
+use crate::admin::{NodeFlags, Target};
+use crate::failure::{Failure, Outcome, print_line};
+use crate::flags::ConfigFlags;
 
 /// The default validity of a node certificate, in days.
 pub(crate) const DAYS: u32 = 3650;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use quorate::client::Credential;
+use quorate_runtime::Credential;
 
-use crate::cli::failure::Failure;
+use crate::failure::Failure;
 
 #[derive(clap::Args)]
 pub(crate) struct CredentialFlag {

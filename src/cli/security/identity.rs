@@ -5,23 +5,23 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use quorate::error::EXIT_DONE;
-use quorate::frame::levels::IDENTITIES_LEVEL;
-use quorate::runtime::admin::deadline::Deadline;
-use quorate::runtime::admin::protocol::response::{
+use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::levels::IDENTITIES_LEVEL;
+use quorate_base::text::escape;
+use quorate_host::config::units;
+use quorate_machine::service::IdentityName;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
 };
-use quorate::runtime::admin::protocol::{Owner, Request, Route};
-use quorate::runtime::config::units;
-use quorate::runtime::terminal::with_stdout;
-use quorate::runtime::write_secret;
-use quorate::service::IdentityName;
-use quorate::text::escape;
+use quorate_runtime::admin::protocol::{Owner, Request, Route};
+use quorate_runtime::terminal::with_stdout;
+use quorate_runtime::write_secret;
 use serde_json::{Value, json};
 
-use crate::cli::admin::{Admin, NodeFlags};
-use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::directory;
+use crate::admin::{Admin, NodeFlags};
+use crate::failure::{Failure, Outcome, print_line};
+use crate::flags::directory;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A leader without log space or without a quorum drops a change, so it is sent again.

@@ -2,18 +2,18 @@
 
 use std::path::Path;
 
-use quorate::runtime::admin::protocol::response::KeysInUse;
-use quorate::runtime::admin::protocol::{Request, Route};
-use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::complain;
-use quorate::runtime::{draw_key, draw_secret, read_keys, write_keys};
-use quorate::stream::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_host::config::Settings;
+use quorate_runtime::admin::protocol::response::KeysInUse;
+use quorate_runtime::admin::protocol::{Request, Route};
+use quorate_runtime::terminal::complain;
+use quorate_runtime::{draw_key, draw_secret, read_keys, write_keys};
+use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
 use serde_json::json;
 
-use crate::cli::admin::{NodeFlags, Target};
-use crate::cli::cluster::status::Unanswered;
-use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::ConfigFlags;
+use crate::admin::{NodeFlags, Target};
+use crate::cluster::status::Unanswered;
+use crate::failure::{Failure, Outcome, print_line};
+use crate::flags::ConfigFlags;
 
 /// Edit and reload a node's key file, or turn encryption on
 ///

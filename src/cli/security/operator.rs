@@ -3,20 +3,20 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
-use quorate::error::EXIT_DONE;
-use quorate::io::disk::ownership::Owner;
-use quorate::runtime::admin::authorization::Role;
-use quorate::runtime::admin::operator_file::OperatorFile;
-use quorate::runtime::admin::operators::{Operator, OperatorList, hash};
-use quorate::runtime::config::Settings;
-use quorate::runtime::terminal::with_stdout;
-use quorate::runtime::{Trust, draw_secret, write_secret};
-use quorate::service::IdentityName;
-use quorate::text::escape;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_host::config::Settings;
+use quorate_io::disk::ownership::Owner;
+use quorate_machine::service::IdentityName;
+use quorate_runtime::admin::authorization::Role;
+use quorate_runtime::admin::operator_file::OperatorFile;
+use quorate_runtime::admin::operators::{Operator, OperatorList, hash};
+use quorate_runtime::terminal::with_stdout;
+use quorate_runtime::{Trust, draw_secret, write_secret};
 use serde_json::json;
 
-use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::{ConfigFlags, directory};
+use crate::failure::{Failure, Outcome, print_line};
+use crate::flags::{ConfigFlags, directory};
 
 /// The most operators that `issue` adds to a list.
 const OPERATORS_MAX: usize = 256;

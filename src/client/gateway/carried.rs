@@ -5,21 +5,19 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 use super::queue::Queue;
 use super::{SessionEvent, SessionKey, SessionOptions};
-use crate::client::answers::{RunAnswers, Verdict, judge};
-use crate::client::protocol::{Protocol, Refused, Welcome};
-use crate::client::session::Session;
-use crate::client::takeover::Hold;
-use crate::client::{
-    Answer, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request, SessionTicket,
-};
-use crate::frame::run::LENGTH_BYTES;
-use crate::stream::auth::channel_mac::ChannelMac;
-use crate::stream::auth::proof::Prover;
-use crate::stream::channel::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
-use crate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
-use crate::stream::prng::Prng;
-use crate::stream::transport::datagram::{DatagramKind, RefuseBody};
-use crate::types::{Nanos, SessionId};
+use crate::answers::{RunAnswers, Verdict, judge};
+use crate::protocol::{Protocol, Refused, Welcome};
+use crate::session::Session;
+use crate::takeover::Hold;
+use crate::{Answer, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request, SessionTicket};
+use quorate_base::frame::run::LENGTH_BYTES;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, SessionId};
+use quorate_stream::auth::channel_mac::ChannelMac;
+use quorate_stream::auth::proof::Prover;
+use quorate_stream::channel::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
+use quorate_stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use quorate_stream::transport::datagram::{DatagramKind, RefuseBody};
 
 /// The wait after a refusal. It doubles with each further one, [`DOUBLINGS_MAX`] times.
 const RETRY_NS: u64 = 4 * Nanos::MILLISECOND;

@@ -13,10 +13,10 @@ use super::{
     ClientState, CloseCause, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
     Takeover,
 };
-use crate::stream::auth::proof::Prover;
-use crate::stream::channel::message::RequestKind;
-use crate::stream::transport::network::Network;
-use crate::types::{ClientSequence, Nanos, SessionId};
+use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_stream::auth::proof::Prover;
+use quorate_stream::channel::message::RequestKind;
+use quorate_stream::transport::network::Network;
 
 /// Names a session of a [`Gateway`]. A gateway never uses a key twice.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -92,7 +92,8 @@ pub enum SessionEvent<'a> {
 /// request. The channel takes one more session for itself.
 #[derive(Debug)]
 pub struct Gateway<N> {
-    pub(crate) channel: Client<N>,
+    #[doc(hidden)]
+    pub channel: Client<N>,
     sessions: Table,
     /// The commands that were queued since the sessions last sent.
     gathered: Gathered,
@@ -110,7 +111,8 @@ impl<N: Network> Gateway<N> {
         Client::new(settings, network).map(Self::over)
     }
 
-    pub(crate) fn over(mut channel: Client<N>) -> Self {
+    #[doc(hidden)]
+    pub fn over(mut channel: Client<N>) -> Self {
         channel.session.become_carrier();
         let (sessions, gathered) = (Table::default(), Gathered::default());
         Self { channel, sessions, gathered, shutting_down: false, ask_at: Nanos(0) }
@@ -138,7 +140,8 @@ impl<N: Network> Gateway<N> {
         self.open_with(options, None)
     }
 
-    pub(crate) fn open_with(
+    #[doc(hidden)]
+    pub fn open_with(
         &mut self,
         options: SessionOptions,
         prover: Option<Prover>,
@@ -243,14 +246,14 @@ impl<N: Network> Gateway<N> {
     }
 
     /// The id in a session's hellos.
-    #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn id(&self, key: SessionKey) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn id(&self, key: SessionKey) -> Option<u64> {
         Some(self.sessions.get(key)?.protocol.hold.claimant().id)
     }
 
     /// See [`Client::is_fenced`].
-    #[cfg(any(test, feature = "io"))]
-    pub(crate) fn is_fenced(&self, key: SessionKey) -> bool {
+    #[doc(hidden)]
+    pub fn is_fenced(&self, key: SessionKey) -> bool {
         self.sessions.get(key).is_some_and(|session| session.protocol.hold.is_fenced())
     }
 

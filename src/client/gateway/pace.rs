@@ -1,6 +1,6 @@
 //! How long the sessions of a gateway have recently waited for their answers.
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// A session may wait this many times longer than the slowest answer took, beyond its usual timeout.
 const FACTOR: u64 = 4;
@@ -32,13 +32,13 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::gateway::carried::{Carried, Link};
-    use crate::client::gateway::{SessionKey, SessionOptions};
-    use crate::client::session::Session;
-    use crate::client::{ClientSettings, Request};
-    use crate::stream::channel::message::RequestKind;
-    use crate::stream::prng::Prng;
-    use crate::types::{ClientSequence, GroupId};
+    use crate::gateway::carried::{Carried, Link};
+    use crate::gateway::{SessionKey, SessionOptions};
+    use crate::session::Session;
+    use crate::{ClientSettings, Request};
+    use quorate_base::prng::Prng;
+    use quorate_base::types::{ClientSequence, GroupId};
+    use quorate_stream::channel::message::RequestKind;
 
     fn seconds(count: u64) -> Nanos {
         Nanos(count * Nanos::SECOND)

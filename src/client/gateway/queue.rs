@@ -2,12 +2,14 @@
 
 use std::collections::VecDeque;
 
-use crate::client::Request;
-use crate::frame::run::LENGTH_BYTES;
-use crate::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT};
-use crate::stream::channel::message::{RequestHeader, RequestKind};
-use crate::stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
-use crate::types::ClientSequence;
+use crate::Request;
+use quorate_base::frame::run::LENGTH_BYTES;
+use quorate_base::limits::{
+    LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
+};
+use quorate_base::types::ClientSequence;
+use quorate_stream::channel::message::{RequestHeader, RequestKind};
+use quorate_stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 
 /// The leader holds this much of a session's requests, or one longer request.
 const WINDOW_BYTES: usize = LANE_WINDOW_BYTES_DEFAULT as usize;

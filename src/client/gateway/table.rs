@@ -5,12 +5,12 @@ use std::collections::VecDeque;
 use super::carried::{Carried, HELLO_NS, Link};
 use super::pace::Pace;
 use super::{SessionEvent, SessionKey};
-use crate::client::Obstacle;
-use crate::client::session::Session;
-use crate::limits::SESSIONS_MAX;
-use crate::stream::channel::gateway::{ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE};
-use crate::stream::channel::message::AnswerHeader;
-use crate::types::Nanos;
+use crate::Obstacle;
+use crate::session::Session;
+use quorate_base::limits::SESSIONS_MAX;
+use quorate_base::types::Nanos;
+use quorate_stream::channel::gateway::{ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE};
+use quorate_stream::channel::message::AnswerHeader;
 
 /// The longest interval between checks of the sessions' timers.
 const CHECK_NS: u64 = 50 * Nanos::MILLISECOND;

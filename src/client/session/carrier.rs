@@ -1,16 +1,16 @@
 //! A gateway's own session, whose channel carries the messages of the others.
 
 use super::{RECORDS_SPARE, Session};
-use crate::client::ClientSettings;
-use crate::client::outbox::Outbox;
-use crate::limits::LANE_MESSAGE_BYTES_MAX;
-use crate::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
-use crate::stream::channel::message::{AnswerHeader, RequestHeader};
-use crate::types::Nanos;
+use crate::ClientSettings;
+use crate::outbox::Outbox;
+use quorate_base::limits::LANE_MESSAGE_BYTES_MAX;
+use quorate_base::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
+use quorate_base::types::Nanos;
+use quorate_stream::channel::message::{AnswerHeader, RequestHeader};
 
 impl Session {
     /// Sizes the send buffer so that [`Session::carry`] cannot fail. The session has no requests.
-    pub(in crate::client) fn become_carrier(&mut self) {
+    pub(crate) fn become_carrier(&mut self) {
         let window = self.settings.end.window_bytes as usize;
         let bytes = 2 * window + 3 * LANE_MESSAGE_BYTES_MAX;
         self.outbox = Outbox::new(bytes, 2 * window / HEADER_BYTES + RECORDS_SPARE);
@@ -18,7 +18,7 @@ impl Session {
     }
 
     /// Replaces a session that has ended. The carried ones do not depend on it.
-    pub(in crate::client) fn renew_carrier(&mut self) {
+    pub(crate) fn renew_carrier(&mut self) {
         let settings =
             ClientSettings { seed: self.random.next_u64(), resume: None, ..self.settings.clone() };
         let (prover, gathers) = (self.protocol.prover, self.gather.is_enabled);
@@ -29,7 +29,7 @@ impl Session {
     }
 
     /// Whether the channel takes another message and its envelope. A short queue keeps it fair.
-    pub(in crate::client) fn can_carry(&self) -> bool {
+    pub(crate) fn can_carry(&self) -> bool {
         self.is_open()
             && self.packs
             && self.outbox.tail().since(self.end.acknowledged())
@@ -38,7 +38,7 @@ impl Session {
 
     /// Queues a message for the current channel only.
     #[inline]
-    pub(in crate::client) fn carry(&mut self, header: RequestHeader, payload: &[u8]) {
+    pub(crate) fn carry(&mut self, header: RequestHeader, payload: &[u8]) {
         if !self.carries_requests && self.outbox.tail() == self.end.acknowledged() {
             self.waits_since = Nanos(u64::MAX);
         }
@@ -50,7 +50,7 @@ impl Session {
     }
 
     /// Sets whether an answer is due, so that a silent leader is noticed.
-    pub(in crate::client) fn set_carries_requests(&mut self, waiting: bool) {
+    pub(crate) fn set_carries_requests(&mut self, waiting: bool) {
         if waiting && !self.carries_requests {
             self.waits_since = Nanos(u64::MAX);
         }
@@ -58,7 +58,7 @@ impl Session {
     }
 
     /// Passes each complete message to `take`. If that returns false, the channel is replaced.
-    pub(in crate::client) fn take_carried(
+    pub(crate) fn take_carried(
         &mut self,
         now: Nanos,
         mut take: impl FnMut(&AnswerHeader, &[u8]) -> bool,

@@ -1,16 +1,16 @@
 //! Passes the answers that have arrived to the program.
 
 use super::{Phase, Session};
-use crate::client::answers::{RunAnswers, Verdict, judge};
-use crate::client::{Answer, CloseCause, Outcome, Request};
-use crate::stream::channel::message::AnswerKind;
-use crate::stream::channel::packed::ANSWER_RUN;
-use crate::types::{ClientSequence, Nanos};
+use crate::answers::{RunAnswers, Verdict, judge};
+use crate::{Answer, CloseCause, Outcome, Request};
+use quorate_base::types::{ClientSequence, Nanos};
+use quorate_stream::channel::message::AnswerKind;
+use quorate_stream::channel::packed::ANSWER_RUN;
 
 impl Session {
     /// Passes each completely received answer to `handler`.
     #[inline(always)]
-    pub(in crate::client) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
+    pub(crate) fn deliver(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
         while self.is_open() && self.end.has_message() {
             self.seal();
             match self.deliver_singles(now, handler) {

@@ -2,7 +2,7 @@
 //!
 //! The receiver drives the transfer and the source keeps no state for it. Lost pieces are requested again, and
 //! an interrupted transfer resumes at the end of the receiver's log. First the two cores find the divergence
-//! point ([`crate::link::MatchQuestion`]). Then the receiver requests the bytes after it, a few pieces ahead. The
+//! point ([`quorate_base::link::MatchQuestion`]). Then the receiver requests the bytes after it, a few pieces ahead. The
 //! source reads them from its synced files, and the receiver's core accepts those that continue its checksum chain.
 //!
 //! A transfer has one of two purposes:
@@ -34,13 +34,15 @@ pub use self::protocol::{
 pub use self::snapshot::Fetched;
 use self::snapshot::{Fetch, GoneSources};
 use self::sources::Sources;
-use crate::control::event::{CatchUpFailure, Event};
-use crate::limits::{LANE_AHEAD_BYTES, LANE_MAILBOX_DEPTH, LANE_PIECE_BYTES, LANE_PIECES_MAX};
-use crate::link::{
+use crate::event::{CatchUpFailure, Event};
+use quorate_base::limits::{
+    LANE_AHEAD_BYTES, LANE_MAILBOX_DEPTH, LANE_PIECE_BYTES, LANE_PIECES_MAX,
+};
+use quorate_base::link::{
     ControlToCore, LogChunk, MatchQuestion, MatchReply, Purpose, Recency, TransferNotice,
     TransferRefusal,
 };
-use crate::types::{Commit, Leadership, Nanos, NodeId, Position};
+use quorate_base::types::{Commit, Leadership, Nanos, NodeId, Position};
 
 #[doc(hidden)]
 pub use self::{

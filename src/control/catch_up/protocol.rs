@@ -3,9 +3,9 @@
 use core::sync::atomic::Ordering::Acquire;
 use std::sync::Arc;
 
-use crate::limits::LANE_PIECE_BYTES;
-use crate::link::{MatchQuestion, MatchReply, Purpose, SharedWords, SnapshotPiece};
-use crate::types::{Commit, Leadership, Position};
+use quorate_base::limits::LANE_PIECE_BYTES;
+use quorate_base::link::{MatchQuestion, MatchReply, Purpose, SharedWords, SnapshotPiece};
+use quorate_base::types::{Commit, Leadership, Position};
 
 /// A catch-up request.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

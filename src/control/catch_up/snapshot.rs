@@ -18,10 +18,10 @@ use super::{
     CATCH_UP_TIMEOUTS, CatchUpMachine, CatchUpOutput, Progress, RESEND_NS, SnapshotRequest, Step,
     Transfer,
 };
-use crate::control::event::{CatchUpFailure, Event};
-use crate::limits::{LANE_PIECE_BYTES, LANE_PIECES_MAX};
-use crate::link::{Purpose, SnapshotTaken};
-use crate::types::{Generation, Leadership, Nanos, NodeId, Position};
+use crate::event::{CatchUpFailure, Event};
+use quorate_base::limits::{LANE_PIECE_BYTES, LANE_PIECES_MAX};
+use quorate_base::link::{Purpose, SnapshotTaken};
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId, Position};
 
 /// The state of a snapshot fetch after a piece was stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -1,7 +1,7 @@
 //! Chooses the source of a catch-up, and the back-off after failures.
 
-use crate::control::event::CatchUpFailure;
-use crate::types::{Nanos, NodeId};
+use crate::event::CatchUpFailure;
+use quorate_base::types::{Nanos, NodeId};
 
 /// The next source is tried after this, ns.
 const NEXT_NS: u64 = 10 * Nanos::MILLISECOND;

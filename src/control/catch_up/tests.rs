@@ -1,7 +1,7 @@
 //! Tests of the catch-up state machine alone. They play the core, the peers and the clock.
 
 use super::*;
-use crate::types::{Chain, Generation, Tail, Term};
+use quorate_base::types::{Chain, Generation, Tail, Term};
 
 const SOURCE: NodeId = NodeId(2);
 const MS: u64 = Nanos::MILLISECOND;

@@ -10,10 +10,10 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{CatchUpAnswer, CatchUpRequest, MatchAnswer, RangeRequest, SnapshotRequest};
-use crate::frame::crc::crc32c;
-use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECE_BYTES};
-use crate::link::{MatchQuestion, MatchReply, Purpose, SnapshotPiece as Piece};
-use crate::types::{Chain, Commit, Generation, GroupId, Leadership, NodeId, Position, Term};
+use quorate_base::frame::crc::crc32c;
+use quorate_base::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECE_BYTES};
+use quorate_base::link::{MatchQuestion, MatchReply, Purpose, SnapshotPiece as Piece};
+use quorate_base::types::{Chain, Commit, Generation, GroupId, Leadership, NodeId, Position, Term};
 
 #[doc(hidden)]
 pub use self::{
@@ -276,7 +276,6 @@ pub struct CatchUpNodes {
 
 /// Why a frame is rejected. Its connection is then closed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum CatchUpError {
     /// The magic number, kind, length or a field is invalid.
     #[error("not a catch-up message")]

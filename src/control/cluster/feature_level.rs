@@ -1,5 +1,5 @@
 //! Feature levels: which one each member's release supports, which ones the log uses, and when the
-//! cluster switches to the newest. [`crate::frame::levels`] lists the levels.
+//! cluster switches to the newest. [`quorate_base::frame::levels`] lists the levels.
 //!
 //! # Invariants
 //!
@@ -16,16 +16,16 @@
 //! * A report may be from an earlier process, whose release was another. So a node is readmitted as
 //!   a voter only if the process that follows this leader has reported.
 
-use crate::control::datagram::Release;
-use crate::control::election::Election;
-use crate::control::message::{Announce, Message, VoterStatus};
-use crate::control::output::{Output, Outputs, Record, Report};
-use crate::frame::levels::{AUTOMATIC_LEVEL, NEWEST_LEVEL, OUTPUT_LEVEL, switched_level};
-use crate::frame::members::{ListedMember, MemberList};
-use crate::limits::NODES_MAX;
-use crate::link::ControlToCore;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Nanos, NodeId};
+use crate::datagram::Release;
+use crate::election::Election;
+use crate::message::{Announce, Message, VoterStatus};
+use crate::output::{Output, Outputs, Record, Report};
+use quorate_base::frame::levels::{AUTOMATIC_LEVEL, NEWEST_LEVEL, OUTPUT_LEVEL, switched_level};
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::ControlToCore;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Nanos, NodeId};
 
 /// The pause between a leader's requests for the switch, ns.
 const SWITCH_RETRY_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -74,7 +74,7 @@ impl Level {
 
 /// Why the upgrade cannot be finalized yet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     /// The member's release supports only this level.
     TooOld(NodeId, u64),
     /// The member does not respond, and may return with an older release.
@@ -83,7 +83,7 @@ pub(crate) enum Obstacle {
 
 /// One node's knowledge of feature levels.
 #[derive(Clone, Debug)]
-pub(crate) struct FeatureLevels {
+pub struct FeatureLevels {
     own: NodeId,
     /// The level of this node's release.
     supported: u64,
@@ -100,7 +100,7 @@ pub(crate) struct FeatureLevels {
 
 impl FeatureLevels {
     /// `has_marker` says whether the data directory has the marker of a level.
-    pub(crate) fn new(
+    pub fn new(
         own: NodeId,
         supported: u64,
         has_marker: impl Fn(u64) -> bool,
@@ -123,21 +123,25 @@ impl FeatureLevels {
     }
 
     /// The level that the applied entries have switched to: 0, or at least [`OUTPUT_LEVEL`].
-    pub(crate) const fn in_force(&self) -> u64 {
+    #[must_use]
+    pub const fn in_force(&self) -> u64 {
         self.in_force
     }
 
     /// The highest level that the log uses, even if the entry is not applied yet after a start.
-    pub(crate) fn in_use(&self) -> u64 {
+    #[must_use]
+    pub fn in_use(&self) -> u64 {
         self.levels.iter().rposition(|level| level.used).unwrap_or(0) as u64
     }
 
-    pub(crate) fn is_used(&self, level: u64) -> bool {
+    #[must_use]
+    pub fn is_used(&self, level: u64) -> bool {
         self.levels[level as usize].used
     }
 
     /// The level that a node last reported.
-    pub(crate) fn of(&self, node: NodeId) -> Option<u64> {
+    #[must_use]
+    pub fn of(&self, node: NodeId) -> Option<u64> {
         self.peers.get(usize::from(node.0))?.level
     }
 
@@ -146,11 +150,11 @@ impl FeatureLevels {
         members.members().map(ListedMember::node).find(|node| self.of(*node) < Some(level))
     }
 
-    pub(crate) const fn mark_used(&mut self, level: u64) {
+    pub const fn mark_used(&mut self, level: u64) {
         self.levels[level as usize].used = true;
     }
 
-    pub(in crate::control) fn record(&mut self, node: NodeId, level: u64, finalizing: bool) {
+    pub(crate) fn record(&mut self, node: NodeId, level: u64, finalizing: bool) {
         if let Some(peer) = self.peers.get_mut(usize::from(node.0)) {
             (peer.level, peer.finalizing) = (Some(level), finalizing);
         }
@@ -158,23 +162,25 @@ impl FeatureLevels {
 
     /// Whether this node knows that an operator has finalized the upgrade. The switch may not be in
     /// the log yet.
-    pub(crate) const fn is_finalizing(&self) -> bool {
+    #[must_use]
+    pub const fn is_finalizing(&self) -> bool {
         self.finalizing.used
     }
 
     /// Whether `node` has reported that it can no longer go back to an older release.
-    pub(crate) fn has_finalizing_marker(&self, node: NodeId) -> bool {
+    #[must_use]
+    pub fn has_finalizing_marker(&self, node: NodeId) -> bool {
         self.peers.get(usize::from(node.0)).is_some_and(|peer| peer.finalizing)
     }
 
     /// The data directory has the marker of a finalized upgrade.
-    pub(crate) fn finalizing_marker_stored(&mut self) {
+    pub fn finalizing_marker_stored(&mut self) {
         (self.finalizing.used, self.finalizing.marked) = (true, true);
         self.record(self.own, self.supported, true);
     }
 
     /// The members that keep an operator from finalizing the upgrade.
-    pub(in crate::control) fn obstacles(
+    pub(crate) fn obstacles(
         &self,
         members: &MemberList,
         responds: impl Fn(NodeId) -> bool,
@@ -187,24 +193,19 @@ impl FeatureLevels {
     }
 
     /// Begins to finalize the upgrade. The next tick stores this node's marker.
-    pub(in crate::control) fn finalize(&mut self) {
+    pub(crate) fn finalize(&mut self) {
         self.finalizing.used |= self.supported > AUTOMATIC_LEVEL;
     }
 
     /// Joins the finalizing that a member of this node's generation announces.
-    pub(in crate::control) fn follow_finalizing(&mut self, release: Release) {
+    pub(crate) fn follow_finalizing(&mut self, release: Release) {
         if release.finalizing && release.feature_level == self.supported {
             self.finalize();
         }
     }
 
     /// Records which process of `node` sent a message.
-    pub(in crate::control) fn record_instance(
-        &mut self,
-        now: Nanos,
-        node: NodeId,
-        message: &Message,
-    ) {
+    pub(crate) fn record_instance(&mut self, now: Nanos, node: NodeId, message: &Message) {
         let Some(peer) = self.peers.get_mut(usize::from(node.0)) else { return };
         match *message {
             Message::Announce(Announce { standing, instance, .. }) => {
@@ -226,7 +227,7 @@ impl FeatureLevels {
     }
 
     /// Returns whether a message of `node` may be used. Reports each exclusion once.
-    pub(in crate::control) fn admit(&mut self, node: NodeId, outputs: &mut Outputs) -> bool {
+    pub(crate) fn admit(&mut self, node: NodeId, outputs: &mut Outputs) -> bool {
         let in_use = if self.mutants.has(Mutant::AdmitOldRelease) { 0 } else { self.in_use() };
         let Some(peer) = self.peers.get_mut(usize::from(node.0)) else { return true };
         let too_low = peer.level.filter(|level| *level < in_use);
@@ -239,12 +240,7 @@ impl FeatureLevels {
     }
 
     /// Whether `message` must not be sent to `node`. A readmission is repeated until it succeeds.
-    pub(in crate::control) fn withholds(
-        &self,
-        now: Nanos,
-        node: NodeId,
-        message: &Message,
-    ) -> bool {
+    pub(crate) fn withholds(&self, now: Nanos, node: NodeId, message: &Message) -> bool {
         let Some(peer) = self.peers.get(usize::from(node.0)) else { return false };
         let has_reported = peer.recovering && peer.following == Some(peer.announced);
         let needs_report = matches!(message, Message::Readmit { .. }) && self.in_use() > 0;
@@ -253,7 +249,7 @@ impl FeatureLevels {
         (peer.excluded && !is_probe) || (needs_report && !has_reported)
     }
 
-    pub(in crate::control) fn set_in_force(&mut self, level: u64, outputs: &mut Outputs) {
+    pub(crate) fn set_in_force(&mut self, level: u64, outputs: &mut Outputs) {
         self.in_force = level;
         if level >= OUTPUT_LEVEL && !self.is_used(level) {
             (OUTPUT_LEVEL..=level).for_each(|included| self.mark_used(included));
@@ -261,7 +257,7 @@ impl FeatureLevels {
         }
     }
 
-    pub(in crate::control) fn store_markers(&mut self, now: Nanos, outputs: &mut Outputs) {
+    pub(crate) fn store_markers(&mut self, now: Nanos, outputs: &mut Outputs) {
         for (number, level) in (0..).zip(&mut self.levels) {
             if level.take_marker_due(now) {
                 outputs.push(Output::Store(Record::FeatureLevel(number)));
@@ -272,7 +268,7 @@ impl FeatureLevels {
         }
     }
 
-    pub(in crate::control) const fn marker_stored(&mut self, level: u64) {
+    pub(crate) const fn marker_stored(&mut self, level: u64) {
         self.levels[level as usize].marked = true;
     }
 
@@ -280,13 +276,13 @@ impl FeatureLevels {
     ///
     /// A member that has not started does not delay a new cluster's level, because the messages of
     /// the first commands would be lost. If it starts with an older release, it is excluded.
-    pub(in crate::control) fn bootstrap_level(&self, members: &MemberList) -> u64 {
+    pub(crate) fn bootstrap_level(&self, members: &MemberList) -> u64 {
         let reported = members.members().filter_map(|member| self.of(member.node()));
         switched_level(reported.fold(self.supported, u64::min))
     }
 
     /// On the leader: asks the core to append the switch, if it is due.
-    pub(in crate::control) fn switch(
+    pub(crate) fn switch(
         &mut self,
         now: Nanos,
         election: &Election,
@@ -332,9 +328,9 @@ impl FeatureLevels {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::monitor::disk::DiskState;
-    use crate::frame::members::MemberRole;
-    use crate::types::{Incarnation, Position};
+    use crate::monitor::disk::DiskState;
+    use quorate_base::frame::members::MemberRole;
+    use quorate_base::types::{Incarnation, Position};
 
     fn levels() -> FeatureLevels {
         FeatureLevels::new(NodeId(0), NEWEST_LEVEL, |_| false, Mutants::NONE)

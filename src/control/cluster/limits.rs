@@ -10,14 +10,12 @@ use std::sync::Arc;
 
 use zerocopy::{FromBytes, FromZeros};
 
-use crate::control::admission::GroupConstants;
-use crate::control::message::{
-    Announce, CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, Message, is_ours,
-};
-use crate::frame::capacity::{LimitId, PerLimit, how_to_make_room};
-use crate::limits::NODES_MAX;
-use crate::link::Usage;
-use crate::types::{GroupId, Nanos, NodeId};
+use crate::admission::GroupConstants;
+use crate::message::{Announce, CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, Message, is_ours};
+use quorate_base::frame::capacity::{LimitId, PerLimit, how_to_make_room};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::Usage;
+use quorate_base::types::{GroupId, Nanos, NodeId};
 
 const KIND_ROOM: u8 = 28;
 /// The time between two reports, ns.
@@ -27,7 +25,7 @@ const _: () = assert!(LimitId::COUNT <= GroupConstants::COUNT);
 
 /// Why a limit is not raised.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum LimitRefusal {
+pub enum LimitRefusal {
     #[error(
         "raising a limit needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`"
     )]
@@ -46,7 +44,7 @@ pub(crate) enum LimitRefusal {
 
 /// The room that one process has for each limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct RoomReport {
+pub struct RoomReport {
     pub(crate) instance: u64,
     pub(crate) room: PerLimit,
 }
@@ -82,28 +80,28 @@ struct Peer {
 
 /// A limit as this node knows it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limit {
-    pub(crate) id: LimitId,
-    pub(crate) name: &'static str,
-    pub(crate) in_force: u64,
-    pub(crate) room: u64,
-    #[cfg_attr(not(feature = "io"), allow(dead_code))]
-    pub(crate) is_measured: bool,
+pub struct Limit {
+    pub id: LimitId,
+    pub name: &'static str,
+    pub in_force: u64,
+    pub room: u64,
+    pub is_measured: bool,
 }
 
 /// The limits of the engine and the service, and the members' room for them.
 #[derive(Debug)]
-pub(crate) struct Limits {
+pub struct Limits {
     own: NodeId,
-    pub(crate) all: Vec<Limit>,
-    pub(crate) usage: Arc<Usage>,
+    pub all: Vec<Limit>,
+    pub usage: Arc<Usage>,
     /// By node id, including this node.
     peers: [Peer; NODES_MAX],
     report_at: Nanos,
 }
 
 impl Limits {
-    pub(crate) fn new(own: NodeId, instance: u64, all: Vec<Limit>) -> Self {
+    #[must_use]
+    pub fn new(own: NodeId, instance: u64, all: Vec<Limit>) -> Self {
         let mut report = RoomReport { instance, ..RoomReport::default() };
         for limit in &all {
             report.room[limit.id.index()] = limit.room;
@@ -113,11 +111,12 @@ impl Limits {
         Self { own, all, usage: Arc::default(), peers, report_at: Nanos(0) }
     }
 
-    pub(crate) fn get(&self, id: LimitId) -> Option<&Limit> {
+    #[must_use]
+    pub fn get(&self, id: LimitId) -> Option<&Limit> {
         self.all.iter().find(|limit| limit.id == id)
     }
 
-    pub(in crate::control) fn raised(&mut self, id: LimitId, to: u64) {
+    pub(crate) fn raised(&mut self, id: LimitId, to: u64) {
         for limit in self.all.iter_mut().filter(|limit| limit.id == id) {
             limit.in_force = limit.in_force.max(to);
         }
@@ -129,7 +128,7 @@ impl Limits {
     }
 
     /// Records which process of `node` runs, if the message names it.
-    pub(in crate::control) fn record_instance(&mut self, node: NodeId, message: &Message) {
+    pub(crate) fn record_instance(&mut self, node: NodeId, message: &Message) {
         if let Message::Announce(Announce { instance, .. }) = *message
             && let Some(peer) = self.other(node)
         {
@@ -137,14 +136,14 @@ impl Limits {
         }
     }
 
-    pub(in crate::control) fn receive(&mut self, node: NodeId, report: &RoomReport) {
+    pub(crate) fn receive(&mut self, node: NodeId, report: &RoomReport) {
         if let Some(peer) = self.other(node) {
             peer.report = *report;
         }
     }
 
     /// The report to send to the other members now, if one is due.
-    pub(in crate::control) fn take_report(&mut self, now: Nanos) -> Option<RoomReport> {
+    pub(crate) fn take_report(&mut self, now: Nanos) -> Option<RoomReport> {
         if now < self.report_at || self.all.iter().all(|limit| limit.room <= limit.in_force) {
             return None;
         }
@@ -153,7 +152,7 @@ impl Limits {
     }
 
     /// `members` has every voter and observer, with whether it responds.
-    pub(in crate::control) fn allow(
+    pub(crate) fn allow(
         &self,
         limit: &Limit,
         wanted: u64,
@@ -188,9 +187,9 @@ mod tests {
     use zerocopy::IntoBytes;
 
     use super::*;
-    use crate::control::message::VoterStatus;
-    use crate::control::monitor::disk::DiskState;
-    use crate::types::Position;
+    use crate::message::VoterStatus;
+    use crate::monitor::disk::DiskState;
+    use quorate_base::types::Position;
 
     const OTHER: NodeId = NodeId(1);
     const BOTH: [(NodeId, bool); 2] = [(NodeId(0), true), (OTHER, true)];

@@ -1,10 +1,10 @@
 //! Operations on the whole cluster: its settings, its feature level, its limits, the service version,
 //! skipping an entry, and a coordinated stop.
 
-pub(crate) mod feature_level;
-pub(crate) mod limits;
+pub mod feature_level;
+pub mod limits;
 pub(crate) mod service_version;
-pub mod settings;
+pub use quorate_base::cluster_settings as settings;
 pub(crate) mod skip;
-pub(crate) mod skips;
+pub mod skips;
 pub mod stop;

@@ -1,12 +1,12 @@
 //! Decides whether the service version may be raised, from what the members have reported.
 
-use crate::frame::versions::VersionRange;
-use crate::limits::NODES_MAX;
-use crate::types::NodeId;
+use quorate_base::frame::versions::VersionRange;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::NodeId;
 
 /// Why the service version is not raised.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum VersionRefusal {
+pub enum VersionRefusal {
     #[error("service version {0} is in force, and the version cannot be lowered")]
     Lower(u32),
     #[error("node {0} does not respond; start it or remove it from the cluster")]

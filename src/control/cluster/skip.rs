@@ -7,11 +7,11 @@
 
 use zerocopy::{FromBytes, FromZeros};
 
-use crate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram};
-use crate::frame::entry_id::EntryId;
-use crate::frame::skip::SKIPPED_MAX;
-use crate::limits::NODES_MAX;
-use crate::types::{Chain, GroupId, NodeId, Position, Sequence};
+use crate::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram};
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::skip::SKIPPED_MAX;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{Chain, GroupId, NodeId, Position, Sequence};
 
 const KIND_PAUSED: u8 = 15;
 const KIND_SKIPPED: u8 = 16;
@@ -22,7 +22,7 @@ const COUNT_SHIFT: u16 = 9;
 
 /// A paused member's report.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct PauseReport {
+pub struct PauseReport {
     pub(crate) entry: EntryId,
     /// The member has proof that it never applied the entry, in any run.
     pub(crate) unapplied: bool,
@@ -33,7 +33,7 @@ pub(crate) struct PauseReport {
 
 /// The control messages about skipping.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SkipMessage {
+pub enum SkipMessage {
     Paused(PauseReport),
     /// A committed record skips this entry.
     Skipped(EntryId),
@@ -78,7 +78,7 @@ impl SkipMessage {
             }),
             _ => return None,
         };
-        crate::control::message::is_ours(bytes, group).then_some((NodeId(wire.node.get()), message))
+        crate::message::is_ours(bytes, group).then_some((NodeId(wire.node.get()), message))
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) fn skip_count(bytes: &[u8]) -> usize {
 
 /// Why an entry is not skipped, or a pause is not cancelled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum SkipRefusal {
+pub enum SkipRefusal {
     #[error("the cluster has already skipped {SKIPPED_MAX} entries, which is the limit")]
     Full,
     #[error(
@@ -124,7 +124,7 @@ pub(crate) enum SkipRefusal {
 
 impl SkipRefusal {
     /// Whether asking again may succeed without an operator's help.
-    pub(crate) const fn may_pass(self) -> bool {
+    pub const fn may_pass(self) -> bool {
         matches!(
             self,
             Self::NotPaused(_) | Self::NotReached(_) | Self::Behind(_) | Self::NothingToCancel

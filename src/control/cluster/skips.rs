@@ -10,15 +10,15 @@
 //! * Peers are told that a pause has been reached only after it is stored as binding.
 //! * The core learns of a resolution only after it is stored.
 
-use crate::control::cluster::skip::{PauseReport, PauseReports, SkipMessage, SkipRefusal};
-use crate::control::output::{Output, Outputs, Record, Report};
-use crate::frame::entry_id::EntryId;
-use crate::frame::members::{ListedMember, MemberList};
-use crate::frame::skip::{Resolution, SKIPPED_MAX, Skipped};
-use crate::limits::NODES_MAX;
-use crate::link::{ControlToCore, CoreToControl};
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Nanos, NodeId, Position};
+use crate::cluster::skip::{PauseReport, PauseReports, SkipMessage, SkipRefusal};
+use crate::output::{Output, Outputs, Record, Report};
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::frame::skip::{Resolution, SKIPPED_MAX, Skipped};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::{ControlToCore, CoreToControl};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Nanos, NodeId, Position};
 
 /// The interval between reports to other members, and between attempts to store a record.
 const INTERVAL_NS: u64 = 200 * Nanos::MILLISECOND;
@@ -34,7 +34,7 @@ struct Pause {
 }
 
 #[derive(Debug)]
-pub(crate) struct Skips {
+pub struct Skips {
     own: NodeId,
     /// All of them are stored.
     skipped: Skipped,
@@ -49,7 +49,8 @@ pub(crate) struct Skips {
 }
 
 impl Skips {
-    pub(crate) fn new(own: NodeId, skipped: Skipped, mutants: Mutants) -> Self {
+    #[must_use]
+    pub fn new(own: NodeId, skipped: Skipped, mutants: Mutants) -> Self {
         Self {
             own,
             skipped,
@@ -65,7 +66,7 @@ impl Skips {
     /// The node starts paused before `entry`. `unapplied` says that it has proof that it never
     /// applied the entry. `confirmed` is the stored start of a binding pause; any other pause
     /// starts at `tail`.
-    pub(crate) fn pause_before(
+    pub fn pause_before(
         &mut self,
         entry: EntryId,
         unapplied: bool,
@@ -79,20 +80,22 @@ impl Skips {
     }
 
     /// The entry before which this node is paused, and since which position.
-    pub(crate) fn pause(&self) -> Option<(EntryId, Position)> {
+    #[must_use]
+    pub fn pause(&self) -> Option<(EntryId, Position)> {
         self.pause.map(|pause| (pause.report.entry, pause.since))
     }
 
-    pub(crate) fn count(&self) -> usize {
+    #[must_use]
+    pub fn count(&self) -> usize {
         self.skipped.entries().len()
     }
 
-    pub(in crate::control) fn has(&self, entry: EntryId) -> bool {
+    pub(crate) fn has(&self, entry: EntryId) -> bool {
         self.skipped.entries().contains(&entry)
     }
 
     /// Whether the leader may append a record that skips `entry`, at `tail`.
-    pub(in crate::control) fn allow(
+    pub(crate) fn allow(
         &self,
         entry: EntryId,
         tail: Position,
@@ -103,12 +106,12 @@ impl Skips {
     }
 
     /// Whether the leader may append a record that ends the pauses before `entry`.
-    pub(in crate::control) fn allow_cancel(&self, entry: EntryId) -> Result<(), SkipRefusal> {
+    pub(crate) fn allow_cancel(&self, entry: EntryId) -> Result<(), SkipRefusal> {
         self.reports.allow_cancel(entry)
     }
 
     /// Whether to accept a datagram whose sender knows `count` skipped entries.
-    pub(in crate::control) fn admit(&mut self, now: Nanos, node: NodeId, count: usize) -> bool {
+    pub(crate) fn admit(&mut self, now: Nanos, node: NodeId, count: usize) -> bool {
         let own = self.count();
         let count = if self.mutants.has(Mutant::IgnoreSkipCount) { own } else { count };
         if let Some(until) = self.agrees_until.get_mut(usize::from(node.0)) {
@@ -117,7 +120,7 @@ impl Skips {
         count <= own
     }
 
-    pub(in crate::control) fn on_core(&mut self, notification: &CoreToControl) {
+    pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
         match (*notification, &mut self.pause) {
             (CoreToControl::Paused { searched, skippable }, Some(pause)) => {
                 pause.report = PauseReport { skippable, searched, ..pause.report };
@@ -128,7 +131,7 @@ impl Skips {
     }
 
     /// `is_listed`: the message comes from the member's address.
-    pub(in crate::control) fn receive(
+    pub(crate) fn receive(
         &mut self,
         node: NodeId,
         is_listed: bool,
@@ -146,7 +149,7 @@ impl Skips {
     }
 
     /// Returns the messages that are due.
-    pub(in crate::control) fn tick(
+    pub(crate) fn tick(
         &mut self,
         now: Nanos,
         members: &MemberList,
@@ -190,17 +193,13 @@ impl Skips {
         outputs.push(Output::Store(Record::Resolution { resolution, is_new_skip, ends_pause }));
     }
 
-    pub(in crate::control) const fn pause_stored(&mut self) {
+    pub(crate) const fn pause_stored(&mut self) {
         if let Some(pause) = &mut self.pause {
             (pause.confirmed, self.due) = (true, Nanos(0));
         }
     }
 
-    pub(in crate::control) fn resolution_stored(
-        &mut self,
-        stored: Resolution,
-        outputs: &mut Outputs,
-    ) {
+    pub(crate) fn resolution_stored(&mut self, stored: Resolution, outputs: &mut Outputs) {
         let Resolution { entry, skip } = stored;
         self.found.take_if(|found| *found == stored);
         let ended = self.pause.take_if(|pause| pause.report.entry == entry);

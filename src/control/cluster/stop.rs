@@ -1,7 +1,7 @@
 //! Decides when a node exits during a stop of the whole cluster, on the leader and on the followers.
 
-use crate::link::CoreToControl;
-use crate::types::{Nanos, Position, Sequence};
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Nanos, Position, Sequence};
 
 /// How long the leader waits for all nodes to sync the log, ns.
 const TIMEOUT_NS: u64 = 10 * Nanos::SECOND;

@@ -2,17 +2,17 @@
 //! history has lost.
 
 use super::Controller;
-use crate::control::election::CoreStatus;
-use crate::control::forced_recovery::online::{Conflict, Order, Refusal};
-use crate::control::forced_recovery::precedence::{HistoryNotice, Listener, Weight};
-use crate::control::message::{Envelope, VoterStatus};
-use crate::control::monitor::histories::Superseded;
-use crate::mutants::Mutant;
-use crate::types::{Generation, Nanos, NodeId};
+use crate::election::CoreStatus;
+use crate::forced_recovery::online::{Conflict, Order, Refusal};
+use crate::forced_recovery::precedence::{HistoryNotice, Listener, Weight};
+use crate::message::{Envelope, VoterStatus};
+use quorate_base::generations::Superseded;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Generation, Nanos, NodeId};
 
 /// Whether a running node has entries to discard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Surplus {
+pub enum Surplus {
     /// It shares the cluster's history.
     None,
     /// Its history is superseded, and it has not compared its log with a leader's yet.
@@ -23,11 +23,13 @@ pub(crate) enum Surplus {
 
 impl Controller {
     /// Why this node does not serve, if the history in its log is superseded.
-    pub(crate) fn superseded(&self) -> Option<Superseded> {
+    #[must_use]
+    pub fn superseded(&self) -> Option<Superseded> {
         self.election.superseded_by().map(|successor| Superseded { successor })
     }
 
-    pub(crate) fn surplus(&self) -> Surplus {
+    #[must_use]
+    pub fn surplus(&self) -> Surplus {
         match self.overwrite.conflict() {
             Some(conflict) => Surplus::Found(conflict),
             None if self.election.has_abandoned() || self.histories.has_diverged() => {
@@ -39,7 +41,8 @@ impl Controller {
     }
 
     /// The leader that this node would follow after a discard.
-    pub(crate) fn leader_to_rejoin(&self, now: Nanos) -> Option<NodeId> {
+    #[must_use]
+    pub fn leader_to_rejoin(&self, now: Nanos) -> Option<NodeId> {
         if self.election.has_abandoned() {
             self.histories.other_leader(now)
         } else {
@@ -49,7 +52,7 @@ impl Controller {
 
     /// Discards the entries that keep this node from following, or with `all` its whole log. The
     /// node then restarts, with an [`Order::Discard`].
-    pub(crate) fn discard(&mut self, now: Nanos, all: bool, by: &str) -> Result<(), Refusal> {
+    pub fn discard(&mut self, now: Nanos, all: bool, by: &str) -> Result<(), Refusal> {
         self.may_restart_for_order()?;
         let Surplus::Found(conflict) = self.surplus() else { return Err(Refusal::NoConflict) };
         let leader = self.leader_to_rejoin(now).ok_or(Refusal::NO_LEADER)?;

@@ -34,40 +34,42 @@ mod sites;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
-pub(crate) use self::histories::Surplus;
-pub(crate) use self::peers::Admission;
-pub(crate) use self::requests::{ClusterStopRefusal, Resolved};
+pub use self::histories::Surplus;
+pub use self::peers::Admission;
+pub use self::requests::{ClusterStopRefusal, Resolved};
 
 use self::peers::Addresses;
-use crate::control::admission::{GroupConstants, PeerValidator};
-use crate::control::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
-use crate::control::cluster::feature_level::FeatureLevels;
-use crate::control::cluster::limits::Limits;
-use crate::control::cluster::service_version::VersionReports;
-use crate::control::cluster::skips::Skips;
-use crate::control::cluster::stop::{Closing, Ending, Surroundings};
-use crate::control::datagram::Datagram;
-use crate::control::election::{self, CoreStatus, Election, ElectionSettings};
-use crate::control::forced_recovery::former_voters;
-use crate::control::forced_recovery::online::Order;
-use crate::control::forced_recovery::overwrite::{Modes, Overwrite};
-use crate::control::forced_recovery::survivor::Recovery;
-use crate::control::membership::changes::{ChangeOutput, Changes};
-use crate::control::message::{Envelope, VoterStatus};
-use crate::control::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
-use crate::control::monitor::histories::Histories;
-use crate::control::monitor::intake::IntakeLimiter;
-use crate::control::monitor::peer_progress::PeerProgress;
-use crate::control::monitor::view::View;
-use crate::control::output::{Output, Outputs, Record, Report, Restart, Stop};
-use crate::control::sites::progress::Progress;
-use crate::control::sites::switch::Switch;
-use crate::frame::levels::{BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, NAMES_LEVEL, SERVICE_LEVEL};
-use crate::frame::members::{ListedMember, MemberList};
-use crate::frame::versions::VersionRange;
-use crate::link::{ControlToCore, CoreToControl, ListInForce, Shared};
-use crate::mutants::Mutants;
-use crate::types::{Commit, Durable, Nanos, NodeId, Position, Sequence};
+use crate::admission::{GroupConstants, PeerValidator};
+use crate::catch_up::{CatchUpInput, CatchUpMachine, CatchUpOutput};
+use crate::cluster::feature_level::FeatureLevels;
+use crate::cluster::limits::Limits;
+use crate::cluster::service_version::VersionReports;
+use crate::cluster::skips::Skips;
+use crate::cluster::stop::{Closing, Ending, Surroundings};
+use crate::datagram::Datagram;
+use crate::election::{self, CoreStatus, Election, ElectionSettings};
+use crate::forced_recovery::former_voters;
+use crate::forced_recovery::online::Order;
+use crate::forced_recovery::overwrite::{Modes, Overwrite};
+use crate::forced_recovery::survivor::Recovery;
+use crate::membership::changes::{ChangeOutput, Changes};
+use crate::message::{Envelope, VoterStatus};
+use crate::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
+use crate::monitor::histories::Histories;
+use crate::monitor::intake::IntakeLimiter;
+use crate::monitor::peer_progress::PeerProgress;
+use crate::monitor::view::View;
+use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
+use crate::sites::progress::Progress;
+use crate::sites::switch::Switch;
+use quorate_base::frame::levels::{
+    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, NAMES_LEVEL, SERVICE_LEVEL,
+};
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::frame::versions::VersionRange;
+use quorate_base::link::{ControlToCore, CoreToControl, ListInForce, Shared};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Sequence};
 
 /// Longest time between two ticks, ns. Only deadlines that must be sharper are tracked.
 const TICK_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -76,27 +78,27 @@ const FEW_VOTERS_NS: u64 = 60 * Nanos::SECOND;
 
 /// What a node has recovered and is configured with.
 #[derive(Debug)]
-pub(crate) struct ControllerSettings {
-    pub(crate) election: ElectionSettings,
-    pub(crate) heartbeat_ns: u64,
+pub struct ControllerSettings {
+    pub election: ElectionSettings,
+    pub heartbeat_ns: u64,
     /// Starts with the configured member list. The core then sends the logged one.
-    pub(crate) members: Changes,
+    pub members: Changes,
     /// The length of one second of a designated primary's wait, ns.
-    pub(crate) primary_second_ns: u64,
-    pub(crate) constants: GroupConstants,
-    pub(crate) levels: FeatureLevels,
+    pub primary_second_ns: u64,
+    pub constants: GroupConstants,
+    pub levels: FeatureLevels,
     /// The service versions that this build can run.
-    pub(crate) service_versions: VersionRange,
-    pub(crate) service_version: u32,
-    pub(crate) limits: Limits,
-    pub(crate) skips: Skips,
-    pub(crate) modes: Modes,
-    pub(crate) disk: DiskSettings,
+    pub service_versions: VersionRange,
+    pub service_version: u32,
+    pub limits: Limits,
+    pub skips: Skips,
+    pub modes: Modes,
+    pub disk: DiskSettings,
 }
 
 /// An input to the controller.
 #[derive(Debug)]
-pub(crate) enum Input<'a> {
+pub enum Input<'a> {
     /// The member list in the core's log has changed.
     Members(&'a ListInForce),
     /// The members with the addresses that are in use, if these differ from the listed ones.
@@ -120,7 +122,7 @@ pub(crate) enum Input<'a> {
 }
 
 /// The state machines of one node's control thread.
-pub(crate) struct Controller {
+pub struct Controller {
     own: NodeId,
     shared: Shared,
     /// The time of the last input.
@@ -162,7 +164,7 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(crate) fn new(now: Nanos, settings: ControllerSettings, shared: Shared) -> Self {
+    pub fn new(now: Nanos, settings: ControllerSettings, shared: Shared) -> Self {
         let ElectionSettings { node: own, leader_timeout_ns, seed, mutants, .. } =
             settings.election;
         let nodes = settings.members.list().members().map(ListedMember::node);
@@ -209,7 +211,7 @@ impl Controller {
         controller
     }
 
-    pub(crate) fn handle(&mut self, now: Nanos, input: Input<'_>) {
+    pub fn handle(&mut self, now: Nanos, input: Input<'_>) {
         self.now = now;
         match input {
             Input::Members(list) => self.adopt_members(now, list),
@@ -230,7 +232,7 @@ impl Controller {
     }
 
     /// The next output, if any.
-    pub(crate) fn poll(&mut self) -> Option<Output> {
+    pub fn poll(&mut self) -> Option<Output> {
         // An output of either of the election and catch-up can be an input of the other.
         loop {
             if let Some(output) = self.outputs.pop() {
@@ -258,7 +260,7 @@ impl Controller {
     }
 
     /// When to tick again.
-    pub(crate) fn deadline(&self) -> Nanos {
+    pub fn deadline(&self) -> Nanos {
         let machines =
             [self.election.deadline(), self.catch_up.deadline(), self.members.deadline()];
         machines.into_iter().fold(self.now.plus(TICK_NS), Nanos::min)
@@ -560,78 +562,95 @@ impl Controller {
 
 /// What the driver may read.
 impl Controller {
-    pub(crate) const fn election(&self) -> &Election {
+    #[must_use]
+    pub const fn election(&self) -> &Election {
         &self.election
     }
 
-    pub(crate) const fn catch_up(&self) -> &CatchUpMachine {
+    #[must_use]
+    pub const fn catch_up(&self) -> &CatchUpMachine {
         &self.catch_up
     }
 
-    pub(crate) const fn members(&self) -> &Changes {
+    #[must_use]
+    pub const fn members(&self) -> &Changes {
         &self.members
     }
 
-    pub(crate) const fn levels(&self) -> &FeatureLevels {
+    #[must_use]
+    pub const fn levels(&self) -> &FeatureLevels {
         &self.levels
     }
 
-    pub(crate) const fn limits(&self) -> &Limits {
+    #[must_use]
+    pub const fn limits(&self) -> &Limits {
         &self.limits
     }
 
-    pub(crate) const fn skips(&self) -> &Skips {
+    #[must_use]
+    pub const fn skips(&self) -> &Skips {
         &self.skips
     }
 
-    pub(crate) const fn overwrite(&self) -> &Overwrite {
+    #[must_use]
+    pub const fn overwrite(&self) -> &Overwrite {
         &self.overwrite
     }
 
-    pub(crate) const fn intake(&self) -> &IntakeLimiter {
+    #[must_use]
+    pub const fn intake(&self) -> &IntakeLimiter {
         &self.intake
     }
 
-    pub(crate) const fn disk(&self) -> &DiskWatch {
+    #[must_use]
+    pub const fn disk(&self) -> &DiskWatch {
         &self.disk
     }
 
-    pub(crate) const fn histories(&self) -> &Histories {
+    #[must_use]
+    pub const fn histories(&self) -> &Histories {
         &self.histories
     }
 
-    pub(crate) const fn view(&self) -> &View {
+    #[must_use]
+    pub const fn view(&self) -> &View {
         &self.view
     }
 
     /// The service version in force, and those that this build can run.
-    pub(crate) const fn service_versions(&self) -> (u32, VersionRange) {
+    #[must_use]
+    pub const fn service_versions(&self) -> (u32, VersionRange) {
         (self.service_version, self.service_versions)
     }
 
     /// Whether this leader waits for the other members to stop.
-    pub(crate) const fn is_stopping_cluster(&self) -> bool {
+    #[must_use]
+    pub const fn is_stopping_cluster(&self) -> bool {
         self.cluster_stop.is_under_way()
     }
 
-    pub(crate) fn not_stopped(&self) -> &[NodeId] {
+    #[must_use]
+    pub fn not_stopped(&self) -> &[NodeId] {
         &self.not_stopped
     }
 
     /// A member that has not reported this feature level.
-    pub(crate) fn member_below(&self, level: u64) -> Option<NodeId> {
+    #[must_use]
+    pub fn member_below(&self, level: u64) -> Option<NodeId> {
         self.levels.member_below(level, self.members.list())
     }
 
     /// The end of the log, once the log has every entry that this node can have applied before it
     /// lost data. An observer answers no commands, so it need not wait.
-    pub(crate) fn recovered_tail(&self) -> Option<Position> {
+    #[must_use]
+    pub fn recovered_tail(&self) -> Option<Position> {
         let recovered = self.election.standing() == VoterStatus::Clean || !self.election.is_voter();
         recovered.then(|| self.tail())
     }
 
     /// What to do with the log after the node has stopped for a restart.
-    pub(crate) const fn order(&self) -> Option<&Order> {
+    #[must_use]
+    pub const fn order(&self) -> Option<&Order> {
         self.order.as_ref()
     }
 }

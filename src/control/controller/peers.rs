@@ -12,22 +12,22 @@
 use core::net::SocketAddr;
 
 use super::Controller;
-use crate::control::datagram::{Datagram, Release, Sender};
-use crate::control::election::{CoreStatus, Input};
-use crate::control::forced_recovery::online::{Notice, Order, Reaction};
-use crate::control::forced_recovery::overwrite::Situation;
-use crate::control::message::{Envelope, Message, PreVoteReply, VoterStatus};
-use crate::control::output::{Output, Record, Report};
-use crate::frame::levels::OUTPUT_LEVEL;
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::types::{Nanos, NodeId};
+use crate::datagram::{Datagram, Release, Sender};
+use crate::election::{CoreStatus, Input};
+use crate::forced_recovery::online::{Notice, Order, Reaction};
+use crate::forced_recovery::overwrite::Situation;
+use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
+use crate::output::{Output, Record, Report};
+use quorate_base::frame::levels::OUTPUT_LEVEL;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::types::{Nanos, NodeId};
 
 /// Least time between two notices to removed nodes that still send messages, ns.
 const REMOVAL_NOTICE_NS: u64 = 100 * Nanos::MILLISECOND;
 
 /// What became of a datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Admission {
+pub enum Admission {
     /// The election has received it.
     Admitted,
     /// It was valid, but is not for the election, or not yet.
@@ -86,12 +86,7 @@ impl Addresses {
 
 impl Controller {
     /// Handles an authenticated datagram from the address `from`.
-    pub(crate) fn receive(
-        &mut self,
-        now: Nanos,
-        from: SocketAddr,
-        datagram: &Datagram,
-    ) -> Admission {
+    pub fn receive(&mut self, now: Nanos, from: SocketAddr, datagram: &Datagram) -> Admission {
         self.now = now;
         let is_listed = self.addresses.listed(datagram.sender()) == Some(from);
         match *datagram {
@@ -114,7 +109,8 @@ impl Controller {
     }
 
     /// Whether this node knows that it is no longer a member.
-    pub(crate) fn is_removed(&self) -> bool {
+    #[must_use]
+    pub fn is_removed(&self) -> bool {
         let mut members = self.members.list().members();
         self.addresses.removed || members.all(|member| member.node() != self.own)
     }

@@ -2,28 +2,28 @@
 //! accepted takes effect through later outputs.
 
 use super::Controller;
-use crate::control::cluster::feature_level::Obstacle;
-use crate::control::cluster::limits::{Limit, LimitRefusal};
-use crate::control::cluster::service_version::VersionRefusal;
-use crate::control::cluster::skip::SkipRefusal;
-use crate::control::election::{CoreStatus, NotLeading, TransferRefusal};
-use crate::control::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_voter};
-use crate::control::forced_recovery::rules::as_survivor;
-use crate::control::forced_recovery::survivor::Plan;
-use crate::control::membership::changes::{Changes, MembershipChange};
-use crate::control::message::PreVoteReply;
-use crate::control::output::Output;
-use crate::frame::controls::{GroupControl, Who};
-use crate::frame::levels::{LEVEL_4, LEVEL_5, OUTPUT_LEVEL};
-use crate::frame::members::ListedMember;
-use crate::frame::skip::Resolution;
-use crate::link::{ControlToCore, Durability};
-use crate::mutants::Mutant;
-use crate::types::{Leadership, Nanos, NodeId};
+use crate::cluster::feature_level::Obstacle;
+use crate::cluster::limits::{Limit, LimitRefusal};
+use crate::cluster::service_version::VersionRefusal;
+use crate::cluster::skip::SkipRefusal;
+use crate::election::{CoreStatus, NotLeading, TransferRefusal};
+use crate::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_voter};
+use crate::forced_recovery::rules::as_survivor;
+use crate::forced_recovery::survivor::Plan;
+use crate::membership::changes::{Changes, MembershipChange};
+use crate::message::PreVoteReply;
+use crate::output::Output;
+use quorate_base::frame::controls::{GroupControl, Who};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, OUTPUT_LEVEL};
+use quorate_base::frame::members::ListedMember;
+use quorate_base::frame::skip::Resolution;
+use quorate_base::link::{ControlToCore, Durability};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Leadership, Nanos, NodeId};
 
 /// Why the cluster is not stopped.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum ClusterStopRefusal {
+pub enum ClusterStopRefusal {
     NotLeader,
     /// These members do not respond.
     Absent(Vec<NodeId>),
@@ -31,7 +31,7 @@ pub(crate) enum ClusterStopRefusal {
 
 /// The state of a skip or resume request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Resolved {
+pub enum Resolved {
     /// The core was asked to append the record, and may drop the request.
     Proposed,
     /// A committed record skips the entry already.
@@ -40,29 +40,24 @@ pub(crate) enum Resolved {
 
 impl Controller {
     /// For membership requests, and for overriding the logged addresses.
-    pub(crate) const fn members_mut(&mut self) -> &mut Changes {
+    pub const fn members_mut(&mut self) -> &mut Changes {
         &mut self.members
     }
 
-    pub(crate) fn transfer(&mut self, now: Nanos, to: NodeId) -> Result<(), TransferRefusal> {
+    pub fn transfer(&mut self, now: Nanos, to: NodeId) -> Result<(), TransferRefusal> {
         self.election.transfer(now, to)
     }
 
-    pub(crate) fn step_down(&mut self, now: Nanos) -> Result<NodeId, TransferRefusal> {
+    pub fn step_down(&mut self, now: Nanos) -> Result<NodeId, TransferRefusal> {
         self.election.step_down(now)
     }
 
-    pub(crate) fn set(
-        &mut self,
-        setting: GroupControl,
-        value: u64,
-        by: Who,
-    ) -> Result<(), NotLeading> {
+    pub fn set(&mut self, setting: GroupControl, value: u64, by: Who) -> Result<(), NotLeading> {
         self.election.set(setting, value, by)
     }
 
     /// As [`Controller::set`], for an operator who may not lower the durability.
-    pub(crate) fn raise_durability(&mut self, to: Durability, by: Who) -> Result<(), NotLeading> {
+    pub fn raise_durability(&mut self, to: Durability, by: Who) -> Result<(), NotLeading> {
         if !self.election.leads() {
             return Err(NotLeading);
         }
@@ -71,14 +66,15 @@ impl Controller {
     }
 
     /// An operator has changed the durability in the log, so the nodes' files need not agree on it.
-    pub(crate) fn ignore_configured_durability(&mut self) {
+    pub fn ignore_configured_durability(&mut self) {
         if self.levels.in_use() >= LEVEL_4 {
             self.validator.set_constants(self.validator.constants().durability_by_log());
         }
     }
 
     /// A process that never leads, but would have to after this change.
-    pub(crate) fn follower_needed_as_leader(&self, request: &MembershipChange) -> Option<NodeId> {
+    #[must_use]
+    pub fn follower_needed_as_leader(&self, request: &MembershipChange) -> Option<NodeId> {
         let never_leads = |node: &NodeId| self.overwrite.never_leads(*node);
         match *request {
             MembershipChange::Solo { node, after_s: Some(_) } => Some(node).filter(never_leads),
@@ -96,17 +92,18 @@ impl Controller {
 
     /// The leader whose process the driver should watch. There is none while older releases may be
     /// members: one that won on a false hint would not extend its edge waits.
-    pub(crate) fn watched_leader(&self) -> Option<(NodeId, Leadership)> {
+    #[must_use]
+    pub fn watched_leader(&self) -> Option<(NodeId, Leadership)> {
         self.election.watched_leader().filter(|_| self.levels.in_force() > 0)
     }
 
     /// The process of `node` seems to be gone. Returns whether the election starts to probe it.
-    pub(crate) fn crash_hint(&mut self, now: Nanos, node: NodeId) -> bool {
+    pub fn crash_hint(&mut self, now: Nanos, node: NodeId) -> bool {
         self.watched_leader().is_some() && self.election.crash_hint(now, node)
     }
 
     /// On the leader: raises the service version, if every member responds and can run it.
-    pub(crate) fn raise_version(&mut self, version: u32, by: Who) -> Result<(), VersionRefusal> {
+    pub fn raise_version(&mut self, version: u32, by: Who) -> Result<(), VersionRefusal> {
         let nodes = self.members.list().members().map(ListedMember::node);
         let members = nodes.map(|node| (node, self.election.is_present(node)));
         self.version_reports.allow(self.service_version, version, members)?;
@@ -115,12 +112,7 @@ impl Controller {
     }
 
     /// On the leader: raises a limit, if every member responds and has the room.
-    pub(crate) fn raise_limit(
-        &mut self,
-        limit: &Limit,
-        value: u64,
-        by: Who,
-    ) -> Result<(), LimitRefusal> {
+    pub fn raise_limit(&mut self, limit: &Limit, value: u64, by: Who) -> Result<(), LimitRefusal> {
         if self.levels.in_use() < LEVEL_5 {
             return Err(LimitRefusal::NotFinalized);
         }
@@ -137,13 +129,14 @@ impl Controller {
     }
 
     /// The members that keep an operator from finalizing the upgrade.
-    pub(crate) fn upgrade_obstacles(&self) -> Vec<Obstacle> {
+    #[must_use]
+    pub fn upgrade_obstacles(&self) -> Vec<Obstacle> {
         self.levels.obstacles(self.members.list(), |node| self.election.is_present(node))
     }
 
     /// On the leader: finalizes the upgrade, if every member responds and runs this release.
     /// Returns whether the request is accepted.
-    pub(crate) fn finalize_upgrade(&mut self) -> bool {
+    pub fn finalize_upgrade(&mut self) -> bool {
         let is_accepted = self.election.leads() && self.upgrade_obstacles().is_empty();
         if is_accepted {
             self.levels.finalize();
@@ -152,7 +145,7 @@ impl Controller {
     }
 
     /// On the leader: ends the pause before an entry, by skipping it or applying it.
-    pub(crate) fn resolve(&mut self, record: Resolution, by: Who) -> Result<Resolved, SkipRefusal> {
+    pub fn resolve(&mut self, record: Resolution, by: Who) -> Result<Resolved, SkipRefusal> {
         if self.skips.has(record.entry) {
             return Ok(Resolved::Skipped);
         }
@@ -167,7 +160,7 @@ impl Controller {
 
     /// The members for which a cluster stop does not wait: those that cannot take its entry, and
     /// silent observers where a forced recovery or a demotion may have left dead ones.
-    pub(crate) fn left_out_of_stop(&self, now: Nanos) -> Vec<NodeId> {
+    pub fn left_out_of_stop(&self, now: Nanos) -> Vec<NodeId> {
         let list = self.members.list();
         let is_reduced =
             self.election.promised().generation.counter > 1 || is_only_voter(list, self.own);
@@ -179,7 +172,7 @@ impl Controller {
     }
 
     /// Stops the members at the same entry.
-    pub(crate) fn stop_cluster(&mut self, now: Nanos, by: Who) -> Result<(), ClusterStopRefusal> {
+    pub fn stop_cluster(&mut self, now: Nanos, by: Who) -> Result<(), ClusterStopRefusal> {
         if !self.election.leads() {
             return Err(ClusterStopRefusal::NotLeader);
         }
@@ -199,7 +192,7 @@ impl Controller {
 
     /// Plans a forced recovery on this node. `None` while the other members may still answer: ask
     /// again. `astray` says that an earlier recovery was interrupted here, and `random` is fresh.
-    pub(crate) fn plan_recovery(
+    pub fn plan_recovery(
         &mut self,
         now: Nanos,
         request: Request,
@@ -231,12 +224,7 @@ impl Controller {
     }
 
     /// Confirms the plan with this token. The node then restarts, with an [`Order::Recover`].
-    pub(crate) fn confirm_recovery(
-        &mut self,
-        now: Nanos,
-        token: &str,
-        by: &str,
-    ) -> Result<(), Refusal> {
+    pub fn confirm_recovery(&mut self, now: Nanos, token: &str, by: &str) -> Result<(), Refusal> {
         let offer = self.recovery.take_offer(now, token);
         self.may_recover()?;
         let (request, tail) = offer.ok_or(Refusal::UnknownPlan)?;

@@ -3,38 +3,41 @@
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use super::Controller;
-use crate::control::datagram::Datagram;
-use crate::control::election::CoreStatus;
-use crate::control::forced_recovery::online::{Refusal, Request};
-use crate::control::forced_recovery::rules::OverrideRefusal;
-use crate::control::forced_recovery::survivor::Plan;
-use crate::control::monitor::disk::DiskState;
-use crate::control::output::Report;
-use crate::control::sites::progress::{Progress, ProgressReport};
-use crate::control::sites::switch::{Situation, Step, Switch, SwitchRefusal};
-use crate::frame::levels::SITES_LEVEL;
-use crate::frame::members::ListedMember;
-use crate::frame::members::sites::SiteName;
-use crate::types::{Nanos, NodeId};
+use crate::datagram::Datagram;
+use crate::election::CoreStatus;
+use crate::forced_recovery::online::{Refusal, Request};
+use crate::forced_recovery::rules::OverrideRefusal;
+use crate::forced_recovery::survivor::Plan;
+use crate::monitor::disk::DiskState;
+use crate::output::Report;
+use crate::sites::progress::{Progress, ProgressReport};
+use crate::sites::switch::{Situation, Step, Switch, SwitchRefusal};
+use quorate_base::frame::levels::SITES_LEVEL;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::types::{Nanos, NodeId};
 
 /// A log sync has short timeouts, and the next one continues it. A take-over starts this many.
 const SYNCS_MAX: u8 = 8;
 
 impl Controller {
-    pub(crate) const fn site_progress(&self) -> &Progress {
+    #[must_use]
+    pub const fn site_progress(&self) -> &Progress {
         &self.site_progress
     }
 
-    pub(crate) const fn site_switch(&self) -> &Switch {
+    #[must_use]
+    pub const fn site_switch(&self) -> &Switch {
         &self.site_switch
     }
 
     /// Whether another site than the active one has voters, or may get them back by a truncation.
-    pub(crate) const fn is_switching_sites(&self) -> bool {
+    #[must_use]
+    pub const fn is_switching_sites(&self) -> bool {
         self.site_switch_start.is_some()
     }
 
-    pub(crate) fn switch_site(&mut self, now: Nanos, site: SiteName) -> Result<(), SwitchRefusal> {
+    pub fn switch_site(&mut self, now: Nanos, site: SiteName) -> Result<(), SwitchRefusal> {
         if !self.election.leads() {
             return Err(SwitchRefusal::NotLeading);
         }
@@ -42,7 +45,7 @@ impl Controller {
     }
 
     /// As [`Controller::plan_recovery`], but first copies a newer log from the member that has it.
-    pub(crate) fn plan_take_over(
+    pub fn plan_take_over(
         &mut self,
         now: Nanos,
         request: Request,

@@ -1,10 +1,10 @@
 //! Periodic announcements, peer liveness, and the reaction to state hash comparisons.
 
 use super::{Election, LEADER_ANNOUNCE_NS, Mutant, Output, Phase};
-use crate::control::event::Event;
-use crate::control::message::{Announce, Message, VoterStatus};
-use crate::control::monitor::state_hashes::Comparison;
-use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
+use crate::event::Event;
+use crate::message::{Announce, Message, VoterStatus};
+use crate::monitor::state_hashes::Comparison;
+use quorate_base::types::{Leadership, Nanos, NodeId, Position, Sequence};
 
 /// Interval between announcements of a leader or follower, ns.
 const LIVENESS_NS: u64 = 500 * Nanos::MILLISECOND;
@@ -12,8 +12,8 @@ const LIVENESS_NS: u64 = 500 * Nanos::MILLISECOND;
 const LEFT_NS: u64 = 3 * Nanos::SECOND;
 
 impl Election {
-    #[cfg(feature = "io")]
-    pub(crate) fn state_hashes(&self) -> &super::StateHashes {
+    #[must_use]
+    pub fn state_hashes(&self) -> &super::StateHashes {
         &self.hashes
     }
 

@@ -6,11 +6,11 @@
 //!   A restart then knows that acknowledged entries may have been lost.
 
 use super::{Election, ElectionSettings, Mutant, Output, Phase};
-use crate::control::event::Event;
-use crate::control::message::VoterStatus;
-use crate::frame::controls::{GroupControl, InForce, Who};
-use crate::link::{ControlToCore, Durability, DurabilityLevel, HardState};
-use crate::types::Nanos;
+use crate::event::Event;
+use crate::message::VoterStatus;
+use quorate_base::frame::controls::{GroupControl, InForce, Who};
+use quorate_base::link::{ControlToCore, Durability, DurabilityLevel, HardState};
+use quorate_base::types::Nanos;
 
 /// Only the leader can change a cluster setting.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
@@ -112,9 +112,9 @@ impl Election {
 mod tests {
     use super::super::Input;
     use super::*;
-    use crate::control::election::tests::rig::{Rig, member, recency};
-    use crate::link::CoreToControl;
-    use crate::types::Nanos;
+    use crate::election::rig::{Rig, member, recency};
+    use quorate_base::link::CoreToControl;
+    use quorate_base::types::Nanos;
 
     const STRICT: Durability =
         Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Disk };

@@ -6,9 +6,9 @@
 //! that timeout, so the solo wait and every other user of it keep their timing.
 
 use super::{Election, Mutant, Phase, Reason, Target};
-use crate::control::message::{Message, PreVoteReply};
-use crate::types::Leadership;
-use crate::types::{Nanos, NodeId};
+use crate::message::{Message, PreVoteReply};
+use quorate_base::types::Leadership;
+use quorate_base::types::{Nanos, NodeId};
 
 /// Heartbeat intervals of silence that confirm a hint.
 const SILENT_HEARTBEATS: u64 = 2;
@@ -36,7 +36,8 @@ impl Election {
     }
 
     /// The leader about which this node accepts hints, and its leadership.
-    pub(crate) fn watched_leader(&self) -> Option<(NodeId, Leadership)> {
+    #[must_use]
+    pub fn watched_leader(&self) -> Option<(NodeId, Leadership)> {
         let target = match self.phase {
             Phase::Following { target, .. } if self.is_voter() => target,
             _ => self.hint?.target,
@@ -62,19 +63,22 @@ impl Election {
     ///
     /// After a false hint the previous leader may serve for one more leader timeout. The winner
     /// cannot tell whether a voter acted on a hint, so it always allows for that.
-    pub(crate) fn edge_waits_start(&self, now: Nanos) -> Nanos {
+    #[must_use]
+    pub fn edge_waits_start(&self, now: Nanos) -> Nanos {
         now.max(self.predecessor_until)
     }
 }
 
 impl Election {
     /// The leader that a confirmed hint is about.
-    pub(crate) fn suspected_leader(&self) -> Option<NodeId> {
+    #[must_use]
+    pub fn suspected_leader(&self) -> Option<NodeId> {
         self.hint.filter(|hint| hint.confirmed.is_some()).map(|hint| hint.target.leader)
     }
 
     /// Whether this node leads, or refuses to help replace its leader.
-    pub(crate) fn backs_leader(&self, now: Nanos) -> bool {
+    #[must_use]
+    pub fn backs_leader(&self, now: Nanos) -> bool {
         match self.phase {
             Phase::Following { target, since } => {
                 now.since(since.max(self.core_status.heard)) < self.settings.leader_timeout_ns

@@ -7,10 +7,10 @@
 //! * Only the designated node continues alone, and only while it is clean and has no leader.
 
 use super::{Election, Output, Phase, Reason};
-use crate::control::message::{Message, VoterStatus};
-use crate::frame::members::DesignatedPrimary;
-use crate::link::ControlToCore;
-use crate::types::{Leadership, Nanos, NodeId};
+use crate::message::{Message, VoterStatus};
+use quorate_base::frame::members::DesignatedPrimary;
+use quorate_base::link::ControlToCore;
+use quorate_base::types::{Leadership, Nanos, NodeId};
 
 /// The shortest wait before continuing alone, in leader timeouts. An election takes less.
 const WAIT_TIMEOUTS_MIN: u64 = 4;
@@ -53,7 +53,7 @@ impl Election {
     pub(super) fn leader_announcement(
         &self,
         to: NodeId,
-        founder: Option<crate::types::Incarnation>,
+        founder: Option<quorate_base::types::Incarnation>,
     ) -> Message {
         Message::Lead { founder, covers: self.covers(to) }
     }

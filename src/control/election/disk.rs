@@ -3,11 +3,11 @@
 use core::cmp::Reverse;
 
 use super::{Election, Member, Output, Phase, Reason};
-use crate::control::event::{Event, TransferFailure};
-use crate::control::message::Message;
-use crate::control::monitor::disk::DiskState;
-use crate::link::{ControlToCore, DurabilityLevel};
-use crate::types::Nanos;
+use crate::event::{Event, TransferFailure};
+use crate::message::Message;
+use crate::monitor::disk::DiskState;
+use quorate_base::link::{ControlToCore, DurabilityLevel};
+use quorate_base::types::Nanos;
 
 /// How often a leader with an unhealthy disk looks for a better follower, ns.
 const DISK_TRANSFER_RETRY_NS: u64 = Nanos::SECOND;
@@ -34,8 +34,8 @@ impl Election {
     }
 
     /// Whether this node leads, and rejects commands because its disk is full.
-    #[cfg(feature = "io")]
-    pub(crate) fn lacks_space(&self) -> bool {
+    #[must_use]
+    pub fn lacks_space(&self) -> bool {
         self.leads() && self.out_of_segments && self.disk == DiskState::Full
     }
 

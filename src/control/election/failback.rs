@@ -8,7 +8,7 @@
 use core::cmp::Reverse;
 
 use super::{Election, Phase};
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// How long the preferred node must have followed before the first transfer, and the longest such wait, ns.
 const WAIT_MIN_NS: u64 = Nanos::SECOND;
@@ -76,8 +76,8 @@ impl Election {
 #[cfg(test)]
 mod tests {
     use super::super::ElectionSettings;
-    use crate::control::election::tests::rig::{Rig, member, recency};
-    use crate::control::monitor::disk::DiskState;
+    use crate::election::rig::{Rig, member, recency};
+    use crate::monitor::disk::DiskState;
 
     /// A bootstrapped cluster whose last node has the highest priority.
     fn group(takeover: bool) -> Rig {

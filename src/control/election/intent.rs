@@ -1,8 +1,8 @@
 //! The step that follows a fence or a write of the hard state.
 
 use super::Target;
-use crate::link::Recency;
-use crate::types::{Leadership, Nanos, NodeId, Position};
+use quorate_base::link::Recency;
+use quorate_base::types::{Leadership, Nanos, NodeId, Position};
 
 /// Why the core is fenced or the hard state is written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

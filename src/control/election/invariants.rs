@@ -4,9 +4,9 @@
 //! bug is planted, because the checkers of the simulator and the models must find that bug.
 
 use super::{Election, Phase, Target};
-use crate::control::message::VoterStatus;
-use crate::link::HardState;
-use crate::types::{Leadership, NodeId};
+use crate::message::VoterStatus;
+use quorate_base::link::HardState;
+use quorate_base::types::{Leadership, NodeId};
 
 impl Election {
     /// Checks the role that this node has just entered.

@@ -3,10 +3,10 @@
 use super::members::PeerState;
 use super::transfer::Transfer;
 use super::{Election, Intent, LEADER_ANNOUNCE_NS, Mutant, Output, Phase, Reason, Target};
-use crate::control::event::{Event, TransferFailure};
-use crate::control::message::{Message, VoterStatus};
-use crate::link::ControlToCore;
-use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position, Term};
+use crate::event::{Event, TransferFailure};
+use crate::message::{Message, VoterStatus};
+use quorate_base::link::ControlToCore;
+use quorate_base::types::{Incarnation, Leadership, Nanos, NodeId, Position, Term};
 
 /// After it sees a newer term, a leader waits the leader timeout divided by this before it campaigns
 /// again. If that term has a leader, its announcement arrives by then.

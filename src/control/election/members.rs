@@ -1,12 +1,12 @@
 //! The election's settings, member list and per-peer state.
 
 use super::{Election, Mutants};
-use crate::control::message::VoterStatus;
-use crate::control::monitor::disk::DiskState;
-use crate::control::monitor::state_hashes::StateHashes;
-use crate::limits::NODES_MAX;
-use crate::link::Durability;
-use crate::types::{Incarnation, Leadership, Nanos, NodeId, Position};
+use crate::message::VoterStatus;
+use crate::monitor::disk::DiskState;
+use crate::monitor::state_hashes::StateHashes;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::Durability;
+use quorate_base::types::{Incarnation, Leadership, Nanos, NodeId, Position};
 
 /// A member of the cluster, as the election sees it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -56,6 +56,8 @@ mod transfer;
 mod transition;
 mod vote;
 
+#[cfg(any(test, feature = "rigs"))]
+pub mod rig;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -66,7 +68,7 @@ pub(crate) use self::cluster_settings::NotLeading;
 pub use self::leader::TransferRefusal;
 pub use self::members::{ElectionSettings, Member};
 pub use self::pre_vote::can_elect;
-pub use crate::mutants::{Mutant, Mutants};
+pub use quorate_base::mutants::{Mutant, Mutants};
 
 use self::crash_hint::CrashHint;
 use self::failback::Failback;
@@ -77,16 +79,16 @@ use self::pre_vote::PreCandidate;
 use self::transfer::Reservation;
 use self::transition::Reason;
 use self::vote::Candidacy;
-use crate::control::event::{Event, TransferFailure};
-use crate::control::forced_recovery::rules::next_generation;
-use crate::control::message::{Envelope, Message, VoterStatus};
-use crate::control::monitor::disk::DiskState;
-use crate::control::monitor::state_hashes::StateHashes;
-use crate::limits::scaled_wait_ns;
-use crate::link::{
+use crate::event::{Event, TransferFailure};
+use crate::forced_recovery::rules::next_generation;
+use crate::message::{Envelope, Message, VoterStatus};
+use crate::monitor::disk::DiskState;
+use crate::monitor::state_hashes::StateHashes;
+use quorate_base::limits::scaled_wait_ns;
+use quorate_base::link::{
     ControlToCore, CoreEvent, CoreToControl, DurabilityLevel, HardState, Recency, SharedWords,
 };
-use crate::types::{Generation, Leadership, Nanos, NodeId, Position, Tail, Term};
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId, Position, Tail, Term};
 
 #[doc(hidden)]
 pub use self::CoreStatus as Glance;
@@ -392,7 +394,8 @@ impl Election {
             .map(|(member, _)| member.node)
     }
 
-    pub(crate) fn is_present(&self, node: NodeId) -> bool {
+    #[must_use]
+    pub fn is_present(&self, node: NodeId) -> bool {
         self.present().any(|present| present == node)
     }
 
@@ -432,7 +435,8 @@ impl Election {
     }
 
     /// The leader of `leadership`, while this node leads or follows in it.
-    pub(crate) fn leader_of(&self, leadership: Leadership) -> Option<NodeId> {
+    #[must_use]
+    pub fn leader_of(&self, leadership: Leadership) -> Option<NodeId> {
         self.leader().filter(|_| self.promised() == leadership)
     }
 
@@ -719,7 +723,7 @@ impl Election {
         &mut self,
         now: Nanos,
         target: Target,
-        founder: Option<crate::types::Incarnation>,
+        founder: Option<quorate_base::types::Incarnation>,
     ) {
         if target.leader == self.settings.node {
             return;
@@ -899,12 +903,12 @@ impl Election {
     /// A random number below `below`, or 0 if that is 0. It stays the same until [`Election::draw`] is called.
     fn peek_random(&self, below: u64) -> u64 {
         let mut state = self.random;
-        crate::types::split_mix(&mut state).checked_rem(below).unwrap_or(0)
+        quorate_base::types::split_mix(&mut state).checked_rem(below).unwrap_or(0)
     }
 
     /// A fresh random number below `below`.
     fn draw(&mut self, below: u64) -> u64 {
-        crate::types::split_mix(&mut self.random);
+        quorate_base::types::split_mix(&mut self.random);
         self.peek_random(below)
     }
 }

@@ -3,7 +3,7 @@
 use super::failback::Failback;
 use super::members::PeerState;
 use super::{Election, Intent, Mutants, Phase, Reason};
-use crate::types::{Nanos, NodeId};
+use quorate_base::types::{Nanos, NodeId};
 
 impl Election {
     /// Campaigns without a pre-vote, which the models omit because it binds no one.

@@ -9,9 +9,9 @@
 
 use super::members::PeerState;
 use super::{Election, Intent, Mutant, Output, Phase, Reason, Target};
-use crate::control::event::{Event, IntruderReason, TransferFailure};
-use crate::control::message::{Envelope, Message, VoterStatus};
-use crate::types::{Generation, Leadership, Nanos, NodeId, Term};
+use crate::event::{Event, IntruderReason, TransferFailure};
+use crate::message::{Envelope, Message, VoterStatus};
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId, Term};
 
 impl Election {
     /// Handles a message from an unlisted node. Either node's list may be out of date, so a candidate or leader

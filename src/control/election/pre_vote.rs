@@ -5,10 +5,10 @@
 
 use super::vote::CAMPAIGN_SPREAD_PARTS;
 use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase, Reason};
-use crate::control::event::Event;
-use crate::control::message::{Envelope, Message, PreVoteReply, VoterStatus};
-use crate::link::Recency;
-use crate::types::{Generation, Nanos, NodeId};
+use crate::event::Event;
+use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
+use quorate_base::link::Recency;
+use quorate_base::types::{Generation, Nanos, NodeId};
 
 /// First interval between canvass requests, at the default leader timeout. It doubles up to the timeout.
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -450,8 +450,8 @@ impl Election {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::monitor::disk::DiskState;
-    use crate::types::{Generation, Leadership, NodeId, Position, Tail, Term};
+    use crate::monitor::disk::DiskState;
+    use quorate_base::types::{Generation, Leadership, NodeId, Position, Tail, Term};
 
     fn members(priorities: &[u8]) -> Vec<Member> {
         let member = |(n, &priority)| Member { node: NodeId(n as u16), voter: true, priority };

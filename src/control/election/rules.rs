@@ -14,9 +14,9 @@
 //! * A winner has the votes of all voters, or is clean and has clean votes from a majority of all
 //!   voters. A *clean* node has lost nothing that it acknowledged (see [`VoterStatus`]).
 
-use crate::control::message::VoterStatus;
-use crate::link::Recency;
-use crate::types::{Leadership, NodeId};
+use crate::message::VoterStatus;
+use quorate_base::link::Recency;
+use quorate_base::types::{Leadership, NodeId};
 
 /// A vote request, and the state of the node that received it.
 #[derive(Clone, Copy, Debug)]

@@ -13,9 +13,9 @@
 //! * A reservation is not a vote. It is granted only after a fence and a log comparison.
 
 use super::{Election, ElectionSettings, Intent, Mutant, Output, Phase, Target};
-use crate::control::message::{Message, VoterStatus};
-use crate::link::{ControlToCore, DurabilityLevel, HardState};
-use crate::types::{Leadership, Nanos, NodeId};
+use crate::message::{Message, VoterStatus};
+use quorate_base::link::{ControlToCore, DurabilityLevel, HardState};
+use quorate_base::types::{Leadership, Nanos, NodeId};
 
 /// Interval between resends during a transfer, ns.
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;

@@ -116,8 +116,8 @@ impl Election {
 mod tests {
     use super::super::Target;
     use super::*;
-    use crate::control::election::tests::rig::{leadership, member};
-    use crate::types::{Nanos, NodeId};
+    use crate::election::rig::{leadership, member};
+    use quorate_base::types::{Nanos, NodeId};
 
     const WAITING: Phase = Phase::Waiting { until: Nanos(0) };
 

@@ -9,9 +9,9 @@
 
 use super::rules::{Outcome, Request, Screening, Tally};
 use super::{Election, Intent, Mutant, Phase, Reason};
-use crate::control::message::{Message, VoterStatus};
-use crate::link::{ControlToCore, Recency};
-use crate::types::{Incarnation, Leadership, Nanos, NodeId};
+use crate::message::{Message, VoterStatus};
+use quorate_base::link::{ControlToCore, Recency};
+use quorate_base::types::{Incarnation, Leadership, Nanos, NodeId};
 
 /// Interval between requests for missing votes, at the default leader timeout.
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;

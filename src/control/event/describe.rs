@@ -5,17 +5,17 @@
 use core::fmt;
 
 use super::code::EventCode;
-#[cfg(feature = "io")]
+#[cfg(feature = "json")]
 use super::fields::{loss_json, object};
 use super::{Event, IntruderReason};
-use crate::control::repair::RepairEvent;
-use crate::frame::controls::Who;
-use crate::text::counted;
-use crate::types::NodeId;
+use crate::repair::RepairEvent;
+use quorate_base::frame::controls::Who;
+use quorate_base::text::counted;
+use quorate_base::types::NodeId;
 
 /// Each row is `PATTERN => CODE [object with more fields] { fields } "text", arguments;`.
 macro_rules! describe {
-    ($visibility:vis $type:ident: $(
+    ($type:ident: $(
         $pattern:pat => $code:ident $([$base:expr])? { $($key:ident: $value:expr),* }
             $text:literal $(, $argument:expr)*;
     )*) => {
@@ -24,20 +24,20 @@ macro_rules! describe {
         impl $type {
             /// The event's stable code.
             #[must_use]
-            $visibility const fn event_code(&self) -> EventCode {
+            pub const fn event_code(&self) -> EventCode {
                 match self {
                     $($pattern => EventCode::$code,)*
                 }
             }
 
-            pub(in crate::control) fn write_text(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            pub(crate) fn write_text(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
                 match self {
                     $($pattern => write!(f, $text $(, $argument)*),)*
                 }
             }
 
-            #[cfg(feature = "io")]
-            pub(crate) fn fields(&self) -> serde_json::Value {
+            #[cfg(feature = "json")]
+            pub fn fields(&self) -> serde_json::Value {
                 match self {
                     $($pattern => object(&[$($base)?], &[$((stringify!($key), &$value)),*]),)*
                 }
@@ -46,7 +46,7 @@ macro_rules! describe {
     };
 }
 
-describe! { pub Event:
+describe! { Event:
     Self::Joined { node } => MEMBER_REACHABLE { peer: node } "node {node} is reachable";
     Self::Left { node } => MEMBER_UNREACHABLE { peer: node } "node {node} stopped responding";
     Self::Intruder { node, why: why @ IntruderReason::Constant(difference) } => PEER_REJECTED
@@ -161,7 +161,7 @@ describe! { pub Event:
         "the disk resumed after a stall of {passed_ms} ms";
 }
 
-describe! { pub(crate) RepairEvent:
+describe! { RepairEvent:
     Self::Repaired { base, bytes, nodes, kept_at } => SEGMENT_REPAIRED
         { segment: base, bytes: bytes, peers: nodes.as_slice(), file: kept_at }
         "the segment at {base} is repaired{}; {}", sources(*bytes, nodes), match kept_at {

@@ -5,13 +5,13 @@ use core::net::{IpAddr, SocketAddr};
 
 use serde_json::{Value, json};
 
-use crate::frame::entry_id::EntryId;
-use crate::frame::locations::RecordId;
-use crate::frame::loss::Loss;
-use crate::types::{Generation, NodeId, Position, Sequence};
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::locations::RecordId;
+use quorate_base::frame::loss::Loss;
+use quorate_base::types::{Generation, NodeId, Position, Sequence};
 
 /// A value in an event. Programs read it, so each type has one fixed form.
-pub(crate) trait Field {
+pub trait Field {
     fn json(&self) -> Value;
 }
 
@@ -52,7 +52,7 @@ impl<T: Field> Field for [T] {
 }
 
 /// A JSON object with the entries of the `objects`, and then the `fields`.
-pub(crate) fn object(objects: &[Value], fields: &[(&str, &dyn Field)]) -> Value {
+pub fn object(objects: &[Value], fields: &[(&str, &dyn Field)]) -> Value {
     let entries = objects.iter().filter_map(Value::as_object).flat_map(Clone::clone);
     entries.chain(fields.iter().map(|(key, field)| ((*key).to_owned(), field.json()))).collect()
 }

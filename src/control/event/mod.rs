@@ -2,16 +2,16 @@
 
 pub(crate) mod code;
 mod describe;
-#[cfg(feature = "io")]
-pub(crate) mod fields;
+#[cfg(feature = "json")]
+pub mod fields;
 
 use core::fmt;
 
-use crate::control::admission::Difference;
-use crate::frame::controls::{GroupControl, InForce};
-use crate::frame::loss::Loss;
-use crate::link::CoreEvent;
-use crate::types::{Generation, Leadership, NodeId, Position, Sequence, Tail};
+use crate::admission::Difference;
+use quorate_base::frame::controls::{GroupControl, InForce};
+use quorate_base::frame::loss::Loss;
+use quorate_base::link::CoreEvent;
+use quorate_base::types::{Generation, Leadership, NodeId, Position, Sequence, Tail};
 
 /// A consensus, catch-up or disk event with typed fields.
 ///

@@ -4,9 +4,9 @@
 //! rules for running nodes, which `survivor.rs` applies to an operator's request and `overwrite.rs`
 //! to the start-up overwrite. `precedence.rs` says which of two histories continues.
 
-pub(crate) mod former_voters;
-pub(crate) mod online;
-pub(crate) mod overwrite;
-pub(crate) mod precedence;
+pub mod former_voters;
+pub mod online;
+pub mod overwrite;
+pub mod precedence;
 pub mod rules;
-pub(crate) mod survivor;
+pub mod survivor;

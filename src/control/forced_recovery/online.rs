@@ -3,27 +3,27 @@
 
 use zerocopy::FromBytes;
 
-use crate::control::forced_recovery::rules::{OverrideRefusal, alone, is_needed};
-use crate::control::message::{ControlDatagram, Message, PreVoteReply};
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::types::{Generation, NodeId, Position};
+use crate::forced_recovery::rules::{OverrideRefusal, alone, is_needed};
+use crate::message::{ControlDatagram, Message, PreVoteReply};
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::types::{Generation, NodeId, Position};
 
 #[cfg(test)]
 mod tests;
 
 /// What the operator asks of a running survivor.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Request {
+pub struct Request {
     /// How many voters must answer, including this node. Above 1, all that answer vote again.
-    pub(crate) required: usize,
+    pub required: usize,
     /// Continue even if another member has, or may have, a newer log.
-    pub(crate) overwrite: bool,
+    pub overwrite: bool,
 }
 
 /// Work on the log of the stopped node, before its next start. A crash cancels an order that has
 /// not begun.
 #[derive(Clone, Debug)]
-pub(crate) enum Order {
+pub enum Order {
     /// An operator has confirmed a plan for the log that ends at `tail`. The new generation must be
     /// higher than `above`.
     Recover { by: String, request: Request, tail: Position, above: Generation },
@@ -36,19 +36,19 @@ pub(crate) enum Order {
 
 /// The node on which the recovery runs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Survivor {
-    pub(crate) node: NodeId,
-    pub(crate) pre_vote: PreVoteReply,
+pub struct Survivor {
+    pub node: NodeId,
+    pub pre_vote: PreVoteReply,
     /// An earlier recovery was interrupted here.
-    pub(crate) astray: bool,
-    pub(crate) always_follower: bool,
+    pub astray: bool,
+    pub always_follower: bool,
     /// The group has reached the feature level of the member list's marks.
-    pub(crate) has_marks: bool,
+    pub has_marks: bool,
 }
 
 /// Why a running node is not recovered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     #[error("node {0} is in contact with a leader, so the cluster has a quorum")]
     Led(NodeId),
     #[error("a quorum answers and can elect a leader; wait for the election")]
@@ -84,7 +84,7 @@ impl Refusal {
 }
 
 /// The member list of the generation that `survivor` may open. `said` has the other members' answers.
-pub(crate) fn recovery_list(
+pub fn recovery_list(
     list: &MemberList,
     survivor: &Survivor,
     said: &[(NodeId, PreVoteReply)],
@@ -131,7 +131,7 @@ pub(crate) fn recovery_list(
 /// The member list of a start-up overwrite on `own`. Every other member must give up conflicting
 /// entries, and the former voters vote again afterwards. If an earlier recovery has left `own` as
 /// the only voter, the former voters are those of `intended`.
-pub(crate) fn overwrite_list(
+pub fn overwrite_list(
     list: &MemberList,
     intended: &MemberList,
     own: NodeId,
@@ -201,7 +201,7 @@ impl Notice {
 
 /// Why a node does not follow its leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Conflict {
+pub enum Conflict {
     /// The leader lacks entries that this node may have reported as committed.
     ExtraEntries,
     /// No divergence point is known. If retention has deleted it, the node may be merely far behind.
@@ -270,7 +270,7 @@ impl Encounter {
 
 /// What a process does with the start-up overwrite when it starts.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Startup {
+pub enum Startup {
     Off,
     /// Remove the record of the last use.
     Reset,
@@ -279,7 +279,8 @@ pub(crate) enum Startup {
 }
 
 /// `used`: the data directory records a use. `follower`: the node may not lead.
-pub(crate) const fn startup(requested: bool, used: bool, follower: bool) -> Startup {
+#[must_use]
+pub const fn startup(requested: bool, used: bool, follower: bool) -> Startup {
     match (requested, used) {
         (false, false) => Startup::Off,
         (false, true) => Startup::Reset,

@@ -6,18 +6,16 @@
 //! * A node overwrites only during its start: before it has followed a leader, or led for a while.
 //! * A node discards entries without an operator only for a generation that is an overwrite.
 
-use crate::control::election::{Election, Member};
-use crate::control::event::{CatchUpFailure, Event};
-use crate::control::forced_recovery::online::{
-    Conflict, Encounter, Notice, Reaction, is_only_voter,
-};
-use crate::control::message::{Envelope, Message, VoterStatus};
-use crate::control::monitor::view::View;
-use crate::frame::members::{ListedMember, MemberList};
-use crate::limits::NODES_MAX;
-use crate::link::{CoreEvent, CoreToControl};
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Generation, Nanos, NodeId};
+use crate::election::{Election, Member};
+use crate::event::{CatchUpFailure, Event};
+use crate::forced_recovery::online::{Conflict, Encounter, Notice, Reaction, is_only_voter};
+use crate::message::{Envelope, Message, VoterStatus};
+use crate::monitor::view::View;
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::{CoreEvent, CoreToControl};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Generation, Nanos, NodeId};
 
 /// Leader timeouts after which a node's start has settled, with or without a leader.
 const SETTLE_TIMEOUTS: u64 = 10;
@@ -25,32 +23,32 @@ const SETTLE_NS_MIN: u64 = 5 * Nanos::SECOND;
 
 /// The state that outlives the restarts within a process.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Modes {
+pub struct Modes {
     /// `DELTACONTROL_ALWAYS_SLAVE`.
-    pub(crate) always_follower: bool,
+    pub always_follower: bool,
     /// The start-up overwrite may still act.
-    pub(crate) armed: bool,
+    pub armed: bool,
     /// The driver restarts the node, and carries out orders.
-    pub(crate) supervised: bool,
+    pub supervised: bool,
     /// The last generation for which a discard was ordered. A failure must not repeat forever.
-    pub(crate) discarded_for: Option<Generation>,
+    pub discarded_for: Option<Generation>,
 }
 
 /// The node's state when a message arrives.
 #[derive(Clone, Copy)]
-pub(in crate::control) struct Situation<'a> {
-    pub(in crate::control) now: Nanos,
-    pub(in crate::control) list: &'a MemberList,
-    pub(in crate::control) election: &'a Election,
-    pub(in crate::control) view: &'a View,
+pub(crate) struct Situation<'a> {
+    pub(crate) now: Nanos,
+    pub(crate) list: &'a MemberList,
+    pub(crate) election: &'a Election,
+    pub(crate) view: &'a View,
     /// The generation of the last entry.
-    pub(in crate::control) log: Generation,
+    pub(crate) log: Generation,
     /// The node is about to restart for an order.
-    pub(in crate::control) has_order: bool,
+    pub(crate) has_order: bool,
 }
 
 #[derive(Debug)]
-pub(crate) struct Overwrite {
+pub struct Overwrite {
     own: NodeId,
     modes: Modes,
     settle_ns: u64,
@@ -61,33 +59,30 @@ pub(crate) struct Overwrite {
 }
 
 impl Overwrite {
-    pub(in crate::control) fn new(
-        own: NodeId,
-        modes: Modes,
-        leader_timeout_ns: u64,
-        mutants: Mutants,
-    ) -> Self {
+    pub(crate) fn new(own: NodeId, modes: Modes, leader_timeout_ns: u64, mutants: Mutants) -> Self {
         let mut never_leads = [false; NODES_MAX];
         never_leads[usize::from(own.0)] = modes.always_follower;
         let settle_ns = (SETTLE_TIMEOUTS * leader_timeout_ns).max(SETTLE_NS_MIN);
         Self { own, modes, settle_ns, never_leads, conflict: None, mutants }
     }
 
-    pub(crate) const fn modes(&self) -> Modes {
+    #[must_use]
+    pub const fn modes(&self) -> Modes {
         self.modes
     }
 
-    pub(in crate::control) const fn conflict(&self) -> Option<Conflict> {
+    pub(crate) const fn conflict(&self) -> Option<Conflict> {
         self.conflict
     }
 
-    pub(crate) fn never_leads(&self, node: NodeId) -> bool {
+    #[must_use]
+    pub fn never_leads(&self, node: NodeId) -> bool {
         self.never_leads.get(usize::from(node.0)) == Some(&true)
     }
 
     /// `members` as elections must see them: a node that never leads has priority 0. Candidates
     /// then copy its log if that is the newest, instead of waiting for it to campaign.
-    pub(in crate::control) fn electorate(&self, mut members: Vec<Member>) -> Vec<Member> {
+    pub(crate) fn electorate(&self, mut members: Vec<Member>) -> Vec<Member> {
         for member in members.iter_mut().filter(|member| self.never_leads(member.node)) {
             member.priority = 0;
         }
@@ -95,7 +90,7 @@ impl Overwrite {
     }
 
     /// The flags of a message to `to`.
-    pub(in crate::control) fn notice(&self, list: &MemberList, to: NodeId) -> Notice {
+    pub(crate) fn notice(&self, list: &MemberList, to: NodeId) -> Notice {
         let marked = list.find(to).is_some_and(|to| to.solo & ListedMember::OVERWRITTEN != 0);
         let overwrites = marked
             || (self.mutants.has(Mutant::OverwriteUnmarked) && is_only_voter(list, self.own));
@@ -103,14 +98,14 @@ impl Overwrite {
     }
 
     /// Records whether another member may lead. Returns whether the electorate has changed.
-    pub(in crate::control) fn record_eligibility(&mut self, from: NodeId, notice: Notice) -> bool {
+    pub(crate) fn record_eligibility(&mut self, from: NodeId, notice: Notice) -> bool {
         let known = self.never_leads.get_mut(usize::from(from.0)).filter(|_| from != self.own);
         known.is_some_and(|known| {
             core::mem::replace(known, notice.never_leads) != notice.never_leads
         })
     }
 
-    pub(in crate::control) fn on_core(&mut self, notification: &CoreToControl) {
+    pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
         match notification {
             CoreToControl::Event(CoreEvent::KeepsLog { .. }) => {
                 self.conflict = Some(Conflict::ExtraEntries);
@@ -126,21 +121,21 @@ impl Overwrite {
         }
     }
 
-    pub(in crate::control) fn on_catch_up(&mut self, event: &Event) {
+    pub(crate) fn on_catch_up(&mut self, event: &Event) {
         if let Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } = event {
             self.conflict.get_or_insert(Conflict::UnknownPoint);
         }
     }
 
     /// Ends the start of a node that has led for a while without meeting another cluster.
-    pub(in crate::control) fn tick(&mut self, now: Nanos, election: &Election, view: &View) {
+    pub(crate) fn tick(&mut self, now: Nanos, election: &Election, view: &View) {
         if election.leads() && view.quorum() && view.age_ns(now) >= self.settle_ns {
             self.modes.armed = false;
         }
     }
 
     /// What to do about a member's message. Each order is given once.
-    pub(in crate::control) fn react(
+    pub(crate) fn react(
         &mut self,
         envelope: &Envelope,
         notice: Notice,

@@ -17,56 +17,8 @@
 
 use zerocopy::FromBytes;
 
-use crate::control::message::{ControlDatagram, Envelope, Message};
-use crate::limits::NODES_MAX;
-use crate::types::{Generation, Nanos, NodeId, Position, Timestamp};
-
-/// The start of 2026, in seconds since the Unix epoch.
-const EPOCH_S: u64 = 1_767_225_600;
-/// A forced recovery polls the silent members for this long, so two in a row differ by a tick.
-const TICK_S: u64 = 2;
-/// The lowest digit of a generation's second part is the node's id, in this base. It divides the
-/// base of session tags, so the recoveries of two nodes also differ in their derived tags.
-const NODE_BASE: u32 = 18;
-/// The ticks below this mark generations that rank below every choice with a known time.
-const UNTIMED_TICKS: u32 = 1 << 16;
-/// The ticks start again after this many, which takes 15 years.
-const TIMED_TICKS: u32 = u32::MAX / NODE_BASE - UNTIMED_TICKS;
-const _: () = assert!(NODES_MAX <= NODE_BASE as usize);
-
-/// The second part of a generation that an operator forces on `node` at `time`. `drawn` is random.
-pub(crate) fn chosen(node: NodeId, time: Timestamp, drawn: u32) -> u32 {
-    timed(u32::from(node.0), time, drawn)
-}
-
-/// The second part of the generation of a cluster that starts from a backup at `time`.
-pub(crate) fn restored(time: Timestamp, drawn: u32) -> u32 {
-    timed(drawn / UNTIMED_TICKS, time, drawn)
-}
-
-/// The second part of a generation that a designated primary opens without an operator.
-pub(crate) fn automatic(node: NodeId, drawn: u32) -> u32 {
-    chosen(node, Timestamp(0), drawn)
-}
-
-/// Whether `generation` can have been forced on `node`. This also holds for those of older releases.
-#[cfg(feature = "io")]
-pub(crate) fn may_be_forced_on(node: NodeId, generation: Generation) -> bool {
-    generation.random % NODE_BASE == u32::from(node.0)
-}
-
-/// Whether an operator can have chosen `generation` at `time` or earlier.
-pub(crate) fn may_be_chosen_by(time: Timestamp, generation: Generation) -> bool {
-    generation.random <= timed(NODE_BASE - 1, time, u32::MAX)
-}
-
-fn timed(digit: u32, time: Timestamp, drawn: u32) -> u32 {
-    let tick = match (time.0 / Nanos::SECOND).checked_sub(EPOCH_S) {
-        Some(seconds) => UNTIMED_TICKS + (seconds / TICK_S % u64::from(TIMED_TICKS)) as u32,
-        None => drawn % UNTIMED_TICKS,
-    };
-    tick * NODE_BASE + digit % NODE_BASE
-}
+use crate::message::{ControlDatagram, Envelope, Message};
+use quorate_base::types::{Generation, Position};
 
 /// Ranks two bootstrapped histories.
 ///
@@ -82,7 +34,7 @@ pub(crate) struct Weight {
 
 /// What a message says about its sender's history. Older releases send zeros, and ignore it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct HistoryNotice {
+pub struct HistoryNotice {
     /// The generation in the header has entries, on the sender or on a node that it has heard.
     pub(crate) established: bool,
     /// Exact from a leader, and a lower bound from other nodes.
@@ -96,7 +48,7 @@ impl HistoryNotice {
     const FLAG: u16 = 8;
 
     /// Adds the notice to the encoding of `message`, as far as that kind of message has room.
-    pub(crate) fn write(self, message: &Message, datagram: &mut ControlDatagram) {
+    pub fn write(self, message: &Message, datagram: &mut ControlDatagram) {
         let (flag, first) = match message {
             Message::Announce(_) => (self.established, self.abandoned.map(Generation::to_u64)),
             Message::Lead { .. } => (self.weight.voters_changed, Some(self.weight.end.0)),
@@ -170,10 +122,10 @@ mod tests {
     use zerocopy::IntoBytes;
 
     use super::*;
-    use crate::control::admission::GroupConstants;
-    use crate::control::message::{Announce, VoterStatus};
-    use crate::control::monitor::disk::DiskState;
-    use crate::types::{GroupId, Leadership, Term};
+    use crate::admission::GroupConstants;
+    use crate::message::{Announce, VoterStatus};
+    use crate::monitor::disk::DiskState;
+    use quorate_base::types::{GroupId, Leadership, NodeId, Term};
 
     const LEAD: Message = Message::Lead { founder: None, covers: false };
     const ABANDONED: Option<Generation> = Some(Generation::ABANDONED);
@@ -212,21 +164,6 @@ mod tests {
 
     fn notice(weight: Weight) -> HistoryNotice {
         HistoryNotice { established: true, weight, abandoned: None }
-    }
-
-    #[test]
-    fn later_choice_ranks_higher_on_any_node_and_above_an_automatic_one() {
-        let at = |seconds| Timestamp((EPOCH_S + seconds) * Nanos::SECOND);
-        let (low, high) = (NodeId(0), NodeId(NODES_MAX as u16 - 1));
-        for seconds in [0, 1, 31_000_001, 470_000_000] {
-            let earlier = chosen(high, at(seconds), u32::MAX).max(restored(at(seconds), u32::MAX));
-            assert!(chosen(low, at(seconds + TICK_S), 0) > earlier);
-            assert!(restored(at(seconds + TICK_S), 0) > earlier);
-            assert!(chosen(low, at(seconds), 0) > automatic(high, u32::MAX));
-            assert_ne!(chosen(low, at(seconds), 0), chosen(high, at(seconds), 0));
-        }
-        assert_ne!(chosen(low, Timestamp(0), 1), chosen(low, Timestamp(0), 2));
-        assert!(chosen(high, Timestamp(u64::MAX), 0) < u32::MAX);
     }
 
     #[test]

@@ -10,12 +10,12 @@
 //! * A recovery is refused if a reachable node has a leader or a newer log, or the reachable nodes can elect one.
 //! * An overwrite ignores the logs, but is refused if the other reachable nodes have or can elect a leader.
 
-use crate::control::election::{Member, can_elect};
-use crate::control::membership::changes::members;
-use crate::control::message::{PreVoteReply, VoterStatus};
-use crate::control::sites::edit::taken_over;
-use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
-use crate::types::{Generation, NodeId, Position, Tail};
+use crate::election::{Member, can_elect};
+use crate::membership::changes::members;
+use crate::message::{PreVoteReply, VoterStatus};
+use crate::sites::edit::taken_over;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole, Solo};
+use quorate_base::types::{Generation, NodeId, Position, Tail};
 
 /// Why a forced recovery, overwrite or discard is refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
@@ -240,8 +240,8 @@ pub fn next_generation(before: Generation, random: u32) -> Generation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::election::tests::rig::recency;
-    use crate::control::monitor::disk::DiskState;
+    use crate::election::rig::recency;
+    use crate::monitor::disk::DiskState;
 
     fn list(voters: u16) -> MemberList {
         let role = |n| if n < voters { MemberRole::Voter } else { MemberRole::Observer };

@@ -1,12 +1,12 @@
 //! Plans a forced recovery on a running node: polls the other members, and offers a plan that the
 //! operator can confirm once.
 
-use crate::control::forced_recovery::online::{Refusal, Request, Survivor, recovery_list};
-use crate::control::message::{Envelope, Message, PreVoteReply};
-use crate::frame::members::{ListedMember, MemberList};
-use crate::link::Recency;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Nanos, NodeId, Position};
+use crate::forced_recovery::online::{Refusal, Request, Survivor, recovery_list};
+use crate::message::{Envelope, Message, PreVoteReply};
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::link::Recency;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Nanos, NodeId, Position};
 
 /// How long the other members have to answer.
 const POLL_NS: u64 = 2 * Nanos::SECOND;
@@ -19,15 +19,15 @@ const RESTART_DELAY_NS: u64 = 200 * Nanos::MILLISECOND;
 
 /// What a forced recovery would do.
 #[derive(Debug)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// Confirms this plan.
-    pub(crate) token: String,
+    pub token: String,
     /// The member list of the new generation.
-    pub(crate) members: MemberList,
+    pub members: MemberList,
     /// The members that answered the poll.
-    pub(crate) answers: Vec<(NodeId, PreVoteReply)>,
+    pub answers: Vec<(NodeId, PreVoteReply)>,
     /// The last log position of this node.
-    pub(crate) log: Recency,
+    pub log: Recency,
 }
 
 /// A pre-vote round whose answers go into a plan.
@@ -60,7 +60,7 @@ struct Offer {
 }
 
 #[derive(Debug)]
-pub(in crate::control) struct Recovery {
+pub(crate) struct Recovery {
     own: NodeId,
     poll: Option<Poll>,
     offer: Option<Offer>,
@@ -69,16 +69,16 @@ pub(in crate::control) struct Recovery {
 }
 
 impl Recovery {
-    pub(in crate::control) const fn new(own: NodeId, mutants: Mutants) -> Self {
+    pub(crate) const fn new(own: NodeId, mutants: Mutants) -> Self {
         Self { own, poll: None, offer: None, restart_at: None, mutants }
     }
 
-    pub(in crate::control) fn cancel_poll(&mut self) {
+    pub(crate) fn cancel_poll(&mut self) {
         self.poll = None;
     }
 
     /// Starts or continues a poll. Returns a plan once all have answered or the time is up.
-    pub(in crate::control) fn plan(
+    pub(crate) fn plan(
         &mut self,
         now: Nanos,
         list: &MemberList,
@@ -103,35 +103,27 @@ impl Recovery {
     }
 
     /// The member with the newest log among those that have answered the open poll.
-    pub(in crate::control) fn newest_answer(&self) -> Option<(NodeId, Recency)> {
+    pub(crate) fn newest_answer(&self) -> Option<(NodeId, Recency)> {
         let answers = self.poll.as_ref()?.answers.iter();
         answers.map(|(node, pre_vote)| (*node, pre_vote.recency)).max_by_key(|(_, log)| *log)
     }
 
     /// Uses up the plan with this token. Returns its request, and the end of the log that it is for.
-    pub(in crate::control) fn take_offer(
-        &mut self,
-        now: Nanos,
-        token: &str,
-    ) -> Option<(Request, Position)> {
+    pub(crate) fn take_offer(&mut self, now: Nanos, token: &str) -> Option<(Request, Position)> {
         let offer = self.offer.take_if(|offer| offer.token == token)?;
         (now < offer.until).then_some((offer.request, offer.tail))
     }
 
-    pub(in crate::control) fn restart_soon(&mut self, now: Nanos) {
+    pub(crate) fn restart_soon(&mut self, now: Nanos) {
         self.restart_at = Some(now.plus(RESTART_DELAY_NS));
     }
 
-    pub(in crate::control) fn must_restart(&self, now: Nanos) -> bool {
+    pub(crate) fn must_restart(&self, now: Nanos) -> bool {
         self.restart_at.is_some_and(|at| now >= at)
     }
 
     /// The pre-vote requests that are due.
-    pub(in crate::control) fn questions(
-        &mut self,
-        now: Nanos,
-        list: &MemberList,
-    ) -> Vec<(NodeId, Message)> {
+    pub(crate) fn questions(&mut self, now: Nanos, list: &MemberList) -> Vec<(NodeId, Message)> {
         let is_due = |poll: &&mut Poll| now >= poll.ask_at && now.since(poll.since) < POLL_NS;
         let Some(poll) = self.poll.as_mut().filter(is_due) else { return Vec::new() };
         poll.ask_at = now.plus(ASK_AGAIN_NS);
@@ -139,7 +131,7 @@ impl Recovery {
         poll.silent(self.own, list).into_iter().map(|node| (node, message)).collect()
     }
 
-    pub(in crate::control) fn receive(&mut self, envelope: &Envelope) {
+    pub(crate) fn receive(&mut self, envelope: &Envelope) {
         if let (Some(poll), Message::Opinion(pre_vote)) = (&mut self.poll, envelope.message)
             && pre_vote.round == poll.round
             && !poll.has_answer(envelope.from)

@@ -1,5 +1,5 @@
 //! Runs membership change requests. Each is checked against the core's progress and the rules of
-//! [`crate::control::membership`], sent to the core, and tracked until it commits.
+//! [`crate::membership`], sent to the core, and tracked until it commits.
 //!
 //! A temporary obstacle, such as a lagging node or an uncommitted earlier change, is waited for. Any other
 //! refuses the request at once.
@@ -13,16 +13,16 @@
 use core::net::SocketAddr;
 use std::collections::VecDeque;
 
-use crate::control::election::Member;
-use crate::control::membership::{Change, Held, Leader, Membership, Refusal};
-use crate::control::sites::edit::{self, SiteEdit};
-use crate::frame::members::{
+use crate::election::Member;
+use crate::membership::{Change, Held, Leader, Membership, Refusal};
+use crate::sites::edit::{self, SiteEdit};
+use quorate_base::frame::members::{
     DesignatedPrimary, ListedMember, MemberAddress, MemberList, MemberRole, Solo,
 };
-use crate::limits::{LISTED_MAX, NODES_MAX};
-use crate::link::{ControlToCore, ListInForce, ListRequest, MemberProgress};
-use crate::mutants::Mutants;
-use crate::types::{Commit, Nanos, NodeId, Position, Sequence};
+use quorate_base::limits::{LISTED_MAX, NODES_MAX};
+use quorate_base::link::{ControlToCore, ListInForce, ListRequest, MemberProgress};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{Commit, Nanos, NodeId, Position, Sequence};
 
 #[doc(hidden)]
 pub use self::{ChangeProgress as Fate, ChangeRefusal as WishRefusal, MembershipChange as Wish};
@@ -247,7 +247,6 @@ impl Changes {
     }
 
     /// Replaces the planted bugs.
-    #[cfg(any(test, feature = "sim"))]
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
     }
@@ -366,12 +365,12 @@ impl Changes {
     }
 
     /// Sets the DNS name of the node that the request just accepted by `ask` adds or moves.
-    pub(crate) fn set_host(&mut self, host: Option<String>) {
+    pub fn set_host(&mut self, host: Option<String>) {
         self.host = host;
     }
 
     /// Sets what the request that was just accepted does to the sites.
-    pub(crate) const fn set_site_edit(&mut self, edit: SiteEdit) {
+    pub const fn set_site_edit(&mut self, edit: SiteEdit) {
         if let Some(asked) = &mut self.asked {
             asked.site_edit = Some(edit);
         }
@@ -391,13 +390,13 @@ impl Changes {
     }
 
     /// Overrides the logged addresses with those of `list`, or ends the override.
-    pub(crate) fn set_readdressed(&mut self, list: Option<&MemberList>) {
+    pub fn set_readdressed(&mut self, list: Option<&MemberList>) {
         (self.readdressed, self.logs_addresses) = (list.copied(), false);
     }
 
     /// Makes this node log the overriding addresses whenever it leads, unless they would be the
     /// log's first DNS names and not all members support those.
-    pub(crate) fn log_addresses(&mut self, names_supported: bool) {
+    pub fn log_addresses(&mut self, names_supported: bool) {
         let has_names = |list: &MemberList| list.hosts().next().is_some();
         self.logs_addresses =
             names_supported || has_names(self.list()) || !has_names(&self.addressed());
@@ -406,7 +405,8 @@ impl Changes {
     /// Whether the override has served its purpose: the member list is committed and has the new
     /// addresses. A follower needs only its own and the leader's; where the list differs for
     /// another member, the leader has changed it since or is about to.
-    pub(crate) fn is_readdressed(&self, commit: Commit, leader: Option<NodeId>) -> bool {
+    #[must_use]
+    pub fn is_readdressed(&self, commit: Commit, leader: Option<NodeId>) -> bool {
         let (list, addressed) = (self.list(), self.addressed());
         let agrees = |node| {
             list.find(node) == addressed.find(node) && list.host(node) == addressed.host(node)
@@ -417,7 +417,8 @@ impl Changes {
     }
 
     /// The member list with the addresses that are in use.
-    pub(crate) fn addressed(&self) -> MemberList {
+    #[must_use]
+    pub fn addressed(&self) -> MemberList {
         let list = self.list();
         self.readdressed.as_ref().map_or(*list, |other| list.with_addresses_of(other))
     }
@@ -543,11 +544,7 @@ impl Changes {
         }
     }
 
-    pub(in crate::control) fn request_automatically(
-        &mut self,
-        now: Nanos,
-        request: MembershipChange,
-    ) {
+    pub(crate) fn request_automatically(&mut self, now: Nanos, request: MembershipChange) {
         self.asked = Some(PendingChange::new(now, request, REJOIN_NS, true));
     }
 
@@ -727,7 +724,7 @@ impl MembershipChange {
 }
 
 /// Converts a logged member list for the election.
-pub(in crate::control) fn members(list: &MemberList) -> Vec<Member> {
+pub(crate) fn members(list: &MemberList) -> Vec<Member> {
     let member = |member: &ListedMember| Member {
         node: member.node(),
         voter: member.role() == Some(MemberRole::Voter),

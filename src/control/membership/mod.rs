@@ -1,7 +1,7 @@
 //! The rules for changing the member list: single-server changes (Raft thesis §4.1), without joint consensus.
 //!
 //! The member list is a log entry. Votes are counted by the list as it stands after the fence. The bounded
-//! models in `tests/model` exercise these rules.
+//! models in `src/sim/model` exercise these rules.
 //!
 //! # Invariants
 //!
@@ -12,10 +12,10 @@
 
 pub(crate) mod changes;
 
-use crate::control::election::Member;
-use crate::limits::NODES_MAX;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Commit, NodeId, Position};
+use crate::election::Member;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Commit, NodeId, Position};
 
 /// A single change of the member list.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -133,7 +133,6 @@ impl Membership {
     }
 
     /// Replaces the planted bugs.
-    #[cfg(any(test, feature = "sim"))]
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
     }
@@ -274,11 +273,11 @@ impl Membership {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::election::tests::rig::{leadership, member, recency};
-    use crate::control::election::{Election, ElectionSettings, Input, Output};
-    use crate::control::message::{Envelope, Message};
-    use crate::link::ControlToCore;
-    use crate::types::{Generation, Leadership, Nanos};
+    use crate::election::rig::{leadership, member, recency};
+    use crate::election::{Election, ElectionSettings, Input, Output};
+    use crate::message::{Envelope, Message};
+    use quorate_base::link::ControlToCore;
+    use quorate_base::types::{Generation, Leadership, Nanos};
 
     fn founded() -> Membership {
         let member = |n| Member { node: NodeId(n), voter: n < 3, priority: u8::from(n < 3) };

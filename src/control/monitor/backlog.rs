@@ -8,9 +8,9 @@
 
 use zerocopy::{FromBytes, FromZeros};
 
-use crate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, is_ours};
-use crate::limits::NODES_MAX;
-use crate::types::{GroupId, Nanos, NodeId, Position};
+use crate::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, is_ours};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{GroupId, Nanos, NodeId, Position};
 
 const KIND_INTAKE_LIMIT: u8 = 20;
 /// A member that is slower than this, in bytes a second, does not slow the group.
@@ -22,21 +22,23 @@ const TARGET_BYTES_UNSET: u64 = 256 * 1024 * 1024;
 
 /// The thresholds of one node, from `snapshot.interval_bytes` and `snapshot.backlog_bytes`.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BacklogPolicy {
+pub struct BacklogPolicy {
     interval_bytes: u64,
     target_bytes: u64,
     may_slow: bool,
 }
 
 impl BacklogPolicy {
-    pub(crate) const fn new(interval_bytes: u64, backlog_bytes: u64) -> Self {
+    #[must_use]
+    pub const fn new(interval_bytes: u64, backlog_bytes: u64) -> Self {
         let may_slow = backlog_bytes > 0;
         let target_bytes = if may_slow { backlog_bytes } else { TARGET_BYTES_UNSET };
         Self { interval_bytes, target_bytes, may_slow }
     }
 
     /// The backlog of a log that can be replayed up to `end`. Without periodic snapshots nothing is overdue.
-    pub(crate) const fn backlog(&self, replayed: Position, end: Position) -> u64 {
+    #[must_use]
+    pub const fn backlog(&self, replayed: Position, end: Position) -> u64 {
         if self.interval_bytes == 0 {
             return 0;
         }
@@ -44,12 +46,14 @@ impl BacklogPolicy {
     }
 
     /// Whether the snapshot thread ignores its rate limit. This comes before any slowing.
-    pub(crate) const fn is_urgent(&self, backlog: u64) -> bool {
+    #[must_use]
+    pub const fn is_urgent(&self, backlog: u64) -> bool {
         backlog > self.target_bytes / 8
     }
 
     /// Whether the backlog is beyond what slowing should allow.
-    pub(crate) const fn is_excessive(&self, backlog: u64) -> bool {
+    #[must_use]
+    pub const fn is_excessive(&self, backlog: u64) -> bool {
         backlog / 2 > self.target_bytes
     }
 
@@ -82,7 +86,7 @@ impl Cost {
 
 /// How fast a node works off its log: every byte is replayed once and purged once.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Speed {
+pub struct Speed {
     replay: Cost,
     purge: Cost,
     valid_until: Nanos,
@@ -94,7 +98,7 @@ impl Speed {
         self.valid_until = now.plus(VALID_NS);
     }
 
-    pub(crate) fn purged(&mut self, bytes: u64, began: Nanos, now: Nanos) {
+    pub fn purged(&mut self, bytes: u64, began: Nanos, now: Nanos) {
         self.purge.add(bytes, now.since(began));
         self.valid_until = now.plus(VALID_NS);
     }
@@ -109,16 +113,16 @@ impl Speed {
 
 /// How far a node's snapshots have come.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ReplayProgress {
-    pub(crate) replayed: Position,
-    pub(crate) speed: Speed,
+pub struct ReplayProgress {
+    pub replayed: Position,
+    pub speed: Speed,
     /// The last snapshot failed. Until one succeeds, neither hurrying nor slowing would free any disk space.
-    pub(crate) failing: bool,
+    pub failing: bool,
 }
 
 impl ReplayProgress {
     /// A step of the snapshotter, between `began` and `now`, has moved its position from `from` to `to`.
-    pub(crate) fn stepped(&mut self, began: Nanos, now: Nanos, from: Position, to: Position) {
+    pub fn stepped(&mut self, began: Nanos, now: Nanos, from: Position, to: Position) {
         self.replayed = to;
         if to > from {
             self.speed.replayed(to.since(from), began, now);
@@ -126,7 +130,8 @@ impl ReplayProgress {
     }
 
     /// The log rate to ask for, if the log can be replayed up to `end`.
-    pub(crate) fn limit(&self, now: Nanos, policy: &BacklogPolicy, end: Position) -> Option<u64> {
+    #[must_use]
+    pub fn limit(&self, now: Nanos, policy: &BacklogPolicy, end: Position) -> Option<u64> {
         let speed = self.speed.bytes_per_second(now).filter(|_| !self.failing)?;
         policy.limit(policy.backlog(self.replayed, end), speed)
     }

@@ -4,11 +4,11 @@
 //! year. A node therefore uses its own wall clock only while a majority of the voters agrees with
 //! it. Clocks are compared as offsets from this node's monotonic clock.
 
-use crate::control::election::Member;
-use crate::types::{Nanos, NodeId, Timestamp};
+use crate::election::Member;
+use quorate_base::types::{Nanos, NodeId, Timestamp};
 
 /// Clocks that differ by at most this much agree, ns. It includes the delay of a message.
-pub(crate) const TOLERANCE_NS: u64 = 2 * Nanos::SECOND;
+pub const TOLERANCE_NS: u64 = 2 * Nanos::SECOND;
 /// How long a step must last before it is accepted with no other clock to compare with, ns.
 const PROBATION_NS: u64 = 60 * Nanos::SECOND;
 /// How long a member's reading counts, ns. Members send two per second.
@@ -29,7 +29,7 @@ impl Reading {
 
 /// The time of one node, checked against the other voters' wall clocks.
 #[derive(Debug)]
-pub(crate) struct ClockGuard {
+pub struct ClockGuard {
     own: NodeId,
     /// What is added to the monotonic clock.
     offset: i64,
@@ -47,36 +47,33 @@ fn agree(one: i64, other: i64) -> bool {
 
 impl ClockGuard {
     /// Starts with the node's own wall clock, which shows `wall` at `now`.
-    pub(crate) fn new(own: NodeId, now: Nanos, wall: Timestamp) -> Self {
+    #[must_use]
+    pub fn new(own: NodeId, now: Nanos, wall: Timestamp) -> Self {
         let offset = Reading::new(now, wall).offset;
         Self { own, offset, checked: false, readings: Vec::new(), step: None }
     }
 
     /// The time to put into entries at `now`.
-    pub(crate) fn time(&self, now: Nanos) -> Timestamp {
+    #[must_use]
+    pub fn time(&self, now: Nanos) -> Timestamp {
         Timestamp(now.0.saturating_add_signed(self.offset))
     }
 
     /// Whether the time was compared with a majority's, or there is no other voter to ask.
-    #[cfg(feature = "io")]
-    pub(crate) fn is_checked(&self, members: &[Member]) -> bool {
+    #[must_use]
+    pub fn is_checked(&self, members: &[Member]) -> bool {
         self.checked || members.iter().all(|member| !member.voter || member.node == self.own)
     }
 
     /// Records the wall clock of a member.
-    pub(crate) fn hear(&mut self, now: Nanos, node: NodeId, wall: Timestamp) {
+    pub fn hear(&mut self, now: Nanos, node: NodeId, wall: Timestamp) {
         self.readings.retain(|(other, seen)| *other != node && now.since(seen.at) < READING_NS);
         self.readings.push((node, Reading::new(now, wall)));
     }
 
     /// Takes a reading of the own wall clock and decides on the time. If the own clock is disputed,
     /// returns how far it is ahead of the time it was compared with, ns.
-    pub(crate) fn update(
-        &mut self,
-        now: Nanos,
-        wall: Timestamp,
-        members: &[Member],
-    ) -> Option<i64> {
+    pub fn update(&mut self, now: Nanos, wall: Timestamp, members: &[Member]) -> Option<i64> {
         self.hear(now, self.own, wall);
         let own = Reading::new(now, wall);
         let Some((low, high)) = self.plausible(members) else {

@@ -6,9 +6,10 @@
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::collections::VecDeque;
 
-use crate::control::event::Event;
-use crate::link::SharedWords;
-use crate::types::{Nanos, Position};
+use crate::event::Event;
+pub use quorate_base::disk::DiskSettings;
+use quorate_base::link::SharedWords;
+use quorate_base::types::{Nanos, Position};
 
 #[doc(hidden)]
 pub use self::DiskSample as DiskFacts;
@@ -44,17 +45,6 @@ impl DiskState {
             Self::Stalled => "stalled",
         }
     }
-}
-
-/// The thresholds of the disk states.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub struct DiskSettings {
-    /// The disk is low below this many free bytes.
-    pub low_bytes: u64,
-    /// The disk is full below this many free bytes.
-    pub full_bytes: u64,
-    /// The disk is stalled after this long without progress on pending writes, ns.
-    pub stall_ns: u64,
 }
 
 /// A sample of the disk's counters.

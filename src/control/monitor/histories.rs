@@ -5,14 +5,13 @@
 //! other as soon as they are connected, and one of them stops (`forced_recovery/precedence.rs`). A
 //! split brain lasts only if that side runs an older release, or has other `[group]` settings.
 
-use core::fmt;
-
-use crate::control::event::{CatchUpFailure, Event};
-use crate::control::message::{Envelope, Message, PreVoteReply};
-use crate::control::output::Report;
-use crate::limits::NODES_MAX;
-use crate::link::CoreToControl;
-use crate::types::{Generation, Nanos, NodeId};
+use crate::event::{CatchUpFailure, Event};
+use crate::message::{Envelope, Message, PreVoteReply};
+use crate::output::Report;
+use quorate_base::generations::Superseded;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Generation, Nanos, NodeId};
 
 /// How long two leaders must overlap, beyond the leader timeout in which a cut-off one steps down.
 const OVERLAP_NS: u64 = Nanos::SECOND;
@@ -22,7 +21,7 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 
 /// Why a running member takes no entries from this node's leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Apart {
+pub enum Apart {
     Diverged,
     OtherGeneration,
     /// It has given up a bootstrapped history, and waits for an operator.
@@ -31,33 +30,9 @@ pub(crate) enum Apart {
 
 /// Another generation that has a leader, and a node in it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Rival {
-    pub(crate) node: NodeId,
+pub struct Rival {
+    pub node: NodeId,
     pub(crate) generation: Generation,
-}
-
-/// Why a node does not serve: `successor` supersedes the history in its log.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Superseded {
-    pub(crate) successor: Generation,
-}
-
-impl fmt::Display for Superseded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.successor == Generation::ABANDONED {
-            return f.write_str(
-                "this node's cluster was bootstrapped a second time, and has stopped because the \
-                 members of the first one have data; run `quorate recover --discard` here, or \
-                 `quorate site rejoin` there",
-            );
-        }
-        write!(
-            f,
-            "generation {} has superseded this node's history; the node serves nothing until it \
-             has joined that generation",
-            self.successor
-        )
-    }
 }
 
 /// The time during which a rival has been heard.
@@ -69,7 +44,7 @@ struct Overlap {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Histories {
+pub struct Histories {
     leader_timeout_ns: u64,
     diverged: bool,
     /// By node id, with the time of the message.
@@ -85,16 +60,18 @@ pub(crate) struct Histories {
 }
 
 impl Histories {
-    pub(in crate::control) fn new(leader_timeout_ns: u64) -> Self {
+    pub(crate) fn new(leader_timeout_ns: u64) -> Self {
         Self { leader_timeout_ns, ..Self::default() }
     }
 
     /// Whether this node cannot follow its leader until an operator acts.
-    pub(crate) const fn has_diverged(&self) -> bool {
+    #[must_use]
+    pub const fn has_diverged(&self) -> bool {
         self.diverged
     }
 
-    pub(crate) fn apart(&self, now: Nanos, node: NodeId) -> Option<Apart> {
+    #[must_use]
+    pub fn apart(&self, now: Nanos, node: NodeId) -> Option<Apart> {
         let (why, at) = (*self.apart.get(usize::from(node.0))?)?;
         self.is_recent(now, at).then_some(why)
     }
@@ -105,21 +82,22 @@ impl Histories {
     }
 
     /// A node that leads another generation.
-    pub(in crate::control) fn other_leader(&self, now: Nanos) -> Option<NodeId> {
+    pub(crate) fn other_leader(&self, now: Nanos) -> Option<NodeId> {
         self.other_leader.filter(|(_, at)| self.is_recent(now, *at)).map(|(node, _)| node)
     }
 
     /// The other side of a split brain.
-    pub(crate) fn rival(&self) -> Option<Rival> {
+    #[must_use]
+    pub fn rival(&self) -> Option<Rival> {
         let Overlap { rival, first, last } = self.overlap?;
         (last.since(first) >= OVERLAP_NS + self.leader_timeout_ns).then_some(rival)
     }
 
-    pub(in crate::control) fn on_core(&mut self, notification: &CoreToControl) {
+    pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
         self.diverged = notification.diverged().unwrap_or(self.diverged);
     }
 
-    pub(in crate::control) fn on_catch_up(&mut self, event: &Event) {
+    pub(crate) fn on_catch_up(&mut self, event: &Event) {
         match event {
             Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } => {
                 self.diverged = true;
@@ -130,7 +108,7 @@ impl Histories {
     }
 
     /// Records a peer's message. `diverged` is the flag of an announcement.
-    pub(in crate::control) fn hear(
+    pub(crate) fn hear(
         &mut self,
         now: Nanos,
         own: Generation,
@@ -161,11 +139,7 @@ impl Histories {
     }
 
     /// `led` is this node's generation, while that has a leader.
-    pub(in crate::control) fn tick(
-        &mut self,
-        now: Nanos,
-        led: Option<Generation>,
-    ) -> Option<Report> {
+    pub(crate) fn tick(&mut self, now: Nanos, led: Option<Generation>) -> Option<Report> {
         self.overlap = self.overlap.filter(|overlap| {
             led.is_some_and(|own| own != overlap.rival.generation)
                 && self.is_recent(now, overlap.last)
@@ -181,7 +155,7 @@ impl Histories {
 
     /// Reports every minute that `successor` has superseded this node's history. Most nodes join it
     /// within a moment, and need no report.
-    pub(in crate::control) fn report_superseded(
+    pub(crate) fn report_superseded(
         &mut self,
         now: Nanos,
         successor: Option<Generation>,
@@ -207,7 +181,7 @@ impl Histories {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Leadership, Term};
+    use quorate_base::types::{Leadership, Term};
 
     const OWN: Generation = Generation { counter: 2, random: 5 };
     const OTHER: Generation = Generation { counter: 2, random: 6 };

@@ -3,11 +3,11 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::control::monitor::backlog::IntakeLimits;
-use crate::control::output::{Outputs, Report};
-use crate::link::SharedWords;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Nanos, NodeId};
+use crate::monitor::backlog::IntakeLimits;
+use crate::output::{Outputs, Report};
+use quorate_base::link::SharedWords;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Nanos, NodeId};
 
 /// How often a follower repeats its limit to the leader, ns.
 const REPEAT_NS: u64 = 40 * Nanos::MILLISECOND;
@@ -15,7 +15,7 @@ const REPEAT_NS: u64 = 40 * Nanos::MILLISECOND;
 const CALM_NS: u64 = 5 * Nanos::SECOND;
 
 #[derive(Debug)]
-pub(crate) struct IntakeLimiter {
+pub struct IntakeLimiter {
     own: NodeId,
     /// This node's limit, in bytes a second.
     wanted: Option<u64>,
@@ -29,28 +29,28 @@ pub(crate) struct IntakeLimiter {
 }
 
 impl IntakeLimiter {
-    pub(in crate::control) fn new(own: NodeId, mutants: Mutants) -> Self {
+    pub(crate) fn new(own: NodeId, mutants: Mutants) -> Self {
         let (limits, repeat_at) = (IntakeLimits::default(), Nanos(0));
         Self { own, wanted: None, limits, repeat_at, pauses: 0, slowed: None, mutants }
     }
 
     /// The member for which this node has recently held commands back.
-    pub(crate) fn slowed_by(&self) -> Option<NodeId> {
+    pub fn slowed_by(&self) -> Option<NodeId> {
         self.slowed.map(|(node, _)| node)
     }
 
-    pub(in crate::control) const fn set_own(&mut self, limit: Option<u64>) {
+    pub(crate) const fn set_own(&mut self, limit: Option<u64>) {
         self.wanted = limit;
     }
 
-    pub(in crate::control) fn receive(&mut self, now: Nanos, node: NodeId, bytes_per_second: u64) {
+    pub(crate) fn receive(&mut self, now: Nanos, node: NodeId, bytes_per_second: u64) {
         if !self.mutants.has(Mutant::IgnoreBacklog) {
             self.limits.hear(now, node, bytes_per_second);
         }
     }
 
     /// Sets the core's limit and reports changes. Returns a limit to send to the leader now.
-    pub(in crate::control) fn tick(
+    pub(crate) fn tick(
         &mut self,
         now: Nanos,
         leads: bool,

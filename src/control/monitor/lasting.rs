@@ -1,11 +1,11 @@
 //! Decides when a fault has lasted long enough to be reported, and when to report it again.
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 const REPEAT_NS: u64 = 60 * Nanos::SECOND;
 
 #[derive(Debug)]
-pub(crate) struct Lasting {
+pub struct Lasting {
     after_ns: u64,
     gap_ns: u64,
     /// When the fault was last seen, and when the next report is due.
@@ -14,12 +14,13 @@ pub(crate) struct Lasting {
 
 impl Lasting {
     /// The fault is reported if it is still seen after `after_ns`. It ends after `gap_ns` unseen.
-    pub(crate) fn new(after_ns: u64, gap_ns: u64) -> Self {
+    #[must_use]
+    pub fn new(after_ns: u64, gap_ns: u64) -> Self {
         Self { after_ns, gap_ns, seen: None }
     }
 
     /// Returns whether to report the fault now.
-    pub(crate) fn observe(&mut self, now: Nanos, is_faulty: bool) -> bool {
+    pub fn observe(&mut self, now: Nanos, is_faulty: bool) -> bool {
         if !is_faulty {
             self.seen.take_if(|(last, _)| now.since(*last) >= self.gap_ns);
             return false;

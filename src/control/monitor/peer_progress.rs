@@ -2,8 +2,8 @@
 //!
 //! The position travels in announcements and plays no part in elections.
 
-use crate::control::message::{Envelope, Message};
-use crate::types::{Durable, NodeId, Position};
+use crate::message::{Envelope, Message};
+use quorate_base::types::{Durable, NodeId, Position};
 
 #[doc(hidden)]
 pub use self::PeerProgress as Holdings;
@@ -57,9 +57,9 @@ impl PeerProgress {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::message::{Announce, VoterStatus};
-    use crate::control::monitor::disk::DiskState;
-    use crate::types::Leadership;
+    use crate::message::{Announce, VoterStatus};
+    use crate::monitor::disk::DiskState;
+    use quorate_base::types::Leadership;
 
     #[test]
     fn announcement_carries_the_synced_position() {

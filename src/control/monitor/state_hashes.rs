@@ -1,6 +1,6 @@
 //! Detects diverged replicas. Nodes exchange state hashes at fixed entry intervals, and compare them here.
 
-use crate::types::{Generation, NodeId, Sequence};
+use quorate_base::types::{Generation, NodeId, Sequence};
 
 /// The number of checkpoints kept. A node that lags further is compared at a later checkpoint.
 const CHECKPOINTS_MAX: usize = 64;
@@ -57,14 +57,14 @@ impl StateHashes {
     }
 
     /// The last entry at which this node had the majority's hash; 0 if none is known.
-    #[cfg(any(test, feature = "io"))]
-    pub(crate) fn agreed(&self) -> Sequence {
+    #[must_use]
+    pub fn agreed(&self) -> Sequence {
         self.agreed
     }
 
     /// A later entry at which a voter has another hash than this node, and that voter.
-    #[cfg(any(test, feature = "io"))]
-    pub(crate) fn dispute(&self) -> Option<(Sequence, NodeId)> {
+    #[must_use]
+    pub fn dispute(&self) -> Option<(Sequence, NodeId)> {
         let mut open = self.checkpoints.iter().rev().take_while(|checkpoint| !checkpoint.settled);
         open.find_map(|Checkpoint { sequence, hashes, .. }| {
             let (_, own) = hashes.iter().find(|(node, _)| *node == self.own)?;

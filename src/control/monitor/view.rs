@@ -2,12 +2,12 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::control::election::Election;
-use crate::link::SharedWords;
-use crate::types::{Nanos, NodeId};
+use crate::election::Election;
+use quorate_base::link::SharedWords;
+use quorate_base::types::{Nanos, NodeId};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct View {
+pub struct View {
     quorum: bool,
     leader: Option<NodeId>,
     term: u64,
@@ -16,16 +16,12 @@ pub(crate) struct View {
 }
 
 impl View {
-    pub(crate) const fn new(now: Nanos) -> Self {
+    #[must_use]
+    pub const fn new(now: Nanos) -> Self {
         Self { quorum: false, leader: None, term: 0, since: now }
     }
 
-    pub(in crate::control) fn sample(
-        &mut self,
-        now: Nanos,
-        words: &SharedWords,
-        election: &Election,
-    ) {
+    pub(crate) fn sample(&mut self, now: Nanos, words: &SharedWords, election: &Election) {
         let leads = words.leads();
         let quorum = if leads { words.quorum.load(Relaxed) != 0 } else { election.hears(now) };
         // A follower's core still names a leader that has fallen silent.
@@ -37,20 +33,24 @@ impl View {
     }
 
     /// Whether this node leads and has a quorum, or follows a live leader.
-    pub(crate) const fn quorum(&self) -> bool {
+    #[must_use]
+    pub const fn quorum(&self) -> bool {
         self.quorum
     }
 
-    pub(crate) const fn leader(&self) -> Option<NodeId> {
+    #[must_use]
+    pub const fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    pub(crate) const fn term(&self) -> u64 {
+    #[must_use]
+    pub const fn term(&self) -> u64 {
         self.term
     }
 
     /// How long the quorum, the leader and the term have been unchanged.
-    pub(crate) fn age_ns(&self, now: Nanos) -> u64 {
+    #[must_use]
+    pub fn age_ns(&self, now: Nanos) -> u64 {
         now.since(self.since)
     }
 }

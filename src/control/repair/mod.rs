@@ -10,8 +10,7 @@
 //! * Peers serve only committed entries (but see `Repairs::purpose`), and only within one generation.
 
 mod snapshot;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod startup;
+pub mod startup;
 #[cfg(test)]
 mod tests;
 
@@ -20,9 +19,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use self::snapshot::SnapshotFallback;
-use crate::control::catch_up::{CatchUpAnswer, CatchUpInput, CatchUpRequest, RangeRequest};
-use crate::link::{Purpose, RepairCommand, RepairReport};
-use crate::types::{Nanos, NodeId, Position};
+use crate::catch_up::{CatchUpAnswer, CatchUpInput, CatchUpRequest, RangeRequest};
+use quorate_base::link::{Purpose, RepairCommand, RepairReport};
+use quorate_base::types::{Nanos, NodeId, Position};
 
 /// How long a peer may take to answer before the next is asked, ns. It allows for the peer's rate limit.
 const ANSWER_NS: u64 = 2 * Nanos::SECOND;

@@ -11,9 +11,9 @@ mod tests;
 use std::collections::BTreeSet;
 
 use super::{NotRepaired, RepairEvent, RepairOutput, Repairs, Wanted};
-use crate::control::catch_up::{CatchUpRequest, SnapshotRequest};
-use crate::link::{RepairCommand, SnapshotPiece, SnapshotTaken};
-use crate::types::{Nanos, NodeId, Position};
+use crate::catch_up::{CatchUpRequest, SnapshotRequest};
+use quorate_base::link::{RepairCommand, SnapshotPiece, SnapshotTaken};
+use quorate_base::types::{Nanos, NodeId, Position};
 
 /// Failed attempts after which a silent peer is no longer waited for.
 const SILENT_TRIES: u32 = 3;

@@ -8,26 +8,26 @@ use core::ops::Range;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{RepairOutput, Repairs};
-use crate::control::catch_up::{CatchUpInput, Source};
-use crate::frame::members::{ListedMember, MemberList};
-use crate::link::{RepairReport, SnapshotTaken};
-use crate::types::{Commit, Nanos, NodeId, Position};
+use crate::catch_up::{CatchUpInput, Source};
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::link::{RepairReport, SnapshotTaken};
+use quorate_base::types::{Commit, Nanos, NodeId, Position};
 
 /// The node gives up after this long without progress, ns. Peers may be starting too.
-pub(crate) const TIMEOUT_NS: u64 = 30 * Nanos::SECOND;
+pub const TIMEOUT_NS: u64 = 30 * Nanos::SECOND;
 /// How often a transfer may start over and count the same bytes as progress again.
 const RESTARTS_MAX: u32 = 3;
 
 /// The nodes to ask: the members in the log, and configured nodes that the log does not mention.
 /// The readable part of the log may predate their joining.
-pub(crate) fn peers(logged: &MemberList, configured: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
+pub fn peers(logged: &MemberList, configured: impl Iterator<Item = NodeId>) -> Vec<NodeId> {
     let unlisted = configured.filter(|node| logged.find(*node).is_none());
     logged.members().map(ListedMember::node).chain(unlisted).collect()
 }
 
 /// The state of a start-up repair.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Progress {
+pub enum Progress {
     Repairing,
     /// Every damaged segment is repaired, or superseded by a snapshot.
     Repaired,
@@ -44,7 +44,7 @@ struct Transfer {
 
 /// The start-up repair of one node.
 #[derive(Debug)]
-pub(crate) struct StartupRepair {
+pub struct StartupRepair {
     repairs: Repairs,
     /// Bases of the segments that are still damaged.
     damaged: BTreeSet<Position>,
@@ -57,7 +57,7 @@ pub(crate) struct StartupRepair {
 impl StartupRepair {
     /// Starts to repair the `damaged` ranges of a log that was synced up to `certain`.
     /// `repairs` must be new, and know the [`peers`].
-    pub(crate) fn new(
+    pub fn new(
         now: Nanos,
         mut repairs: Repairs,
         damaged: impl Iterator<Item = Range<Position>>,
@@ -82,12 +82,13 @@ impl StartupRepair {
     ///
     /// It knows no commit position, so only requests for durable bytes get any. The requester's
     /// checksum chain rejects bytes from a damaged range.
-    pub(crate) fn source(&self) -> Source {
+    #[must_use]
+    pub fn source(&self) -> Source {
         Source { leads: None, committed: Commit(Position(0)), durable: self.certain }
     }
 
     /// Takes a report of the repair worker.
-    pub(crate) fn handle(&mut self, now: Nanos, report: RepairReport) {
+    pub fn handle(&mut self, now: Nanos, report: RepairReport) {
         let (before, mut advanced) = (self.damaged.len(), false);
         match &report {
             RepairReport::Swapped { base, .. } => self.damaged.retain(|other| other != base),
@@ -117,12 +118,12 @@ impl StartupRepair {
     }
 
     /// Takes a peer's answer, or the news of a broken connection.
-    pub(crate) fn lane(&mut self, now: Nanos, input: &CatchUpInput) {
+    pub fn lane(&mut self, now: Nanos, input: &CatchUpInput) {
         self.repairs.lane(now, input);
     }
 
     /// Advances time. Drain [`StartupRepair::poll`] afterwards.
-    pub(crate) fn tick(&mut self, now: Nanos) -> Progress {
+    pub fn tick(&mut self, now: Nanos) -> Progress {
         if self.damaged.is_empty() {
             return Progress::Repaired;
         }
@@ -134,13 +135,13 @@ impl StartupRepair {
     }
 
     /// The next thing to do, if any.
-    pub(crate) fn poll(&mut self) -> Option<RepairOutput> {
+    pub fn poll(&mut self) -> Option<RepairOutput> {
         self.repairs.poll()
     }
 
     /// When to tick again if nothing arrives.
-    #[cfg(any(test, feature = "sim"))]
-    pub(crate) fn deadline(&self) -> Nanos {
+    #[must_use]
+    pub fn deadline(&self) -> Nanos {
         self.repairs.deadline().min(self.give_up_at)
     }
 }
@@ -148,9 +149,9 @@ impl StartupRepair {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::control::catch_up::RangeRequest;
-    use crate::frame::members::MemberRole;
-    use crate::link::Purpose;
+    use crate::catch_up::RangeRequest;
+    use quorate_base::frame::members::MemberRole;
+    use quorate_base::link::Purpose;
 
     const SEGMENT: u64 = 65_536;
     const CERTAIN: Position = Position(9 * SEGMENT);

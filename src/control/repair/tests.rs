@@ -1,5 +1,5 @@
 use super::*;
-use crate::types::Commit;
+use quorate_base::types::Commit;
 
 const SEGMENT: u64 = 65_536;
 const BASE: Position = Position(SEGMENT);

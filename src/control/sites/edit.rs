@@ -6,10 +6,10 @@
 //! * Only a member of the active site gains a vote.
 //! * A member keeps its priority while its site stands by.
 
-use crate::control::membership::changes::MembershipChange;
-use crate::frame::members::sites::{SiteName, Sites};
-use crate::frame::members::{ListedMember, MemberList, Solo};
-use crate::types::NodeId;
+use crate::membership::changes::MembershipChange;
+use quorate_base::frame::members::sites::{SiteName, Sites};
+use quorate_base::frame::members::{ListedMember, MemberList, Solo};
+use quorate_base::types::NodeId;
 
 const UNKNOWN: &str = "there is no such site; `quorate site list` shows the sites";
 const OTHER_CASE: &str =
@@ -17,7 +17,7 @@ const OTHER_CASE: &str =
 
 /// A change of the site record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum SiteEdit {
+pub enum SiteEdit {
     /// Leaves the record as it is, whatever role changes with it.
     Keep,
     Activate(SiteName),
@@ -34,10 +34,7 @@ pub(crate) enum SiteEdit {
 }
 
 /// The edit that an operator's request implies.
-pub(in crate::control) fn implied(
-    list: &MemberList,
-    request: &MembershipChange,
-) -> Option<SiteEdit> {
+pub(crate) fn implied(list: &MemberList, request: &MembershipChange) -> Option<SiteEdit> {
     list.sites()?;
     Some(match *request {
         MembershipChange::Add { .. } => SiteEdit::Join(request.node()),
@@ -48,7 +45,7 @@ pub(in crate::control) fn implied(
 }
 
 /// Whether a promotion or demotion concerns only the vote that a member is to get later.
-pub(in crate::control) fn keeps_role(list: &MemberList, request: &MembershipChange) -> bool {
+pub(crate) fn keeps_role(list: &MemberList, request: &MembershipChange) -> bool {
     let node = request.node();
     let sites = list.sites().filter(|sites| sites.of(node).is_some() && !list.votes(node));
     sites.is_some_and(|sites| match request {
@@ -59,7 +56,7 @@ pub(in crate::control) fn keeps_role(list: &MemberList, request: &MembershipChan
 }
 
 /// Completes `after`, the list that `request` makes of `before`, with its site record.
-pub(in crate::control) fn apply(
+pub(crate) fn apply(
     before: &MemberList,
     after: &MemberList,
     request: &MembershipChange,
@@ -154,11 +151,7 @@ fn one_site(list: &MemberList) -> Sites {
 }
 
 /// Completes `after`, the list of a generation that is forced on `own`: its site becomes active.
-pub(in crate::control) fn taken_over(
-    before: &MemberList,
-    after: &MemberList,
-    own: NodeId,
-) -> MemberList {
+pub(crate) fn taken_over(before: &MemberList, after: &MemberList, own: NodeId) -> MemberList {
     let sites = before.sites().and_then(|sites| sites.activated(sites.of(own)?));
     let Some(sites) = sites.map(|sites| sites.with_eligible(own, true)) else { return *after };
     after.with_sites(Some(sites)).map(|member| {

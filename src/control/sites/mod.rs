@@ -3,7 +3,7 @@
 //! `edit` changes the site record of a member list. `switch` then brings the roles into line with
 //! that record, with what `progress` knows about each member.
 
-pub(crate) mod edit;
+pub mod edit;
 pub(crate) mod progress;
 pub(crate) mod switch;
 

@@ -7,10 +7,10 @@ use core::cmp::Ordering;
 
 use zerocopy::{FromBytes, FromZeros};
 
-use crate::control::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, is_ours};
-use crate::frame::members::{ListedMember, MemberList};
-use crate::limits::NODES_MAX;
-use crate::types::{Generation, GroupId, Nanos, NodeId};
+use crate::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, is_ours};
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{Generation, GroupId, Nanos, NodeId};
 
 const KIND_PROGRESS: u8 = 24;
 const FLAG_FOLLOWS: u16 = 4;
@@ -25,7 +25,7 @@ const HISTORY_MAX: usize = 1024;
 
 /// What a member says about itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct ProgressReport {
+pub struct ProgressReport {
     /// The generation of its last entry.
     pub(crate) generation: Generation,
     pub(crate) applied: u64,
@@ -77,9 +77,9 @@ impl ProgressReport {
 
 /// The committed entries that a member has not applied, and the age of the oldest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Lag {
-    pub(crate) entries: u64,
-    pub(crate) ns: u64,
+pub struct Lag {
+    pub entries: u64,
+    pub ns: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -99,7 +99,7 @@ struct Period {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     own: ProgressReport,
     /// By node id, including this node.
     heard: [Option<Heard>; NODES_MAX],
@@ -109,7 +109,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(in crate::control) fn sample(&mut self, now: Nanos, own: NodeId, report: ProgressReport) {
+    pub(crate) fn sample(&mut self, now: Nanos, own: NodeId, report: ProgressReport) {
         if report.generation != self.own.generation {
             self.history.clear();
         }
@@ -117,7 +117,7 @@ impl Progress {
         self.receive(now, own, report);
     }
 
-    pub(in crate::control) fn receive(&mut self, now: Nanos, from: NodeId, report: ProgressReport) {
+    pub(crate) fn receive(&mut self, now: Nanos, from: NodeId, report: ProgressReport) {
         if report.generation == self.own.generation && report.applied > self.newest() {
             if self.history.len() >= HISTORY_MAX {
                 self.thin_history(now);
@@ -142,7 +142,7 @@ impl Progress {
     }
 
     /// The report to send to all other members, if one is due.
-    pub(in crate::control) fn due(&mut self, now: Nanos, probes: bool) -> Option<ProgressReport> {
+    pub(crate) fn due(&mut self, now: Nanos, probes: bool) -> Option<ProgressReport> {
         let (interval_ns, probe) = if probes { (PROBE_NS, now) } else { (REPORT_NS, Nanos(0)) };
         (now.since(self.sent_at) >= interval_ns).then(|| {
             self.sent_at = now;
@@ -150,7 +150,7 @@ impl Progress {
         })
     }
 
-    pub(in crate::control) fn echo(&self, probe: Nanos) -> Option<ProgressReport> {
+    pub(crate) fn echo(&self, probe: Nanos) -> Option<ProgressReport> {
         (probe != Nanos(0)).then_some(ProgressReport { echo: probe, ..self.own })
     }
 
@@ -173,25 +173,25 @@ impl Progress {
     }
 
     /// `None` if the member has not reported in this generation, or this node has no leader.
-    pub(crate) fn lag(&self, now: Nanos, node: NodeId) -> Option<Lag> {
+    pub fn lag(&self, now: Nanos, node: NodeId) -> Option<Lag> {
         let report = self.last(node)?.report;
         let lag = self.fresh(now, node).map(|heard| heard.lag);
         (self.own.follows && report.generation == self.own.generation)
             .then(|| lag.unwrap_or_else(|| self.lag_after(now, report.applied)))
     }
 
-    pub(crate) fn is_reachable(&self, now: Nanos, node: NodeId) -> bool {
+    pub fn is_reachable(&self, now: Nanos, node: NodeId) -> bool {
         self.fresh(now, node).is_some()
     }
 
     /// Whether the member answers, but its log ends in another generation.
-    pub(crate) fn has_other_history(&self, now: Nanos, node: NodeId) -> bool {
+    pub fn has_other_history(&self, now: Nanos, node: NodeId) -> bool {
         let known = [self.own.generation, Generation::default()];
         self.fresh(now, node).is_some_and(|heard| !known.contains(&heard.report.generation))
     }
 
     /// How the member's other generation compares with this node's. Two bootstrapped ones are equal.
-    pub(crate) fn compare_history(&self, now: Nanos, node: NodeId) -> Option<Ordering> {
+    pub fn compare_history(&self, now: Nanos, node: NodeId) -> Option<Ordering> {
         let heard = self.last(node).filter(|_| self.has_other_history(now, node))?;
         let (theirs, own) = (heard.report.generation, self.own.generation);
         Some(if theirs.is_first() && own.is_first() { Ordering::Equal } else { theirs.cmp(&own) })
@@ -203,7 +203,7 @@ impl Progress {
 
     /// Whether this node hears a majority of the present voters, and of its own site's. It needs the
     /// first to win an election, unless it leads, and the second to keep its quorum after a switch.
-    pub(in crate::control) fn hears_majorities(
+    pub(crate) fn hears_majorities(
         &self,
         now: Nanos,
         own: NodeId,
@@ -220,12 +220,12 @@ impl Progress {
             && hears_most(neighbours.into_iter().flatten().collect())
     }
 
-    pub(crate) fn is_isolated(&self, now: Nanos, node: NodeId) -> bool {
+    pub fn is_isolated(&self, now: Nanos, node: NodeId) -> bool {
         self.fresh(now, node).is_some_and(|heard| heard.report.is_isolated)
     }
 
     /// Whether the member follows the leader closely enough to vote, and can store more of the log.
-    pub(crate) fn is_current(&self, now: Nanos, node: NodeId) -> bool {
+    pub fn is_current(&self, now: Nanos, node: NodeId) -> bool {
         self.fresh(now, node)
             .is_some_and(|heard| heard.report.follows && !heard.report.cannot_write)
             && self.lag(now, node).is_some_and(|lag| lag.ns <= LAG_NS_MAX)

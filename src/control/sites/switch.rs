@@ -21,12 +21,12 @@ use core::cmp::Reverse;
 
 use super::edit::SiteEdit;
 use super::progress::Progress;
-use crate::control::membership::changes::MembershipChange;
-use crate::frame::members::sites::{SiteName, Sites};
-use crate::frame::members::{MemberList, Solo};
-use crate::limits::NODES_MAX;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Nanos, NodeId, Sequence};
+use crate::membership::changes::MembershipChange;
+use quorate_base::frame::members::sites::{SiteName, Sites};
+use quorate_base::frame::members::{MemberList, Solo};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Nanos, NodeId, Sequence};
 
 /// How long a request waits for its target to be ready.
 const CHECK_NS: u64 = 3 * Nanos::SECOND;
@@ -39,7 +39,7 @@ const ROUND_TRIPS: u64 = 3;
 
 /// Why a switch does not begin.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum SwitchRefusal {
+pub enum SwitchRefusal {
     #[error("this node does not lead")]
     NotLeading,
     #[error("there is no site {0}; `quorate site list` shows the sites")]
@@ -72,7 +72,7 @@ pub(crate) enum SwitchRefusal {
 
 /// What the controller must do.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::control) enum Step {
+pub(crate) enum Step {
     Change(MembershipChange, SiteEdit),
     Transfer(NodeId),
     ReportStall(SiteName),
@@ -80,17 +80,17 @@ pub(in crate::control) enum Step {
 
 /// The leader's state.
 #[derive(Clone, Copy)]
-pub(in crate::control) struct Situation<'a> {
-    pub(in crate::control) now: Nanos,
-    pub(in crate::control) list: &'a MemberList,
+pub(crate) struct Situation<'a> {
+    pub(crate) now: Nanos,
+    pub(crate) list: &'a MemberList,
     /// The entry that holds the list; `None` if the list is the configured one.
-    pub(in crate::control) logged: Option<Sequence>,
-    pub(in crate::control) progress: &'a Progress,
+    pub(crate) logged: Option<Sequence>,
+    pub(crate) progress: &'a Progress,
     /// No member change or leadership transfer is in progress.
-    pub(in crate::control) is_idle: bool,
-    pub(in crate::control) never_leads: &'a dyn Fn(NodeId) -> bool,
+    pub(crate) is_idle: bool,
+    pub(crate) never_leads: &'a dyn Fn(NodeId) -> bool,
     /// Whether a follower has reported to this leader that the switch's first entry is on its disk.
-    pub(in crate::control) has_synced: &'a dyn Fn(NodeId) -> bool,
+    pub(crate) has_synced: &'a dyn Fn(NodeId) -> bool,
 }
 
 impl Situation<'_> {
@@ -119,7 +119,7 @@ struct Request {
 }
 
 #[derive(Debug)]
-pub(crate) struct Switch {
+pub struct Switch {
     own: NodeId,
     leader_timeout_ns: u64,
     request: Option<Request>,
@@ -137,11 +137,7 @@ pub(crate) struct Switch {
 }
 
 impl Switch {
-    pub(in crate::control) const fn new(
-        own: NodeId,
-        leader_timeout_ns: u64,
-        mutants: Mutants,
-    ) -> Self {
+    pub(crate) const fn new(own: NodeId, leader_timeout_ns: u64, mutants: Mutants) -> Self {
         Self {
             own,
             leader_timeout_ns,
@@ -157,16 +153,16 @@ impl Switch {
     }
 
     /// The target of a request that is neither logged nor refused yet.
-    pub(crate) fn checking(&self) -> Option<SiteName> {
+    pub fn checking(&self) -> Option<SiteName> {
         self.request.as_ref().map(|request| request.site)
     }
 
-    pub(crate) const fn refusal(&self) -> Option<SwitchRefusal> {
+    pub const fn refusal(&self) -> Option<SwitchRefusal> {
         self.refusal
     }
 
     /// Starts a request. It may reverse an unfinished switch.
-    pub(in crate::control) fn request(
+    pub(crate) fn request(
         &mut self,
         now: Nanos,
         list: &MemberList,
@@ -186,7 +182,7 @@ impl Switch {
     }
 
     /// A member has answered the probe that was sent at `sent`.
-    pub(in crate::control) fn on_echo(&mut self, now: Nanos, from: NodeId, sent: Nanos) {
+    pub(crate) fn on_echo(&mut self, now: Nanos, from: NodeId, sent: Nanos) {
         if let Some(request) = &mut self.request
             && (request.since..=now).contains(&sent)
             && let Some(shortest) = request.round_trips_ns.get_mut(usize::from(from.0))
@@ -196,12 +192,12 @@ impl Switch {
     }
 
     /// This node does not lead.
-    pub(in crate::control) const fn resign(&mut self) {
+    pub(crate) const fn resign(&mut self) {
         (self.request, self.refusal, self.seen) = (None, None, None);
         self.waits_for_request = self.mutants.has(Mutant::ForgetSiteSwitch);
     }
 
-    pub(in crate::control) fn tick(&mut self, at: &Situation<'_>) -> Option<Step> {
+    pub(crate) fn tick(&mut self, at: &Situation<'_>) -> Option<Step> {
         let (now, sites) = (at.now, at.list.sites()?);
         if core::mem::replace(&mut self.seen, at.logged) != at.logged {
             (self.attempts, self.step_at) = ([0; NODES_MAX], now);

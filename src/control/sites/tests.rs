@@ -5,15 +5,15 @@ use core::net::SocketAddr;
 use super::edit::SiteEdit;
 use super::progress::{Lag, Progress, ProgressReport};
 use super::switch::{Situation, Step, Switch, SwitchRefusal};
-use crate::control::forced_recovery::rules::alone;
-use crate::control::membership::changes::{
+use crate::forced_recovery::rules::alone;
+use crate::membership::changes::{
     ChangeOutput, ChangeProgress, ChangeRefusal, Changes, MembershipChange,
 };
-use crate::frame::members::sites::{SiteName, Sites};
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::link::{ListInForce, MemberProgress};
-use crate::mutants::Mutants;
-use crate::types::{Commit, Generation, Nanos, NodeId, Position, Sequence};
+use quorate_base::frame::members::sites::{SiteName, Sites};
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::link::{ListInForce, MemberProgress};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{Commit, Generation, Nanos, NodeId, Position, Sequence};
 
 const MS: u64 = Nanos::MILLISECOND;
 const ALL: [u16; 6] = [0, 1, 2, 3, 4, 5];

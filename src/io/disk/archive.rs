@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 
-use crate::io::process::background;
-use crate::journal::DurableFile;
-use crate::text::escape;
+use crate::process::background;
+use quorate_base::text::escape;
+use quorate_journal::DurableFile;
 
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;
@@ -42,7 +42,8 @@ impl ArchiveFolder {
 
     /// Describes why segments cannot be copied here, if that is evident. It changes nothing. `user` is
     /// the node's user, for a caller that may be another one, such as root.
-    pub(crate) fn warning(&self, user: Option<u32>) -> Option<String> {
+    #[must_use]
+    pub fn warning(&self, user: Option<u32>) -> Option<String> {
         let (path, (report, result)) = (self.path.clone(), bounded(1));
         // A network file system that hangs must not keep a node from starting.
         let thread = thread::Builder::new().name("quorate-archive".to_owned());
@@ -124,7 +125,7 @@ impl ArchiveFolder {
 
 /// Copies to the archive on another thread, so that a hung file system holds up only that thread.
 #[derive(Debug)]
-pub(crate) struct Archiver {
+pub struct Archiver {
     folder: ArchiveFolder,
     hung_after: Duration,
     /// A copy that the last call stopped waiting for.
@@ -146,13 +147,14 @@ enum Progress {
 }
 
 impl Archiver {
-    pub(crate) const fn new(folder: ArchiveFolder) -> Self {
+    #[must_use]
+    pub const fn new(folder: ArchiveFolder) -> Self {
         Self { folder, hung_after: HUNG_AFTER, running: None }
     }
 
     /// Like [`ArchiveFolder::keep`], but fails with `TimedOut` if the archive makes no progress. The copy then continues, and
     /// later calls fail at once until it moves again, so there is never more than one thread.
-    pub(crate) fn keep<F: DurableFile + Send + 'static>(
+    pub fn keep<F: DurableFile + Send + 'static>(
         &mut self,
         name: &str,
         open: impl FnOnce() -> io::Result<F>,
@@ -242,9 +244,9 @@ fn check_access(path: &Path, user: Option<u32>) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::files::FileDisk;
-    use crate::io::disk::test_directory::TestDirectory;
-    use crate::journal::Disk;
+    use crate::disk::files::FileDisk;
+    use crate::disk::test_directory::TestDirectory;
+    use quorate_journal::Disk;
 
     /// A file whose first read waits until the sender is dropped, which stalls the copy as a hung archive does.
     struct Stalling(Receiver<()>);

@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 
 use super::files::{DiskError, FileDisk, LOCK_NAME};
 use super::ownership::create_directory_like;
-use crate::frame::levels::LEVEL_5_MARKER;
-use crate::journal::Disk;
-use crate::journal::backup::MANIFEST_NAME;
-use crate::journal::output::copy::is_output_file;
-use crate::journal::parse_segment_name;
-use crate::journal::snapshot::parse_snapshot_name;
-use crate::journal::state::node_state::NODE_STATE_NAME;
+use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_journal::Disk;
+use quorate_journal::backup::MANIFEST_NAME;
+use quorate_journal::output::copy::is_output_file;
+use quorate_journal::parse_segment_name;
+use quorate_journal::snapshot::parse_snapshot_name;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 /// The suffix of the directory's name while the backup is incomplete.
 const PARTIAL_SUFFIX: &str = ".partial";
@@ -178,7 +178,7 @@ fn host(path: &Path) -> impl FnOnce(io::Error) -> BackupFolderError + use<> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use crate::disk::test_directory::TestDirectory;
 
     #[test]
     fn it_has_its_name_only_when_it_is_whole() {

@@ -18,7 +18,7 @@ const NO_COPY_ON_WRITE: libc::c_int = 0x0080_0000;
 const XFS_MAGIC: i128 = 0x5846_5342;
 
 /// The size and use of the file system of `path`.
-pub(in crate::io) fn usage(path: &Path) -> io::Result<libc::statvfs> {
+pub(crate) fn usage(path: &Path) -> io::Result<libc::statvfs> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut found = core::mem::MaybeUninit::<libc::statvfs>::uninit();
     // SAFETY: `path` is a terminated string and `found` has room for the result; both outlive the call.
@@ -43,23 +43,23 @@ pub(super) fn explain_creation(path: &Path, error: io::Error) -> io::Error {
 }
 
 /// Whether the file is on tmpfs.
-pub(in crate::io) fn is_in_memory(file: &File) -> bool {
+pub(crate) fn is_in_memory(file: &File) -> bool {
     magic(file) == Some(libc::TMPFS_MAGIC.into())
 }
 
 /// Whether the file system is known to reuse a file's blocks. Snapshots prevent that on btrfs and ZFS.
-pub(in crate::io) fn overwrites_in_place(file: &File) -> bool {
+pub(crate) fn overwrites_in_place(file: &File) -> bool {
     [Some(libc::EXT4_SUPER_MAGIC.into()), Some(XFS_MAGIC)].contains(&magic(file))
         || is_in_memory(file)
 }
 
 /// Whether the file is on btrfs and has copy-on-write enabled.
-pub(in crate::io) fn copies_on_write(file: &File) -> bool {
+pub(crate) fn copies_on_write(file: &File) -> bool {
     btrfs_attributes(file).is_some_and(|attributes| attributes & NO_COPY_ON_WRITE == 0)
 }
 
 /// Turns off copy-on-write for an empty file on btrfs. Does nothing on other file systems.
-pub(in crate::io) fn overwrite_in_place(empty: &File) {
+pub(crate) fn overwrite_in_place(empty: &File) {
     let Some(attributes) = btrfs_attributes(empty) else { return };
     let attributes = attributes | NO_COPY_ON_WRITE;
     // If btrfs refuses, as on zoned devices, the file still works while the disk has room.

@@ -11,9 +11,9 @@ use super::file_system::{free_inodes, is_in_memory, overwrite_in_place};
 use super::host_files::is_host_file;
 use super::ownership::Owner;
 use super::recyclable::{can_recycle, open_pinned};
-use crate::io::process::background;
-use crate::journal::state::node_state::BootId;
-use crate::journal::{Disk, DurableFile, parse_segment_name};
+use crate::process::background;
+use quorate_journal::state::node_state::BootId;
+use quorate_journal::{Disk, DurableFile, parse_segment_name};
 
 #[doc(hidden)]
 pub use self::{DiskFile as HostFile, FileDisk as HostDisk};
@@ -38,7 +38,7 @@ pub struct FileDisk {
 /// A locked file that is unlocked on drop, even if a newly forked child still has a copy of the
 /// descriptor.
 #[derive(Debug)]
-pub(crate) struct Held(pub(crate) File);
+pub struct Held(pub File);
 
 impl Drop for Held {
     fn drop(&mut self) {
@@ -81,7 +81,8 @@ impl FileDisk {
     }
 
     /// Locks the directory for a dry run: the lock file keeps its content.
-    pub(crate) fn open_unchanged(directory: &Path) -> Result<Self, DiskError> {
+    #[doc(hidden)]
+    pub fn open_unchanged(directory: &Path) -> Result<Self, DiskError> {
         Self::open_as(directory, Owner::default(), false)
     }
 
@@ -128,7 +129,7 @@ impl FileDisk {
     /// # Errors
     /// Any I/O error.
     pub fn free_bytes(&self) -> io::Result<u64> {
-        crate::io::memory::hot_tier::free_bytes(&self.directory)
+        crate::memory::hot_tier::free_bytes(&self.directory)
     }
 
     /// The path of the directory.
@@ -222,7 +223,7 @@ fn create_directory(directory: &Path, owner: Owner) -> io::Result<()> {
 
 /// The sorted names of the files in a directory and its subdirectories, except those that match
 /// `is_host_file`.
-pub(in crate::io) fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
+pub(crate) fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
@@ -262,13 +263,13 @@ pub struct DiskFile {
 
 impl DiskFile {
     /// Wraps a file that is already open.
-    pub(in crate::io) fn of(file: File) -> Self {
+    pub(crate) fn of(file: File) -> Self {
         Self { file }
     }
 }
 
 /// Reads until `bytes` is full or the file ends. Returns the number of bytes read.
-pub(in crate::io) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
+pub(crate) fn read_full(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<usize> {
     let mut done = 0;
     while done < bytes.len() {
         let length = background::piece(bytes.len() - done);
@@ -343,7 +344,7 @@ pub fn boot_id() -> io::Result<BootId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use crate::disk::test_directory::TestDirectory;
 
     #[test]
     fn one_writer_at_a_time_and_the_other_is_told_who() {
@@ -422,7 +423,7 @@ mod tests {
         use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
         let mut options = OpenOptions::new();
         options.write(true).custom_flags(libc::O_TMPFILE);
-        let Ok(file) = options.open(crate::io::memory::hot_tier::MEMORY_DIRECTORY) else {
+        let Ok(file) = options.open(crate::memory::hot_tier::MEMORY_DIRECTORY) else {
             return eprintln!("SKIPPED: there is no memory file system");
         };
         assert!(is_in_memory(&file) && !is_in_memory(&File::open(BOOT_ID_PATH).unwrap()));

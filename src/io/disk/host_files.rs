@@ -1,9 +1,9 @@
 //! Names that the operating system and common tools put into a data directory. A node never reads or removes them.
 
 /// The event file in a data directory.
-pub(crate) const EVENTS_NAME: &str = "events.jsonl";
+pub const EVENTS_NAME: &str = "events.jsonl";
 /// The previous event file, after the node has rotated it.
-pub(crate) const EVENTS_ASIDE_NAME: &str = "events.1.jsonl";
+pub const EVENTS_ASIDE_NAME: &str = "events.1.jsonl";
 
 /// Whether a directory entry belongs to the host and not to the node.
 pub(super) fn is_host_file(name: &str) -> bool {

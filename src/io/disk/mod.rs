@@ -4,9 +4,9 @@ pub mod archive;
 pub mod backup_folder;
 pub(super) mod file_system;
 pub mod files;
-pub(crate) mod host_files;
+pub mod host_files;
 pub mod ownership;
 pub mod read_only;
 pub(super) mod recyclable;
-#[cfg(test)]
-pub(crate) mod test_directory;
+#[cfg(any(test, feature = "rigs"))]
+pub mod test_directory;

@@ -9,17 +9,17 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::Path;
 
 use super::file_system::explain_creation;
-use crate::io::net::peer::Peer;
-use crate::journal::state::node_state::NODE_STATE_NAME;
+use crate::net::peer::Peer;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 /// The user id of root.
-pub(in crate::io) const ROOT: u32 = 0;
+pub(crate) const ROOT: u32 = 0;
 const GROUP_WRITE: u32 = 0o020;
 const STICKY: u32 = 0o1000;
 
 /// Who receives the files that this process creates. The default leaves them with the process's own user.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Owner(Option<Account>);
+pub struct Owner(Option<Account>);
 
 #[derive(Clone, Copy, Debug)]
 struct Account {
@@ -32,7 +32,8 @@ struct Account {
 impl Owner {
     /// The user of the node that runs in `data_directory`: the owner of `node.state`, or else of the directory. Applies only
     /// if this process is root.
-    pub(crate) fn of_node(data_directory: &Path) -> Self {
+    #[must_use]
+    pub fn of_node(data_directory: &Path) -> Self {
         if Peer::own().user != ROOT {
             return Self::default();
         }
@@ -55,7 +56,7 @@ impl Owner {
     }
 
     /// Opens a file, or creates it for this owner. An existing file keeps its owner and mode.
-    pub(crate) fn open(self, options: &OpenOptions, path: &Path, mode: u32) -> io::Result<File> {
+    pub fn open(self, options: &OpenOptions, path: &Path, mode: u32) -> io::Result<File> {
         match self.create(options, path, mode) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => options.open(path),
             created => created,
@@ -63,7 +64,7 @@ impl Owner {
     }
 
     /// Creates a temporary file for this owner, open for reading and writing. Removes a leftover of the same name.
-    pub(crate) fn create_temporary(self, path: &Path, mode: u32) -> io::Result<File> {
+    pub fn create_temporary(self, path: &Path, mode: u32) -> io::Result<File> {
         match fs::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => self.create(File::options().read(true).write(true), path, mode),
@@ -87,7 +88,7 @@ impl Owner {
     }
 
     /// Replaces `target` with `bytes`, atomically and durably. See [`Owner::create_replacement`] for its owner and mode.
-    pub(crate) fn replace(
+    pub fn replace(
         self,
         temporary: &Path,
         target: &Path,
@@ -135,7 +136,7 @@ pub fn create_replacement(temporary: &Path, target: &Path, mode: u32) -> io::Res
 }
 
 /// Creates a directory with the owner and mode of `model`. An existing one is left unchanged.
-pub(in crate::io) fn create_directory_like(path: &Path, model: &Metadata) -> io::Result<()> {
+pub(crate) fn create_directory_like(path: &Path, model: &Metadata) -> io::Result<()> {
     match DirBuilder::new().mode(0o700).create(path) {
         Ok(()) => copy_access(&open_directory(path)?, model, 0o7777),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
@@ -171,7 +172,7 @@ mod tests {
     use std::os::unix::fs::{chown, symlink};
 
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use crate::disk::test_directory::TestDirectory;
 
     fn access(path: &Path) -> (u32, u32, u32) {
         let found = fs::metadata(path).unwrap();

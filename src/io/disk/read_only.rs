@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use super::files::{DiskFile, list_directory};
 use super::recyclable::open_pinned;
-use crate::journal::Disk;
+use quorate_journal::Disk;
 
 /// A read-only view of a directory. It takes no lock, and every attempt to change something fails.
 #[derive(Clone, Debug)]
@@ -56,9 +56,11 @@ impl Disk for BesideDisk {
 
 #[cfg(test)]
 mod tests {
+    use quorate_journal::storage::overlay::Overlay;
+
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
-    use crate::journal::DurableFile;
+    use crate::disk::test_directory::TestDirectory;
+    use quorate_journal::DurableFile;
 
     #[test]
     fn everything_is_read_and_nothing_changed() {
@@ -76,5 +78,32 @@ mod tests {
         assert_eq!(disk.open("b").unwrap_err().kind(), ErrorKind::NotFound);
         let gone = BesideDisk::new(&directory.path().join("gone"));
         assert_eq!(gone.list().unwrap_err().kind(), ErrorKind::NotFound);
+    }
+
+    fn read(file: &impl DurableFile) -> Vec<u8> {
+        let mut bytes = vec![9; 20_000];
+        let length = file.read_at(&mut bytes, 0).unwrap();
+        bytes.truncate(length);
+        bytes
+    }
+
+    #[test]
+    fn changes_are_visible_only_through_the_overlay() {
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::write(directory.path().join("a"), [1; 10_000]).unwrap();
+        let disk = Overlay::new(BesideDisk::new(directory.path()));
+        let mut file = disk.open("a").unwrap();
+        file.write_at(&[2; 200], 4000).unwrap();
+        file.set_length(4100).unwrap();
+        file.set_length(9000).unwrap();
+        disk.rename("a", "b").unwrap();
+        assert_eq!(disk.list().unwrap(), ["b"]);
+        assert_eq!(
+            read(&disk.open("b").unwrap()),
+            [&[1; 4000][..], &[2; 100], &[0; 4900]].concat()
+        );
+        assert_eq!(disk.create("b").unwrap_err().kind(), ErrorKind::AlreadyExists);
+        assert_eq!(read(&disk.create("a").unwrap()), [0; 0]);
+        assert_eq!(std::fs::read(directory.path().join("a")).unwrap(), [1; 10_000]);
     }
 }

@@ -12,8 +12,8 @@ use super::file_system::overwrites_in_place;
 /// `F_SETSIG` of linux/fcntl.h.
 const SET_SIGNAL: libc::c_int = 10;
 
-/// See [`Disk::can_recycle`](crate::journal::Disk::can_recycle).
-pub(in crate::io) fn can_recycle(path: &Path) -> bool {
+/// See [`Disk::can_recycle`](quorate_journal::Disk::can_recycle).
+pub(crate) fn can_recycle(path: &Path) -> bool {
     let opened = File::options().read(true).write(true).custom_flags(libc::O_NOFOLLOW).open(path);
     opened.is_ok_and(|file| {
         overwrites_in_place(&file)
@@ -25,7 +25,7 @@ pub(in crate::io) fn can_recycle(path: &Path) -> bool {
 }
 
 /// Opens a file that will not be recycled while it is open.
-pub(in crate::io) fn open_pinned(options: &OpenOptions, path: &Path) -> io::Result<File> {
+pub(crate) fn open_pinned(options: &OpenOptions, path: &Path) -> io::Result<File> {
     let file = options.open(path)?;
     // The kernel looks up the name before it counts the reader. A name that still exists proves
     // that the file was not recycled in between.

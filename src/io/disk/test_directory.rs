@@ -1,4 +1,5 @@
 //! A temporary directory for one test.
+#![allow(clippy::unwrap_used)] // only tests use this
 
 use std::path::Path;
 
@@ -6,15 +7,17 @@ use tempfile::TempDir;
 
 /// Removed when dropped. Its path has no symbolic links, so it equals the paths that a node reports.
 #[derive(Debug)]
-pub(crate) struct TestDirectory(TempDir);
+pub struct TestDirectory(TempDir);
 
 impl TestDirectory {
-    pub(crate) fn new(name: &str) -> Self {
+    #[must_use]
+    pub fn new(name: &str) -> Self {
         let parent = std::env::temp_dir().canonicalize().unwrap();
         Self(TempDir::with_prefix_in(format!("quorate-test-{name}-"), parent).unwrap())
     }
 
-    pub(crate) fn path(&self) -> &Path {
+    #[must_use]
+    pub fn path(&self) -> &Path {
         self.0.path()
     }
 }

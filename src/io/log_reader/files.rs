@@ -9,15 +9,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use super::{Reads, Tier};
-use crate::frame::FrameHeader;
-use crate::io::disk::files::read_full;
-use crate::io::disk::recyclable::open_pinned;
-use crate::io::memory::hot_tier::list_segments;
-use crate::journal::segment::header::SegmentHeader;
-use crate::journal::segment::reader::LogBytes;
-use crate::journal::segment_name;
-use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
-use crate::types::{Position, Timestamp};
+use crate::disk::files::read_full;
+use crate::disk::recyclable::open_pinned;
+use crate::memory::hot_tier::list_segments;
+use quorate_base::frame::FrameHeader;
+use quorate_base::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use quorate_base::types::{Position, Timestamp};
+use quorate_journal::segment::header::SegmentHeader;
+use quorate_journal::segment::reader::LogBytes;
+use quorate_journal::segment_name;
 
 /// Presents segment files as one sequence of log bytes.
 #[derive(Debug)]

@@ -6,11 +6,11 @@ use zerocopy::FromBytes;
 
 use super::repeats::{REACH_BYTES, command_of};
 use super::{LogReader, Repeats, Target};
-use crate::frame::payload::SessionClose;
-use crate::frame::{Kind, Predecessor, run};
-use crate::io::process::background::Pace;
-use crate::journal::segment::reader::{Found, ReadFailure};
-use crate::types::{Position, Sequence};
+use crate::process::background::Pace;
+use quorate_base::frame::payload::SessionClose;
+use quorate_base::frame::{Kind, Predecessor, run};
+use quorate_base::types::{Position, Sequence};
+use quorate_journal::segment::reader::{Found, ReadFailure};
 
 /// Up to this distance, reading on is cheaper than repositioning the reader, in bytes.
 const NEAR_BYTES: u64 = 256 * 1024;

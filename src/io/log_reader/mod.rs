@@ -17,19 +17,19 @@ use super::disk::read_only::BesideDisk;
 use super::memory::hot_tier::{list_segments, told_tier};
 use super::memory::shared_page::SharedReader;
 use super::process::background::{self, Pace};
-use crate::frame::skip::Skipped;
-use crate::frame::{FrameHeader, Predecessor, run};
-use crate::journal::segment::end_marker::Remainder;
-use crate::journal::segment::header::{Content, HeaderError, SegmentHeader};
-use crate::journal::segment::reader::{
+use quorate_base::frame::skip::Skipped;
+use quorate_base::frame::{FrameHeader, Predecessor, run};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{Commit, GroupId, Position, Sequence, Timestamp};
+use quorate_journal::segment::end_marker::Remainder;
+use quorate_journal::segment::header::{Content, HeaderError, SegmentHeader};
+use quorate_journal::segment::reader::{
     Cause, Found, FrameWalker, HeldFrames, LogBytes, ReadFailure, segment_of_sequence,
 };
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::state::node_state::NODE_STATE_NAME;
-use crate::journal::state::recorded_end::{RecordedEnd, newest_state};
-use crate::journal::{Disk, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{Commit, GroupId, Position, Sequence, Timestamp};
+use quorate_journal::segment::sync_marker::Seal;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
+use quorate_journal::state::recorded_end::{RecordedEnd, newest_state};
+use quorate_journal::{Disk, segment_name};
 
 pub use ignored::{Ignored, IgnoredCommands};
 pub use place::{Reads, Target};
@@ -134,7 +134,7 @@ pub enum OpenError {
 /// not byte offsets. An entry ends at its position plus [`FrameHeader::span`].
 ///
 /// An entry's payload starts with a prefix of the engine. [`Found::commands`] returns the bytes that
-/// the client sent, which [`Message::decode`](crate::typed::Message::decode) turns into a typed command.
+/// the client sent, which [`Message::decode`](quorate_machine::typed::Message::decode) turns into a typed command.
 ///
 /// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
 ///
@@ -554,7 +554,7 @@ impl LogReader {
     ///
     /// # Errors
     /// A frame on the way is damaged, deleted or unreadable. In a [run], a position that is neither
-    /// a command's nor one more than that gives [`NoEntry`](crate::frame::FrameError::NoEntry).
+    /// a command's nor one more than that gives [`NoEntry`](quorate_base::frame::FrameError::NoEntry).
     pub fn seek_position(&mut self, position: Position) -> Result<bool, ReadFailure> {
         let starts = self.starts();
         let number = starts.partition_point(|start| start.position <= position).saturating_sub(1);

@@ -8,11 +8,11 @@ use super::{
     Files, LogReader, OpenError, Place, ReadOptions, SegmentFile, Tier, directories, host,
     list_segments, read_page, told_tier,
 };
-use crate::frame::{FrameHeader, Predecessor, run};
-use crate::journal::segment::reader::ReadFailure;
-use crate::journal::segment::reader::proof::narrow;
-use crate::journal::segment_name;
-use crate::types::{Position, Sequence, Term, Timestamp};
+use quorate_base::frame::{FrameHeader, Predecessor, run};
+use quorate_base::types::{Position, Sequence, Term, Timestamp};
+use quorate_journal::segment::reader::ReadFailure;
+use quorate_journal::segment::reader::proof::narrow;
+use quorate_journal::segment_name;
 
 /// Segments at the end of a log whose header pages are read: one of them has the newest seal.
 const LAST_SEGMENTS: usize = 4;
@@ -111,7 +111,7 @@ impl LogReader {
         let page = |index: usize| {
             let (base, tier, directory): &(Position, Tier, PathBuf) = &found[index];
             let path = directory.join(segment_name(*base));
-            Reads::count(&reads, crate::limits::SEGMENT_HEADER_BYTES);
+            Reads::count(&reads, quorate_base::limits::SEGMENT_HEADER_BYTES);
             let (header, seal, bytes) = read_page(&path, Some(*base)).ok()?;
             Some(SegmentFile { path, tier: *tier, base: *base, bytes, header, seal })
         };

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use zerocopy::FromBytes;
 
 use super::{Files, LogReader, Runs, Target};
-use crate::frame::Kind;
-use crate::frame::payload::CommandPrefix;
-use crate::io::process::background::Pace;
-use crate::journal::segment::reader::{Found, FrameWalker, ReadFailure};
-use crate::types::{Position, Sequence, Term};
+use crate::process::background::Pace;
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::CommandPrefix;
+use quorate_base::types::{Position, Sequence, Term};
+use quorate_journal::segment::reader::{Found, FrameWalker, ReadFailure};
 
 /// How far the log is searched on each side of a term's start, in bytes: four replication windows
 /// of the default size.

@@ -1,10 +1,10 @@
 //! Presents the commands of a run as single entries.
 
 use super::{LogReader, Target};
-use crate::frame::run::{Unpacker, index_at, is_inner, is_past_commands, stored_ranges};
-use crate::frame::{FrameError, FrameHeader, Predecessor};
-use crate::journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
-use crate::types::Position;
+use quorate_base::frame::run::{Unpacker, index_at, is_inner, is_past_commands, stored_ranges};
+use quorate_base::frame::{FrameError, FrameHeader, Predecessor};
+use quorate_base::types::Position;
+use quorate_journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
 
 /// A reader's place inside a run. Its walker has already passed that run.
 #[derive(Debug, Default)]
@@ -60,7 +60,7 @@ impl Runs {
 }
 
 impl LogReader {
-    /// From the next frame on, returns each [run](crate::frame::run) of one session as the one frame
+    /// From the next frame on, returns each [run](quorate_base::frame::run) of one session as the one frame
     /// that is stored. The commands of a mixed run still come one by one, so the prefix of every
     /// returned frame names the session of all its commands.
     pub fn keep_runs_packed(&mut self) {

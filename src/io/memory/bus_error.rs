@@ -3,7 +3,7 @@
 
 use std::io;
 
-use crate::error::EXIT_FAILURE;
+use quorate_base::error::EXIT_FAILURE;
 
 const MESSAGE: &[u8] = b"quorate: cannot access a memory-mapped file of the hot tier: its file \
     system is full or failing, or the file was truncated. Free space, or move node.hot_dir to a \

@@ -2,7 +2,7 @@
 
 /// Returns freed memory to the operating system. By itself, glibc keeps whatever lies below a block
 /// that is still in use.
-pub(crate) fn release_free_memory() {
+pub fn release_free_memory() {
     #[cfg(target_env = "gnu")]
     #[allow(unsafe_code)]
     // SAFETY: `malloc_trim` takes no pointer, and locks each arena that it changes.

@@ -18,13 +18,13 @@ use std::path::{Path, PathBuf};
 use super::mapping::{MappedMemory, MappedView, map_segment};
 use super::spares::Spares;
 use super::tier_place::{Place, choose, prepare};
-use crate::io::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place, usage};
-use crate::io::disk::files::Held;
-use crate::io::disk::ownership::Owner;
-use crate::io::process::background;
-use crate::journal::{HotTier, parse_segment_name, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::Position;
+use crate::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place, usage};
+use crate::disk::files::Held;
+use crate::disk::ownership::Owner;
+use crate::process::background;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::Position;
+use quorate_journal::{HotTier, parse_segment_name, segment_name};
 
 #[doc(hidden)]
 pub use self::MappedHotTier as HostHotTier;
@@ -170,7 +170,7 @@ impl MappedHotTier {
         let canonical = data.canonicalize().map_err(host(data))?;
         let owner = Owner::of_node(&canonical);
         let Place { directory, warning, claim } = choose(settings, &canonical)?;
-        let (lock, id, new) = identify(&directory, owner, crate::io::random::random_u64())?;
+        let (lock, id, new) = identify(&directory, owner, crate::random::random_u64())?;
         let path_file = canonical.join(HOT_PATH_FILE);
         write_path(&path_file, &directory, &canonical, owner).map_err(host(&path_file))?;
         let tier = Self {
@@ -307,7 +307,7 @@ impl HotTier for MappedHotTier {
 }
 
 /// Bases of the segment files in a directory, sorted.
-pub(crate) fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
+pub fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
     let mut bases = Vec::new();
     for entry in fs::read_dir(directory)? {
         bases.extend(entry?.file_name().to_str().and_then(parse_segment_name));
@@ -316,7 +316,7 @@ pub(crate) fn list_segments(directory: &Path) -> io::Result<Vec<Position>> {
     Ok(bases)
 }
 
-pub(in crate::io) fn host(path: &Path) -> impl FnOnce(io::Error) -> HotTierError {
+pub(crate) fn host(path: &Path) -> impl FnOnce(io::Error) -> HotTierError {
     let path = path.to_path_buf();
     move |error| HotTierError::Host { path, error }
 }
@@ -391,9 +391,9 @@ fn write_path(file: &Path, directory: &Path, data: &Path, owner: Owner) -> io::R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
-    use crate::io::memory::tier_place::memory_directory;
-    use crate::journal::{SegmentMemory, SegmentView};
+    use crate::disk::test_directory::TestDirectory;
+    use crate::memory::tier_place::memory_directory;
+    use quorate_journal::{SegmentMemory, SegmentView};
 
     const SEGMENT: u64 = 64 * 1024;
 

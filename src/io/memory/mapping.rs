@@ -11,9 +11,9 @@ use std::sync::{Arc, Weak};
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use crate::io::process::background;
-use crate::journal::{SegmentMemory, SegmentView};
-use crate::limits::SEGMENT_HEADER_BYTES;
+use crate::process::background;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_journal::{SegmentMemory, SegmentView};
 
 /// Page tables are filled in pieces of this many bytes, so that the kernel's lock on them is never held for long.
 const POPULATE_BYTES: usize = 4 * background::PIECE_BYTES;
@@ -39,37 +39,37 @@ pub struct MappedView {
 
 /// A weak reference to a mapping.
 #[derive(Debug)]
-pub(in crate::io) struct Watched(Weak<Mapping>);
+pub(crate) struct Watched(Weak<Mapping>);
 
 /// Keeps a mapping alive, so that it can be reused once all other holders have dropped it.
 #[derive(Debug)]
-pub(in crate::io) struct Retired(Arc<Mapping>);
+pub(crate) struct Retired(Arc<Mapping>);
 
 impl MappedView {
-    pub(in crate::io) fn watch(&self) -> Watched {
+    pub(crate) fn watch(&self) -> Watched {
         Watched(Arc::downgrade(&self.mapping))
     }
 }
 
 impl Watched {
-    pub(in crate::io) fn is_held(&self) -> bool {
+    pub(crate) fn is_held(&self) -> bool {
         self.0.strong_count() > 0
     }
 
     /// Takes a strong reference. `None` if the segment is already unmapped.
-    pub(in crate::io) fn retire(self) -> Option<Retired> {
+    pub(crate) fn retire(self) -> Option<Retired> {
         self.0.upgrade().map(Retired)
     }
 }
 
 impl Retired {
     /// Whether all other holders have dropped the mapping. Only a hint: [`Retired::is_alone`] also synchronizes with them.
-    pub(in crate::io) fn is_last(&self) -> bool {
+    pub(crate) fn is_last(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
 
     /// Whether this is the only reference to the mapping. No new reader or writer can then appear.
-    pub(in crate::io) fn is_alone(&mut self) -> bool {
+    pub(crate) fn is_alone(&mut self) -> bool {
         Arc::get_mut(&mut self.0).is_some()
     }
 
@@ -77,7 +77,7 @@ impl Retired {
     ///
     /// # Errors
     /// The kernel cannot supply some of its pages.
-    pub(in crate::io) fn wipe(mut self) -> io::Result<(MappedMemory, MappedView)> {
+    pub(crate) fn wipe(mut self) -> io::Result<(MappedMemory, MappedView)> {
         assert!(self.is_alone(), "nobody sees a segment change");
         populate(&self.0.raw, &self.0.file)?;
         let (mut memory, view) = share(self.0);
@@ -159,7 +159,7 @@ unsafe impl Sync for Payload {}
 /// # Errors
 /// Any I/O error. A sparse file on a full tier fails here, instead of raising SIGBUS in the core
 /// thread.
-pub(in crate::io) fn map_segment(
+pub(crate) fn map_segment(
     file: &File,
     payload_bytes: u64,
 ) -> io::Result<(MappedMemory, MappedView)> {
@@ -302,7 +302,7 @@ mod tests {
     use std::os::unix::fs::FileExt;
 
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use crate::disk::test_directory::TestDirectory;
 
     const PAYLOAD: u64 = 64 * 1024;
 

@@ -1,7 +1,7 @@
 //! Mapped memory: the hot tier of the log, and the page of counters that tools read.
 
 pub mod bus_error;
-pub(crate) mod heap;
+pub mod heap;
 pub mod hot_tier;
 pub mod mapping;
 pub mod shared_page;

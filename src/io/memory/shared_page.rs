@@ -26,11 +26,11 @@ use std::path::Path;
 
 use memmap2::{MmapOptions, MmapRaw};
 
-use crate::frame::crc::crc32c;
-use crate::io::disk::file_system::{copies_on_write, overwrite_in_place};
-use crate::io::disk::ownership::Owner;
-use crate::link::{Layout, SharedPage, SharedWords};
-use crate::types::{Commit, Durable, Position, Verified};
+use crate::disk::file_system::{copies_on_write, overwrite_in_place};
+use crate::disk::ownership::Owner;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::link::{Layout, SharedPage, SharedWords};
+use quorate_base::types::{Commit, Durable, Position, Verified};
 
 /// Name of the file in the hot tier.
 pub const SHARED_WORDS_FILE: &str = "shared.words";
@@ -319,7 +319,7 @@ fn u64_at(head: &[u8; WORDS_AT], at: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use crate::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_reader_sees_what_the_node_stores_and_goes_on_after_its_restart() {

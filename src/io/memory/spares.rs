@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use super::mapping::{MappedMemory, MappedView, Retired, Watched};
-use crate::types::Position;
+use quorate_base::types::Position;
 
 /// The file names of the spares. There are two, because the sync thread holds the newest one until
 /// its next batch.
@@ -111,9 +111,9 @@ mod tests {
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
-    use crate::io::memory::hot_tier::{HotTierSettings, MappedHotTier};
-    use crate::journal::{HotTier, SegmentMemory, SegmentView, segment_name};
+    use crate::disk::test_directory::TestDirectory;
+    use crate::memory::hot_tier::{HotTierSettings, MappedHotTier};
+    use quorate_journal::{HotTier, SegmentMemory, SegmentView, segment_name};
 
     const SEGMENT: u64 = 64 * 1024;
     const FILE: usize = SEGMENT as usize + 4096;

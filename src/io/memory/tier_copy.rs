@@ -6,8 +6,8 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
-use crate::journal::{HeapHotTier, HotTier, SegmentMemory, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_journal::{HeapHotTier, HotTier, SegmentMemory, segment_name};
 
 /// Bytes copied at a time.
 const PIECE_BYTES: u64 = 1024 * 1024;

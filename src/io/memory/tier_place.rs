@@ -10,14 +10,14 @@ use super::hot_tier::{
     list_segments,
 };
 use super::spares::SPARE_NAMES;
-use crate::frame::crc::crc32c;
-use crate::io::disk::file_system::usage;
-use crate::io::disk::files::Held;
-use crate::io::disk::ownership::{Owner, ROOT};
-use crate::io::net::peer::Peer;
-use crate::journal::segment_name;
-use crate::journal::state::node_state::NODE_STATE_NAME;
-use crate::limits::SEGMENT_HEADER_BYTES;
+use crate::disk::file_system::usage;
+use crate::disk::files::Held;
+use crate::disk::ownership::{Owner, ROOT};
+use crate::net::peer::Peer;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_journal::segment_name;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 /// Name of the tier inside the data directory.
 const FALLBACK_DIRECTORY: &str = "hot";

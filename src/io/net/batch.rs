@@ -13,10 +13,10 @@ use zerocopy::{Immutable, IntoBytes};
 
 use super::cipher::{Cipher, OVERHEAD_BYTES};
 use super::udp::NetworkCounters;
-use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::auth::keys::KeyKind;
-use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use quorate_base::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::auth::keys::KeyKind;
+use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 
 /// The most datagrams in one train: `UDP_MAX_SEGMENTS` of the oldest kernels that support GSO.
 pub(super) const TRAIN_DATAGRAMS_MAX: usize = 64;
@@ -297,9 +297,9 @@ fn retry(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::transport::datagram::{DatagramKind, FLAG_REPAIR};
-    use crate::types::{GroupId, Leadership};
     use proptest::prelude::*;
+    use quorate_base::types::{GroupId, Leadership};
+    use quorate_stream::transport::datagram::{DatagramKind, FLAG_REPAIR};
 
     fn header() -> DatagramHeader {
         let mut header =

@@ -21,11 +21,11 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use self::key_cache::KeyCache;
-use crate::io::random::random_u64;
-use crate::stream::auth::authenticator::KeyRefusal;
-use crate::stream::auth::keys::{ENCRYPTION_BYTES, KEYS_MAX, Key, KeyKind, Keyring, SECRET_BYTES};
-use crate::stream::transport::datagram::NODE_NONE;
-use crate::types::{GroupId, Nanos, NodeId};
+use crate::random::random_u64;
+use quorate_base::types::{GroupId, Nanos, NodeId};
+use quorate_stream::auth::authenticator::KeyRefusal;
+use quorate_stream::auth::keys::{ENCRYPTION_BYTES, KEYS_MAX, Key, KeyKind, Keyring, SECRET_BYTES};
+use quorate_stream::transport::datagram::NODE_NONE;
 
 /// First two bytes of an encrypted datagram.
 pub const ENVELOPE_MAGIC: [u8; 2] = *b"Qe";
@@ -72,7 +72,8 @@ pub struct Envelope {
 
 /// Whether a datagram claims to be encrypted.
 #[inline]
-pub(crate) fn is_encrypted(datagram: &[u8]) -> bool {
+#[must_use]
+pub fn is_encrypted(datagram: &[u8]) -> bool {
     datagram.starts_with(&ENVELOPE_MAGIC)
 }
 
@@ -207,7 +208,7 @@ impl Cipher {
     }
 
     /// Sets [`Decrypted::configured`] for the receivers of later datagrams.
-    pub(crate) const fn set_configured(&mut self, configured: bool) {
+    pub const fn set_configured(&mut self, configured: bool) {
         self.flags = if configured { FLAG_CONFIGURED } else { 0 };
     }
 

@@ -5,7 +5,7 @@ use core::net::{IpAddr, SocketAddr};
 use std::io;
 
 use super::port::Holder;
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
 
 /// The socket that could not be opened.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,7 +67,7 @@ pub enum NetworkError {
     #[error("node {node} is not in its own member list")]
     NotMember { node: NodeId },
     /// More members than a group may have.
-    #[error("{members} members; at most {} are possible", crate::limits::NODES_MAX)]
+    #[error("{members} members; at most {} are possible", quorate_base::limits::NODES_MAX)]
     MembersMax { members: usize },
     /// A node is twice in the member list.
     #[error("node {node} is listed twice in the member list")]

@@ -10,10 +10,10 @@ use core::net::SocketAddr;
 use std::collections::BinaryHeap;
 
 use super::error::NetworkError;
-use crate::stream::prng::{Prng, Share};
-use crate::stream::transport::datagram::DatagramHeader;
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{Nanos, NodeId};
+use quorate_base::prng::{Prng, Share};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_stream::transport::datagram::DatagramHeader;
+use quorate_stream::transport::network::{Destination, Network};
 
 /// The most datagrams, and bytes, that can be delayed at once. Further datagrams pass immediately
 /// and are counted.
@@ -81,7 +81,7 @@ pub struct FaultyNetwork<N> {
 }
 
 /// The datagrams of the last poll, before faults are applied.
-pub(in crate::io) trait Arrivals {
+pub(crate) trait Arrivals {
     /// The source address and the bytes of one datagram.
     fn arrived(&self, index: usize) -> (SocketAddr, &[u8]);
 }
@@ -94,7 +94,7 @@ impl<N: Network> Arrivals for N {
 
 /// The state of the fault injection, separate from the network that it filters.
 #[derive(Debug)]
-pub(in crate::io) struct FaultLayer {
+pub(crate) struct FaultLayer {
     loss: Share,
     duplicate: Share,
     corrupt: Share,
@@ -178,7 +178,7 @@ impl<N: Network> Network for FaultyNetwork<N> {
 }
 
 impl FaultLayer {
-    pub(in crate::io) fn new(
+    pub(crate) fn new(
         settings: &FaultSettings,
         datagram_bytes: usize,
     ) -> Result<Self, NetworkError> {
@@ -204,27 +204,22 @@ impl FaultLayer {
         })
     }
 
-    pub(in crate::io) fn counters(&self) -> FaultCounters {
+    pub(crate) fn counters(&self) -> FaultCounters {
         self.counters
     }
 
     /// Datagrams that one poll hands on, at most.
-    pub(in crate::io) fn batch_max(&self) -> usize {
+    pub(crate) fn batch_max(&self) -> usize {
         self.batch.capacity()
     }
 
-    pub(in crate::io) fn next_release(&self) -> Option<Nanos> {
+    pub(crate) fn next_release(&self) -> Option<Nanos> {
         self.waiting.peek().map(|Reverse((release, ..))| *release)
     }
 
     /// Builds the next batch: the delayed datagrams that are due, then those of the `received` new
     /// ones that pass immediately. Returns its length.
-    pub(in crate::io) fn filter(
-        &mut self,
-        inner: &impl Arrivals,
-        received: usize,
-        now: Nanos,
-    ) -> usize {
+    pub(crate) fn filter(&mut self, inner: &impl Arrivals, received: usize, now: Nanos) -> usize {
         for entry in self.batch.drain(..) {
             if let Entry::Held(slot) = entry {
                 self.free.push(slot);
@@ -243,7 +238,7 @@ impl FaultLayer {
         self.batch.len()
     }
 
-    pub(in crate::io) fn datagram<'a>(
+    pub(crate) fn datagram<'a>(
         &'a self,
         inner: &'a impl Arrivals,
         index: usize,
@@ -259,10 +254,7 @@ impl FaultLayer {
     }
 
     /// A datagram that this layer holds, or else its index in the inner network.
-    pub(in crate::io) fn held_mut(
-        &mut self,
-        index: usize,
-    ) -> Result<(SocketAddr, &mut [u8]), usize> {
+    pub(crate) fn held_mut(&mut self, index: usize) -> Result<(SocketAddr, &mut [u8]), usize> {
         match self.batch[index] {
             Entry::Inner(index) => Err(index as usize),
             Entry::Held(slot) => {
@@ -338,8 +330,8 @@ impl FaultLayer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::transport::datagram::DatagramKind;
-    use crate::types::{GroupId, Leadership};
+    use quorate_base::types::{GroupId, Leadership};
+    use quorate_stream::transport::datagram::DatagramKind;
 
     /// A network that returns `each` numbered datagrams per poll.
     struct Numbers {

@@ -69,7 +69,7 @@ pub fn interfaces() -> io::Result<Vec<Interface>> {
 }
 
 /// The name of the interface with the address `own`, if it has no carrier and `to` is on another host.
-pub(crate) fn unplugged(own: IpAddr, to: IpAddr) -> io::Result<Option<String>> {
+pub fn unplugged(own: IpAddr, to: IpAddr) -> io::Result<Option<String>> {
     let find = |all: &[Interface], address| {
         all.iter().find(|it| it.addresses.contains(&address)).map(|it| it.name.clone())
     };

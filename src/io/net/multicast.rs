@@ -21,8 +21,8 @@ use socket2::{Domain, Protocol, SockAddr, Socket, Type};
 use super::error::{NetworkError, SocketOwner};
 use super::interface::{Interface, InterfaceChoice};
 use super::{interface, socket_option};
-use crate::io::clock::SystemClock;
-use crate::types::NodeId;
+use crate::clock::SystemClock;
+use quorate_base::types::NodeId;
 
 /// Multicast settings of a node.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -9,11 +9,11 @@ use socket2::Socket;
 use super::error::SocketOwner;
 use super::multicast::{self, MulticastSettings};
 use super::socket_option;
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
 
 /// A socket connected to `to`. It never fragments and ignores the cached path MTU, so a datagram
 /// arrives only if the path carries it whole. ICMP errors surface on its next call.
-pub(crate) fn connected(from: IpAddr, to: SocketAddr) -> io::Result<UdpSocket> {
+pub fn connected(from: IpAddr, to: SocketAddr) -> io::Result<UdpSocket> {
     let socket = UdpSocket::bind((from, 0))?;
     let (level, name, value) = if from.is_ipv4() {
         (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_PROBE)
@@ -29,12 +29,13 @@ pub(crate) fn connected(from: IpAddr, to: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Whether an error says that a datagram exceeds the MTU of the interface or the path.
-pub(crate) fn is_too_large(error: &io::Error) -> bool {
+#[must_use]
+pub fn is_too_large(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EMSGSIZE)
 }
 
 /// A socket that sends to the multicast group as a node at `from` does, and the address to send to.
-pub(crate) fn multicast_sender(
+pub fn multicast_sender(
     settings: &MulticastSettings,
     from: IpAddr,
 ) -> io::Result<(UdpSocket, SocketAddr)> {
@@ -48,7 +49,7 @@ pub(crate) fn multicast_sender(
 
 /// A socket that receives what `source` sends to the group, as `node` at `own` does. A node on this
 /// host still gets its own copy of every datagram.
-pub(crate) fn multicast_receiver(
+pub fn multicast_receiver(
     settings: &MulticastSettings,
     node: NodeId,
     own: IpAddr,

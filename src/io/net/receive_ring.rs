@@ -13,8 +13,8 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 
 use super::cipher::{ENVELOPE_MAGIC, Envelope};
 use super::udp::NetworkCounters;
-use crate::stream::transport::datagram::{DATAGRAM_MAGIC, DatagramHeader};
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
+use quorate_stream::transport::datagram::{DATAGRAM_MAGIC, DatagramHeader};
 use zerocopy::FromBytes;
 
 /// The size of a buffer, which fits the largest possible UDP payload.
@@ -332,8 +332,8 @@ impl<T> Drop for Heap<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::transport::datagram::DatagramKind;
-    use crate::types::{GroupId, Leadership};
+    use quorate_base::types::{GroupId, Leadership};
+    use quorate_stream::transport::datagram::DatagramKind;
     use std::net::UdpSocket;
     use std::os::fd::AsFd;
     use zerocopy::IntoBytes;
@@ -367,7 +367,7 @@ mod tests {
     fn the_largest_datagram_arrives_whole_without_offload() {
         let (from, to) = pair();
         let (mut ring, mut counters) = (Ring::new(2, false), NetworkCounters::default());
-        let largest = vec![1; crate::limits::DATAGRAM_BYTES_MAX];
+        let largest = vec![1; quorate_base::limits::DATAGRAM_BYTES_MAX];
         from.send(&largest).unwrap();
         assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 1);
         assert_eq!((ring.datagram(0).1, counters.truncated), (&largest[..], 0));

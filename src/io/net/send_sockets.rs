@@ -12,14 +12,14 @@ use std::io;
 use socket2::{Domain, Protocol, Socket, Type};
 
 use super::socket_option;
-use crate::limits::NODES_MAX;
+use quorate_base::limits::NODES_MAX;
 
 /// Sockets of one set: one for each member.
 const SOCKETS: usize = NODES_MAX;
 
 /// One set of sockets. An empty set sends everything through the main socket.
 #[derive(Debug, Default)]
-pub(crate) struct SendSockets {
+pub struct SendSockets {
     sockets: Vec<Socket>,
     /// How many places each key has moved on from its own socket.
     moved: [usize; SOCKETS],
@@ -28,7 +28,7 @@ pub(crate) struct SendSockets {
 impl SendSockets {
     /// Opens a set beside `main`, which is bound. `prepare` sets each socket's options. The set
     /// is empty on loopback, which has no ARP.
-    pub(crate) fn open(main: &Socket, prepare: impl Fn(&Socket)) -> io::Result<Self> {
+    pub fn open(main: &Socket, prepare: impl Fn(&Socket)) -> io::Result<Self> {
         let address = main.local_addr()?;
         if address.as_socket().is_none_or(|address| address.ip().is_loopback()) {
             return Ok(Self::default());
@@ -53,7 +53,8 @@ impl SendSockets {
     }
 
     /// The key of a destination that is not known by a node id. Neighbouring hosts differ.
-    pub(crate) fn key_of(address: SocketAddr) -> usize {
+    #[must_use]
+    pub fn key_of(address: SocketAddr) -> usize {
         match address.ip() {
             IpAddr::V4(ip) => ip.octets()[3].into(),
             IpAddr::V6(ip) => ip.octets()[15].into(),
@@ -62,12 +63,13 @@ impl SendSockets {
 
     /// The socket for the destination with this key.
     #[inline]
-    pub(crate) fn socket<'a>(&'a self, key: usize, main: &'a Socket) -> &'a Socket {
+    #[must_use]
+    pub fn socket<'a>(&'a self, key: usize, main: &'a Socket) -> &'a Socket {
         self.sockets.get((key + self.moved[key % SOCKETS]) % SOCKETS).unwrap_or(main)
     }
 
     /// Moves a key whose socket is full on to the next socket.
-    pub(crate) fn move_on(&mut self, key: usize) {
+    pub fn move_on(&mut self, key: usize) {
         let moved = &mut self.moved[key % SOCKETS];
         *moved = (*moved + 1) % SOCKETS;
     }

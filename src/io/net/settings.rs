@@ -5,11 +5,11 @@ use core::net::{IpAddr, SocketAddr};
 use super::error::NetworkError;
 use super::faults::FaultSettings;
 use super::multicast::MulticastSettings;
-use crate::limits::{
+use quorate_base::limits::{
     DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, NODES_MAX, RECEIVE_BATCH_MAX,
     SOCKET_BUFFER_BYTES_DEFAULT,
 };
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
 
 /// How the members are reached.
 #[derive(Clone, PartialEq, Eq, Debug)]

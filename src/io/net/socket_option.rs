@@ -6,12 +6,7 @@ use std::io;
 use std::os::fd::{AsFd, AsRawFd};
 
 /// Sets an option whose value has the C type `T`.
-pub(in crate::io) fn set<T: Copy>(
-    socket: &impl AsFd,
-    level: i32,
-    name: i32,
-    value: &T,
-) -> io::Result<()> {
+pub(crate) fn set<T: Copy>(socket: &impl AsFd, level: i32, name: i32, value: &T) -> io::Result<()> {
     // SAFETY: the pointer and the length are those of a live value; the host only reads it.
     let answer = unsafe {
         libc::setsockopt(
@@ -26,7 +21,7 @@ pub(in crate::io) fn set<T: Copy>(
 }
 
 /// Reads an option whose value is made of integers.
-pub(in crate::io) fn get<T: Integer>(socket: &impl AsFd, level: i32, name: i32) -> io::Result<T> {
+pub(crate) fn get<T: Integer>(socket: &impl AsFd, level: i32, name: i32) -> io::Result<T> {
     let mut value = MaybeUninit::<T>::zeroed();
     let mut length = size_of::<T>() as u32;
     // SAFETY: the pointer and the length are those of a live place, to which the host may write.
@@ -47,7 +42,7 @@ pub(in crate::io) fn get<T: Integer>(socket: &impl AsFd, level: i32, name: i32) 
 }
 
 /// Datagrams dropped because the socket's receive buffer was full.
-pub(in crate::io) fn drops(socket: &impl AsFd) -> io::Result<u32> {
+pub(crate) fn drops(socket: &impl AsFd) -> io::Result<u32> {
     get::<[u32; MEMINFO_WORDS]>(socket, libc::SOL_SOCKET, SO_MEMINFO).map(|words| words[DROPS])
 }
 
@@ -57,6 +52,6 @@ const MEMINFO_WORDS: usize = 9;
 const DROPS: usize = 8;
 
 /// Types for which every bit pattern is valid.
-pub(in crate::io) trait Integer: Copy {}
+pub(crate) trait Integer: Copy {}
 impl Integer for i32 {}
 impl Integer for [u32; MEMINFO_WORDS] {}

@@ -25,16 +25,18 @@ use super::receive_ring::{Ring, UDP_GRO};
 use super::send_sockets::SendSockets;
 pub use super::settings::{Gso, Transport, UdpSettings};
 use super::{port, socket_option};
-use crate::io::clock::SystemClock;
-use crate::io::process::cpu::Refused;
-use crate::io::shm::Inbox;
-use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX};
-use crate::stream::auth::authenticator::{Authenticator, KeyRefusals};
-use crate::stream::transport::datagram::{
+use crate::clock::SystemClock;
+use crate::process::cpu::Refused;
+use crate::shm::Inbox;
+use quorate_base::limits::{
+    DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX,
+};
+use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
+use quorate_stream::auth::authenticator::{Authenticator, KeyRefusals};
+use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, REFUSE_BAD_KEY, RefuseBody,
 };
-use crate::stream::transport::network::{Destination, Network, PathOptions, Recipients};
-use crate::types::{GroupId, Leadership, Nanos, NodeId};
+use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
 
 /// Least time between two replies to requests with a bad key, in nanoseconds.
 const BAD_KEY_REPLY_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -77,7 +79,7 @@ pub struct NetworkCounters {
 }
 
 impl NetworkCounters {
-    pub(in crate::io) fn sent(&mut self, datagrams: usize, bytes: usize) {
+    pub(crate) fn sent(&mut self, datagrams: usize, bytes: usize) {
         self.datagrams_sent += datagrams as u64;
         self.bytes_sent += bytes as u64;
     }
@@ -155,12 +157,12 @@ impl UdpNetwork {
     }
 
     /// Leaves the choice between multicast and unicast to the leader, per member.
-    pub(crate) fn make_multicast_optional(&mut self) {
+    pub fn make_multicast_optional(&mut self) {
         self.sockets.optional_multicast = self.sockets.group.is_some();
     }
 
     /// Adds to [`UdpNetwork::refused`].
-    pub(crate) fn warn(&mut self, refused: Refused) {
+    pub fn warn(&mut self, refused: Refused) {
         self.refused.push(refused);
     }
 
@@ -211,12 +213,14 @@ impl UdpNetwork {
         self.guard = guard;
     }
 
-    pub(crate) fn is_key_refused(&self) -> bool {
+    #[must_use]
+    pub fn is_key_refused(&self) -> bool {
         self.sockets.protection.key_refused
     }
 
     /// Whether the datagrams to any peer are encrypted.
-    pub(crate) fn encrypts(&self) -> bool {
+    #[must_use]
+    pub fn encrypts(&self) -> bool {
         self.sockets.protection.is_active()
     }
 
@@ -278,8 +282,8 @@ impl UdpNetwork {
     }
 
     /// An option of the data socket, as the host has it.
-    #[cfg(test)]
-    pub(crate) fn option(&self, level: i32, name: i32) -> io::Result<i32> {
+    #[cfg(any(test, feature = "rigs"))]
+    pub fn option(&self, level: i32, name: i32) -> io::Result<i32> {
         socket_option::get(&self.sockets.unicast.socket, level, name)
     }
 
@@ -388,7 +392,7 @@ impl Network for UdpNetwork {
 }
 
 /// Datagrams that the kernel has dropped at a socket. `None` if the descriptor is not a socket.
-pub(crate) fn kernel_drops(socket: &impl AsFd) -> Option<u64> {
+pub fn kernel_drops(socket: &impl AsFd) -> Option<u64> {
     socket_option::drops(socket).ok().map(u64::from)
 }
 
@@ -628,7 +632,7 @@ fn open_data_socket(bind_to: SocketAddr, owner: SocketOwner) -> Result<Socket, N
 }
 
 /// Binds a socket. The error names the socket, the address and the cause.
-pub(in crate::io) fn bind(
+pub(crate) fn bind(
     socket: &Socket,
     to: &SockAddr,
     address: SocketAddr,

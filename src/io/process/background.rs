@@ -8,7 +8,7 @@
 //! 3. A tool in another login session or control group has its own CPU share, and most of its yields let nobody run (sched(7),
 //!    "The autogroup feature"). Such a *guest* remembers that it has met polling threads, and sleeps between bursts.
 //!
-//! `benches/background.rs` measures the effect. With `threads.placement = "dedicated"` no rule applies.
+//! With `threads.placement = "dedicated"` no rule applies.
 
 use core::cell::Cell;
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -16,12 +16,12 @@ use core::time::Duration;
 use std::thread;
 
 use super::cpu::{self, Refused};
-use crate::io::clock::SystemClock;
-use crate::types::{Nanos, Position};
+use crate::clock::SystemClock;
+use quorate_base::types::{Nanos, Position};
 
 /// Rule 1: the length of a burst, ns, and the most bytes in one read or write.
 const TIME_SLICE_NS: u64 = 10 * Nanos::MICROSECOND;
-pub(in crate::io) const PIECE_BYTES: usize = 16 * 1024;
+pub(crate) const PIECE_BYTES: usize = 16 * 1024;
 /// Rule 2: two yields in a row that take longer than this have met a CPU-bound thread, ns. A guest has the lowest priority, so
 /// its yields take longer next to any thread.
 const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
@@ -116,10 +116,11 @@ static UNTHROTTLED: AtomicUsize = AtomicUsize::new(0);
 
 /// While a value of this type exists, no thread of the process enters the background.
 #[derive(Debug)]
-pub(crate) struct Unthrottled(());
+pub struct Unthrottled(());
 
 impl Unthrottled {
-    pub(crate) fn new() -> Self {
+    #[allow(clippy::new_without_default)] // creating one has an effect
+    pub fn new() -> Self {
         UNTHROTTLED.fetch_add(1, Ordering::Relaxed);
         Self(())
     }
@@ -214,7 +215,8 @@ impl Pace {
 }
 
 /// Calls [`give_way`], and returns how many of `bytes` to read or write before the next call.
-pub(crate) fn piece(bytes: usize) -> usize {
+#[must_use]
+pub fn piece(bytes: usize) -> usize {
     give_way();
     if is_entered() { bytes.min(PIECE_BYTES) } else { bytes }
 }

@@ -10,7 +10,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// Something the host did not grant.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,7 +72,7 @@ pub fn pin_thread(cpu: usize) -> Result<(), Refused> {
 ///
 /// # Errors
 /// The process may not use all of them. If it may use some, the thread runs on those.
-pub(crate) fn confine_thread(cpus: &[usize]) -> Result<(), Refused> {
+pub fn confine_thread(cpus: &[usize]) -> Result<(), Refused> {
     let refused = |why| Refused { what: format!("running on CPUs {cpus:?}"), why };
     set_affinity(cpus).map_err(refused)?;
     let granted = allowed_cpus();

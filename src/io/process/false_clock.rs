@@ -14,7 +14,7 @@ use super::fork_server::Worker;
 static OFFSET_S: AtomicI64 = AtomicI64::new(0);
 
 /// Makes the wall clock continue from `seconds` after the Unix epoch.
-pub(crate) fn set_wall_clock(_: &Worker, seconds: i64) -> io::Result<()> {
+pub fn set_wall_clock(_: &Worker, seconds: i64) -> io::Result<()> {
     let now = || UNIX_EPOCH.elapsed().map_or(0, |time| time.as_secs().cast_signed());
     let jump = jump_to((read_clock as *const ()).addr())?;
     // The kernel writes to a private copy of the page, and updates the instruction cache.

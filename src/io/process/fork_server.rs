@@ -20,10 +20,10 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// Proof that the caller is the only thread of a worker.
 #[derive(Debug)]
-pub(crate) struct Worker(());
+pub struct Worker(());
 
 #[derive(Debug)]
-pub(crate) struct ForkServer {
+pub struct ForkServer {
     pid: libc::pid_t,
     socket: UnixStream,
 }
@@ -31,7 +31,7 @@ pub(crate) struct ForkServer {
 impl ForkServer {
     /// Copies this process. In the copy, every open file is replaced by `/dev/null`, and writable
     /// shared memory is gone.
-    pub(crate) fn start(work: &(dyn Fn(&Worker, &[u8]) -> Vec<u8> + Sync)) -> io::Result<Self> {
+    pub fn start(work: &(dyn Fn(&Worker, &[u8]) -> Vec<u8> + Sync)) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
         let names = fs::read_dir("/proc/self/fd")?.flatten().map(|entry| entry.file_name());
         let open: Vec<RawFd> = names.filter_map(|name| name.to_str()?.parse().ok()).collect();
@@ -51,7 +51,7 @@ impl ForkServer {
     }
 
     /// Has a new worker answer `request`. After an error, the server is unusable.
-    pub(crate) fn call(&self, request: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    pub fn call(&self, request: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
         let seconds = u32::try_from(timeout.as_secs()).unwrap_or(u32::MAX).max(1);
         self.socket.set_read_timeout(Some(timeout + GRACE))?;
         self.socket.set_write_timeout(Some(timeout + GRACE))?;

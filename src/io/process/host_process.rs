@@ -9,7 +9,7 @@ use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
 /// Starts a thread that blocks all signals, so that they reach the program's own threads.
-pub(crate) fn spawn_without_signals(
+pub fn spawn_without_signals(
     name: &str,
     body: impl FnOnce() + Send + 'static,
 ) -> io::Result<JoinHandle<()>> {
@@ -26,25 +26,25 @@ pub(crate) fn spawn_without_signals(
 }
 
 /// Calls `handler` when `main` returns or the program calls `exit`. Other threads still run then.
-pub(crate) fn at_exit(handler: extern "C" fn()) {
+pub fn at_exit(handler: extern "C" fn()) {
     // SAFETY: the handler is a safe function, and is not called after its library is unloaded.
     unsafe { libc::atexit(handler) };
 }
 
 /// Calls `handler` in the child of each `fork`. It must neither lock nor allocate.
-pub(crate) fn in_forked_child(handler: extern "C" fn()) {
+pub fn in_forked_child(handler: extern "C" fn()) {
     // SAFETY: as for `at_exit`.
     unsafe { libc::pthread_atfork(None, None, Some(handler)) };
 }
 
 /// Writes to standard error without Rust's lock, which a forked child may have inherited as held.
-pub(crate) fn write_to_stderr(text: &str) {
+pub fn write_to_stderr(text: &str) {
     // SAFETY: the pointer and the length are those of a live string.
     unsafe { libc::write(libc::STDERR_FILENO, text.as_ptr().cast(), text.len()) };
 }
 
 /// Sleeps until `descriptor` is readable, or for `timeout` rounded up to milliseconds.
-pub(crate) fn wait_readable(descriptor: RawFd, timeout: Duration) {
+pub fn wait_readable(descriptor: RawFd, timeout: Duration) {
     let mut wait = libc::pollfd { fd: descriptor, events: libc::POLLIN, revents: 0 };
     let millis = timeout.as_micros().div_ceil(1000).try_into().unwrap_or(i32::MAX);
     // SAFETY: the pointer is that of one live entry. Polling does not affect the descriptor.

@@ -4,16 +4,13 @@
 
 pub mod background;
 pub mod cpu;
-#[cfg(feature = "sim")]
-pub(crate) mod false_clock;
-#[cfg(feature = "sim")]
-pub(crate) mod fork_server;
-pub(crate) mod host_process;
-pub(crate) mod open_files;
-pub(crate) mod panic_shield;
+pub mod false_clock;
+pub mod fork_server;
+pub mod host_process;
+pub mod open_files;
+pub mod panic_shield;
 pub mod screen;
-#[cfg(feature = "main")]
-pub(crate) mod unread;
+pub mod unread;
 
 use std::fs;
 use std::io;
@@ -185,7 +182,7 @@ pub fn resident_bytes(process: u32) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::process::cpu::allowed_cpus;
+    use crate::process::cpu::allowed_cpus;
 
     #[test]
     fn a_thread_can_be_put_on_one_cpu_and_sees_it() {

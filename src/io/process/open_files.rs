@@ -11,12 +11,14 @@ fn limits() -> libc::rlimit {
 }
 
 /// The highest limit that this process can set for itself.
-pub(crate) fn hard_limit() -> usize {
+#[must_use]
+pub fn hard_limit() -> usize {
     limits().rlim_max as usize
 }
 
 /// Raises the soft limit to the hard limit, and returns the limit that is then in force.
-pub(crate) fn raise_limit() -> usize {
+#[allow(clippy::must_use_candidate)] // called for its effect
+pub fn raise_limit() -> usize {
     let hard = limits().rlim_max;
     let raised = libc::rlimit { rlim_cur: hard, rlim_max: hard };
     // SAFETY: the pointer is to a live structure, which the kernel only reads.

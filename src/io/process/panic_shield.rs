@@ -21,13 +21,13 @@ type Work<'a> = &'a mut (dyn FnMut() + Send);
 
 /// The message and source location of a panic.
 #[derive(Debug)]
-pub(crate) struct Panic {
-    pub(crate) message: String,
-    pub(crate) location: Option<String>,
+pub struct Panic {
+    pub message: String,
+    pub location: Option<String>,
 }
 
 impl Panic {
-    pub(crate) fn new(payload: &dyn Any, at: Option<&Location<'_>>) -> Self {
+    pub fn new(payload: &dyn Any, at: Option<&Location<'_>>) -> Self {
         let message = payload.downcast_ref::<String>().map(String::as_str);
         let message = message.or_else(|| payload.downcast_ref::<&str>().copied());
         let message = message.unwrap_or("no message").chars().take(MESSAGE_CHARS_MAX).collect();
@@ -50,7 +50,7 @@ thread_local! {
 
 /// Contains panics. The default relies on unwinding.
 #[derive(Default)]
-pub(crate) struct Shield(Option<WorkerLink>);
+pub struct Shield(Option<WorkerLink>);
 
 struct WorkerLink {
     jobs: Sender<Work<'static>>,
@@ -59,7 +59,7 @@ struct WorkerLink {
 
 impl Shield {
     /// Creates a shield for this build's panic strategy. A worker inherits this thread's CPUs.
-    pub(crate) fn new() -> io::Result<Self> {
+    pub fn new() -> io::Result<Self> {
         if cfg!(panic = "abort") { Self::with_worker() } else { Ok(Self::default()) }
     }
 
@@ -70,7 +70,7 @@ impl Shield {
     }
 
     /// Runs `work`, and returns when it has finished or panicked.
-    pub(crate) fn run(&mut self, work: Work<'_>) -> Result<(), Panic> {
+    pub fn run(&mut self, work: Work<'_>) -> Result<(), Panic> {
         let Some(WorkerLink { jobs, results }) = &self.0 else { return catch(work) };
         // SAFETY: only the lifetime changes. `&mut self` allows one job at a time, and this call
         // waits for its result. By then the worker has left `work`, or will never resume it.
@@ -108,7 +108,7 @@ impl Worker {
 }
 
 /// The panic hook must call this first. Returns whether a shield will catch the panic.
-pub(crate) fn intercept(info: &PanicHookInfo<'_>) -> bool {
+pub fn intercept(info: &PanicHookInfo<'_>) -> bool {
     let describe = || Panic::new(info.payload(), info.location());
     if let Ok(Some(worker)) = WORKER.try_with(RefCell::take)
         && worker.parked < PARKED_MAX

@@ -9,7 +9,7 @@ use std::os::unix::fs::FileTypeExt;
 
 /// Returns an upper bound of the unread bytes in a pipe or socket. A regular file is synced
 /// instead. Fails if a socket's reader has left bytes unread.
-pub(crate) fn unread_bytes(out: &File) -> io::Result<u64> {
+pub fn unread_bytes(out: &File) -> io::Result<u64> {
     let kind = out.metadata()?.file_type();
     if kind.is_file() {
         out.sync_data()?;

@@ -14,7 +14,7 @@ use socket2::Socket;
 
 use super::handshake::{self, Offer};
 use super::rings::Rings;
-use crate::link::Wake;
+use quorate_base::link::Wake;
 
 /// Clients that use shared memory with one node. It is the width of the core's bitmaps.
 pub(super) const CLIENTS_MAX: usize = u64::BITS as usize;

@@ -12,10 +12,10 @@ use socket2::Socket;
 use super::handshake::{self, CALLERS_MAX, Offer};
 use super::inbox::Inbox;
 use super::rings::{RING_BYTES, Rings};
-use crate::io::clock::SystemClock;
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::transport::datagram::{DatagramHeader, FLAG_LANE};
-use crate::types::Nanos;
+use crate::clock::SystemClock;
+use quorate_base::types::Nanos;
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::transport::datagram::{DatagramHeader, FLAG_LANE};
 
 /// How often a polling client looks at its sockets while it has rings or awaits an answer to its offer.
 const CHECK_NS: u64 = 500 * Nanos::MICROSECOND;
@@ -26,7 +26,7 @@ const RETRY_NS: u64 = 100 * Nanos::MILLISECOND;
 const RETRY_DOUBLINGS_MAX: u32 = 9;
 
 /// How to send a datagram.
-pub(in crate::io) enum Route<'a> {
+pub(crate) enum Route<'a> {
     Udp,
     /// By UDP, after this offer.
     Offer(Offer),
@@ -41,8 +41,8 @@ enum State {
 }
 
 #[derive(Debug)]
-pub(in crate::io) struct ClientSide {
-    pub(in crate::io) inbox: Inbox,
+pub(crate) struct ClientSide {
+    pub(crate) inbox: Inbox,
     /// The client's UDP port.
     port: u16,
     state: State,
@@ -60,7 +60,7 @@ pub(in crate::io) struct ClientSide {
 }
 
 impl ClientSide {
-    pub(in crate::io) fn new(port: u16) -> Self {
+    pub(crate) fn new(port: u16) -> Self {
         Self {
             inbox: Inbox::new(),
             port,
@@ -75,15 +75,15 @@ impl ClientSide {
         }
     }
 
-    pub(in crate::io) fn is_attached(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         matches!(&self.state, State::Attached { rings, .. } if rings.has_peer())
     }
 
-    pub(in crate::io) fn is_udp_only(&self) -> bool {
+    pub(crate) fn is_udp_only(&self) -> bool {
         self.udp_only.load(Relaxed)
     }
 
-    pub(in crate::io) fn route(&mut self, to: SocketAddr, header: &DatagramHeader) -> Route<'_> {
+    pub(crate) fn route(&mut self, to: SocketAddr, header: &DatagramHeader) -> Route<'_> {
         if header.flags & FLAG_LANE == 0 || self.is_udp_only() {
             // A hello: the channel is over, perhaps because the rings failed.
             (self.state, self.node) = (State::Udp, None);
@@ -120,7 +120,7 @@ impl ClientSide {
     }
 
     /// Starts a poll. Returns whether it can do without the system call that reads the UDP socket.
-    pub(in crate::io) fn skips_socket(&mut self) -> bool {
+    pub(crate) fn skips_socket(&mut self) -> bool {
         *self.may_sleep.get_mut() = false;
         if matches!(self.state, State::Udp) {
             return false;
@@ -141,7 +141,7 @@ impl ClientSide {
     }
 
     /// Refills the inbox. `socket_busy` says whether this poll has received anything by UDP.
-    pub(in crate::io) fn poll(&mut self, guard: &mut Authenticator, socket_busy: bool) {
+    pub(crate) fn poll(&mut self, guard: &mut Authenticator, socket_busy: bool) {
         self.inbox.clear();
         let (State::Attached { rings, .. }, Some((node, _))) = (&mut self.state, self.node) else {
             return;
@@ -179,7 +179,7 @@ impl ClientSide {
     }
 
     /// Asks the node for doorbells, before the thread sleeps. Returns whether a datagram is waiting instead.
-    pub(in crate::io) fn waits(&self) -> bool {
+    pub(crate) fn waits(&self) -> bool {
         let waits = matches!(&self.state, State::Attached { rings, .. } if !rings.sleep());
         self.may_sleep.store(!waits, Relaxed);
         waits
@@ -187,7 +187,7 @@ impl ClientSide {
 
     /// The descriptor to sleep on besides the UDP socket. A caller that has not called [`ClientSide::waits`] gets none, and
     /// the client uses UDP from then on.
-    pub(in crate::io) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+    pub(crate) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         if !self.may_sleep.swap(false, Relaxed) {
             self.udp_only.store(true, Relaxed);
             if let State::Attached { rings, .. } = &self.state {

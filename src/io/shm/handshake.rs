@@ -23,8 +23,8 @@ use socket2::{Domain, MsgHdr, SockAddr, Socket, Type};
 use zerocopy::little_endian::{U16, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes};
 
-use crate::io::random::random_u64;
-use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
+use crate::random::random_u64;
+use quorate_stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Identifies an offer, and the version of the handshake and of the rings.
 const MAGIC: [u8; 6] = *b"Qring1";
@@ -34,7 +34,7 @@ pub(super) const CALLERS_MAX: usize = 8;
 /// The body of a channel heartbeat that offers shared memory. A node without this feature ignores it.
 #[derive(Clone, Copy, FromBytes, IntoBytes, Immutable)]
 #[repr(C)]
-pub(in crate::io) struct Offer {
+pub(crate) struct Offer {
     magic: [u8; 6],
     /// The client's UDP port. A proxy or NAT in between changes the source port, and must not be bypassed.
     port: U16,
@@ -55,7 +55,7 @@ impl Offer {
     }
 
     /// Reads the offer in a datagram without its MAC, if it has one.
-    pub(in crate::io) fn parse(datagram: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(datagram: &[u8]) -> Option<Self> {
         let (header, body) = DatagramHeader::ref_from_prefix(datagram).ok()?;
         let offer = Self::read_from_bytes(body.get(size_of::<ChannelHeader>()..)?).ok()?;
         let is_heartbeat =

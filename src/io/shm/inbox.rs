@@ -6,23 +6,23 @@ use core::ops::Range;
 use zerocopy::FromBytes;
 
 use super::rings::{Corrupt, RING_BYTES, Rings};
-use crate::limits::DATAGRAM_BYTES_MAX;
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::transport::datagram::{DatagramHeader, FLAG_LANE};
+use quorate_base::limits::DATAGRAM_BYTES_MAX;
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::transport::datagram::{DatagramHeader, FLAG_LANE};
 
 /// The most datagrams in one batch.
 const DATAGRAMS_MAX: usize = 256;
 
 /// A batch of authenticated datagrams, without their MACs.
 #[derive(Debug)]
-pub(in crate::io) struct Inbox {
+pub(crate) struct Inbox {
     bytes: Box<[u8]>,
     used: usize,
     datagrams: Vec<(SocketAddr, Range<usize>)>,
     /// Totals since the start.
-    pub(in crate::io) datagrams_received: u64,
-    pub(in crate::io) bytes_received: u64,
-    pub(in crate::io) corrupt_rings: u64,
+    pub(crate) datagrams_received: u64,
+    pub(crate) bytes_received: u64,
+    pub(crate) corrupt_rings: u64,
 }
 
 impl Inbox {
@@ -42,7 +42,7 @@ impl Inbox {
         self.used = 0;
     }
 
-    pub(in crate::io) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.datagrams.len()
     }
 
@@ -50,11 +50,11 @@ impl Inbox {
         self.used
     }
 
-    pub(in crate::io) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.datagrams.len() == DATAGRAMS_MAX || self.used + DATAGRAM_BYTES_MAX > self.bytes.len()
     }
 
-    pub(in crate::io) fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
+    pub(crate) fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
         let (from, range) = &self.datagrams[index];
         (*from, &self.bytes[range.clone()])
     }

@@ -8,10 +8,10 @@ use super::broker::{Broker, CLIENTS_MAX, Notice};
 use super::handshake::Offer;
 use super::inbox::Inbox;
 use super::rings::Rings;
-use crate::link::Wake;
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::transport::datagram::{DatagramKind, parse};
-use crate::types::GroupId;
+use quorate_base::link::Wake;
+use quorate_base::types::GroupId;
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::transport::datagram::{DatagramKind, parse};
 
 /// Empty polls after which a ring is no longer scanned, until its client rings the doorbell or is sent something.
 pub(super) const IDLE_POLLS: u32 = 4096;
@@ -26,8 +26,8 @@ struct Client {
 }
 
 #[derive(Debug)]
-pub(in crate::io) struct NodeSide {
-    pub(in crate::io) inbox: Inbox,
+pub(crate) struct NodeSide {
+    pub(crate) inbox: Inbox,
     group: GroupId,
     broker: Broker,
     clients: [Option<Client>; CLIENTS_MAX],
@@ -51,7 +51,7 @@ fn slots(bits: u64, first: u32) -> impl Iterator<Item = usize> {
 
 impl NodeSide {
     /// Starts the broker thread, which wakes the core with `wake`.
-    pub(in crate::io) fn start(group: GroupId, wake: Arc<dyn Wake>) -> io::Result<Self> {
+    pub(crate) fn start(group: GroupId, wake: Arc<dyn Wake>) -> io::Result<Self> {
         Ok(Self {
             inbox: Inbox::new(),
             group,
@@ -63,22 +63,17 @@ impl NodeSide {
         })
     }
 
-    pub(in crate::io) fn clients(&self) -> u64 {
+    pub(crate) fn clients(&self) -> u64 {
         self.attached.count_ones().into()
     }
 
     #[cfg(test)]
-    pub(in crate::io) fn scanned(&self) -> u32 {
+    pub(crate) fn scanned(&self) -> u32 {
         self.active.count_ones()
     }
 
     /// Looks at a client's UDP datagram that passed the guard, and at the offer in it.
-    pub(in crate::io) fn inspect(
-        &mut self,
-        from: SocketAddr,
-        datagram: &[u8],
-        offer: Option<Offer>,
-    ) {
+    pub(crate) fn inspect(&mut self, from: SocketAddr, datagram: &[u8], offer: Option<Offer>) {
         // The authenticator does not check datagrams of other clusters.
         let Ok((_, kind, _)) = parse(datagram, self.group) else { return };
         if kind == DatagramKind::Hello {
@@ -89,20 +84,20 @@ impl NodeSide {
         }
     }
 
-    pub(in crate::io) fn on_doorbell(&mut self, from: SocketAddr) {
+    pub(crate) fn on_doorbell(&mut self, from: SocketAddr) {
         self.rings_to(from);
     }
 
     /// Returns the rings of the client at an address, and scans them from now on: a client that gets a reply sends again soon.
     #[inline]
-    pub(in crate::io) fn rings_to(&mut self, address: SocketAddr) -> Option<&mut Rings> {
+    pub(crate) fn rings_to(&mut self, address: SocketAddr) -> Option<&mut Rings> {
         let slot = self.find(address)?;
         self.activate(slot).filter(|client| client.rings.has_peer()).map(|client| &mut client.rings)
     }
 
     /// Refills the inbox.
     #[inline]
-    pub(in crate::io) fn poll(&mut self, guard: &mut Authenticator) {
+    pub(crate) fn poll(&mut self, guard: &mut Authenticator) {
         self.inbox.clear();
         if !self.broker.notices.is_empty() {
             self.take_notices();
@@ -113,7 +108,7 @@ impl NodeSide {
     }
 
     /// Asks the scanned clients for doorbells, before the thread sleeps. Returns whether there is work instead.
-    pub(in crate::io) fn waits(&self) -> bool {
+    pub(crate) fn waits(&self) -> bool {
         let mut clients = slots(self.active, 0).filter_map(|slot| self.clients[slot].as_ref());
         !self.broker.notices.is_empty() || clients.any(|client| !client.rings.sleep())
     }

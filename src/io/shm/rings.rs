@@ -13,10 +13,10 @@ use std::os::fd::{AsRawFd, FromRawFd};
 use memmap2::{Advice, MmapOptions, MmapRaw};
 use zerocopy::IntoBytes;
 
-use crate::io::net::udp::NetworkCounters;
-use crate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::transport::datagram::DatagramHeader;
+use crate::net::udp::NetworkCounters;
+use quorate_base::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::transport::datagram::DatagramHeader;
 
 /// Capacity of each ring: twice a channel's window.
 pub(super) const RING_BYTES: usize = 128 * 1024;
@@ -44,7 +44,7 @@ pub(super) struct Corrupt;
 
 /// One side's view of the rings.
 #[derive(Debug)]
-pub(in crate::io) struct Rings {
+pub(crate) struct Rings {
     mapping: MmapRaw,
     /// 0 on the client, 1 on the node.
     side: usize,
@@ -101,7 +101,7 @@ impl Rings {
     }
 
     /// Whether the peer needs a doorbell. Call it after [`Rings::send`].
-    pub(in crate::io) fn peer_sleeps(&self) -> bool {
+    pub(crate) fn peer_sleeps(&self) -> bool {
         // Pairs with the fence in `sleep`: the peer sees the datagram, or this side sees the state.
         fence(Ordering::SeqCst);
         self.peer(STATE).load(Ordering::Relaxed) != POLLING
@@ -133,7 +133,7 @@ impl Rings {
     /// first byte that was not written.
     ///
     /// Whatever UDP could send as one datagram stays whole, because an authenticated channel's MAC covers all of it.
-    pub(in crate::io) fn send(
+    pub(crate) fn send(
         &mut self,
         guard: &mut Authenticator,
         header: &DatagramHeader,
@@ -277,7 +277,7 @@ mod tests {
     use std::io::Write;
 
     use super::*;
-    use crate::stream::prng::Prng;
+    use quorate_base::prng::Prng;
 
     fn pair() -> (Rings, Rings, File) {
         let (client, file) = Rings::create().unwrap();

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use super::manifest::{FileSum, MANIFEST_NAME, Manifest, ManifestError, read_manifest};
 use super::{FollowError, LOCK_NAME, Pace, SIDE_FILES, follow, sum};
-use crate::frame::Predecessor;
-use crate::journal::segment::header::SegmentHeader;
-use crate::journal::snapshot::{SnapshotError, snapshot_name, verify};
-use crate::journal::storage::{Disk, DurableFile, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{GroupId, Position};
+use crate::segment::header::SegmentHeader;
+use crate::snapshot::{SnapshotError, snapshot_name, verify};
+use crate::storage::{Disk, DurableFile, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{GroupId, Position};
 
 /// Damage in one file of a backup or of its source.
 #[derive(Clone, PartialEq, Eq, Debug)]

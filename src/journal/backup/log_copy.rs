@@ -15,14 +15,14 @@
 use core::fmt;
 use std::io;
 
-use crate::frame::{FrameError, Predecessor};
-use crate::journal::segment::file::{file_bytes, file_offset, write_header, write_seal};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::segment::reader::{Cause, FileBytes, FrameWalker, ReadFailure};
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{Commit, CutEpoch, Position};
+use crate::segment::file::{file_bytes, file_offset, write_header, write_seal};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::segment::reader::{Cause, FileBytes, FrameWalker, ReadFailure};
+use crate::segment::sync_marker::Seal;
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::frame::{FrameError, Predecessor};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{Commit, CutEpoch, Position};
 
 /// The folder that holds the previous copy after the copy is restarted.
 pub const OLD_FOLDER: &str = "old/";
@@ -316,9 +316,9 @@ impl<F: DurableFile> Last<F> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::rig::{GROUP, Rig, SEGMENT};
-    use crate::journal::segment::files::{LogFiles, first_segment};
-    use crate::journal::storage::memory_disk::MemoryDisk;
+    use crate::rig::{GROUP, Rig, SEGMENT};
+    use crate::segment::files::{LogFiles, first_segment};
+    use crate::storage::memory_disk::MemoryDisk;
 
     const KEEP: u64 = 100 * SEGMENT;
 

@@ -5,13 +5,15 @@ use core::fmt::Write as _;
 use core::str::FromStr;
 use std::io::{self, ErrorKind};
 
-use crate::frame::Predecessor;
-use crate::frame::crc::crc32c;
-use crate::frame::levels::LEVEL_5_MARKER;
-use crate::journal::output::copy::is_output_file;
-use crate::journal::snapshot::parse_snapshot_name;
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name};
-use crate::types::{Chain, Generation, GroupId, NodeId, Position, Sequence, Term, Timestamp};
+use crate::output::copy::is_output_file;
+use crate::snapshot::parse_snapshot_name;
+use crate::storage::{Disk, DurableFile, parse_segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::types::{
+    Chain, Generation, GroupId, NodeId, Position, Sequence, Term, Timestamp,
+};
 
 /// Name of the file.
 pub const MANIFEST_NAME: &str = "backup.manifest";
@@ -253,7 +255,7 @@ fn cannot_be(name: &str, value: &str) -> ManifestError {
 impl Manifest {
     /// Validates the values. A correct checksum does not prove that this program wrote them.
     fn possible(self) -> Result<Self, ManifestError> {
-        use crate::limits::{LOG_MAX, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
+        use quorate_base::limits::{LOG_MAX, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
         let sizes = SEGMENT_BYTES_MIN..=SEGMENT_BYTES_MAX;
         if !self.segment_bytes.is_power_of_two() || !sizes.contains(&self.segment_bytes) {
             return Err(cannot_be("segment_bytes", &self.segment_bytes.to_string()));

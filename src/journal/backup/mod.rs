@@ -20,13 +20,12 @@
 //! * A backup never contains the node state. A node restored with an old term and vote could vote twice
 //!   in a term (Raft §5.2). A restored node has a log but starts as stateless.
 
-mod check;
+pub mod check;
 pub mod log_copy;
 mod manifest;
-#[cfg(feature = "main")]
-pub(crate) mod point;
-mod restore;
-mod take;
+pub mod point;
+pub mod restore;
+pub mod take;
 #[cfg(test)]
 mod tests;
 
@@ -38,8 +37,7 @@ pub use manifest::{
     FileSum, MANIFEST_NAME, MANIFEST_VERSION, Manifest, ManifestError, read_manifest,
 };
 pub use restore::{RESTORE_MARK, Restored, Restoring, restore};
-#[cfg(feature = "main")]
-pub(crate) use take::{Context, take_with};
+pub use take::{Context, take_with};
 pub use take::{Taken, Taking, take};
 
 use super::segment::header::SegmentHeader;
@@ -47,10 +45,10 @@ use super::segment::reader::{FileBytes, Found, FrameWalker, ReadFailure};
 use super::segment::sync_marker::Seal;
 use super::state::{description, replay_hashes, service_name};
 use super::storage::DurableFile;
-use crate::frame::Predecessor;
-use crate::frame::crc::crc32c;
-use crate::frame::levels::LEVEL_5_MARKER;
-use crate::types::{Commit, CutEpoch, Generation, GroupId, Position};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
 /// A throttle, called with the size of each piece of I/O. It may sleep, and an error aborts the work.
 pub type Pace<'a> = dyn FnMut(usize) -> io::Result<()> + 'a;
@@ -188,7 +186,8 @@ enum FollowError {
 }
 
 /// The seal (sync marker) of a backup or restored log: all of it is durable and committed.
-fn seal_at(end: Predecessor, epoch: CutEpoch) -> Seal {
+#[must_use]
+pub fn seal_at(end: Predecessor, epoch: CutEpoch) -> Seal {
     Seal { number: 1, epoch, certain: end, claimed: end, known_commit: Commit(end.position) }
 }
 

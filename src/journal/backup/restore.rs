@@ -20,26 +20,26 @@ use super::{
     BackupError, FollowError, LOCK_NAME, PIECE_BYTES, Pace, SIDE_FILES, copy, failed, follow,
     seal_at, sum,
 };
-use crate::frame::crc::{self, crc32c};
-use crate::frame::entry_id::EntryId;
-use crate::frame::members::{LIST_IMAGE, ListImage};
-use crate::frame::run::{self, is_inner};
-use crate::frame::skip::Resolution;
-use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::journal::output::copy::{adopt, is_output_file};
-use crate::journal::segment::file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::files::Presence;
-use crate::journal::segment::header::SegmentHeader;
-use crate::journal::segment::reader::FrameWalker;
-use crate::journal::snapshot::{SnapshotReader, SnapshotWriter, Stamp, snapshot_name};
-use crate::journal::state::description::{Description, OF_BACKUP};
-use crate::journal::state::node_state::NODE_STATE_NAME;
-use crate::journal::state::replay_hashes::{HASHES_NAME, read_records};
-use crate::journal::storage::small_file;
-use crate::journal::storage::{Disk, DurableFile, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{Chain, CutEpoch, GroupId, Position, Sequence};
+use crate::output::copy::{adopt, is_output_file};
+use crate::segment::file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
+use crate::segment::files::LogFiles;
+use crate::segment::files::Presence;
+use crate::segment::header::SegmentHeader;
+use crate::segment::reader::FrameWalker;
+use crate::snapshot::{SnapshotReader, SnapshotWriter, Stamp, snapshot_name};
+use crate::state::description::{Description, OF_BACKUP};
+use crate::state::node_state::NODE_STATE_NAME;
+use crate::state::replay_hashes::{HASHES_NAME, read_records};
+use crate::storage::small_file;
+use crate::storage::{Disk, DurableFile, segment_name};
+use quorate_base::frame::crc::{self, crc32c};
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::members::{LIST_IMAGE, ListImage};
+use quorate_base::frame::run::{self, is_inner};
+use quorate_base::frame::skip::Resolution;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{Chain, CutEpoch, GroupId, Position, Sequence};
 
 /// The marker file of an unfinished restore. A node refuses to start while it exists.
 pub const RESTORE_MARK: &str = "restore.unfinished";

@@ -10,21 +10,19 @@ use super::manifest::{FileSum, MANIFEST_NAME, Manifest};
 use super::{
     BackupError, FollowError, Pace, Place, SIDE_FILES, copy, failed, follow, seal_at, sum,
 };
-use crate::frame::Predecessor;
-use crate::frame::levels::{LEVEL_5, LEVEL_5_MARKER, image_needs_level_5, level_in};
-use crate::frame::versions::version_in;
-use crate::journal::output::copy::{back_up, is_output_file};
-use crate::journal::segment::file::{file_bytes, file_offset, seal_base, write_seal};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::snapshot::{
-    SnapshotReader, parse_snapshot_name, snapshot_name, snapshots, verify,
-};
-use crate::journal::state::description::{Description, MISSING_MESSAGES, OF_BACKUP};
-use crate::journal::state::replay_hashes::{HASHES_NAME, read_records};
-use crate::journal::storage::small_file;
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{GroupId, NodeId, Position, Timestamp};
+use crate::output::copy::{back_up, is_output_file};
+use crate::segment::file::{file_bytes, file_offset, seal_base, write_seal};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::snapshot::{SnapshotReader, parse_snapshot_name, snapshot_name, snapshots, verify};
+use crate::state::description::{Description, MISSING_MESSAGES, OF_BACKUP};
+use crate::state::replay_hashes::{HASHES_NAME, read_records};
+use crate::storage::small_file;
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_5_MARKER, image_needs_level_5, level_in};
+use quorate_base::frame::versions::version_in;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{GroupId, NodeId, Position, Timestamp};
 
 /// The number of snapshots in a backup. The older one is a fallback if the newest gets corrupted.
 const SNAPSHOTS: usize = 2;
@@ -74,16 +72,16 @@ pub fn take<S: Disk, T: Disk>(
 }
 
 /// What only a node's program knows.
-pub(crate) struct Context<'a> {
+pub struct Context<'a> {
     /// The description to use if the node has recorded none.
-    pub(crate) description: Option<&'a Description>,
+    pub description: Option<&'a Description>,
     /// The number of messages published up to the backup's snapshot at a position.
-    pub(crate) published: &'a dyn Fn(Position) -> Option<u64>,
+    pub published: &'a dyn Fn(Position) -> Option<u64>,
 }
 
 /// As [`take`]. If the output files lack messages from before the older snapshot, the backup also gets
 /// all older snapshots and log, from which a restored node rebuilds those messages.
-pub(crate) fn take_with<S: Disk, T: Disk>(
+pub fn take_with<S: Disk, T: Disk>(
     from: &S,
     to: &T,
     taking: &Taking,

@@ -5,18 +5,18 @@ use std::cell::Cell;
 use zerocopy::IntoBytes;
 
 use super::*;
-use crate::frame::Kind;
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
-use crate::frame::output::LevelRecord;
-use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
-use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::snapshot::{snapshot_name, verify};
-use crate::journal::state::node_state::{BootId, NodeStateStore};
-use crate::journal::state::recorded_end::RecordedEnd;
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::journal::storage::{Disk, parse_segment_name, segment_name};
-use crate::journal::{HeapHotTier, HeapMemory, HeapView};
-use crate::types::{Incarnation, NodeId, Sequence, Term, Timestamp};
+use crate::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
+use crate::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
+use crate::snapshot::{snapshot_name, verify};
+use crate::state::node_state::{BootId, NodeStateStore};
+use crate::state::recorded_end::RecordedEnd;
+use crate::storage::memory_disk::MemoryDisk;
+use crate::storage::{Disk, parse_segment_name, segment_name};
+use crate::{HeapHotTier, HeapMemory, HeapView};
+use quorate_base::frame::Kind;
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::output::LevelRecord;
+use quorate_base::types::{Incarnation, NodeId, Sequence, Term, Timestamp};
 
 const NODE: NodeId = NodeId(3);
 const NEW_GROUP: GroupId = GroupId(0xBEEF);
@@ -314,7 +314,7 @@ impl Disk for Leaving {
 fn damaged_snapshot_is_left_out_and_damaged_segment_is_reported() {
     let snapshots = [SEGMENT / 2, 2 * SEGMENT + 100, 3 * SEGMENT + 100];
     let mut rig = source(5, &snapshots);
-    let newest = crate::journal::snapshot::snapshots(&rig.disk).unwrap()[2];
+    let newest = crate::snapshot::snapshots(&rig.disk).unwrap()[2];
     rig.disk.rot(&snapshot_name(newest), 70_000, |bytes| bytes[0] ^= 1);
     let limit = rig.tail().position;
     let to = MemoryDisk::new();

@@ -1,10 +1,10 @@
 //! The leader's side of the hot log: frames are written in place.
 
 use super::{Claim, Here, HotLog};
-use crate::frame::{FrameHeader, Kind, Predecessor, crc, span};
-use crate::journal::storage::SegmentMemory;
-use crate::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
-use crate::types::{Position, Sequence, Term, Timestamp};
+use crate::storage::SegmentMemory;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor, crc, span};
+use quorate_base::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
+use quorate_base::types::{Position, Sequence, Term, Timestamp};
 
 /// Bytes of a publish word.
 const WORD_BYTES: usize = 4;
@@ -61,9 +61,9 @@ impl Burst<'_> {
         self.push_packed(kind, 0, payload_bytes, fill)
     }
 
-    /// As [`Burst::push`], for a [packed](crate::frame::run) frame with `further` commands after the first.
+    /// As [`Burst::push`], for a [packed](quorate_base::frame::run) frame with `further` commands after the first.
     #[inline(always)]
-    pub(crate) fn push_packed(
+    pub fn push_packed(
         &mut self,
         kind: Kind,
         further: u8,
@@ -75,7 +75,7 @@ impl Burst<'_> {
 
     /// As [`Burst::push_packed`], for commands of several sessions.
     #[inline]
-    pub(crate) fn push_mixed(&mut self, further: u8, payload: &[u8]) -> bool {
+    pub fn push_mixed(&mut self, further: u8, payload: &[u8]) -> bool {
         let fill = |room: &mut [u8]| room.copy_from_slice(payload);
         let mixed = |header: FrameHeader| header.with_mixed_commands(further);
         self.push_frame(Kind::Command, further, payload.len(), fill, mixed)

@@ -6,10 +6,10 @@ use zerocopy::FromBytes;
 
 use super::HotLog;
 use super::segments::Slot;
-use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::journal::storage::SegmentMemory;
-use crate::limits::{FRAME_HEADER_BYTES, HOT_SEGMENTS_MAX, HOT_WINDOWS_MIN};
-use crate::types::Position;
+use crate::storage::SegmentMemory;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor};
+use quorate_base::limits::{FRAME_HEADER_BYTES, HOT_SEGMENTS_MAX, HOT_WINDOWS_MIN};
+use quorate_base::types::Position;
 
 /// A segment that could not be added.
 #[derive(Debug, thiserror::Error)]

@@ -1,8 +1,8 @@
 //! A sparse index of the frames in one segment. It bounds how many frame headers a look-up scans.
 
-use crate::frame::Predecessor;
-use crate::limits::{HOT_INDEX_BYTES_MIN, HOT_INDEX_ENTRIES_MAX};
-use crate::types::{Position, Sequence};
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::{HOT_INDEX_BYTES_MIN, HOT_INDEX_ENTRIES_MAX};
+use quorate_base::types::{Position, Sequence};
 
 /// Holds the predecessor of one frame per `step_bytes`: the first frame that starts at least that
 /// far after the previously indexed one.

@@ -40,11 +40,13 @@ use self::segments::{Segments, Slot};
 use self::terms::{TermSpan, TermStartAt, TermTable};
 use super::segment::header::{Content, SegmentHeader};
 use super::storage::SegmentMemory;
-use crate::frame::payload::TermStart;
-use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::limits::{FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN};
-use crate::mutants::Mutants;
-use crate::types::{CutEpoch, Generation, GroupId, Leadership, Position, Term, Verified};
+use quorate_base::frame::payload::TermStart;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor};
+use quorate_base::limits::{
+    FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
+};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{CutEpoch, Generation, GroupId, Leadership, Position, Term, Verified};
 
 #[doc(hidden)]
 pub use self::TruncationError as CutError;
@@ -191,7 +193,6 @@ impl<M: SegmentMemory> HotLog<M> {
     }
 
     /// Enables planted bugs for the simulator.
-    #[cfg(feature = "sim")]
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
     }
@@ -246,7 +247,8 @@ impl<M: SegmentMemory> HotLog<M> {
     }
 
     /// Whether [`HotLog::take_list`] would return a position.
-    pub(crate) fn has_new_list(&self) -> bool {
+    #[must_use]
+    pub fn has_new_list(&self) -> bool {
         self.list.is_some()
     }
 

@@ -3,10 +3,10 @@
 use zerocopy::FromBytes;
 
 use super::HotLog;
-use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::journal::storage::SegmentMemory;
-use crate::limits::FRAME_HEADER_BYTES;
-use crate::types::{Position, Sequence};
+use crate::storage::SegmentMemory;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor};
+use quorate_base::limits::FRAME_HEADER_BYTES;
+use quorate_base::types::{Position, Sequence};
 
 /// One contiguous piece of the log, to be sent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -49,7 +49,7 @@ impl<M: SegmentMemory> HotLog<M> {
     /// frames are included, with an empty payload.
     ///
     /// These are the stored frames, so one may be a whole run: see [`FrameHeader::is_run`].
-    /// [`Walker`](crate::journal::segment::reader::Walker) returns single commands.
+    /// [`Walker`](crate::segment::reader::Walker) returns single commands.
     #[must_use]
     pub fn frames(&self, from: Position, to: Position) -> Frames<'_, M> {
         Frames { log: self, rest: &[], at: from, to: to.min(self.tail.position) }

@@ -9,12 +9,12 @@
 use zerocopy::FromBytes;
 
 use super::{HotLog, is_noted};
-use crate::frame::payload::TermStart;
-use crate::frame::{FrameError, FrameHeader, Kind, check_frame, check_in_place, span};
-use crate::journal::storage::SegmentMemory;
-use crate::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
-use crate::mutants::Mutant;
-use crate::types::{Position, Received, Term};
+use crate::storage::SegmentMemory;
+use quorate_base::frame::payload::TermStart;
+use quorate_base::frame::{FrameError, FrameHeader, Kind, check_frame, check_in_place, span};
+use quorate_base::limits::{FRAME_ALIGNMENT, FRAME_HEADER_BYTES};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Position, Received, Term};
 
 /// Bytes of the frame of a term start.
 const TERM_START_FRAME_BYTES: u64 =

@@ -1,10 +1,10 @@
 //! A ring of contiguous hot segments. A shift and a mask map a position to its segment.
 
-use crate::frame::Predecessor;
-use crate::journal::hot::index::SparseIndex;
-use crate::journal::storage::SegmentMemory;
-use crate::limits::HOT_SEGMENTS_MAX;
-use crate::types::Position;
+use crate::hot::index::SparseIndex;
+use crate::storage::SegmentMemory;
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::HOT_SEGMENTS_MAX;
+use quorate_base::types::Position;
 
 /// The segments, oldest first.
 #[derive(Clone, Hash)]

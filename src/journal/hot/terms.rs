@@ -8,8 +8,8 @@
 
 use std::collections::VecDeque;
 
-use crate::limits::TERM_STARTS_MAX;
-use crate::types::{Leadership, Position};
+use quorate_base::limits::TERM_STARTS_MAX;
+use quorate_base::types::{Leadership, Position};
 
 /// The first frame of a leadership. That is its term start, or the padding its leader had to write in front of it.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -136,7 +136,7 @@ impl TermTable {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Generation, Term};
+    use quorate_base::types::{Generation, Term};
 
     fn leadership(counter: u32, term: u32) -> Leadership {
         Leadership { generation: Generation { counter, random: 7 }, term: Term(term) }

@@ -5,10 +5,10 @@ mod receiving;
 use zerocopy::IntoBytes;
 
 use super::*;
-use crate::frame::payload::TermStart;
-use crate::journal::storage::heap::HeapMemory;
-use crate::limits::HOT_SEGMENTS_MAX;
-use crate::types::{Chain, Sequence, Term, Timestamp};
+use crate::storage::heap::HeapMemory;
+use quorate_base::frame::payload::TermStart;
+use quorate_base::limits::HOT_SEGMENTS_MAX;
+use quorate_base::types::{Chain, Sequence, Term, Timestamp};
 
 const SEGMENT: u64 = SEGMENT_BYTES_MIN;
 const GROUP: GroupId = GroupId(0xFEED);
@@ -75,7 +75,8 @@ fn check(log: &HotLog<HeapMemory>) {
         assert_eq!(slot.memory.published(offset), header.length());
         let held = (header.span().min(SEGMENT - offset)) as usize;
         let bytes = slot.memory.bytes(offset, held);
-        let judged = crate::frame::check_frame(before, SEGMENT, header.length(), bytes).unwrap();
+        let judged =
+            quorate_base::frame::check_frame(before, SEGMENT, header.length(), bytes).unwrap();
         assert_eq!(judged, header);
         if header.kind == Kind::Padding as u8 {
             assert!(bytes[FRAME_HEADER_BYTES..].iter().all(|&byte| byte == 0));

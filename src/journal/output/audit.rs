@@ -5,8 +5,8 @@ use std::io::{self, ErrorKind};
 use super::catalog::Store;
 use super::scan::Scan;
 use super::{index_name, output_segment_name};
-use crate::journal::{Disk, DurableFile};
-use crate::types::Nanos;
+use crate::{Disk, DurableFile};
+use quorate_base::types::Nanos;
 
 /// The interval between steps, ns.
 pub(super) const AUDIT_NS: u64 = Nanos::SECOND;

@@ -13,12 +13,12 @@ use super::queue::{Consumer, Queue};
 use super::salvage::Salvage;
 use super::scan::Scan;
 use super::{FIRST_FILL, GenerationEnd, Mark, OutputEvent, OutputSettings};
-use crate::frame::collected;
-use crate::frame::lineage::{Fork, Lineage, Stamp, TermRecord};
-use crate::frame::output::StreamName;
-use crate::journal::Disk;
-use crate::limits::GENERATIONS_KEPT;
-use crate::types::{Generation, Position, Sequence, Timestamp};
+use crate::Disk;
+use quorate_base::frame::collected;
+use quorate_base::frame::lineage::{Fork, Lineage, Stamp, TermRecord};
+use quorate_base::frame::output::StreamName;
+use quorate_base::limits::GENERATIONS_KEPT;
+use quorate_base::types::{Generation, Position, Sequence, Timestamp};
 
 /// What the writer, the maintainer and the readers share. The core uses only the queue.
 #[derive(Debug)]

@@ -11,16 +11,16 @@ use super::{
     FIRST_FILL, Mark, OUTPUT_FOLDER, fills_among, index_name, output_segment_name, segment_number,
     segments_among,
 };
-use crate::journal::backup::Pace;
-use crate::journal::{Disk, DurableFile};
-use crate::types::{Chain, GroupId, Position};
+use crate::backup::Pace;
+use crate::{Disk, DurableFile};
+use quorate_base::types::{Chain, GroupId, Position};
 
 /// What a backup has of the output files.
 #[derive(Debug, Default)]
-pub(in crate::journal) struct Copied {
-    pub(in crate::journal) files: Vec<String>,
+pub(crate) struct Copied {
+    pub(crate) files: Vec<String>,
     /// Segments that were copied only up to some damage, or the folder if it has holes, and why.
-    pub(in crate::journal) damaged: Vec<(String, String)>,
+    pub(crate) damaged: Vec<(String, String)>,
     /// Retention has passed the messages up to this total.
     purged: u64,
     /// The totals of the copied segments, by their start.
@@ -29,7 +29,7 @@ pub(in crate::journal) struct Copied {
 
 impl Copied {
     /// Counts the messages below `total` that are neither purged nor copied.
-    pub(in crate::journal) fn missing_below(&self, total: u64) -> u64 {
+    pub(crate) fn missing_below(&self, total: u64) -> u64 {
         let (mut reached, mut missing) = (self.purged, 0);
         for totals in self.held.iter().take_while(|totals| totals.start < total) {
             missing += totals.start.saturating_sub(reached);
@@ -40,7 +40,7 @@ impl Copied {
 
     /// Adds the holes to `damaged`, and returns their size. The files should hold at least `total`
     /// messages.
-    pub(in crate::journal) fn note_holes(&mut self, total: u64) -> u64 {
+    pub(crate) fn note_holes(&mut self, total: u64) -> u64 {
         let missing =
             self.missing_below(self.held.last().map_or(total, |last| last.end.max(total)));
         if missing > 0 {
@@ -53,13 +53,14 @@ impl Copied {
 }
 
 /// Whether `name` is a file that [`back_up`] may write.
-pub(crate) fn is_output_file(name: &str) -> bool {
+#[must_use]
+pub fn is_output_file(name: &str) -> bool {
     let number = segment_number(name, ".qout").or_else(|| segment_number(name, ".qidx"));
     number.or_else(|| parse_purged_name(name)).is_some()
 }
 
 /// Copies the valid blocks of the entries up to `limit`, and indexes them. The node may be running.
-pub(in crate::journal) fn back_up(
+pub(crate) fn back_up(
     from: &impl Disk,
     to: &impl Disk,
     group: GroupId,
@@ -74,7 +75,7 @@ type Streams<'a> = (Mark, &'a [u64]);
 
 /// As [`back_up`]. If the block that reaches beyond `limit` begins before the entry of `keeps`, its
 /// messages up to that entry are copied too.
-pub(in crate::journal) fn back_up_keeping(
+pub(crate) fn back_up_keeping(
     from: &impl Disk,
     to: &impl Disk,
     group: GroupId,
@@ -178,7 +179,7 @@ fn shorten(block: &Block<'_>, named: usize, (mark, last): Streams<'_>) -> io::Re
 
 /// If `name` is a segment, rewrites its blocks for `group`. `chain` gives the checksum that each
 /// block's last entry has in the new log, in ascending order.
-pub(in crate::journal) fn adopt(
+pub(crate) fn adopt(
     disk: &impl Disk,
     name: &str,
     group: GroupId,

@@ -19,11 +19,11 @@ use super::format::{FormatError, block_length};
 use super::holes::{History, total};
 use super::scan::Scan;
 use super::source::{ABSENT, Anchor, Answer, PIECE, Request};
-use crate::journal::Disk;
-use crate::journal::segment::file::seal_base;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::reader::FrameWalker;
-use crate::types::{Nanos, NodeId, Position};
+use crate::Disk;
+use crate::segment::file::seal_base;
+use crate::segment::files::LogFiles;
+use crate::segment::reader::FrameWalker;
+use quorate_base::types::{Nanos, NodeId, Position};
 
 /// The pause after a round that left holes: the first, and the longest, ns.
 const PAUSE_NS: (u64, u64) = (250 * Nanos::MILLISECOND, 16 * Nanos::SECOND);
@@ -32,7 +32,7 @@ const ANSWER_NS: u64 = 10 * Nanos::SECOND;
 
 /// The state machine that fetches missing messages.
 #[derive(Debug)]
-pub(crate) struct HistoryFetch {
+pub struct HistoryFetch {
     history: History,
     round: Option<Round>,
     /// The anchor of the last round, if the next one uses it again. A peer that lags a little would
@@ -89,7 +89,8 @@ enum Progress {
 }
 
 impl HistoryFetch {
-    pub(crate) fn new(history: History) -> Self {
+    #[must_use]
+    pub fn new(history: History) -> Self {
         Self {
             history,
             round: None,
@@ -104,7 +105,7 @@ impl HistoryFetch {
 
     /// The next request, with its receiver and number. `peers` are all other members, and the log is
     /// applied and synced up to `settled`.
-    pub(crate) fn poll<D: Disk>(
+    pub fn poll<D: Disk>(
         &mut self,
         now: Nanos,
         log: &LogFiles<'_, D>,
@@ -208,7 +209,7 @@ impl HistoryFetch {
     }
 
     /// Handles the answer to the request with this number.
-    pub(crate) fn answered(&mut self, disk: &impl Disk, from: NodeId, number: u64, bytes: &[u8]) {
+    pub fn answered(&mut self, disk: &impl Disk, from: NodeId, number: u64, bytes: &[u8]) {
         let Some(round) = self.round.as_mut().filter(|round| round.awaits(from)) else { return };
         let Some(copy) = round.copy.as_mut().filter(|_| number == self.number) else { return };
         round.deadline = None;
@@ -235,7 +236,7 @@ impl HistoryFetch {
     }
 
     /// The peer cannot be reached, or its release does not serve output segments.
-    pub(crate) fn unavailable(&mut self, disk: &impl Disk, peer: NodeId) {
+    pub fn unavailable(&mut self, disk: &impl Disk, peer: NodeId) {
         if self.round.as_ref().is_some_and(|round| round.awaits(peer)) {
             self.skip_peer(disk);
         }
@@ -350,7 +351,11 @@ impl SegmentCopy {
 }
 
 /// Whether this node has the same streams from the index `first` on.
-fn knows(history: &History, first: usize, names: &[crate::frame::output::StreamName]) -> bool {
+fn knows(
+    history: &History,
+    first: usize,
+    names: &[quorate_base::frame::output::StreamName],
+) -> bool {
     let catalog = history.0.lock();
     let own = catalog.streams.get(first..first + names.len());
     own.is_some_and(|own| own.iter().map(|stream| &stream.name).eq(names))

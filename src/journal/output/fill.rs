@@ -10,9 +10,9 @@ use super::maintenance::write_index;
 use super::scan::{Scan, invalid};
 use super::writer::SEGMENT_RUNS_MAX;
 use super::{Mark, OutputEvent, index_name, output_segment_name, remove_if_present};
-use crate::frame::lineage::Stamp;
-use crate::frame::output::StreamName;
-use crate::journal::{Disk, DurableFile};
+use crate::{Disk, DurableFile};
+use quorate_base::frame::lineage::Stamp;
+use quorate_base::frame::output::StreamName;
 
 /// The file is synced after this many bytes, so that no single sync takes long.
 const UNSYNCED_BYTES_MAX: usize = 4 * super::MIB;
@@ -27,7 +27,7 @@ struct Pending {
 
 /// Collects the messages of consecutive entries. After an error only [`Fill::discard`] may follow.
 #[derive(Debug)]
-pub(crate) struct Fill {
+pub struct Fill {
     history: History,
     streams: Vec<Pending>,
     pending_bytes: usize,
@@ -47,7 +47,7 @@ fn temporary_name(number: u64) -> String {
 
 impl Fill {
     /// A fill that starts after `mark`, where the streams have these next numbers.
-    pub(crate) fn new(
+    pub fn new(
         history: &History,
         streams: impl Iterator<Item = (StreamName, u64)>,
         mark: Mark,
@@ -68,11 +68,11 @@ impl Fill {
     }
 
     /// Names the stream with the next index.
-    pub(crate) fn new_stream(&mut self, name: StreamName) {
+    pub fn new_stream(&mut self, name: StreamName) {
         self.streams.push(Pending { name, first: 1, bytes: Vec::new() });
     }
 
-    pub(crate) fn message(&mut self, stream: u32, stamp: Stamp, bytes: &[u8]) {
+    pub fn message(&mut self, stream: u32, stamp: Stamp, bytes: &[u8]) {
         let pending = &mut self.streams[stream as usize].bytes;
         self.pending_bytes += append_message(pending, stamp, bytes);
     }
@@ -83,7 +83,7 @@ impl Fill {
     }
 
     /// Ends the messages of the entries up to `mark`, and writes a block if there are enough.
-    pub(crate) fn end_entry(&mut self, disk: &impl Disk, mark: Mark) -> io::Result<()> {
+    pub fn end_entry(&mut self, disk: &impl Disk, mark: Mark) -> io::Result<()> {
         self.mark = mark;
         let settings = self.history.0.settings;
         if self.pending_bytes >= settings.block_bytes {
@@ -146,7 +146,7 @@ impl Fill {
     }
 
     /// Makes the messages so far durable and readable. `source` says where they came from.
-    pub(crate) fn publish(&mut self, disk: &impl Disk, source: &str) -> io::Result<()> {
+    pub fn publish(&mut self, disk: &impl Disk, source: &str) -> io::Result<()> {
         if self.pending_bytes > 0 {
             self.write(disk)?;
         }
@@ -175,7 +175,7 @@ impl Fill {
     }
 
     /// Deletes what has not been published. The next start deletes what cannot be deleted now.
-    pub(crate) fn discard(self, disk: &impl Disk) {
+    pub fn discard(self, disk: &impl Disk) {
         let complete = self.complete.iter().map(|segment| segment.number);
         for number in complete.chain(self.current.map(|(number, _)| number)) {
             for name in [temporary_name(number), output_segment_name(number), index_name(number)] {

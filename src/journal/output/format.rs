@@ -7,11 +7,11 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::Mark;
-use crate::frame::crc::crc32c;
-use crate::frame::lineage::Stamp;
-use crate::frame::output::{NAME_BYTES, StreamName};
-use crate::limits::{MESSAGE_BYTES_MAX, STREAMS_MAX};
-use crate::types::{Chain, Generation, GroupId, Position, Sequence, Timestamp};
+use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::lineage::Stamp;
+use quorate_base::frame::output::{NAME_BYTES, StreamName};
+use quorate_base::limits::{MESSAGE_BYTES_MAX, STREAMS_MAX};
+use quorate_base::types::{Chain, Generation, GroupId, Position, Sequence, Timestamp};
 
 /// The version of index files, and of blocks without stamps.
 pub const OUTPUT_VERSION: u32 = 1;

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use super::OutputEvent;
 use super::catalog::{Catalog, Segment, Store};
-use crate::mutants::Mutant;
-use crate::types::Position;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::Position;
 
 /// Messages that no intact segment holds.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -129,22 +129,22 @@ impl Store {
 
 /// How complete a node's history is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Completeness {
+pub struct Completeness {
     /// Messages within retention that no intact segment holds.
-    pub(crate) missing: u64,
+    pub missing: u64,
     /// Those of them that neither the log nor any member could supply.
-    pub(crate) lost: u64,
+    pub lost: u64,
     /// Messages written into holes since the start.
-    pub(crate) filled: u64,
+    pub filled: u64,
 }
 
 /// A store as the threads that report or repair its holes see it.
 #[derive(Clone, Debug)]
-pub(crate) struct History(pub(super) Arc<Store>);
+pub struct History(pub(super) Arc<Store>);
 
 impl History {
-    #[cfg_attr(not(feature = "io"), allow(dead_code))]
-    pub(crate) fn completeness(&self) -> Completeness {
+    #[must_use]
+    pub fn completeness(&self) -> Completeness {
         let Holes { all, lost, filled, .. } = &self.0.lock().holes;
         let mut found = Completeness { filled: *filled, ..Completeness::default() };
         for Hole { totals, .. } in all {
@@ -158,19 +158,20 @@ impl History {
     }
 
     /// The oldest missing messages that the log may still produce.
-    pub(crate) fn rebuildable(&self) -> Option<Range<u64>> {
+    #[must_use]
+    pub fn rebuildable(&self) -> Option<Range<u64>> {
         self.0.lock().holes.for_log()
     }
 
     /// Leaves the holes up to `total` to the peers, and releases the log that was kept for them.
-    pub(crate) fn cannot_rebuild(&self, total: u64) {
+    pub fn cannot_rebuild(&self, total: u64) {
         let mut catalog = self.0.lock();
         catalog.holes.beyond_log = catalog.holes.beyond_log.max(total);
         self.0.find_holes(&mut catalog);
     }
 
     /// Records the result of a rebuild, and reports the first failure of a series.
-    pub(crate) fn rebuilt(&self, result: std::io::Result<()>) {
+    pub fn rebuilt(&self, result: std::io::Result<()>) {
         let failed_before =
             core::mem::replace(&mut self.0.lock().holes.rebuild_fails, result.is_err());
         if let (Err(error), false) = (result, failed_before) {
@@ -179,7 +180,7 @@ impl History {
     }
 
     /// Whether the disk has room for another block.
-    pub(crate) fn has_space(&self, disk: &impl crate::journal::Disk) -> bool {
+    pub fn has_space(&self, disk: &impl crate::Disk) -> bool {
         self.0.check_space(disk, self.0.settings.block_bytes as u64).is_ok()
     }
 }

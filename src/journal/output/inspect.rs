@@ -7,9 +7,9 @@ use super::format::encode_index;
 use super::holes::total;
 use super::scan::Scan;
 use super::{FIRST_FILL, fills_among, index_name, output_segment_name, segments_among};
-use crate::frame::output::StreamName;
-use crate::journal::{Disk, DurableFile};
-use crate::types::Position;
+use crate::{Disk, DurableFile};
+use quorate_base::frame::output::StreamName;
+use quorate_base::types::Position;
 
 /// What the files hold of one stream.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]

@@ -13,8 +13,8 @@ use super::purged::record_purged;
 use super::salvage::{Salvage, salvage};
 use super::scan::Scan;
 use super::{OutputEvent, RETRY_NS, index_name, output_segment_name, remove_if_present};
-use crate::journal::{Disk, DurableFile};
-use crate::types::{Nanos, Timestamp};
+use crate::{Disk, DurableFile};
+use quorate_base::types::{Nanos, Timestamp};
 
 /// A failed operation and its cause.
 type Failure = (&'static str, io::Error);

@@ -23,9 +23,8 @@
 
 mod audit;
 mod catalog;
-pub(crate) mod copy;
-#[cfg_attr(not(feature = "io"), allow(dead_code))]
-pub(crate) mod fetch;
+pub mod copy;
+pub mod fetch;
 mod fill;
 #[doc(hidden)]
 pub mod format;
@@ -37,12 +36,11 @@ mod purged;
 mod queue;
 mod reader;
 mod recovery;
-#[cfg(test)]
-pub(crate) mod rig;
+#[cfg(any(test, feature = "rigs"))]
+pub mod rig;
 mod salvage;
 mod scan;
-#[cfg_attr(not(feature = "io"), allow(dead_code))]
-pub(crate) mod source;
+pub mod source;
 mod stall;
 #[cfg(test)]
 mod tests;
@@ -50,8 +48,8 @@ mod writer;
 
 use std::io;
 
-pub(crate) use self::fill::Fill;
-pub(crate) use self::holes::History;
+pub use self::fill::Fill;
+pub use self::holes::History;
 pub use self::maintenance::OutputMaintainer;
 pub use self::queue::{OutputFloor, Producer, QueueWakers};
 pub use self::reader::{Cursor, OutputReader, ReadError};
@@ -59,9 +57,9 @@ pub use self::recovery::{OutputStore, Reopened};
 pub use self::stall::StallWatch;
 pub use self::writer::OutputWriter;
 use super::storage::parse_position;
-use crate::limits::{ENTRY_OUTPUT_BYTES_MAX, STREAMS_MAX};
-use crate::mutants::Mutants;
-use crate::types::{Chain, Generation, GroupId, Nanos, Position, Sequence, Timestamp};
+use quorate_base::limits::{ENTRY_OUTPUT_BYTES_MAX, STREAMS_MAX};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{Chain, Generation, GroupId, Nanos, Position, Sequence, Timestamp};
 
 #[doc(hidden)]
 pub use self::OutputMaintainer as OutputKeeper;
@@ -87,9 +85,16 @@ pub struct OutputRetention {
     pub age_ns: u64,
 }
 
+impl OutputRetention {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn new(size_bytes: u64, age_ns: u64) -> Self {
+        Self { size_bytes, age_ns }
+    }
+}
+
 /// The sizes and intervals of a store.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct OutputSettings {
     /// The group whose outputs these are.
     pub group: GroupId,
@@ -112,9 +117,9 @@ pub struct OutputSettings {
     /// The disk space that writing must leave free.
     pub reserve_bytes: u64,
     /// The interval between checks of every block, ns; 0 disables them.
-    pub(crate) scrub_interval_ns: u64,
+    pub scrub_interval_ns: u64,
     /// The rate limit of those checks.
-    pub(crate) scrub_bytes_per_second: u64,
+    pub scrub_bytes_per_second: u64,
     /// Planted bugs.
     pub mutants: Mutants,
 }
@@ -169,7 +174,6 @@ pub struct GenerationEnd {
 
 /// What the store reports to the operator.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum OutputEvent {
     /// A disk operation failed and will be tried again. Only the first of a series is reported.
     Failed {

@@ -5,8 +5,8 @@
 use std::io;
 
 use super::{OUTPUT_FOLDER, remove_if_present};
-use crate::journal::Disk;
-use crate::journal::storage::parse_position;
+use crate::Disk;
+use crate::storage::parse_position;
 
 pub(super) fn purged_name(total: u64) -> String {
     format!("{OUTPUT_FOLDER}{total:016x}.purged")

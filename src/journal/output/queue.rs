@@ -11,11 +11,11 @@ use std::sync::{Arc, OnceLock};
 
 use super::holes::History;
 use super::{Mark, OutputSettings};
-use crate::frame::lineage::{Fork, Stamp, TermRecord};
-use crate::frame::output::{NAME_BYTES, StreamName};
-use crate::link::Wake;
-use crate::mutants::Mutant;
-use crate::types::{Chain, Generation, Position, Sequence, Timestamp};
+use quorate_base::frame::lineage::{Fork, Stamp, TermRecord};
+use quorate_base::frame::output::{NAME_BYTES, StreamName};
+use quorate_base::link::Wake;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Chain, Generation, Position, Sequence, Timestamp};
 
 const WORD_BYTES: usize = size_of::<u64>();
 const TAG_NAME: u32 = u32::MAX;
@@ -81,7 +81,7 @@ impl core::fmt::Debug for Queue {
 pub(super) trait Consumer {
     fn new_stream(&mut self, name: StreamName);
     fn message(&mut self, stream: u32, bytes: &[u8]);
-    /// Takes messages in the layout of [`crate::frame::collected`]. The last stamp is that of their
+    /// Takes messages in the layout of [`quorate_base::frame::collected`]. The last stamp is that of their
     /// first entry.
     fn collected(&mut self, messages: &[u8]);
     fn generation_ended(&mut self, generation: Generation, last_entry: Sequence);
@@ -253,7 +253,8 @@ impl Producer {
     /// How many bytes of [collected](Producer::collected) messages are known to leave room for
     /// another entry.
     #[inline]
-    pub(crate) fn room(&self) -> usize {
+    #[must_use]
+    pub fn room(&self) -> usize {
         (self.limit.saturating_sub(self.head) as usize).wrapping_mul(WORD_BYTES)
     }
 
@@ -311,9 +312,9 @@ impl Producer {
         self.push_bytes(bytes);
     }
 
-    /// Adds messages in the layout of [`crate::frame::collected`].
+    /// Adds messages in the layout of [`quorate_base::frame::collected`].
     #[inline]
-    pub(crate) fn collected(&mut self, messages: &[u8]) {
+    pub fn collected(&mut self, messages: &[u8]) {
         self.push((messages.len() as u64) << 32 | u64::from(TAG_COLLECTED));
         self.push_bytes(messages);
     }
@@ -331,12 +332,12 @@ impl Producer {
 
     /// Names the entry that publishes the next messages, or the first of their entries.
     #[inline]
-    pub(crate) fn stamp(&mut self, stamp: Stamp) {
+    pub fn stamp(&mut self, stamp: Stamp) {
         self.push_record(TAG_STAMP, [stamp.sequence.0, stamp.time.0]);
     }
 
     /// Records the start of a term, and of the generation that begins with it.
-    pub(crate) fn term_started(&mut self, term: TermRecord, fork: Option<Fork>) {
+    pub fn term_started(&mut self, term: TermRecord, fork: Option<Fork>) {
         self.push_record(TAG_TERM, term.to_words());
         if let Some(fork) = fork {
             self.push_record(TAG_FORK, fork.to_words());
@@ -394,7 +395,8 @@ impl OutputFloor {
         })
     }
 
-    pub(crate) fn history(&self) -> Option<&History> {
+    #[must_use]
+    pub fn history(&self) -> Option<&History> {
         self.0.as_ref()
     }
 }

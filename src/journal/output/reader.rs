@@ -12,12 +12,12 @@ use super::format::{
 };
 use super::scan::invalid;
 use super::{OutputEvent, index_name, output_segment_name};
-use crate::frame::lineage::{Lineage, Stamp};
-use crate::frame::output::StreamName;
-use crate::journal::{Disk, DurableFile};
-use crate::link::Wake;
-use crate::mutants::Mutant;
-use crate::types::{Generation, Sequence};
+use crate::{Disk, DurableFile};
+use quorate_base::frame::lineage::{Lineage, Stamp};
+use quorate_base::frame::output::StreamName;
+use quorate_base::link::Wake;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Generation, Sequence};
 
 /// Runs that one call of [`OutputReader::read`] takes from the disk, at most.
 const RUNS_PER_READ: usize = 32;
@@ -37,7 +37,6 @@ pub struct Cursor {
 
 /// Why a stream cannot be read.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum ReadError {
     /// This node does not have the message: it was purged, is corrupt, or predates a snapshot install.
     #[error("the message is not on this node; the next one that it has is {oldest}")]
@@ -222,8 +221,8 @@ impl OutputReader {
     }
 
     /// Each stream with the number of its next message.
-    #[cfg(feature = "http")]
-    pub(crate) fn streams(&self) -> Vec<(StreamName, u64)> {
+    #[must_use]
+    pub fn streams(&self) -> Vec<(StreamName, u64)> {
         self.store.lock().streams.iter().map(|stream| (stream.name, stream.next)).collect()
     }
 
@@ -254,7 +253,7 @@ impl OutputReader {
     }
 
     /// As [`OutputReader::read`], with each message's entry.
-    pub(crate) fn read_stamped(
+    pub fn read_stamped(
         &mut self,
         cursor: &mut Cursor,
         budget: usize,
@@ -523,16 +522,16 @@ impl OutputReader {
 }
 
 /// What a resume is checked against.
-#[cfg_attr(not(feature = "io"), allow(dead_code))]
 impl OutputReader {
     /// The lineage, and an entry that it covers and that is not before any readable message.
-    pub(crate) fn lineage(&self) -> (Arc<Lineage>, Sequence) {
+    #[must_use]
+    pub fn lineage(&self) -> (Arc<Lineage>, Sequence) {
         let catalog = self.store.lock();
         (Arc::clone(&catalog.lineage), catalog.stamp.sequence)
     }
 
     /// The stream's oldest message after the last gap that retention has left.
-    pub(crate) fn oldest_contiguous(&mut self, stream: StreamName) -> io::Result<u64> {
+    pub fn oldest_contiguous(&mut self, stream: StreamName) -> io::Result<u64> {
         let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
             return Ok(1);
         };
@@ -564,16 +563,13 @@ impl OutputReader {
     }
 
     /// Whether any hole may still be filled.
-    pub(crate) fn is_restoring(&self) -> bool {
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
         self.store.lock().holes.is_filling_before(u64::MAX)
     }
 
     /// Whether a hole before the stored message `number`, or in its segment, may still be filled.
-    pub(crate) fn is_restoring_before(
-        &mut self,
-        stream: StreamName,
-        number: u64,
-    ) -> io::Result<bool> {
+    pub fn is_restoring_before(&mut self, stream: StreamName, number: u64) -> io::Result<bool> {
         let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
             return Ok(false);
         };
@@ -587,7 +583,7 @@ impl OutputReader {
     }
 
     /// Whether `number` is [`OutputReader::oldest_contiguous`], and no earlier one may yet be restored.
-    pub(crate) fn starts_at(&mut self, stream: StreamName, number: u64) -> io::Result<bool> {
+    pub fn starts_at(&mut self, stream: StreamName, number: u64) -> io::Result<bool> {
         let catalog = self.store.lock();
         let (index, changes) = (catalog.stream(stream).map(|(index, _)| index), catalog.changes);
         drop(catalog);
@@ -604,12 +600,13 @@ impl OutputReader {
     }
 
     /// Whether the last poll made everything readable that the core had queued before it.
-    pub(crate) fn has_drained(&self) -> bool {
+    #[must_use]
+    pub fn has_drained(&self) -> bool {
         self.version >= self.head
     }
 
     /// The number and stamp of the first stored message from `number` on.
-    pub(crate) fn stamp_from(
+    pub fn stamp_from(
         &mut self,
         stream: StreamName,
         mut number: u64,

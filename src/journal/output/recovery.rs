@@ -22,11 +22,11 @@ use super::{
     UNINDEXED_SEGMENTS_MAX, fills_among, index_name, output_segment_name, remove_if_present,
     segments_among,
 };
-use crate::frame::lineage::Lineage;
-use crate::frame::output::StreamName;
-use crate::journal::segment::files::{LogFiles, Presence, first_segment};
-use crate::journal::{Disk, DurableFile};
-use crate::types::{Generation, GroupId, Nanos, Position, Timestamp};
+use crate::segment::files::{LogFiles, Presence, first_segment};
+use crate::{Disk, DurableFile};
+use quorate_base::frame::lineage::Lineage;
+use quorate_base::frame::output::StreamName;
+use quorate_base::types::{Generation, GroupId, Nanos, Position, Timestamp};
 
 /// Events that wait for the control thread, at most.
 const EVENTS_MAX: usize = 16;
@@ -132,7 +132,7 @@ impl<D: Disk + Clone> OutputStore<D> {
     }
 
     /// As [`OutputStore::open`]. The restored snapshot's `lineage` judges outputs that precede the log.
-    pub(crate) fn open_with(
+    pub fn open_with(
         disk: &D,
         settings: OutputSettings,
         wakers: QueueWakers,
@@ -376,13 +376,12 @@ impl<D: Disk> OutputStore<D> {
     }
 
     /// Sets the lineage, as of the entry `stamp`.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn set_lineage(&self, lineage: &Lineage, stamp: crate::frame::lineage::Stamp) {
+    pub fn set_lineage(&self, lineage: &Lineage, stamp: quorate_base::frame::lineage::Stamp) {
         let mut catalog = self.store.lock_and_drain();
         (catalog.lineage, catalog.stamp) = (Arc::new(lineage.clone()), stamp);
     }
 
-    #[cfg(test)]
+    #[cfg(any(test, feature = "rigs"))]
     pub(super) fn shared(&self) -> &Arc<Store> {
         &self.store
     }
@@ -393,7 +392,7 @@ impl<D: Disk> OutputStore<D> {
         OutputFloor(Some(self.history()))
     }
 
-    pub(crate) fn history(&self) -> History {
+    pub fn history(&self) -> History {
         History(Arc::clone(&self.store))
     }
 

@@ -1,4 +1,6 @@
 //! A test fixture: a store on an in-memory disk, with the test acting as the core thread.
+#![allow(clippy::unwrap_used, clippy::new_without_default)] // only tests use this
+#![cfg_attr(not(test), allow(dead_code))]
 
 use std::sync::Arc;
 
@@ -6,26 +8,27 @@ use super::{
     Cursor, Mark, OutputReader, OutputRetention, OutputSettings, OutputStore, Producer,
     QueueWakers, ReadError, Reopened,
 };
-use crate::frame::output::StreamName;
-use crate::journal::rig::{GENERATION, GROUP, SEGMENT};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::link::NoWake;
-use crate::types::{Nanos, Position, Timestamp};
+use crate::rig::{GENERATION, GROUP, SEGMENT};
+use crate::storage::memory_disk::MemoryDisk;
+use quorate_base::frame::output::StreamName;
+use quorate_base::link::NoWake;
+use quorate_base::types::{Nanos, Position, Timestamp};
 
-pub(crate) struct Rig {
-    pub(crate) disk: MemoryDisk,
-    pub(crate) settings: OutputSettings,
-    pub(crate) store: OutputStore<MemoryDisk>,
-    pub(crate) producer: Producer,
+pub struct Rig {
+    pub disk: MemoryDisk,
+    pub settings: OutputSettings,
+    pub store: OutputStore<MemoryDisk>,
+    pub producer: Producer,
     pub(crate) reopened: Reopened,
     /// The mark of the last message.
     pub(crate) mark: Mark,
-    pub(crate) now: Nanos,
+    pub now: Nanos,
     pub(crate) time: Timestamp,
 }
 
 /// Small segments, and no retention.
-pub(crate) fn settings() -> OutputSettings {
+#[must_use]
+pub fn settings() -> OutputSettings {
     OutputSettings {
         segment_bytes: 4096,
         block_bytes: 1024,
@@ -36,12 +39,14 @@ pub(crate) fn settings() -> OutputSettings {
     }
 }
 
-pub(crate) fn wakers() -> QueueWakers {
+#[must_use]
+pub fn wakers() -> QueueWakers {
     QueueWakers { core: Arc::new(NoWake), writer: Arc::new(NoWake) }
 }
 
 impl Rig {
-    pub(crate) fn new() -> Self {
+    #[must_use]
+    pub fn new() -> Self {
         Self::open(&MemoryDisk::new(), settings(), Position(0))
     }
 
@@ -53,7 +58,8 @@ impl Rig {
         Self { disk, settings, store, producer, reopened, mark, now, time }
     }
 
-    pub(crate) fn reader(&self) -> OutputReader {
+    #[must_use]
+    pub fn reader(&self) -> OutputReader {
         self.store.reader()
     }
 

@@ -11,8 +11,8 @@ use super::holes::{History, total};
 use super::recovery::read_index;
 use super::scan::read_block;
 use super::{Mark, output_segment_name};
-use crate::journal::{Disk, DurableFile};
-use crate::types::GroupId;
+use crate::{Disk, DurableFile};
+use quorate_base::types::GroupId;
 
 /// How far the salvage of a segment has come.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -6,10 +6,10 @@ use super::format::{
     BLOCK_HEADER_BYTES, Block, BlockInfo, FormatError, Run, RunAt, Span, block_length,
 };
 use super::{Mark, output_segment_name};
-use crate::frame::output::StreamName;
-use crate::journal::{Disk, DurableFile};
-use crate::limits::STREAMS_MAX;
-use crate::types::GroupId;
+use crate::{Disk, DurableFile};
+use quorate_base::frame::output::StreamName;
+use quorate_base::limits::STREAMS_MAX;
+use quorate_base::types::GroupId;
 
 /// The valid blocks at the start of a segment.
 #[derive(Debug, Default)]

@@ -14,10 +14,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::holes::History;
 use super::output_segment_name;
 use super::salvage::{Salvage, intact_block};
-use crate::journal::segment::files::{LogFiles, Presence};
-use crate::journal::{Disk, DurableFile};
-use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
-use crate::types::{Chain, Position};
+use crate::segment::files::{LogFiles, Presence};
+use crate::{Disk, DurableFile};
+use quorate_base::limits::{LANE_PIECE_BYTES, NODES_MAX};
+use quorate_base::types::{Chain, Position};
 
 /// The end of an entry, and its checksum.
 pub(super) type Anchor = (Position, Chain);
@@ -59,19 +59,20 @@ fn encode(result: u8, segment: u64, total: u64) -> Vec<u8> {
 
 /// Answers the requests of peers.
 #[derive(Debug)]
-pub(crate) struct HistorySource {
+pub struct HistorySource {
     history: History,
     /// The anchors that the log has confirmed lately. Each check reads a log segment.
     confirmed: Vec<Anchor>,
 }
 
 impl HistorySource {
-    pub(crate) fn new(history: History) -> Self {
+    #[must_use]
+    pub fn new(history: History) -> Self {
         Self { history, confirmed: Vec::new() }
     }
 
     /// The answer to `request`. The log is applied and synced up to `settled`.
-    pub(crate) fn answer<D: Disk>(
+    pub fn answer<D: Disk>(
         &mut self,
         log: &LogFiles<'_, D>,
         settled: Position,

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::queue::Queue;
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// The queue must be full for this long before it is reported, ns.
 const STALL_NS: u64 = Nanos::SECOND;

@@ -9,10 +9,10 @@ use super::format::Block;
 use super::inspect::inspect;
 use super::rig::{Rig, settings};
 use super::*;
-use crate::frame::output::{IdentityName, StreamName};
-use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
-use crate::journal::{Disk, DurableFile};
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::storage::memory_disk::{MemoryDisk, MemoryFile};
+use crate::{Disk, DurableFile};
+use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::limits::MESSAGE_BYTES_MAX;
 
 const TRADES: StreamName = StreamName::public("trades");
 const QUOTES: StreamName = StreamName::public("quotes");
@@ -124,7 +124,7 @@ fn the_largest_messages_wrap_around_the_queue() {
 fn a_live_message_wakes_the_watcher_and_needs_no_disk() {
     #[derive(Debug, Default)]
     struct Counter(AtomicU64);
-    impl crate::link::Wake for Counter {
+    impl quorate_base::link::Wake for Counter {
         fn wake(&self) {
             self.0.fetch_add(1, Relaxed);
         }
@@ -302,7 +302,7 @@ fn a_power_loss_keeps_a_prefix_that_includes_everything_reported_as_synced() {
 
 #[test]
 fn outputs_beyond_the_limit_or_of_another_history_are_removed() {
-    let mut log = crate::journal::rig::Rig::started();
+    let mut log = crate::rig::Rig::started();
     let mut rig = Rig::open(&log.disk, settings(), END);
     let mut ends = Vec::new();
     for number in 1..=200 {

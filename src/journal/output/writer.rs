@@ -10,8 +10,8 @@ use super::format::{BlockBuilder, BlockInfo, RUN_HEADER_BYTES, RunAt, Span};
 use super::{
     Mark, OutputEvent, RETRY_NS, UNINDEXED_SEGMENTS_MAX, output_segment_name, remove_if_present,
 };
-use crate::journal::{Disk, DurableFile};
-use crate::types::{Nanos, Timestamp};
+use crate::{Disk, DurableFile};
+use quorate_base::types::{Nanos, Timestamp};
 
 /// A new segment starts after this many runs, which bounds the index in memory.
 pub(super) const SEGMENT_RUNS_MAX: usize = 128 * 1024;

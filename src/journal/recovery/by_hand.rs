@@ -16,18 +16,18 @@ use super::scan::{self, Scan};
 use super::{
     Boot, RecoveryError, RecoveryReport, RecoverySettings, io_error, judge, recover, settle,
 };
-use crate::frame::Predecessor;
-use crate::journal::recovery::table::{Decision, Finding};
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::segment::reader::{LogBytes, follow_chain};
-use crate::journal::snapshot::{snapshots, verify};
-use crate::journal::state::node_state::{
+use crate::recovery::table::{Decision, Finding};
+use crate::segment::files::LogFiles;
+use crate::segment::header::{Content, SegmentHeader};
+use crate::segment::reader::{LogBytes, follow_chain};
+use crate::snapshot::{snapshots, verify};
+use crate::state::node_state::{
     CleanMark, NodeState, NodeStateError, NodeStateStore, StartInput, Truncation,
 };
-use crate::journal::storage::{Disk, HotTier, SegmentMemory};
-use crate::journal::sync::truncate::quarantine;
-use crate::types::{CutEpoch, Generation, Position, Sequence};
+use crate::storage::{Disk, HotTier, SegmentMemory};
+use crate::sync::truncate::quarantine;
+use quorate_base::frame::Predecessor;
+use quorate_base::types::{CutEpoch, Generation, Position, Sequence};
 
 /// The result of recovering a log and stopping its node cleanly.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -150,7 +150,7 @@ pub fn cut_by_hand<D: Disk, H: HotTier>(
 
 /// As [`cut_by_hand`]. Calls `report` once the suffix is saved and before the truncation is
 /// recorded, so that no crash can remove entries without a report.
-pub(crate) fn cut_and_report<D: Disk, H: HotTier>(
+pub fn cut_and_report<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
     settings: &RecoverySettings,

@@ -2,10 +2,10 @@
 
 use super::tests::{name, written};
 use super::*;
-use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::snapshot::SNAPSHOT_FOLDER;
-use crate::limits::SEGMENT_HEADER_BYTES;
+use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::snapshot::SNAPSHOT_FOLDER;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
 
 fn boot(rig: &Rig) -> Boot {
     Boot { boot_id: BootId([rig.boot; 16]), first_incarnation: Incarnation(100) }
@@ -138,7 +138,7 @@ fn manual_truncation_needs_an_entry_boundary_and_a_remaining_snapshot() {
     let changes = rig.disk.changes();
     for wrong in [
         Predecessor { position: Position(at.position.0 + 32), ..at },
-        Predecessor { chain: crate::types::Chain(at.chain.0 ^ 1), ..at },
+        Predecessor { chain: quorate_base::types::Chain(at.chain.0 ^ 1), ..at },
         Predecessor { position: tail.position.plus(SEGMENT), ..tail },
     ] {
         let refused = cut(&mut rig, wrong);
@@ -180,7 +180,7 @@ fn give_up(rig: &mut Rig) -> Result<InOrder, RecoveryError> {
 fn discard_empties_the_log_and_keeps_the_hard_state() {
     for trimmed in [false, true] {
         let (mut rig, tail) = gives_up(trimmed);
-        let leadership = Leadership { term: crate::types::Term(7), ..Leadership::default() };
+        let leadership = Leadership { term: quorate_base::types::Term(7), ..Leadership::default() };
         let store = NodeStateStore::open(&rig.disk, GROUP, NodeId(0)).unwrap();
         let before = store.state().unwrap();
         let leadership = Leadership { generation: before.leadership.generation, ..leadership };

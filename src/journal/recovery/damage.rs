@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use super::scan::{Found, Reader, Scan};
 use super::{RecoverySettings, Stop};
-use crate::frame::run::LENGTH_BYTES;
-use crate::frame::{FrameError, FrameHeader, Kind, Predecessor};
-use crate::journal::recovery::table::Finding;
-use crate::journal::segment::file::file_offset;
-use crate::journal::segment::header::SEAL_OFFSETS;
-use crate::journal::storage::{Disk, segment_name};
-use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
-use crate::types::Position;
+use crate::recovery::table::Finding;
+use crate::segment::file::file_offset;
+use crate::segment::header::SEAL_OFFSETS;
+use crate::storage::{Disk, segment_name};
+use quorate_base::frame::run::LENGTH_BYTES;
+use quorate_base::frame::{FrameError, FrameHeader, Kind, Predecessor};
+use quorate_base::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
+use quorate_base::types::Position;
 use zerocopy::FromBytes;
 
 /// The most ranges reported. An operator needs only the first ones, and a peer sends whole ranges.
@@ -37,8 +37,8 @@ pub struct DamagedRange {
 
 impl DamagedRange {
     /// The positions to fetch from a peer. `None` if no peer's bytes can repair this damage.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn to_fetch(&self) -> Option<core::ops::Range<Position>> {
+    #[must_use]
+    pub fn to_fetch(&self) -> Option<core::ops::Range<Position>> {
         let local = matches!(self.finding, Finding::SealsLost | Finding::NotTheSealedLog);
         (!local).then_some(self.from..self.to)
     }

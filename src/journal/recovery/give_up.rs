@@ -11,12 +11,10 @@
 //!   finishes.
 
 use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order, scan};
-use crate::frame::Predecessor;
-use crate::journal::state::node_state::{
-    NodeState, NodeStateError, NodeStateStore, StartInput, Truncation,
-};
-use crate::journal::storage::{Disk, HotTier};
-use crate::types::{CutEpoch, Position};
+use crate::state::node_state::{NodeState, NodeStateError, NodeStateStore, StartInput, Truncation};
+use crate::storage::{Disk, HotTier};
+use quorate_base::frame::Predecessor;
+use quorate_base::types::{CutEpoch, Position};
 
 /// Moves the whole log and all snapshots to `quarantine/`, and leaves a recovered, empty log.
 ///

@@ -4,16 +4,16 @@
 use std::io;
 
 use super::{Recovered, RecoveryError, RecoverySettings, io_error, scan};
-use crate::frame::Predecessor;
-use crate::journal::quarantine_name;
-use crate::journal::segment::file::seal_base;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::reader::FrameWalker;
-use crate::journal::snapshot::{set_aside, snapshots};
-use crate::journal::state::node_state::{Extent, NODE_STATE_NAME, NodeState};
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::Position;
+use crate::quarantine_name;
+use crate::segment::file::seal_base;
+use crate::segment::files::LogFiles;
+use crate::segment::reader::FrameWalker;
+use crate::snapshot::{set_aside, snapshots};
+use crate::state::node_state::{Extent, NODE_STATE_NAME, NodeState};
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::Position;
 
 /// A generation opens with a term start and a member list.
 const OPENING_ENTRIES: u64 = 2;

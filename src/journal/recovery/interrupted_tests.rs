@@ -6,16 +6,16 @@ use zerocopy::{FromZeros, IntoBytes};
 
 use super::tests::{name, written};
 use super::*;
-use crate::frame::Kind;
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::frame::payload::TermStart;
-use crate::journal::recovery::new_generation::Opening;
-use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::snapshot::{SNAPSHOT_FOLDER, snapshots};
-use crate::journal::storage::memory_disk::MemoryFile;
-use crate::journal::{HeapMemory, HeapView};
-use crate::limits::FRAME_HEADER_BYTES;
-use crate::types::{Generation, Term, Timestamp};
+use crate::recovery::new_generation::Opening;
+use crate::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
+use crate::snapshot::{SNAPSHOT_FOLDER, snapshots};
+use crate::storage::memory_disk::MemoryFile;
+use crate::{HeapMemory, HeapView};
+use quorate_base::frame::Kind;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::frame::payload::TermStart;
+use quorate_base::limits::FRAME_HEADER_BYTES;
+use quorate_base::types::{Generation, Term, Timestamp};
 
 const OPENED: Leadership =
     Leadership { generation: Generation { counter: 2, random: 9 }, term: Term(2) };
@@ -149,7 +149,7 @@ fn start_of_a_log_is_found_whichever_segments_are_purged() {
     let rig = written(2 * SEGMENT + 3000);
     for first in [SEGMENT, 2 * SEGMENT] {
         rig.disk.remove(&name(first - SEGMENT)).unwrap();
-        let files = crate::journal::segment::files::LogFiles::new(&rig.disk, SEGMENT);
+        let files = crate::segment::files::LogFiles::new(&rig.disk, SEGMENT);
         let found = files.predecessor_at(GROUP, Position(first)).unwrap();
         assert_eq!(found.as_ref(), Some(&rig.ends[&Position(first)]));
     }

@@ -7,15 +7,15 @@ use zerocopy::FromBytes;
 use super::damage::Search;
 use super::scan::find_files;
 use super::{RecoveryError, RecoverySettings, io_error};
-use crate::frame::members::{LIST_IMAGE, ListImage, ListedMember, MemberList};
-use crate::frame::{Kind, Predecessor};
-use crate::journal::snapshot::{SnapshotReader, snapshots};
-use crate::journal::storage::Disk;
-use crate::types::{GroupId, Position};
+use crate::snapshot::{SnapshotReader, snapshots};
+use crate::storage::Disk;
+use quorate_base::frame::members::{LIST_IMAGE, ListImage, ListedMember, MemberList};
+use quorate_base::frame::{Kind, Predecessor};
+use quorate_base::types::{GroupId, Position};
 
 /// The newest member list that is still readable: in the newest usable snapshot, or in the entries
 /// between that snapshot and `end`. Damaged ranges are skipped. The list is empty if there is none.
-pub(crate) fn readable_members<D: Disk>(
+pub fn readable_members<D: Disk>(
     disk: &D,
     settings: &RecoverySettings,
     end: Position,
@@ -43,7 +43,7 @@ pub(crate) fn readable_members<D: Disk>(
 }
 
 /// Whether the log's member list makes this node a voter. That overrides `observer` in its file.
-pub(crate) fn is_logged_voter<D: Disk>(
+pub fn is_logged_voter<D: Disk>(
     disk: &D,
     settings: &RecoverySettings,
     end: Position,

@@ -6,12 +6,12 @@ use zerocopy::IntoBytes;
 
 use super::readable_members;
 use super::tests::{flip, name};
-use crate::frame::Kind;
-use crate::frame::members::{LIST_IMAGE, ListImage, ListedMember, MemberList, MemberRole};
-use crate::journal::Disk;
-use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT};
-use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotWriter, Stamp};
-use crate::types::{NodeId, Timestamp};
+use crate::Disk;
+use crate::rig::{GENERATION, GROUP, Rig, SEGMENT};
+use crate::snapshot::{SNAPSHOT_FOLDER, SnapshotWriter, Stamp};
+use quorate_base::frame::Kind;
+use quorate_base::frame::members::{LIST_IMAGE, ListImage, ListedMember, MemberList, MemberRole};
+use quorate_base::types::{NodeId, Timestamp};
 
 fn list(nodes: [u16; 2]) -> MemberList {
     let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "node");

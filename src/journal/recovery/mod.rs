@@ -35,7 +35,6 @@ mod give_up;
 mod interrupted;
 #[cfg(test)]
 mod interrupted_tests;
-#[cfg(any(test, feature = "io", feature = "sim"))]
 mod members;
 #[cfg(test)]
 mod members_tests;
@@ -52,8 +51,6 @@ mod scan;
 mod seal_tests;
 mod seals;
 mod settle;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-#[cfg_attr(not(any(test, feature = "io")), allow(dead_code, unreachable_pub))]
 mod sole_voter;
 #[cfg(test)]
 mod sole_voter_tests;
@@ -64,23 +61,18 @@ mod tests;
 use core::fmt;
 use std::io;
 
-#[cfg(feature = "io")]
-pub(crate) use by_hand::cut_and_report;
+pub use by_hand::cut_and_report;
 pub use by_hand::{
     InOrder, Taken, TruncationError, bring_in_order, cut_by_hand, foresee, foresee_cut,
 };
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) use members::{is_logged_voter, readable_members};
+pub use members::{is_logged_voter, readable_members};
 pub use report::{RecoveryReport, TruncationReport};
-pub(crate) use rollback::Rollback;
-#[cfg(any(test, feature = "io"))]
-pub(crate) use sole_voter::accept_loss;
-#[cfg(any(test, feature = "io"))]
+pub use rollback::Rollback;
+pub use sole_voter::accept_loss;
 pub use sole_voter::{AcceptedLoss, check_for_loss};
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) use sole_voter::{VoterHints, recover_unless_lost};
+pub use sole_voter::{VoterHints, recover_unless_lost};
 
 use self::interrupted::{OpeningProgress, finish_discard, opening_progress};
 use self::table::{Decision, Finding};
@@ -93,11 +85,11 @@ use super::state::node_state::{
 };
 use super::storage::{Disk, HotTier};
 use super::sync::SyncerStart;
-use crate::frame::{FrameError, Predecessor};
-use crate::limits::WINDOW_BYTES_DEFAULT;
-use crate::link::Identity;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{
+use quorate_base::frame::{FrameError, Predecessor};
+use quorate_base::limits::WINDOW_BYTES_DEFAULT;
+use quorate_base::link::Identity;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{
     Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Sequence,
 };
 
@@ -304,7 +296,7 @@ pub fn recover<D: Disk, H: HotTier>(
 type RecoveredOn<H> = Recovered<<H as HotTier>::Memory, <H as HotTier>::View>;
 
 /// Like [`recover`], and also returns the rollback that made the node provisional, if any.
-pub(crate) fn recover_with_rollback<D: Disk, H: HotTier>(
+pub fn recover_with_rollback<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
     settings: &RecoverySettings,

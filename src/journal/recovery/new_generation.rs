@@ -16,16 +16,16 @@ use std::io;
 use zerocopy::IntoBytes;
 
 use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order};
-use crate::frame::Kind;
-use crate::frame::lineage::UncertainTail;
-use crate::frame::members::MemberList;
-use crate::frame::payload::TermStart;
-use crate::journal::hot::HotLog;
-use crate::journal::segment::file::file_bytes;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::state::node_state::NodeStateStore;
-use crate::journal::storage::{Disk, HotTier};
-use crate::types::{Commit, Leadership, NodeId, Position, Timestamp};
+use crate::hot::HotLog;
+use crate::segment::file::file_bytes;
+use crate::segment::files::LogFiles;
+use crate::state::node_state::NodeStateStore;
+use crate::storage::{Disk, HotTier};
+use quorate_base::frame::Kind;
+use quorate_base::frame::lineage::UncertainTail;
+use quorate_base::frame::members::MemberList;
+use quorate_base::frame::payload::TermStart;
+use quorate_base::types::{Commit, Leadership, NodeId, Position, Timestamp};
 
 /// The parameters of the new generation.
 #[derive(Clone, Copy, Debug)]
@@ -62,7 +62,7 @@ impl Opening<'_> {
 
     /// As [`Opening::append`]. After `known_commit`, the other members may have committed other
     /// entries than the log has. It is `None` if they cannot commit without this node.
-    pub(crate) fn append_after<D: Disk, H: HotTier>(
+    pub fn append_after<D: Disk, H: HotTier>(
         &self,
         (mut log, known_commit): (HotLog<H::Memory>, Option<Commit>),
         disk: &D,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::scan::{READ_BYTES, Scan};
 use super::{RecoveryError, RecoverySettings, io_error};
-use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::journal::segment::file::{file_bytes, file_offset};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::storage::{Disk, DurableFile, HotTier, SegmentMemory, segment_name};
-use crate::limits::{FRAME_HEADER_BYTES, HOT_SEGMENTS_MAX};
-use crate::types::{CutEpoch, Generation, Position};
+use crate::segment::file::{file_bytes, file_offset};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::storage::{Disk, DurableFile, HotTier, SegmentMemory, segment_name};
+use quorate_base::frame::{FrameHeader, Kind, Predecessor};
+use quorate_base::limits::{FRAME_HEADER_BYTES, HOT_SEGMENTS_MAX};
+use quorate_base::types::{CutEpoch, Generation, Position};
 use zerocopy::FromBytes;
 
 type Segments<H> = Vec<(Position, <H as HotTier>::Memory, <H as HotTier>::View)>;

@@ -3,9 +3,9 @@
 use core::fmt;
 
 use super::scan::Scan;
-use crate::journal::recovery::table::{Decision, Finding, Zone};
-use crate::journal::state::node_state::{NodeState, StartDecision};
-use crate::types::{Incarnation, Position, Sequence};
+use crate::recovery::table::{Decision, Finding, Zone};
+use crate::state::node_state::{NodeState, StartDecision};
+use quorate_base::types::{Incarnation, Position, Sequence};
 
 /// What recovery found and did. Its `Display` is one line of `key=value` pairs.
 #[derive(Clone, PartialEq, Eq, Debug)]

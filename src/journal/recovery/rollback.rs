@@ -6,15 +6,15 @@ use std::io::ErrorKind;
 
 use super::scan::Scan;
 use super::{RecoveryError, RecoverySettings, io_error};
-use crate::journal::recovery::table::{Decision, Zone};
-use crate::journal::segment::file::seal_base;
-use crate::journal::state::node_state::{Extent, NODE_STATE_NAME, NodeState};
-use crate::journal::storage::{Disk, DurableFile, segment_name};
-use crate::types::Position;
+use crate::recovery::table::{Decision, Zone};
+use crate::segment::file::seal_base;
+use crate::state::node_state::{Extent, NODE_STATE_NAME, NodeState};
+use crate::storage::{Disk, DurableFile, segment_name};
+use quorate_base::types::Position;
 
 /// Why a node may have lost entries that it acknowledged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Rollback {
+pub enum Rollback {
     /// The recorded newest segment is missing, or has lost entries together with its seals.
     SegmentLost {
         /// Base position of that segment.

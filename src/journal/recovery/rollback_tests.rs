@@ -3,8 +3,8 @@
 
 use super::tests::{PAGE, name, written};
 use super::*;
-use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::journal::state::node_state::{CleanMark, NODE_STATE_NAME};
+use crate::rig::{GROUP, Rig, SEGMENT};
+use crate::state::node_state::{CleanMark, NODE_STATE_NAME};
 
 /// Starts the node, allowing it to have lost entries, and returns whether it is provisional.
 fn starts_provisional(rig: &mut Rig) -> bool {

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use super::tests::{flip, name};
 use super::*;
-use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::snapshot::incoming::INCOMING_FOLDER;
-use crate::journal::snapshot::{SNAPSHOT_FOLDER, parse_snapshot_name, snapshot_name, verify};
+use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use crate::snapshot::incoming::INCOMING_FOLDER;
+use crate::snapshot::{SNAPSHOT_FOLDER, parse_snapshot_name, snapshot_name, verify};
 
 /// A powered-off node whose data directory has every kind of file.
 fn full() -> Rig {

@@ -12,27 +12,23 @@ use std::collections::btree_map::Entry;
 
 use super::seals::Known;
 use super::{RecoveryError, RecoverySettings, Stop, io_error};
-use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, span};
-use crate::journal::hot::terms::TermTable;
-use crate::journal::recovery::table::{Decision, Finding, Zone, decide};
-use crate::journal::segment::end_marker::Remainder;
-use crate::journal::segment::file::file_offset;
-use crate::journal::segment::header::{
-    HeaderError, SEAL_OFFSETS, SegmentHeader, restore_magic_and_version,
-};
-use crate::journal::segment::reader::FileBytes;
-use crate::journal::segment::recycling::is_spare;
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::snapshot::{SnapshotReader, snapshots};
-use crate::journal::state::node_state::{NODE_STATE_NAME, NodeState};
-use crate::journal::storage::{
-    Disk, DurableFile, HotTier, SegmentMemory, parse_segment_name, segment_name,
-};
-use crate::journal::sync::note_term;
-use crate::limits::{
+use crate::hot::terms::TermTable;
+use crate::recovery::table::{Decision, Finding, Zone, decide};
+use crate::segment::end_marker::Remainder;
+use crate::segment::file::file_offset;
+use crate::segment::header::{HeaderError, SEAL_OFFSETS, SegmentHeader, restore_magic_and_version};
+use crate::segment::reader::FileBytes;
+use crate::segment::recycling::is_spare;
+use crate::segment::sync_marker::Seal;
+use crate::snapshot::{SnapshotReader, snapshots};
+use crate::state::node_state::{NODE_STATE_NAME, NodeState};
+use crate::storage::{Disk, DurableFile, HotTier, SegmentMemory, parse_segment_name, segment_name};
+use crate::sync::note_term;
+use quorate_base::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, span};
+use quorate_base::limits::{
     FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES, SEAL_BYTES, SEGMENT_HEADER_BYTES,
 };
-use crate::types::{Commit, CutEpoch, Generation, Leadership, Position};
+use quorate_base::types::{Commit, CutEpoch, Generation, Leadership, Position};
 
 /// Bytes read at a time: more than the largest frame.
 pub(super) const READ_BYTES: usize = 2 * 1024 * 1024;

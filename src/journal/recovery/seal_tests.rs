@@ -2,8 +2,8 @@
 
 use super::tests::{damage, flip, name, newest_seal, written};
 use super::*;
-use crate::journal::rig::{Rig, SEGMENT};
-use crate::journal::segment::header::SEAL_OFFSETS;
+use crate::rig::{Rig, SEGMENT};
+use crate::segment::header::SEAL_OFFSETS;
 
 /// Corrupts both seals with one short burst across their boundary.
 fn rot_seals(rig: &Rig, base: u64) {

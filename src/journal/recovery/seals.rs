@@ -8,10 +8,10 @@ use std::collections::BTreeMap;
 
 use super::scan::{Found, Marks};
 use super::{RecoverySettings, Stop};
-use crate::journal::recovery::table::{Decision, Finding};
-use crate::journal::segment::file::seal_base;
-use crate::journal::state::node_state::NodeState;
-use crate::types::Position;
+use crate::recovery::table::{Decision, Finding};
+use crate::segment::file::seal_base;
+use crate::state::node_state::NodeState;
+use quorate_base::types::Position;
 
 /// What is known about the directory after the chain has been followed.
 pub(super) struct Known<'a> {

@@ -11,16 +11,16 @@ use super::damage;
 use super::report::{RecoveryReport, TruncationReport};
 use super::scan::{NEW_SUFFIX, READ_BYTES, Scan};
 use super::{RecoveryError, RecoverySettings, io_error};
-use crate::frame::Predecessor;
-use crate::journal::recovery::table::{Decision, Finding};
-use crate::journal::segment::end_marker::{MARKER_BYTES, Remainder};
-use crate::journal::segment::file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::segment::reader::FileBytes;
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::storage::{Disk, DurableFile, SegmentMemory, segment_name};
-use crate::journal::sync::truncate::quarantine;
-use crate::types::{Commit, Generation, Position};
+use crate::recovery::table::{Decision, Finding};
+use crate::segment::end_marker::{MARKER_BYTES, Remainder};
+use crate::segment::file::{file_bytes, file_offset, seal_base, write_seal, write_zeroes};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::segment::reader::FileBytes;
+use crate::segment::sync_marker::Seal;
+use crate::storage::{Disk, DurableFile, SegmentMemory, segment_name};
+use crate::sync::truncate::quarantine;
+use quorate_base::frame::Predecessor;
+use quorate_base::types::{Commit, Generation, Position};
 
 /// Applies the result of the scan to the disk. Returns the number of the newest seal.
 pub(super) fn settle<D: Disk, M: SegmentMemory, V>(

@@ -20,24 +20,24 @@ use super::{
     Boot, RecoveredOn, RecoveryError, RecoverySettings, Rollback, damage, io_error, is_same_tier,
     judge, recover_checked, rollback,
 };
-use crate::frame::members::ListedMember;
-use crate::journal::recovery::table::Decision;
-use crate::journal::repair::by_snapshot::OwnLog;
-use crate::journal::segment::header::SEAL_OFFSETS;
-use crate::journal::snapshot::{SnapshotReader, set_aside, snapshot_name, snapshots};
-use crate::journal::state::node_state::{NodeState, NodeStateStore};
-use crate::journal::storage::{Disk, DurableFile, HotTier, segment_name};
-use crate::limits::SEAL_BYTES;
-use crate::types::{Generation, Leadership, Position, Sequence};
+use crate::recovery::table::Decision;
+use crate::repair::by_snapshot::OwnLog;
+use crate::segment::header::SEAL_OFFSETS;
+use crate::snapshot::{SnapshotReader, set_aside, snapshot_name, snapshots};
+use crate::state::node_state::{NodeState, NodeStateStore};
+use crate::storage::{Disk, DurableFile, HotTier, segment_name};
+use quorate_base::frame::members::ListedMember;
+use quorate_base::limits::SEAL_BYTES;
+use quorate_base::types::{Generation, Leadership, Position, Sequence};
 
 /// What is known about a node's votes besides the member lists that are left in its log.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct VoterHints {
+pub struct VoterHints {
     /// The configuration has no other voter. It applies if the log has no member list.
-    pub(crate) configured_alone: bool,
+    pub configured_alone: bool,
     /// The generation in the node state was opened on this node, by a forced recovery or as the
     /// designated primary.
-    pub(crate) opened_generation: bool,
+    pub opened_generation: bool,
 }
 
 /// What a node gave up when an operator accepted the loss of synced entries.
@@ -61,7 +61,7 @@ pub struct AcceptedLoss {
 
 /// Why a loss was not accepted.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AcceptError {
+pub enum AcceptError {
     #[error(
         "this node is not the only voter, so other members should have the entries; start it while \
          they run. If none has them, use `quorate-log truncate`"
@@ -74,7 +74,7 @@ pub(crate) enum AcceptError {
 }
 
 /// Recovers the log for a start, unless this node is the only voter and has lost synced entries.
-pub(crate) fn recover_unless_lost<D: Disk, H: HotTier>(
+pub fn recover_unless_lost<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
     settings: &RecoverySettings,
@@ -189,7 +189,7 @@ fn is_sole_voter<D: Disk, M, V>(
 /// changes nothing if no synced entry is missing.
 ///
 /// `report` is called before entries are given up, so a crash can repeat the report but cannot lose it.
-pub(crate) fn accept_loss<D: Disk, H: HotTier>(
+pub fn accept_loss<D: Disk, H: HotTier>(
     disk: &D,
     hot: &mut H,
     settings: &RecoverySettings,

@@ -4,13 +4,13 @@
 use super::sole_voter::AcceptError;
 use super::tests::{PAGE, flip, name, written};
 use super::*;
-use crate::frame::Kind;
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::segment::header::SEAL_OFFSETS;
-use crate::journal::snapshot::SNAPSHOT_FOLDER;
-use crate::journal::state::node_state::NODE_STATE_NAME;
-use crate::types::{Generation, Term};
+use crate::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
+use crate::segment::header::SEAL_OFFSETS;
+use crate::snapshot::SNAPSHOT_FOLDER;
+use crate::state::node_state::NODE_STATE_NAME;
+use quorate_base::frame::Kind;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::types::{Generation, Term};
 
 const ALONE: VoterHints = VoterHints { configured_alone: true, opened_generation: false };
 const ONE_OF_MANY: VoterHints = VoterHints { configured_alone: false, opened_generation: false };

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use proptest::prelude::*;
 
 use super::*;
-use crate::journal::recovery::table::Zone;
-use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::storage::{HotTier, SegmentMemory, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::Nanos;
+use crate::recovery::table::Zone;
+use crate::rig::{GROUP, Rig, SEGMENT};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::segment::sync_marker::Seal;
+use crate::storage::{HotTier, SegmentMemory, segment_name};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::Nanos;
 
 pub(super) const PAGE: u64 = SEGMENT_HEADER_BYTES as u64;
 
@@ -492,7 +492,7 @@ fn clean_shutdown_keeps_the_node_a_voter_for_one_start() {
     let mut rig = written(3000);
     let tail = rig.tail();
     rig.node().state.update(NodeState::allow_memory).unwrap();
-    let mark = crate::journal::state::node_state::CleanMark { tail, commit: Commit(tail.position) };
+    let mark = crate::state::node_state::CleanMark { tail, commit: Commit(tail.position) };
     rig.node().state.update(|state| state.stop(mark, Durable(tail.position))).unwrap();
     rig.power_loss(1);
     rig.start().unwrap();
@@ -544,8 +544,8 @@ fn power_may_fail_at_any_change_that_recovery_makes() {
 
 #[test]
 fn an_unfinished_cut_is_finished() {
-    use crate::journal::state::node_state::Truncation;
-    use crate::types::CutEpoch;
+    use crate::state::node_state::Truncation;
+    use quorate_base::types::CutEpoch;
     let mut rig = written(SEGMENT + 9000);
     let (_, &at) = rig.ends.range(..Position(5000)).next_back().unwrap();
     for machine in [false, true] {

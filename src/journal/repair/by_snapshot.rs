@@ -20,16 +20,16 @@ mod tests;
 
 use std::io;
 
-use crate::journal::quarantine_name;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::snapshot::{
+use crate::quarantine_name;
+use crate::segment::files::LogFiles;
+use crate::snapshot::{
     BlockCheck, NEW_SUFFIX, SNAPSHOT_PAGE_BYTES, SnapshotError, SnapshotReader, Stamp, set_aside,
     snapshot_name, snapshots, verify,
 };
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::SNAPSHOT_BLOCK_BYTES;
-use crate::link::{SnapshotPiece, SnapshotTaken};
-use crate::types::{GroupId, Position};
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::limits::SNAPSHOT_BLOCK_BYTES;
+use quorate_base::link::{SnapshotPiece, SnapshotTaken};
+use quorate_base::types::{GroupId, Position};
 
 /// Bytes written between two syncs.
 const SYNC_BYTES: u64 = 1024 * 1024;

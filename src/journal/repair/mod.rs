@@ -34,11 +34,11 @@ use super::segment::header::{Content, SEAL_OFFSETS, SegmentHeader};
 use super::segment::reader::{FrameWalker, LogBytes, follow_chain};
 use super::segment::sync_marker::Seal;
 use super::storage::{Disk, DurableFile, segment_name};
-use crate::frame::{Kind, Predecessor, check_frame, span};
-use crate::limits::{
+use quorate_base::frame::{Kind, Predecessor, check_frame, span};
+use quorate_base::limits::{
     FRAME_BYTES_MAX, FRAME_HEADER_BYTES, LANE_PIECE_BYTES, SEAL_BYTES, SEGMENT_HEADER_BYTES,
 };
-use crate::types::{CutEpoch, Generation, GroupId, NodeId, Position};
+use quorate_base::types::{CutEpoch, Generation, GroupId, NodeId, Position};
 
 /// The suffix of a replacement file while it is written. Recovery removes any leftovers.
 const NEW_SUFFIX: &str = ".new";

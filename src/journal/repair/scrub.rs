@@ -18,17 +18,17 @@ use core::sync::atomic::Ordering;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io::{self, ErrorKind, Read};
 
-use crate::frame::{FrameError, Predecessor};
-use crate::journal::segment::file::file_offset;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::header::{HeaderError, SEAL_OFFSETS, SegmentHeader};
-use crate::journal::segment::reader::{Cause, FrameWalker, ReadFailure};
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::snapshot::{SnapshotError, SnapshotReader, snapshot_name, snapshots};
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::{SEAL_BYTES, SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
-use crate::link::Shared;
-use crate::types::{GroupId, Nanos, Position};
+use crate::segment::file::file_offset;
+use crate::segment::files::LogFiles;
+use crate::segment::header::{HeaderError, SEAL_OFFSETS, SegmentHeader};
+use crate::segment::reader::{Cause, FrameWalker, ReadFailure};
+use crate::segment::sync_marker::Seal;
+use crate::snapshot::{SnapshotError, SnapshotReader, snapshot_name, snapshots};
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::frame::{FrameError, Predecessor};
+use quorate_base::limits::{SEAL_BYTES, SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
+use quorate_base::link::Shared;
+use quorate_base::types::{GroupId, Nanos, Position};
 
 /// The approximate number of log bytes verified in one step.
 const STEP_BYTES: u64 = 256 * 1024;

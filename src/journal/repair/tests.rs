@@ -1,7 +1,7 @@
 use super::*;
-use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::storage::memory_disk::MemoryDisk;
+use crate::rig::{GROUP, Rig, SEGMENT};
+use crate::segment::sync_marker::Seal;
+use crate::storage::memory_disk::MemoryDisk;
 use proptest::prelude::*;
 
 const PEER: NodeId = NodeId(2);
@@ -340,10 +340,7 @@ fn repair_survives_a_power_loss_at_any_step() {
             if now[4096..] == good[4096..] {
                 rig.start().unwrap();
             } else {
-                assert!(matches!(
-                    rig.start(),
-                    Err(crate::journal::recovery::RecoveryError::Damage { .. })
-                ));
+                assert!(matches!(rig.start(), Err(crate::recovery::RecoveryError::Damage { .. })));
                 repair_from_peer(&rig.disk, SEGMENT, FarSide::NextFile, &log).unwrap();
                 rig.start().unwrap();
             }

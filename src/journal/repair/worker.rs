@@ -16,10 +16,10 @@ use std::io;
 use super::by_snapshot::{Covered, Given, OwnLog};
 use super::scrub::{ScrubEvent, ScrubSettings, Scrubber, Wrong};
 use super::{FarSide, Mended, Repair, RepairError, RepairStep, certain_in};
-use crate::frame::Predecessor;
-use crate::journal::storage::{Disk, segment_name};
-use crate::link::{RepairCommand, RepairReport, Shared, SnapshotPiece, SnapshotTaken};
-use crate::types::{Nanos, NodeId, Position};
+use crate::storage::{Disk, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::link::{RepairCommand, RepairReport, Shared, SnapshotPiece, SnapshotTaken};
+use quorate_base::types::{Nanos, NodeId, Position};
 
 #[doc(hidden)]
 pub use self::RepairWorker as Mender;

@@ -23,11 +23,11 @@ use std::io;
 
 use super::file::{file_bytes, write_zeroes};
 use super::recycling;
-use crate::journal::storage::{Disk, DurableFile, HotTier, segment_name};
-use crate::limits::HOT_SEGMENTS_MAX;
-use crate::link::{AllocatorLink, SegmentOpened, SegmentReady, Shared, mail};
-use crate::mutants::Mutants;
-use crate::types::{Nanos, Position};
+use crate::storage::{Disk, DurableFile, HotTier, segment_name};
+use quorate_base::limits::HOT_SEGMENTS_MAX;
+use quorate_base::link::{AllocatorLink, SegmentOpened, SegmentReady, Shared, mail};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{Nanos, Position};
 
 #[doc(hidden)]
 pub use self::{
@@ -75,7 +75,6 @@ impl AllocatorSettings {
 
 /// An event of the segment allocator, for the operator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum AllocatorEvent {
     /// A segment cannot be created and will be retried. Reported once until an attempt succeeds.
     Blocked {
@@ -135,12 +134,12 @@ pub struct SegmentAllocator<D: Disk, H: HotTier> {
     catch_up_to: Position,
     events: VecDeque<AllocatorEvent>,
     /// Segments made from spares.
-    pub(crate) recycled: u64,
+    pub recycled: u64,
     /// [`Disk::files_left`] at the last check of the free space.
-    pub(crate) files_left: Option<u64>,
+    pub files_left: Option<u64>,
     /// The text of the last failure, until it is taken.
-    pub(crate) error: Option<String>,
-    pub(crate) mutants: Mutants,
+    pub error: Option<String>,
+    pub mutants: Mutants,
 }
 
 /// The progress of the segment being created.

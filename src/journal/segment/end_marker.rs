@@ -12,10 +12,10 @@
 use core::ops::Range;
 
 use super::reader::LogBytes;
-use crate::limits::FRAME_HEADER_BYTES;
-use crate::types::Position;
+use quorate_base::limits::FRAME_HEADER_BYTES;
+use quorate_base::types::Position;
 
-pub(in crate::journal) const MARKER_BYTES: usize = FRAME_HEADER_BYTES;
+pub(crate) const MARKER_BYTES: usize = FRAME_HEADER_BYTES;
 const MAGIC: [u8; 8] = *b"QUOREND1";
 /// Bytes read at a time.
 const READ_BYTES: u64 = 256 * 1024;
@@ -23,15 +23,15 @@ const READ_BYTES: u64 = 256 * 1024;
 const ZEROS: [u8; 1024] = [0; 1024];
 
 /// The marker for a log that ends at `position`.
-pub(in crate::journal) fn marker(position: Position) -> [u8; MARKER_BYTES] {
+pub(crate) fn marker(position: Position) -> [u8; MARKER_BYTES] {
     zerocopy::transmute!([[0; 8], MAGIC, position.0.to_le_bytes(), [0; 8]])
 }
 
 /// What a segment file holds after the end of the checksum chain.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub(crate) struct Remainder {
+pub struct Remainder {
     /// The end of the last byte that is neither zero, stale nor part of a marker.
-    pub(crate) data_end: Option<Position>,
+    pub data_end: Option<Position>,
     /// The position of the last marker.
     pub(crate) marker: Option<Position>,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Remainder {
 impl Remainder {
     /// Searches `range`, from a frame boundary to the end of one file. Unreadable bytes count as
     /// data. So do bytes below `claimed`, because a torn batch can leave the previous marker intact.
-    pub(crate) fn of(source: &impl LogBytes, range: Range<Position>, claimed: Position) -> Self {
+    pub fn of(source: &impl LogBytes, range: Range<Position>, claimed: Position) -> Self {
         let (mut found, mut claimed_end) = (Self::default(), None);
         let bytes = range.end.0.saturating_sub(range.start.0);
         let mut buffer = vec![0; bytes.min(READ_BYTES) as usize];

@@ -4,9 +4,9 @@ use std::io;
 
 use super::header::SegmentHeader;
 use super::sync_marker::Seal;
-use crate::journal::storage::DurableFile;
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{GroupId, Position};
+use crate::storage::DurableFile;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{GroupId, Position};
 
 /// Zeros are written in pieces of this size, because larger writes make later syncs slower.
 pub const ZERO_PIECE_BYTES: usize = 64 * 1024;

@@ -6,11 +6,11 @@ use std::io::{self, ErrorKind};
 use super::file::{file_offset, seal_base};
 use super::header::SegmentHeader;
 use super::reader::{Cause, FrameWalker, LogBytes, ReadFailure};
-use crate::frame::Predecessor;
-use crate::frame::run;
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{Chain, GroupId, Position};
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::run;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{Chain, GroupId, Position};
 
 #[doc(hidden)]
 pub use self::Presence as Standing;
@@ -29,8 +29,8 @@ pub enum Presence {
 /// The segment files of a directory. The last one read stays open.
 #[derive(Debug)]
 pub struct LogFiles<'a, D: Disk> {
-    pub(in crate::journal) disk: &'a D,
-    pub(in crate::journal) segment_bytes: u64,
+    pub(crate) disk: &'a D,
+    pub(crate) segment_bytes: u64,
     open: RefCell<Option<(Position, D::File)>>,
 }
 
@@ -155,7 +155,7 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     ///
     /// # Errors
     /// The start of the log, if retention has deleted `position`.
-    pub(in crate::journal) fn chain_at(
+    pub(crate) fn chain_at(
         &self,
         group: GroupId,
         position: Position,
@@ -181,7 +181,7 @@ impl<'a, D: Disk> LogFiles<'a, D> {
     }
 
     /// The header page of the segment at `base`, as [`LogFiles::before_segment`].
-    pub(in crate::journal) fn header(
+    pub(crate) fn header(
         &self,
         group: GroupId,
         base: Position,

@@ -24,14 +24,14 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::frame::Predecessor;
-use crate::frame::crc::crc32c;
-use crate::journal::hot::HeaderPage;
-use crate::limits::{
+use crate::hot::HeaderPage;
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::limits::{
     FRAME_ALIGNMENT, LOG_MAX, SEAL_BYTES, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
     SEGMENT_HEADER_BYTES,
 };
-use crate::types::{Chain, CutEpoch, Generation, GroupId, Position, Sequence, Term};
+use quorate_base::types::{Chain, CutEpoch, Generation, GroupId, Position, Sequence, Term};
 
 /// First bytes of every file of a log.
 pub const SEGMENT_MAGIC: [u8; 8] = *b"QUORLOG\n";
@@ -209,7 +209,7 @@ impl SegmentHeader {
 
 /// Restores a corrupt magic or version in a page whose checksum proves what they were. Returns
 /// whether it changed the page.
-pub(in crate::journal) fn restore_magic_and_version(page: &mut [u8]) -> bool {
+pub(crate) fn restore_magic_and_version(page: &mut [u8]) -> bool {
     let Ok((fields, _)) = Fields::mut_from_prefix(page) else { return false };
     fields.restored().map(|restored| *fields = restored).is_some()
 }

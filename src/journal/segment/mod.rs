@@ -2,11 +2,11 @@
 //! and deleted.
 
 pub mod allocator;
-pub(crate) mod end_marker;
+pub mod end_marker;
 pub mod file;
 pub mod files;
 pub mod header;
 pub mod reader;
-pub(crate) mod recycling;
+pub mod recycling;
 pub mod retention;
 pub mod sync_marker;

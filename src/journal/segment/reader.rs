@@ -16,12 +16,14 @@ use std::io;
 
 use zerocopy::FromBytes;
 
-use crate::frame::payload::{TermStart, batch_items};
-use crate::frame::{FrameError, FrameHeader, Kind, Predecessor, check_frame, check_in_place, run};
-use crate::journal::hot::terms::TermStartAt;
-use crate::journal::storage::{DurableFile, SegmentMemory};
-use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
-use crate::types::{Generation, Leadership, Position, Sequence, SessionId, Timestamp};
+use crate::hot::terms::TermStartAt;
+use crate::storage::{DurableFile, SegmentMemory};
+use quorate_base::frame::payload::{TermStart, batch_items};
+use quorate_base::frame::{
+    FrameError, FrameHeader, Kind, Predecessor, check_frame, check_in_place, run,
+};
+use quorate_base::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use quorate_base::types::{Generation, Leadership, Position, Sequence, SessionId, Timestamp};
 
 pub use walker::Walker;
 
@@ -214,7 +216,7 @@ impl std::error::Error for ReadFailure {
 /// Scans and verifies a log forwards from a known predecessor. A [run] is one frame, as it is stored.
 /// Programs use [`Walker`], which returns its commands one by one.
 #[derive(Debug)]
-pub(crate) struct FrameWalker<S> {
+pub struct FrameWalker<S> {
     source: S,
     segment_bytes: u64,
     before: Predecessor,
@@ -227,7 +229,7 @@ pub(crate) struct FrameWalker<S> {
 
 impl<S: LogBytes> FrameWalker<S> {
     /// Starts a scan after the frame that `before` describes.
-    pub(crate) fn new(source: S, segment_bytes: u64, before: Predecessor) -> Self {
+    pub fn new(source: S, segment_bytes: u64, before: Predecessor) -> Self {
         Self {
             source,
             segment_bytes,
@@ -240,22 +242,22 @@ impl<S: LogBytes> FrameWalker<S> {
     }
 
     /// The predecessor of the next frame.
-    pub(crate) fn before(&self) -> Predecessor {
+    pub fn before(&self) -> Predecessor {
         self.before
     }
 
-    pub(crate) fn source(&self) -> &S {
+    pub fn source(&self) -> &S {
         &self.source
     }
 
     /// Mutable access to the source. Discards the buffered bytes, so they are read again.
-    pub(crate) fn source_mut(&mut self) -> &mut S {
+    pub fn source_mut(&mut self) -> &mut S {
         self.held = 0;
         &mut self.source
     }
 
     /// Moves the scan to the frame after `before`.
-    pub(crate) fn restart(&mut self, before: Predecessor) {
+    pub fn restart(&mut self, before: Predecessor) {
         self.before = before;
         self.held = 0;
     }
@@ -266,7 +268,7 @@ impl<S: LogBytes> FrameWalker<S> {
     /// # Errors
     /// [`ReadFailure`]. Another call reads the bytes again.
     #[inline(always)]
-    pub(crate) fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, ReadFailure> {
+    pub fn next_frame(&mut self, limit: Position) -> Result<Option<Found<'_>>, ReadFailure> {
         Ok(if self.verify_next(limit)? { Some(self.take_verified()) } else { None })
     }
 
@@ -301,7 +303,7 @@ impl<S: LogBytes> FrameWalker<S> {
     /// Iterates over the valid frames that are already buffered. For a long scan this is cheaper than
     /// [`FrameWalker::next_frame`], which must then be called to read more or to report an error.
     #[inline(always)]
-    pub(crate) fn held_frames(&mut self) -> HeldFrames<'_> {
+    pub fn held_frames(&mut self) -> HeldFrames<'_> {
         let skip = self.before.position.0.checked_sub(self.buffered.0);
         let bytes = skip.and_then(|skip| self.buffer.get(skip as usize..self.held));
         HeldFrames {
@@ -318,7 +320,7 @@ impl<S: LogBytes> FrameWalker<S> {
     ///
     /// # Errors
     /// [`ReadFailure`].
-    pub(crate) fn seek(
+    pub fn seek(
         &mut self,
         limit: Position,
         mut reached: impl FnMut(Position, &FrameHeader) -> bool,
@@ -333,7 +335,7 @@ impl<S: LogBytes> FrameWalker<S> {
     }
 
     /// The next frame, if `position` is an inner position of it, and the entry that ends there.
-    pub(crate) fn run_around(
+    pub fn run_around(
         &mut self,
         position: Position,
     ) -> Result<Option<(Found<'_>, Sequence)>, ReadFailure> {
@@ -349,7 +351,7 @@ impl<S: LogBytes> FrameWalker<S> {
     /// The limit of the last read, if the next frame starts in the buffer. All buffered bytes are
     /// below it.
     #[inline]
-    pub(crate) fn held_limit(&self) -> Option<Position> {
+    pub fn held_limit(&self) -> Option<Position> {
         let ahead = self.before.position.0.checked_sub(self.buffered.0)?;
         (ahead < self.held as u64).then_some(self.read_below)
     }
@@ -459,7 +461,7 @@ pub struct HeldFrames<'a> {
 impl HeldFrames<'_> {
     /// Ends before the next run, or at once if the reader is `inside` one.
     #[inline(always)]
-    pub(crate) fn stop_at_runs(&mut self, inside: bool) {
+    pub fn stop_at_runs(&mut self, inside: bool) {
         self.stops_at_runs = true;
         if inside {
             self.bytes = &[];

@@ -15,10 +15,10 @@ use std::io::{self, ErrorKind};
 
 use super::end_marker::marker;
 use super::file::file_bytes;
-use crate::journal::storage::{Disk, DurableFile, parse_position, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Nanos, Position};
+use crate::storage::{Disk, DurableFile, parse_position, segment_name};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Nanos, Position};
 
 const SUFFIX: &str = ".spare";
 /// With the default sizes, retention frees 16 segments after each snapshot.
@@ -26,27 +26,22 @@ const SPARES_MAX: usize = 32;
 /// Spares are deleted if none is added or used for this long. Such a slow log gains nothing.
 const UNUSED_NS: u64 = 15 * Nanos::SECOND;
 
-pub(crate) fn is_spare(name: &str) -> bool {
+pub fn is_spare(name: &str) -> bool {
     name.strip_suffix(SUFFIX).and_then(parse_position).is_some()
 }
 
 /// Retention's side of recycling.
 #[derive(Debug, Default)]
-pub(crate) struct Spares {
+pub struct Spares {
     /// No spare is kept while the disk has less free space than this.
-    pub(crate) free_bytes_min: u64,
+    pub free_bytes_min: u64,
     names: Vec<String>,
     changed_at: Nanos,
 }
 
 impl Spares {
     /// Deletes the spares if they are unused or their space is needed. `names` lists the directory.
-    pub(crate) fn review(
-        &mut self,
-        disk: &impl Disk,
-        names: &[String],
-        now: Nanos,
-    ) -> io::Result<()> {
+    pub fn review(&mut self, disk: &impl Disk, names: &[String], now: Nanos) -> io::Result<()> {
         let spares: Vec<_> = names.iter().filter(|name| is_spare(name)).cloned().collect();
         if spares != self.names {
             (self.names, self.changed_at) = (spares, now);
@@ -59,7 +54,7 @@ impl Spares {
     }
 
     /// Renames the segment at `base` to a spare if one is wanted, and returns whether it did.
-    pub(crate) fn offer(&self, disk: &impl Disk, base: Position) -> bool {
+    pub fn offer(&self, disk: &impl Disk, base: Position) -> bool {
         let name = segment_name(base);
         self.names.len() < SPARES_MAX
             && self.has_room(disk)

@@ -13,7 +13,7 @@
 //!   while the disk is short of space.
 
 use super::file::seal_base;
-use crate::types::{NodeId, Position, Timestamp};
+use quorate_base::types::{NodeId, Position, Timestamp};
 
 /// The number of valid snapshots required before any segment is deleted.
 pub const RETENTION_SNAPSHOTS_MIN: usize = 2;
@@ -88,7 +88,8 @@ impl Retention<'_> {
     }
 
     /// Whether the segment exceeds the age limit.
-    pub(crate) fn is_expired(&self, segment: &SegmentHeld) -> bool {
+    #[must_use]
+    pub fn is_expired(&self, segment: &SegmentHeld) -> bool {
         self.limits.age_ns > 0 && self.now.0.saturating_sub(segment.closed.0) > self.limits.age_ns
     }
 
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     const SEGMENT: u64 = 1024;
-    const DAY_NS: u64 = 24 * 60 * 60 * crate::types::Nanos::SECOND;
+    const DAY_NS: u64 = 24 * 60 * 60 * quorate_base::types::Nanos::SECOND;
 
     fn segment(number: u64) -> SegmentHeld {
         SegmentHeld { base: Position(number * SEGMENT), closed: Timestamp(number * DAY_NS) }

@@ -14,10 +14,10 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::header::SEAL_OFFSETS;
-use crate::frame::Predecessor;
-use crate::frame::crc::crc32c;
-use crate::limits::SEAL_BYTES;
-use crate::types::{Chain, Commit, CutEpoch, GroupId, Position, Sequence, Term};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::limits::SEAL_BYTES;
+use quorate_base::types::{Chain, Commit, CutEpoch, GroupId, Position, Sequence, Term};
 
 /// First bytes of a seal.
 pub const SEAL_MAGIC: [u8; 8] = *b"QUORSEAL";
@@ -128,7 +128,7 @@ impl Seal {
 /// The on-disk layout of a `Predecessor`.
 #[derive(Clone, Copy, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
-pub(in crate::journal) struct Mark {
+pub(crate) struct Mark {
     position: U64,
     sequence: U64,
     term: U32,
@@ -136,7 +136,7 @@ pub(in crate::journal) struct Mark {
 }
 
 impl Mark {
-    pub(in crate::journal) fn new(at: Predecessor) -> Self {
+    pub(crate) fn new(at: Predecessor) -> Self {
         Self {
             position: U64::new(at.position.0),
             sequence: U64::new(at.sequence.0),
@@ -145,7 +145,7 @@ impl Mark {
         }
     }
 
-    pub(in crate::journal) fn predecessor(&self) -> Predecessor {
+    pub(crate) fn predecessor(&self) -> Predecessor {
         Predecessor {
             position: Position(self.position.get()),
             sequence: Sequence(self.sequence.get()),
@@ -183,7 +183,7 @@ impl Sector {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::limits::SEGMENT_HEADER_BYTES;
+    use quorate_base::limits::SEGMENT_HEADER_BYTES;
 
     const GROUP: GroupId = GroupId(42);
 

@@ -29,17 +29,17 @@ use super::{
     BlockCheck, SNAPSHOT_PAGE_BYTES, SnapshotReader, Stamp, parse_snapshot_name, snapshot_name,
     snapshots,
 };
-use crate::frame::Predecessor;
-use crate::journal::quarantine_name;
-use crate::journal::segment::file::{file_bytes, seal_base, write_seal, write_zeroes};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::segment::reader::{FileBytes, follow_chain};
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::{SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
-pub use crate::link::{SnapshotPiece as Piece, SnapshotTaken as Taken};
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Commit, CutEpoch, GroupId, Position};
+use crate::quarantine_name;
+use crate::segment::file::{file_bytes, seal_base, write_seal, write_zeroes};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::segment::reader::{FileBytes, follow_chain};
+use crate::segment::sync_marker::Seal;
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::{SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
+pub use quorate_base::link::{SnapshotPiece as Piece, SnapshotTaken as Taken};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Commit, CutEpoch, GroupId, Position};
 
 /// The folder in the data directory that holds incoming snapshots.
 pub const INCOMING_FOLDER: &str = "incoming/";

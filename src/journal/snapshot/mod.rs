@@ -30,10 +30,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::quarantine_name;
 use super::storage::{Disk, DurableFile, parse_position};
-use crate::frame::Predecessor;
-use crate::frame::crc::crc32c;
-use crate::limits::{LOG_MAX, SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
-use crate::types::{Chain, Generation, GroupId, Position, Sequence, Term, Timestamp};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::limits::{LOG_MAX, SEGMENT_HEADER_BYTES, SNAPSHOT_BLOCK_BYTES};
+use quorate_base::types::{Chain, Generation, GroupId, Position, Sequence, Term, Timestamp};
 
 /// First bytes of every snapshot.
 pub const SNAPSHOT_MAGIC: [u8; 8] = *b"QUORSNP\n";
@@ -144,7 +144,7 @@ pub enum SnapshotError {
     /// This node cannot run the snapshot's service version, read its types, or hold its limits. Nothing is wrong
     /// with the file.
     #[error("{0}")]
-    ServiceVersion(#[source] crate::frame::versions::ApplyStop),
+    ServiceVersion(#[source] quorate_base::frame::versions::ApplyStop),
     /// An I/O error.
     #[error("{0}")]
     Host(#[source] io::Error),

@@ -1,5 +1,5 @@
 use super::*;
-use crate::journal::storage::memory_disk::MemoryDisk;
+use crate::storage::memory_disk::MemoryDisk;
 
 const GROUP: GroupId = GroupId(0xFEED);
 

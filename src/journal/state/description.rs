@@ -7,15 +7,15 @@
 use core::fmt::{self, Write};
 use std::io::{self, ErrorKind};
 
-use crate::journal::Disk;
-use crate::journal::storage::small_file;
-use crate::text::escape;
-use crate::types::Position;
+use crate::Disk;
+use crate::storage::small_file;
+use quorate_base::text::escape;
+use quorate_base::types::Position;
 
 const OF_NODE: &str = "snapshots/.replay-settings";
-pub(in crate::journal) const OF_BACKUP: &str = "snapshots/.backup-description";
+pub(crate) const OF_BACKUP: &str = "snapshots/.backup-description";
 /// The key for the number of output messages that a backup lacks.
-pub(in crate::journal) const MISSING_MESSAGES: &str = "missing_messages";
+pub(crate) const MISSING_MESSAGES: &str = "missing_messages";
 /// The key for the position up to which a restore has written the log.
 const RESTORED_END: &str = "restored_end";
 /// Settings that do not change a result, but that a new cluster needs in order to hold the log.
@@ -54,17 +54,14 @@ impl Description {
 
     /// Records where a restored log ends. Until the first start has written a node state, nothing
     /// else shows that its newest segments are missing.
-    pub(in crate::journal) fn record_restored_end(
-        disk: &impl Disk,
-        end: Position,
-    ) -> io::Result<()> {
+    pub(crate) fn record_restored_end(disk: &impl Disk, end: Position) -> io::Result<()> {
         let mut description = Self::of_backup(disk)?.unwrap_or_default();
         description.set(RESTORED_END, end.0);
         small_file::replace(disk, OF_BACKUP, description.encode().as_bytes())
     }
 
     /// Where the log ended when it was restored, unless a node has replayed it since.
-    pub(in crate::journal) fn restored_end(disk: &impl Disk) -> Option<Position> {
+    pub(crate) fn restored_end(disk: &impl Disk) -> Option<Position> {
         Self::in_file(disk, OF_BACKUP).ok()??.get(RESTORED_END)?.parse().ok().map(Position)
     }
 
@@ -110,7 +107,7 @@ impl Description {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    pub(crate) fn set(&mut self, key: &str, value: impl fmt::Display) {
+    pub fn set(&mut self, key: &str, value: impl fmt::Display) {
         self.0.retain(|(known, _)| known != key);
         self.0.push((key.to_owned(), value.to_string().replace('\n', " ")));
     }
@@ -143,7 +140,7 @@ impl Description {
     }
 
     /// Adds the sizes that release 0.1.2 did not record.
-    pub(in crate::journal) fn complete_sizes(&mut self, configured: &Self) {
+    pub(crate) fn complete_sizes(&mut self, configured: &Self) {
         for key in SIZE_KEYS {
             if let Some(value) = configured.get(key).filter(|_| self.get(key).is_none()) {
                 self.set(key, value);
@@ -163,7 +160,7 @@ impl Description {
         (!differences.is_empty()).then(|| differences.join("; "))
     }
 
-    pub(in crate::journal) fn encode(&self) -> String {
+    pub(crate) fn encode(&self) -> String {
         self.values().fold(String::new(), |mut text, (key, value)| {
             let _ = writeln!(text, "{key} {value}");
             text

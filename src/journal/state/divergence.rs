@@ -6,8 +6,8 @@
 
 use std::io;
 
-use crate::journal::storage::{Disk, DurableFile};
-use crate::types::{Position, Sequence};
+use crate::storage::{Disk, DurableFile};
+use quorate_base::types::{Position, Sequence};
 
 #[doc(hidden)]
 pub use self::DivergencePoint as Parting;
@@ -79,7 +79,7 @@ impl DivergencePoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::storage::memory_disk::MemoryDisk;
+    use crate::storage::memory_disk::MemoryDisk;
 
     #[test]
     fn divergence_point_round_trips_and_a_partial_line_is_ignored() {

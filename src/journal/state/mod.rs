@@ -4,5 +4,5 @@ pub mod description;
 pub mod divergence;
 pub mod node_state;
 pub mod recorded_end;
-pub(crate) mod replay_hashes;
+pub mod replay_hashes;
 pub mod service_name;

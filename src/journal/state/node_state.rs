@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! Each method refuses a change that would break these write-order rules, which `tests/model`
+//! Each method refuses a change that would break these write-order rules, which `src/sim/model`
 //! model-checks:
 //!
 //! 1. A new boot id or incarnation, `provisional`, and the removal of the clean mark are **one**
@@ -26,7 +26,7 @@
 mod extent;
 mod store;
 
-pub(in crate::journal) use extent::Extent;
+pub(crate) use extent::Extent;
 pub use store::{
     NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeStateError, NodeStateStore, TOOL_NODE,
     decode_node_state,
@@ -34,10 +34,10 @@ pub use store::{
 
 use core::fmt;
 
-use crate::frame::Predecessor;
-use crate::link::HardState;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{
+use quorate_base::frame::Predecessor;
+use quorate_base::link::HardState;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{
     Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, NodeId, Position,
     Tail, Term,
 };
@@ -113,7 +113,7 @@ pub struct NodeState {
 pub struct StartInput {
     pub boot_id: BootId,
     pub hot_tier_id: u64,
-    /// The hot tier holds the log up to its last write, as determined by [`crate::journal::recovery`].
+    /// The hot tier holds the log up to its last write, as determined by [`crate::recovery`].
     pub hot_whole: bool,
     /// Recovery must truncate, or cannot find, entries that this node may have acknowledged.
     pub promise_lost: bool,
@@ -250,8 +250,7 @@ impl NodeState {
     }
 
     /// Records that the node's bootstrapped history is superseded by another one.
-    #[cfg(any(test, feature = "io"))]
-    pub(crate) fn abandon(&mut self) -> Result<(), Refused> {
+    pub fn abandon(&mut self) -> Result<(), Refused> {
         let abandoned = Leadership { generation: Generation::ABANDONED, ..Leadership::default() };
         self.raise(self.leadership.max(abandoned))
     }
@@ -305,7 +304,8 @@ impl NodeState {
     }
 
     /// Whether the node has begun to open a generation. Recovery finishes or undoes that.
-    pub(crate) fn is_opening(&self) -> bool {
+    #[must_use]
+    pub fn is_opening(&self) -> bool {
         self.vote == Some(OPENING_VOTE)
     }
 
@@ -526,7 +526,7 @@ impl fmt::Display for BootId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{Chain, Sequence};
+    use quorate_base::types::{Chain, Sequence};
 
     fn input() -> StartInput {
         StartInput {

@@ -9,9 +9,9 @@ use super::description::{Description, OF_BACKUP};
 use super::node_state::{
     Extent, NODE_STATE_COPY_BYTES, NODE_STATE_NAME, NodeState, decode_node_state,
 };
-use crate::journal::snapshot::{SnapshotReader, snapshot_name, snapshots};
-use crate::journal::storage::{Disk, DurableFile};
-use crate::types::{GroupId, Position};
+use crate::snapshot::{SnapshotReader, snapshot_name, snapshots};
+use crate::storage::{Disk, DurableFile};
+use quorate_base::types::{GroupId, Position};
 
 /// A position up to which a log was once on disk, and the file that records it.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -70,7 +70,7 @@ fn end_in(state: &NodeState, extent: Option<&Extent>) -> Option<Position> {
 }
 
 /// The newer of the valid copies in a `node.state` file.
-pub(crate) fn newest_state(file: &impl DurableFile) -> Option<NodeState> {
+pub fn newest_state(file: &impl DurableFile) -> Option<NodeState> {
     let mut bytes = vec![0; 2 * NODE_STATE_COPY_BYTES];
     let read = file.read_at(&mut bytes, 0).ok()?;
     let copies = bytes[..read].chunks(NODE_STATE_COPY_BYTES);
@@ -81,7 +81,7 @@ pub(crate) fn newest_state(file: &impl DurableFile) -> Option<NodeState> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+    use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
 
     #[test]
     fn node_state_and_snapshots_record_the_length_of_the_log() {

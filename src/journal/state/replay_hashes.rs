@@ -5,26 +5,26 @@ use std::io::{self, ErrorKind};
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::frame::crc::crc32c;
-use crate::journal::{Disk, DurableFile};
+use crate::{Disk, DurableFile};
+use quorate_base::frame::crc::crc32c;
 
 /// The file is in the snapshot folder because release 0.1.0 refuses unknown names elsewhere.
-pub(crate) const HASHES_NAME: &str = "snapshots/.replay-hashes";
-pub(crate) const RECORDS_MAX: usize = 128;
+pub const HASHES_NAME: &str = "snapshots/.replay-hashes";
+pub const RECORDS_MAX: usize = 128;
 const MAGIC: [u8; 4] = *b"QRH1";
 
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
-pub(crate) struct Record {
+pub struct Record {
     pub(crate) magic: [u8; 4],
-    pub(crate) chain: U32,
-    pub(crate) position: U64,
-    pub(crate) sequence: U64,
-    pub(crate) state_hash: U64,
-    pub(crate) origin: U64,
-    pub(crate) replies: U64,
+    pub chain: U32,
+    pub position: U64,
+    pub sequence: U64,
+    pub state_hash: U64,
+    pub origin: U64,
+    pub replies: U64,
     /// 1 if a snapshot was taken here.
-    pub(crate) snapshot: u8,
+    pub snapshot: u8,
     pub(crate) reserved: [u8; 11],
     /// CRC-32C of the bytes before it.
     pub(crate) crc: U32,
@@ -34,7 +34,7 @@ const _: () = assert!(size_of::<Record>() == 64);
 
 impl Record {
     /// Makes the record valid after a change.
-    pub(crate) fn seal(&mut self) {
+    pub fn seal(&mut self) {
         self.magic = MAGIC;
         self.crc = self.checksum().into();
     }
@@ -45,7 +45,7 @@ impl Record {
 }
 
 /// Returns the valid records in log order, and the number of corrupt ones.
-pub(crate) fn read_records(disk: &impl Disk) -> io::Result<(Vec<Record>, usize)> {
+pub fn read_records(disk: &impl Disk) -> io::Result<(Vec<Record>, usize)> {
     let mut slots = vec![Record::new_zeroed(); RECORDS_MAX];
     match disk.open(HASHES_NAME) {
         Ok(file) => drop(file.read_at(slots.as_mut_bytes(), 0)?),

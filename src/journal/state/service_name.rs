@@ -2,17 +2,17 @@
 
 use std::io;
 
-use crate::frame::Predecessor;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::reader::FrameWalker;
-use crate::journal::snapshot::{SnapshotReader, snapshots};
-use crate::journal::storage::small_file;
-use crate::journal::{Disk, DurableFile};
-use crate::text::escape::quoted;
-use crate::types::{GroupId, Position};
+use crate::segment::files::LogFiles;
+use crate::segment::reader::FrameWalker;
+use crate::snapshot::{SnapshotReader, snapshots};
+use crate::storage::small_file;
+use crate::{Disk, DurableFile};
+use quorate_base::frame::Predecessor;
+use quorate_base::text::escape::quoted;
+use quorate_base::types::{GroupId, Position};
 
 /// Holds the service's name as one line. Older releases ignore unknown files in this folder.
-pub(in crate::journal) const FILE: &str = "snapshots/.service-name";
+pub(crate) const FILE: &str = "snapshots/.service-name";
 /// Names are compared up to this length, as a snapshot stores them.
 const COMPARED_BYTES: usize = 32;
 
@@ -58,7 +58,7 @@ pub fn check<D: Disk>(
 }
 
 /// The recorded name of the service, or else the name in the newest snapshot.
-pub(crate) fn owner<D: Disk>(disk: &D, group: GroupId) -> Option<String> {
+pub fn owner<D: Disk>(disk: &D, group: GroupId) -> Option<String> {
     recorded(disk).or_else(|| {
         let open = |position| SnapshotReader::open(disk, group, position).ok();
         let newest = snapshots(disk).ok()?.into_iter().rev().find_map(open)?;

@@ -11,9 +11,9 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::{HotTier, SegmentMemory, SegmentView};
-use crate::frame::span;
-use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
-use crate::types::Position;
+use quorate_base::frame::span;
+use quorate_base::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use quorate_base::types::Position;
 
 /// A hot tier on the heap. Its segments live as long as the tier; clones share them.
 #[derive(Clone, Debug)]

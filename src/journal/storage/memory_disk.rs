@@ -482,7 +482,7 @@ struct Draw(u64);
 
 impl Draw {
     fn below(&mut self, bound: u64) -> u64 {
-        crate::types::split_mix(&mut self.0) % bound
+        quorate_base::types::split_mix(&mut self.0) % bound
     }
 }
 

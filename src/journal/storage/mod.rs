@@ -2,15 +2,14 @@
 
 pub mod heap;
 pub mod memory_disk;
-#[cfg(feature = "io")]
-pub(crate) mod overlay;
+pub mod overlay;
 pub(crate) mod small_file;
 
 use std::io;
 
-use crate::frame::span;
-use crate::limits::LOG_MAX;
-use crate::types::Position;
+use quorate_base::frame::span;
+use quorate_base::limits::LOG_MAX;
+use quorate_base::types::Position;
 
 /// The writable memory of one hot segment: a 4,096-byte header page and a zero-filled payload.
 ///

@@ -5,13 +5,13 @@ use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::journal::{Disk, DurableFile};
+use crate::{Disk, DurableFile};
 
 const PAGE_BYTES: u64 = 4096;
 
 /// Reads `base`, and never writes to it. Clones share their changes.
 #[derive(Clone, Debug)]
-pub(crate) struct Overlay<D> {
+pub struct Overlay<D> {
     base: D,
     /// The files that were opened or created; `None` for a removed one.
     files: Arc<Mutex<BTreeMap<String, Option<SharedContent>>>>,
@@ -31,7 +31,7 @@ struct Content {
 }
 
 #[derive(Debug)]
-pub(crate) struct OverlayFile<F> {
+pub struct OverlayFile<F> {
     origin: Option<F>,
     content: SharedContent,
 }
@@ -41,7 +41,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl<D: Disk> Overlay<D> {
-    pub(crate) fn new(base: D) -> Self {
+    pub fn new(base: D) -> Self {
         Self { base, files: Arc::default() }
     }
 
@@ -173,38 +173,5 @@ impl<F: DurableFile> DurableFile for OverlayFile<F> {
 
     fn created(&self) -> Option<u64> {
         self.origin.as_ref()?.created()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::io::disk::read_only::BesideDisk;
-
-    fn read(file: &impl DurableFile) -> Vec<u8> {
-        let mut bytes = vec![9; 20_000];
-        let length = file.read_at(&mut bytes, 0).unwrap();
-        bytes.truncate(length);
-        bytes
-    }
-
-    #[test]
-    fn changes_are_visible_only_through_the_overlay() {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::write(directory.path().join("a"), [1; 10_000]).unwrap();
-        let disk = Overlay::new(BesideDisk::new(directory.path()));
-        let mut file = disk.open("a").unwrap();
-        file.write_at(&[2; 200], 4000).unwrap();
-        file.set_length(4100).unwrap();
-        file.set_length(9000).unwrap();
-        disk.rename("a", "b").unwrap();
-        assert_eq!(disk.list().unwrap(), ["b"]);
-        assert_eq!(
-            read(&disk.open("b").unwrap()),
-            [&[1; 4000][..], &[2; 100], &[0; 4900]].concat()
-        );
-        assert_eq!(disk.create("b").unwrap_err().kind(), ErrorKind::AlreadyExists);
-        assert_eq!(read(&disk.create("a").unwrap()), [0; 0]);
-        assert_eq!(std::fs::read(directory.path().join("a")).unwrap(), [1; 10_000]);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::journal::{Disk, DurableFile};
+use crate::{Disk, DurableFile};
 
 const BYTES_MAX: u64 = 16 << 20;
 

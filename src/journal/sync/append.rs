@@ -2,10 +2,10 @@
 
 use std::io;
 
-use crate::journal::segment::end_marker::{MARKER_BYTES, marker};
-use crate::journal::segment::file::{file_bytes, file_offset, write_zeroes};
-use crate::journal::storage::DurableFile;
-use crate::types::Position;
+use crate::segment::end_marker::{MARKER_BYTES, marker};
+use crate::segment::file::{file_bytes, file_offset, write_zeroes};
+use crate::storage::DurableFile;
+use quorate_base::types::Position;
 
 const PAGE_BYTES: usize = 4096;
 

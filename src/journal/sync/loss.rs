@@ -4,30 +4,29 @@
 use core::fmt;
 use std::io::{self, ErrorKind};
 
-use crate::frame::Predecessor;
-use crate::frame::loss::Loss;
-use crate::journal::segment::header::SegmentHeader;
-use crate::journal::segment::reader::proof::resume_in;
-use crate::journal::segment::reader::{Cause, FileBytes, FrameWalker, LogBytes};
-use crate::journal::storage::{Disk, DurableFile, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::text::counted;
-use crate::types::Position;
+use crate::segment::header::SegmentHeader;
+use crate::segment::reader::proof::resume_in;
+use crate::segment::reader::{Cause, FileBytes, FrameWalker, LogBytes};
+use crate::storage::{Disk, DurableFile, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::loss::Loss;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::text::counted;
+use quorate_base::types::Position;
 
 /// Why a [`Loss`] counts fewer entries than were lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[cfg_attr(not(feature = "io"), allow(dead_code))]
-pub(crate) enum Uncounted {
+pub enum Uncounted {
     /// This many of the removed bytes are torn, corrupt or missing.
     Unreadable(u64),
     /// Retention had deleted this many entries of a log that is discarded whole.
     Purged(u64),
 }
 
-#[cfg_attr(not(feature = "io"), allow(dead_code))]
 impl Uncounted {
     /// `None` if `loss` accounts for every byte of `from..to`.
-    pub(crate) fn between(from: Position, to: Position, loss: &Loss) -> Option<Self> {
+    #[must_use]
+    pub fn between(from: Position, to: Position, loss: &Loss) -> Option<Self> {
         let bytes = to.0.saturating_sub(from.0).saturating_sub(loss.bytes);
         (bytes > 0).then_some(Self::Unreadable(bytes))
     }
@@ -145,7 +144,7 @@ fn resume(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::rig::{Rig, SEGMENT};
+    use crate::rig::{Rig, SEGMENT};
 
     #[test]
     fn count_continues_after_damage_and_knows_that_it_is_incomplete() {

@@ -4,12 +4,12 @@
 //! older, each segment header gives the leadership of the frame before it. A binary search over the
 //! headers finds the segment in which a leadership ends, and that segment is then scanned.
 
-use crate::frame::Predecessor;
-use crate::journal::segment::files::{LogFiles, gone_below};
-use crate::journal::segment::reader::{ChainEnd, follow_chain};
-use crate::journal::storage::{Disk, parse_segment_name};
-use crate::link::MatchReply;
-use crate::types::{GroupId, Leadership, Position};
+use crate::segment::files::{LogFiles, gone_below};
+use crate::segment::reader::{ChainEnd, follow_chain};
+use crate::storage::{Disk, parse_segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::link::MatchReply;
+use quorate_base::types::{GroupId, Leadership, Position};
 
 /// The newest leadership at or below the requested one, and the position where its frames end.
 type End = (Leadership, Position);

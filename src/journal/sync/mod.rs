@@ -19,7 +19,7 @@
 //! * Before the core sends [`CoreToSync::Cut`], it stores the new `cut_epoch` and then the lowered
 //!   `verified`, both with release ordering. It changes no byte above the truncation point until
 //!   [`SyncToCore::CutDone`].
-//! * The segment allocator sends [`SegmentOpened`](crate::link::SegmentOpened) to this thread before
+//! * The segment allocator sends [`SegmentOpened`](quorate_base::link::SegmentOpened) to this thread before
 //!   it sends `SegmentReady` to the core.
 
 mod append;
@@ -46,12 +46,14 @@ use super::segment::header::{Content, SegmentHeader};
 use super::segment::sync_marker::Seal;
 use super::state::node_state::NodeStateStore;
 use super::storage::{Disk, DurableFile, SegmentView, segment_name};
-use crate::frame::payload::TermStart;
-use crate::frame::{FrameHeader, Kind, Predecessor};
-use crate::limits::FRAME_HEADER_BYTES;
-use crate::link::{CoreToSync, Shared, SyncLink, SyncToCore, mail};
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Commit, CutEpoch, Durable, Generation, GroupId, Leadership, Nanos, Position};
+use quorate_base::frame::payload::TermStart;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor};
+use quorate_base::limits::FRAME_HEADER_BYTES;
+use quorate_base::link::{CoreToSync, Shared, SyncLink, SyncToCore, mail};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{
+    Commit, CutEpoch, Durable, Generation, GroupId, Leadership, Nanos, Position,
+};
 
 /// Settings of the sync thread.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -270,7 +272,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     }
 
     /// Notes that the file of the segment at `base` may be only reserved. Segments are noted in ascending order.
-    pub(crate) fn note_reserved(&mut self, base: Position) {
+    pub fn note_reserved(&mut self, base: Position) {
         self.zero_ahead.note_reserved(base);
     }
 
@@ -280,8 +282,7 @@ impl<D: Disk, V: SegmentView> Syncer<D, V> {
     }
 
     /// Makes the next step write and sync a seal even if the log is idle, to show that the disk works.
-    #[cfg(feature = "io")]
-    pub(crate) fn probe_disk(&mut self) {
+    pub fn probe_disk(&mut self) {
         self.settle_at = Some(Nanos(0));
     }
 

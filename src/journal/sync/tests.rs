@@ -5,10 +5,10 @@ use std::sync::atomic::Ordering;
 use proptest::prelude::*;
 
 use super::*;
-use crate::journal::recovery::RecoveryError;
-use crate::journal::recovery::table::Decision;
-use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::types::Term;
+use crate::recovery::RecoveryError;
+use crate::recovery::table::Decision;
+use crate::rig::{GROUP, Rig, SEGMENT};
+use quorate_base::types::Term;
 
 fn newest_seal(rig: &Rig, base: u64) -> Option<Seal> {
     let bytes = rig.disk.bytes(&segment_name(Position(base)))?;

@@ -21,48 +21,46 @@ use std::collections::VecDeque;
 use std::io;
 
 use super::{SyncFailure, failed};
-use crate::frame::Predecessor;
-use crate::journal::segment::file::{
-    file_offset, seal_base, write_header, write_seal, write_zeroes,
-};
-use crate::journal::segment::header::{Content, SegmentHeader};
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::state::node_state::{NodeStateError, NodeStateStore, Truncation};
-use crate::journal::storage::{Disk, DurableFile, SegmentView, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{Commit, CutEpoch, Generation, GroupId, Position};
+use crate::segment::file::{file_offset, seal_base, write_header, write_seal, write_zeroes};
+use crate::segment::header::{Content, SegmentHeader};
+use crate::segment::sync_marker::Seal;
+use crate::state::node_state::{NodeStateError, NodeStateStore, Truncation};
+use crate::storage::{Disk, DurableFile, SegmentView, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
 /// Bytes copied at a time.
 const COPY_BYTES: usize = 256 * 1024;
 /// A truncation writes both seal slots, so that if one is corrupted before the next batch, the other
 /// still shows that the truncation is complete. With only the record, recovery would repeat it and
 /// remove any entries written since.
-pub(in crate::journal) const TRUNCATION_SEALS: u64 = 2;
+pub(crate) const TRUNCATION_SEALS: u64 = 2;
 
 /// The parameters of a truncation.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::journal) struct TruncationRequest {
+pub(crate) struct TruncationRequest {
     /// The end of the log after the truncation.
-    pub(in crate::journal) at: Predecessor,
+    pub(crate) at: Predecessor,
     /// The end of the log before the truncation.
-    pub(in crate::journal) end: Position,
-    pub(in crate::journal) epoch: CutEpoch,
+    pub(crate) end: Position,
+    pub(crate) epoch: CutEpoch,
     /// The durable position before the truncation. It is not below `at`.
-    pub(in crate::journal) durable: Position,
-    pub(in crate::journal) log_start: Position,
+    pub(crate) durable: Position,
+    pub(crate) log_start: Position,
     /// The number of the first of the [`TRUNCATION_SEALS`] seals that complete the truncation.
-    pub(in crate::journal) seal_number: u64,
-    pub(in crate::journal) group: GroupId,
-    pub(in crate::journal) segment_bytes: u64,
-    pub(in crate::journal) generation: Generation,
-    pub(in crate::journal) commit: Commit,
+    pub(crate) seal_number: u64,
+    pub(crate) group: GroupId,
+    pub(crate) segment_bytes: u64,
+    pub(crate) generation: Generation,
+    pub(crate) commit: Commit,
     /// Whether to save the suffix. False only with a planted bug.
-    pub(in crate::journal) saves: bool,
+    pub(crate) saves: bool,
 }
 
 /// Why a truncation did not complete.
 #[derive(Debug)]
-pub(in crate::journal) enum TruncationFailure {
+pub(crate) enum TruncationFailure {
     /// There is no space to save the suffix, or one of its segments has no view yet. Nothing changed.
     Wait,
     /// A write or sync failed.
@@ -70,7 +68,7 @@ pub(in crate::journal) enum TruncationFailure {
 }
 
 /// Performs the steps listed in the module documentation.
-pub(in crate::journal) fn execute<D: Disk, V: SegmentView>(
+pub(crate) fn execute<D: Disk, V: SegmentView>(
     disk: &D,
     node_state: &NodeStateStore<D::File>,
     views: &VecDeque<(Position, V)>,
@@ -166,7 +164,7 @@ impl<D: Disk, V: SegmentView> Pieces<'_, D, V> {
 
 /// Durably saves `header.before.position..end`, as supplied by `read`, to a new file in
 /// `quarantine/` and returns its name. An empty range creates no file and returns `None`.
-pub(in crate::journal) fn quarantine<D: Disk>(
+pub(crate) fn quarantine<D: Disk>(
     disk: &D,
     header: &SegmentHeader,
     end: Position,

@@ -16,9 +16,9 @@ use core::ops::Range;
 use std::collections::VecDeque;
 use std::io;
 
-use crate::journal::segment::file::{file_offset, write_zeroes};
-use crate::journal::storage::DurableFile;
-use crate::types::Position;
+use crate::segment::file::{file_offset, write_zeroes};
+use crate::storage::DurableFile;
+use quorate_base::types::Position;
 
 const PAGE_BYTES: u64 = 4096;
 /// The zeros that are added to one batch.

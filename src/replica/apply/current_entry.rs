@@ -2,12 +2,12 @@
 
 use core::cell::Cell;
 
-use crate::frame::FrameHeader;
-use crate::frame::entry_id::EntryId;
+use quorate_base::frame::FrameHeader;
+use quorate_base::frame::entry_id::EntryId;
 
-use crate::service::Service;
-use crate::session::{Answer, Outcome, Reach, State};
-use crate::types::{Chain, ClientSequence, Position, Sequence, SessionId};
+use quorate_base::types::{Chain, ClientSequence, Position, Sequence, SessionId};
+use quorate_machine::service::Service;
+use quorate_machine::session::{Answer, Outcome, Reach, State};
 
 /// No entry has sequence 0.
 const NONE: EntryId = EntryId { sequence: Sequence(0), position: Position(0), checksum: Chain(0) };
@@ -20,11 +20,7 @@ thread_local! {
 
 /// Runs `apply` for the frame at `position`. A panic leaves the entry recorded.
 #[inline(always)]
-pub(in crate::replica) fn during<T>(
-    position: Position,
-    header: &FrameHeader,
-    apply: impl FnOnce() -> T,
-) -> T {
+pub(crate) fn during<T>(position: Position, header: &FrameHeader, apply: impl FnOnce() -> T) -> T {
     set(EntryId::of(position, header));
     let applied = apply();
     set(NONE);
@@ -33,7 +29,7 @@ pub(in crate::replica) fn during<T>(
 
 /// [`State::apply_run`] for the frame at `position`. A panic leaves its command recorded.
 #[inline(always)]
-pub(in crate::replica) fn apply_run<S: Service>(
+pub(crate) fn apply_run<S: Service>(
     state: &mut State<S>,
     position: Position,
     header: &FrameHeader,
@@ -50,7 +46,7 @@ pub(in crate::replica) fn apply_run<S: Service>(
 
 /// [`State::apply_mixed_run`] for the frame at `position`. A panic leaves its command recorded.
 #[inline(always)]
-pub(in crate::replica) fn apply_mixed_run<S: Service>(
+pub(crate) fn apply_mixed_run<S: Service>(
     state: &mut State<S>,
     position: Position,
     header: &FrameHeader,
@@ -73,17 +69,17 @@ fn set(entry: EntryId) {
 }
 
 /// The entry that this thread is applying, or was applying when it panicked.
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) fn get() -> Option<EntryId> {
+#[must_use]
+pub fn get() -> Option<EntryId> {
     let first = Some(CURRENT.get()).filter(|entry| *entry != NONE)?;
     let sequence = IN_RUN.get().max(first.sequence);
-    let position = crate::frame::run::entry_position(first.position, sequence.0 - first.sequence.0);
+    let position =
+        quorate_base::frame::run::entry_position(first.position, sequence.0 - first.sequence.0);
     Some(EntryId { sequence, position, ..first })
 }
 
 /// Forgets the entry of a panic that has been reported.
-#[cfg(feature = "io")]
-pub(crate) fn clear() {
+pub fn clear() {
     IN_RUN.set(Sequence(0));
     set(NONE);
 }

@@ -10,12 +10,12 @@
 use core::mem;
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::journal::SegmentMemory;
-use crate::link::CoreToControl;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::{Nanos, Sequence, Timestamp};
+use crate::core::{Core, Now, Work};
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Nanos, Sequence, Timestamp};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 /// A period lasts 2^23 ns, about 8 ms.
 const PERIOD_SHIFT: u32 = 23;
@@ -29,7 +29,7 @@ pub(super) fn end_of_second(time: Timestamp) -> Timestamp {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct HashReports {
+pub(crate) struct HashReports {
     /// The period of the last hash.
     period: Option<u64>,
     /// The last hash is the first of its period, and has not been shared yet.
@@ -85,7 +85,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Reports the hash of a state to which nothing was applied for a second.
-    pub(in crate::replica) fn report_idle_hash(&mut self, now: Now) {
+    pub(crate) fn report_idle_hash(&mut self, now: Now) {
         let (sequence, (seen, due)) = (self.state.sequence(), self.applier.hash_reports.idle);
         if sequence == seen && now.at < due {
             return;
@@ -105,7 +105,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Called every few milliseconds. Reports the held hash if it was already held at the last call.
-    pub(in crate::replica) fn report_held_hash(&mut self) {
+    pub(crate) fn report_held_hash(&mut self) {
         if mem::replace(&mut self.applier.hash_reports.paused, true)
             && let Some((sequence, hash)) = self.applier.hash_reports.held.take()
         {

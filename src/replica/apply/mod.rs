@@ -7,9 +7,9 @@
 //!   state's sequence number says where to continue.
 //! * A leader's term opens only when its term start entry is applied.
 
-pub(crate) mod current_entry;
+pub mod current_entry;
 mod hash_reports;
-pub(crate) mod output;
+pub mod output;
 #[cfg(test)]
 mod output_tests;
 mod pause;
@@ -21,15 +21,15 @@ use self::pause::Pause;
 use self::versions::Checkpoints;
 use super::core::{Core, Now, Work};
 use super::leader::cluster_stop::stops_group;
-use crate::frame::{Kind, run};
-use crate::journal::SegmentMemory;
-use crate::limits::RUN_COMMANDS_MAX;
-use crate::link::Stage;
-use crate::mutants::Mutant;
-use crate::service::Service;
-use crate::session::{Outcome, Reach, State};
-use crate::stream::transport::network::Network;
-use crate::types::{Applied, Chain, Position, Sequence};
+use quorate_base::frame::{Kind, run};
+use quorate_base::limits::RUN_COMMANDS_MAX;
+use quorate_base::link::Stage;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Applied, Chain, Position, Sequence};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::{Outcome, Reach, State};
+use quorate_stream::transport::network::Network;
 
 /// Maximum entries applied in one duty cycle. This bounds the cycle's length, not the throughput.
 const APPLY_ENTRIES_MAX: usize = RUN_COMMANDS_MAX;

@@ -1,20 +1,20 @@
 //! Copies the messages of applied entries into the output store's queue.
 
-use crate::frame::lineage::Stamp;
-use crate::journal::output::{Mark, Producer};
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{Chain, Generation, Position};
+use quorate_base::frame::lineage::Stamp;
+use quorate_base::types::{Chain, Generation, Position};
+use quorate_journal::output::{Mark, Producer};
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// The stamp that is stored with the last entry's messages. Below feature level 4 there is none,
 /// because older releases must be able to read the files.
-pub(in crate::replica) fn stored_stamp<S: Service>(state: &State<S>) -> Stamp {
+pub(crate) fn stored_stamp<S: Service>(state: &State<S>) -> Stamp {
     if state.output().lineage().term_id() == 0 { Stamp::default() } else { state.stamp() }
 }
 
 /// The core's connection to the output store. Without a store it discards the messages.
 #[derive(Debug, Default)]
-pub(crate) struct OutputTap {
+pub struct OutputTap {
     producer: Option<Producer>,
     /// The last entry that was appended.
     mark: Mark,
@@ -34,21 +34,20 @@ impl OutputTap {
     }
 
     /// Notes that the store has the lineage of `state` from elsewhere.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(in crate::replica) fn skip_terms<S: Service>(&mut self, state: &State<S>) {
+    pub(crate) fn skip_terms<S: Service>(&mut self, state: &State<S>) {
         self.term_id = state.output().lineage().term_id();
     }
 
     /// How many bytes of messages the state may have collected when it starts another entry.
     #[inline(always)]
-    pub(in crate::replica) fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         self.producer.as_ref().map_or(usize::MAX, Producer::room)
     }
 
     /// Appends the messages that the state has collected up to its last entry, which ends at `end`.
     /// Returns whether the next entry may be applied.
     #[inline(never)]
-    pub(in crate::replica) fn append<S: Service>(
+    pub(crate) fn append<S: Service>(
         &mut self,
         state: &State<S>,
         end: Position,
@@ -69,7 +68,7 @@ impl OutputTap {
 
     /// Records a change of term or generation. Returns whether the next entry may be applied.
     #[inline]
-    pub(in crate::replica) fn note_generation<S: Service>(
+    pub(crate) fn note_generation<S: Service>(
         &mut self,
         state: &State<S>,
         end: Position,
@@ -124,23 +123,23 @@ impl OutputTap {
 
     /// Whether applying must wait for the store's disk.
     #[inline(always)]
-    pub(in crate::replica) fn is_full(&mut self) -> bool {
+    pub(crate) fn is_full(&mut self) -> bool {
         self.full && self.check_room()
     }
 
     /// Whether a full queue has room again.
-    pub(in crate::replica) fn is_unblocked(&self) -> bool {
+    pub(crate) fn is_unblocked(&self) -> bool {
         self.full && self.producer.as_ref().is_some_and(Producer::is_unblocked)
     }
 
     #[inline]
-    pub(in crate::replica) fn has_subscribers(&self) -> bool {
+    pub(crate) fn has_subscribers(&self) -> bool {
         self.producer.as_ref().is_some_and(Producer::has_subscribers)
     }
 
     /// Makes the appended messages readable.
     #[inline(always)]
-    pub(in crate::replica) fn commit(&mut self) {
+    pub(crate) fn commit(&mut self) {
         if self.uncommitted
             && let Some(producer) = &mut self.producer
         {
@@ -151,7 +150,7 @@ impl OutputTap {
 
     /// Wakes the store's threads. It may cost a system call, so it follows the replies.
     #[inline(always)]
-    pub(in crate::replica) fn announce(&mut self) {
+    pub(crate) fn announce(&mut self) {
         if self.unannounced
             && let Some(producer) = &self.producer
         {
@@ -164,9 +163,9 @@ impl OutputTap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::output::rig::Rig;
-    use crate::replica::tests::{Faults, STEP_NS, World};
-    use crate::types::Nanos;
+    use crate::rig::{Faults, STEP_NS, World};
+    use quorate_base::types::Nanos;
+    use quorate_journal::output::rig::Rig;
 
     #[test]
     fn followers_learn_of_a_commit_at_once_only_while_one_has_subscribers() {

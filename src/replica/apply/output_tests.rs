@@ -6,15 +6,15 @@ use proptest::prelude::*;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::output::OutputTap;
-use crate::frame::levels::LEVEL_5;
-use crate::frame::lineage::Stamp;
-use crate::frame::payload::{SessionOpen, TermStart};
-use crate::frame::{FrameHeader, Kind};
-use crate::journal::output::Cursor;
-use crate::journal::output::rig::Rig;
-use crate::service::{Context, Rejection, Reply, Service, StreamName};
-use crate::session::{Outcome, Reach, State, StateLimits};
-use crate::types::{Chain, Generation, Position, Sequence, Term, Timestamp};
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::lineage::Stamp;
+use quorate_base::frame::payload::{SessionOpen, TermStart};
+use quorate_base::frame::{FrameHeader, Kind};
+use quorate_base::types::{Chain, Generation, Position, Sequence, Term, Timestamp};
+use quorate_journal::output::Cursor;
+use quorate_journal::output::rig::Rig;
+use quorate_machine::service::{Context, Rejection, Reply, Service, StreamName};
+use quorate_machine::session::{Outcome, Reach, State, StateLimits};
 
 const STREAMS: [StreamName; 3] =
     [StreamName::public("a"), StreamName::public("b"), StreamName::public("c")];
@@ -51,7 +51,6 @@ impl Service for Publisher {
             context.publish_rejection(stream(1), &command[1..])?;
         }
         if has(RESTART) {
-            #[cfg(feature = "typed")]
             context.restart_transaction();
         }
         if has(PUBLISH_ELSEWHERE) {

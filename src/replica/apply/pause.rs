@@ -1,16 +1,16 @@
 //! The core's part in skipping an entry: it stops applying before the entry, searches the committed
 //! log after it for a [`Resolution`], and as leader appends one.
 
-use crate::frame::Kind;
-use crate::frame::controls::Who;
-use crate::frame::entry_id::EntryId;
-use crate::frame::skip::{Resolution, is_skippable};
-use crate::journal::SegmentMemory;
-use crate::link::CoreToControl;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::Position;
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::skip::{Resolution, is_skippable};
+use quorate_base::link::CoreToControl;
+use quorate_base::types::Position;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 /// The most frames that one duty cycle looks at.
 const FRAMES_MAX: usize = 256;
@@ -19,7 +19,7 @@ const BACKLOG_MAX: usize = 8;
 
 /// Applying stops before an entry, or before the run that holds it.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct Pause {
+pub(crate) struct Pause {
     entry: EntryId,
     /// A resume record below this position ended an earlier pause.
     since: Position,
@@ -31,8 +31,7 @@ pub(in crate::replica) struct Pause {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the entry and the start of the pause, before the first duty cycle.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn pause_before(&mut self, pause: Option<(EntryId, Position)>) {
+    pub fn pause_before(&mut self, pause: Option<(EntryId, Position)>) {
         self.applier.pause =
             pause.map(|(entry, since)| Pause { entry, since, searched: None, resolved: false });
     }
@@ -78,7 +77,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Control has stored the resolution.
-    pub(in crate::replica) fn resolve(&mut self, Resolution { entry, skip }: Resolution) {
+    pub(crate) fn resolve(&mut self, Resolution { entry, skip }: Resolution) {
         if skip {
             self.state.skipped_mut().insert(entry);
         }
@@ -86,7 +85,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Appends the record, unless the log has grown beyond `tail`. The term need not be open: a paused leader cannot open it.
-    pub(in crate::replica) fn propose(
+    pub(crate) fn propose(
         &mut self,
         record: Resolution,
         tail: Option<Position>,

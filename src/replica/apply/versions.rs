@@ -4,23 +4,23 @@
 use crossbeam_channel::Sender;
 use zerocopy::IntoBytes;
 
-use crate::frame::Kind;
-use crate::frame::controls::Who;
-use crate::frame::versions::{ApplyStop, switch_entry};
-use crate::journal::SegmentMemory;
-use crate::link::CoreToControl;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::session::Checkpoint;
-use crate::stream::transport::network::Network;
-use crate::types::{Applied, Nanos};
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::versions::{ApplyStop, switch_entry};
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Applied, Nanos};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::Checkpoint;
+use quorate_stream::transport::network::Network;
 
 /// The interval between checkpoints while entries are applied, ns.
 const CHECKPOINT_INTERVAL_NS: u64 = Nanos::SECOND;
 
 /// Where the core sends its checkpoints.
 #[derive(Debug)]
-pub(in crate::replica) struct Checkpoints {
+pub(crate) struct Checkpoints {
     recorder: Sender<Checkpoint>,
     due: Nanos,
     /// The position of the last one.
@@ -28,15 +28,14 @@ pub(in crate::replica) struct Checkpoints {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn set_recorder(&mut self, recorder: Sender<Checkpoint>) {
+    pub fn set_recorder(&mut self, recorder: Sender<Checkpoint>) {
         // Start-up replay may have applied entries for the first time, so none counts as recorded.
         let (due, nothing) = Default::default();
         self.applier.checkpoints = Some(Checkpoints { recorder, due, recorded: nothing });
     }
 
     /// Records the results so far, if the interval has passed or `last` is set.
-    pub(in crate::replica) fn record_checkpoint(&mut self, now: Now, last: bool) {
+    pub(crate) fn record_checkpoint(&mut self, now: Now, last: bool) {
         if let Some(checkpoints) = &mut self.applier.checkpoints
             && checkpoints.recorded != self.applied
             && (last || now.at >= checkpoints.due)
@@ -50,7 +49,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Appends the version switch. Without room or a quorum nothing happens, and the operator asks again.
-    pub(in crate::replica) fn raise_version(&mut self, version: u32, by: Who, now: Now) {
+    pub(crate) fn raise_version(&mut self, version: u32, by: Who, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,

@@ -4,24 +4,24 @@
 use std::collections::VecDeque;
 
 use super::gateway::Origin;
-use crate::replica::core::HelloBytes;
+use crate::core::HelloBytes;
 
 /// Maximum hellos held; further clients must retry. All are answered in one duty cycle, hence the limit.
 const EARLY_MAX: usize = 256;
 
 #[derive(Debug)]
-pub(in crate::replica) struct EarlyHellos {
+pub(crate) struct EarlyHellos {
     waiting: VecDeque<(Origin, HelloBytes)>,
 }
 
 impl EarlyHellos {
-    pub(in crate::replica) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { waiting: VecDeque::with_capacity(EARLY_MAX) }
     }
 
     /// Keeps each client's latest hello. The address alone does not identify a client: all hellos that
     /// a follower forwards come from its address.
-    pub(in crate::replica) fn keep(&mut self, from: Origin, hello: &HelloBytes) {
+    pub(crate) fn keep(&mut self, from: Origin, hello: &HelloBytes) {
         let same = |(known, other): &&mut (Origin, HelloBytes)| {
             *known == from && other.nonce() == hello.nonce()
         };
@@ -33,11 +33,11 @@ impl EarlyHellos {
     }
 
     /// Takes the next hello, in order of arrival.
-    pub(in crate::replica) fn take(&mut self) -> Option<(Origin, HelloBytes)> {
+    pub(crate) fn take(&mut self) -> Option<(Origin, HelloBytes)> {
         self.waiting.pop_front()
     }
 
-    pub(in crate::replica) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.waiting.clear();
     }
 }
@@ -45,7 +45,7 @@ impl EarlyHellos {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::channel::claimant::Claimant;
+    use quorate_stream::channel::claimant::Claimant;
 
     fn from(port: u16) -> Origin {
         Origin::Address(([127, 0, 0, 1], port).into())

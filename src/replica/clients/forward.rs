@@ -15,26 +15,26 @@ use core::net::SocketAddr;
 use zerocopy::FromBytes;
 
 use super::gateway::Origin;
-use crate::frame::levels::LEVEL_5;
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, HelloBytes, Now, Work};
-use crate::service::Service;
-use crate::stream::channel::claimant::ClaimKind;
-use crate::stream::channel::routes::Routes;
-use crate::stream::transport::datagram::{
+use crate::core::{Core, HelloBytes, Now, Work};
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::channel::claimant::ClaimKind;
+use quorate_stream::channel::routes::Routes;
+use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, REFUSE_LOW_EPOCH,
     REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
-use crate::stream::transport::network::{Destination, Network};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// Maximum clients that one node forwards for. Further clients are redirected to the leader.
-pub(in crate::replica) const ROUTES_MAX: usize = 1024;
+pub(crate) const ROUTES_MAX: usize = 1024;
 /// Maximum size of a datagram's body, bytes.
 const BODY_BYTES_MAX: usize = 64 * 1024;
 
 /// The return routes, and the datagram that is being forwarded.
 #[derive(Debug)]
-pub(in crate::replica) struct Forwarding {
+pub(crate) struct Forwarding {
     routes: Routes,
     /// The body of that datagram, copied out of the receive ring.
     body: Box<[u8]>,
@@ -42,7 +42,7 @@ pub(in crate::replica) struct Forwarding {
 }
 
 impl Forwarding {
-    pub(in crate::replica) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             routes: Routes::new(ROUTES_MAX),
             body: vec![0; BODY_BYTES_MAX].into_boxed_slice(),
@@ -51,13 +51,13 @@ impl Forwarding {
     }
 
     /// Copies a datagram's body out of the receive ring.
-    pub(in crate::replica) fn take(&mut self, body: &[u8]) {
+    pub(crate) fn take(&mut self, body: &[u8]) {
         self.length = body.len().min(BODY_BYTES_MAX);
         self.body[..self.length].copy_from_slice(&body[..self.length]);
     }
 
     /// Drops all routes when the role ends.
-    pub(in crate::replica) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         if self.routes.count() > 0 {
             self.routes.clear();
         }
@@ -82,7 +82,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Forwards a client's hello if it asks for that and forwarding is possible, or else handles it here.
-    pub(in crate::replica) fn receive_hello(
+    pub(crate) fn receive_hello(
         &mut self,
         now: Now,
         from: SocketAddr,
@@ -143,7 +143,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Relays the leader's answer to a forwarded hello. It is datagram `index` of the current batch.
-    pub(in crate::replica) fn answer_forwarded(&mut self, index: usize, now: Now) {
+    pub(crate) fn answer_forwarded(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         let Ok((header, kind, body)) = parse(bytes, self.settings.group) else { return };
         let header = *header;
@@ -170,12 +170,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Forwards a client-channel datagram that reached a follower, or redirects or refuses its client.
     /// The caller has copied the body with `Forwarding::take`.
-    pub(in crate::replica) fn pass_on(
-        &mut self,
-        now: Now,
-        from: SocketAddr,
-        header: &DatagramHeader,
-    ) {
+    pub(crate) fn pass_on(&mut self, now: Now, from: SocketAddr, header: &DatagramHeader) {
         if !matches!(self.work, Work::Follower(_)) {
             return;
         }

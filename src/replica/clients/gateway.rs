@@ -1,4 +1,4 @@
-//! The leader's part in [gateways](crate::stream::channel::gateway). Past the handshake, a carried session is
+//! The leader's part in [gateways](quorate_stream::channel::gateway). Past the handshake, a carried session is
 //! served like any other.
 
 use core::net::SocketAddr;
@@ -6,19 +6,19 @@ use core::net::SocketAddr;
 use zerocopy::FromZeros;
 
 use super::Clients;
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, HelloBytes, Now};
-use crate::service::Service;
-use crate::stream::channel::table::{ChannelIndex, Offer, Unpacked, Via};
-use crate::stream::transport::datagram::DatagramHeader;
-use crate::stream::transport::network::{Destination, Network};
+use crate::core::{Core, HelloBytes, Now};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::channel::table::{ChannelIndex, Offer, Unpacked, Via};
+use quorate_stream::transport::datagram::DatagramHeader;
+use quorate_stream::transport::network::{Destination, Network};
 
 /// The most gateways that wait for their turn in one duty cycle. Further ones are emptied at once.
 pub(super) const GATEWAYS_WAITING_MAX: usize = 64;
 
 /// Where a hello came from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::replica) enum Origin {
+pub(crate) enum Origin {
     Address(SocketAddr),
     Gateway(Via),
 }
@@ -52,7 +52,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Each request moves to its session's channel. With `may_append`, a command goes straight to
     /// the log instead, unless it would overtake requests that have moved. Returns how many did.
     #[inline(never)]
-    pub(in crate::replica) fn serve_gateway(
+    pub(crate) fn serve_gateway(
         &mut self,
         now: Now,
         channel: ChannelIndex,

@@ -15,22 +15,22 @@ use zerocopy::IntoBytes;
 
 use super::PendingHello;
 use super::gateway::Origin;
-use crate::frame::Kind;
-use crate::frame::holder::{Holder, HolderRecord};
-use crate::frame::levels::LEVEL_5;
-use crate::journal::SegmentMemory;
-use crate::mutants::Mutant;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::service::hash::Fingerprint;
-use crate::stream::channel::claimant::{ClaimKind, Claimant, ID_BIT};
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::datagram::{
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::holder::{Holder, HolderRecord};
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Nanos, SessionId};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::service::hash::Fingerprint;
+use quorate_stream::channel::claimant::{ClaimKind, Claimant, ID_BIT};
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::datagram::{
     DatagramKind, HelloBody, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
     RefuseReason,
 };
-use crate::stream::transport::network::Network;
-use crate::types::{Nanos, SessionId};
+use quorate_stream::transport::network::Network;
 
 /// The epochs that a holder may use before it needs a new record. Each reconnection takes a few.
 const HOLDER_EPOCHS: u64 = 1 << 16;

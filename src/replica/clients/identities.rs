@@ -9,45 +9,45 @@ use zerocopy::IntoBytes;
 
 use super::gateway::Origin;
 use super::key_census::KeyCensus;
-use crate::frame::Kind;
-use crate::frame::controls::Who;
-use crate::frame::identities::{Change, SessionCredential};
-use crate::frame::levels::IDENTITIES_LEVEL;
-use crate::frame::output::IdentityName;
-use crate::journal::SegmentMemory;
-use crate::link::mail;
-use crate::mutants::Mutant;
-use crate::replica::core::{Core, HelloBytes, Now, Work};
-use crate::service::identities::Registry;
-use crate::service::{CloseReason, Service};
-use crate::stream::auth::channel_mac::ChannelMac;
-use crate::stream::auth::proof::{HelloProof, Issuers};
-use crate::stream::channel::claimant::SESSION_FENCED_ONLY;
-use crate::stream::transport::datagram::{
+use crate::core::{Core, HelloBytes, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::identities::{Change, SessionCredential};
+use quorate_base::frame::levels::IDENTITIES_LEVEL;
+use quorate_base::frame::output::IdentityName;
+use quorate_base::link::mail;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Leadership, Sequence, SessionId};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::identities::Registry;
+use quorate_machine::service::{CloseReason, Service};
+use quorate_stream::auth::channel_mac::ChannelMac;
+use quorate_stream::auth::proof::{HelloProof, Issuers};
+use quorate_stream::channel::claimant::SESSION_FENCED_ONLY;
+use quorate_stream::transport::datagram::{
     DatagramKind, HelloBody, REFUSE_BAD_CREDENTIAL, REFUSE_NO_IDENTITY_KEY, RefuseBody,
     RefuseReason,
 };
-use crate::stream::transport::network::Network;
-use crate::types::{Leadership, Sequence, SessionId};
+use quorate_stream::transport::network::Network;
 
 /// The core's channels to the control thread's identity handler. After it has sent something, the
-/// handler sends [`ControlToCore::Identities`](crate::link::ControlToCore::Identities).
+/// handler sends [`ControlToCore::Identities`](quorate_base::link::ControlToCore::Identities).
 #[derive(Debug)]
-pub(crate) struct IdentityLink {
-    pub(crate) changes: Receiver<(Change, Who)>,
-    pub(crate) keys: Receiver<Issuers>,
+pub struct IdentityLink {
+    pub changes: Receiver<(Change, Who)>,
+    pub keys: Receiver<Issuers>,
     /// One registry travels back and forth, so that the core neither allocates nor locks.
-    pub(crate) spare: Receiver<Registry>,
-    pub(crate) copies: Sender<Registry>,
+    pub spare: Receiver<Registry>,
+    pub copies: Sender<Registry>,
     /// The entry of the last applied change.
-    pub(crate) applied: Arc<AtomicU64>,
+    pub applied: Arc<AtomicU64>,
     /// `None` if the node cannot rotate its keys.
-    pub(crate) census: Option<Box<KeyCensus>>,
+    pub census: Option<Box<KeyCensus>>,
 }
 
 /// What the core keeps besides the replicated table.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct IdentityState {
+pub(crate) struct IdentityState {
     pub(super) link: Option<IdentityLink>,
     keys: Issuers,
     /// The last change that the control thread has received.
@@ -58,7 +58,7 @@ pub(in crate::replica) struct IdentityState {
 
 /// Who sent a hello.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) enum Caller {
+pub(crate) enum Caller {
     Anonymous,
     Authenticated { name: IdentityName, id: u64, mac: ChannelMac },
 }
@@ -74,8 +74,7 @@ impl Caller {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn link_identities(&mut self, link: IdentityLink) {
+    pub fn link_identities(&mut self, link: IdentityLink) {
         self.serving.identities.link = Some(link);
         self.take_identity_keys();
     }
@@ -136,7 +135,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Takes what the identity handler has sent. A change that cannot be appended is dropped, and the
     /// operator's command sends it again.
-    pub(in crate::replica) fn on_identity_message(&mut self, now: Now) {
+    pub(crate) fn on_identity_message(&mut self, now: Now) {
         self.take_identity_keys();
         while let Some((change, by)) =
             self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))
@@ -162,14 +161,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Tells the output server of applied changes. It must precede the output of later entries.
-    pub(in crate::replica) fn announce_identities(&self) {
+    pub(crate) fn announce_identities(&self) {
         if let Some(link) = &self.serving.identities.link {
             link.applied.store(self.state.identities().registry().changed().0, Ordering::Release);
         }
     }
 
     /// Acts on applied changes. A leader must call it before it takes another command.
-    pub(in crate::replica) fn follow_identities(&mut self, now: Now) {
+    pub(crate) fn follow_identities(&mut self, now: Now) {
         let changed = self.state.identities().registry().changed();
         if changed != self.serving.identities.copied
             && let Some(link) = &self.serving.identities.link

@@ -8,19 +8,19 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U32, U64};
 
 use super::gateway::Origin;
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, HelloBytes, Now, Work};
-use crate::service::Service;
-use crate::stream::auth::proof::HelloProof;
-use crate::stream::auth::replay::NodeWindow;
-use crate::stream::transport::datagram::{
+use crate::core::{Core, HelloBytes, Now, Work};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::auth::proof::HelloProof;
+use quorate_stream::auth::replay::NodeWindow;
+use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, HelloBody, RefuseBody, RefuseReason,
 };
-use crate::stream::transport::network::Network;
+use quorate_stream::transport::network::Network;
 
 /// The invitations of one process instance. The replay window limits how many are valid at once.
 #[derive(Debug)]
-pub(in crate::replica) struct Invitations {
+pub(crate) struct Invitations {
     first: u64,
     next: u64,
     taken: NodeWindow,
@@ -28,7 +28,7 @@ pub(in crate::replica) struct Invitations {
 
 impl Invitations {
     /// `seed` separates the numbers from those of other nodes and of earlier process instances.
-    pub(in crate::replica) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         let first = (seed >> 1).max(1);
         Self { first, next: first, taken: NodeWindow::default() }
     }

@@ -3,7 +3,6 @@
 //! Each housekeeping cycle looks at a few channels, so that the work per cycle is bounded.
 
 // Only the runtime asks for a census.
-#![cfg_attr(not(feature = "io"), allow(dead_code))]
 
 use core::net::SocketAddr;
 use core::sync::atomic::{AtomicU8, Ordering};
@@ -11,33 +10,33 @@ use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, Work};
-use crate::service::Service;
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::network::Network;
-use crate::types::SessionId;
+use crate::core::{Core, Work};
+use quorate_base::types::SessionId;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::network::Network;
 
 /// The channels that one step looks at.
 const STEP_CHANNELS: usize = 256;
 /// The sessions that a census names. Further ones are only counted.
-pub(crate) const NAMED_MAX: usize = 32;
+pub const NAMED_MAX: usize = 32;
 
 /// The result of one pass over the leader's channels.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Census {
+pub struct Census {
     /// The id of the new client key.
-    pub(crate) key: u8,
+    pub key: u8,
     /// The number of sessions whose hello had another key.
-    pub(crate) found: usize,
-    pub(crate) named: [Option<(SessionId, SocketAddr)>; NAMED_MAX],
+    pub found: usize,
+    pub named: [Option<(SessionId, SocketAddr)>; NAMED_MAX],
     /// The number of sessions whose client has not connected to this leader.
-    pub(crate) unconnected: usize,
+    pub unconnected: usize,
 }
 
 /// The core's connection to the control thread's rotation handler.
 #[derive(Debug)]
-pub(crate) struct KeyCensus {
+pub struct KeyCensus {
     /// The id of the new client key, or 0 while no census is wanted.
     wanted: Arc<AtomicU8>,
     results: Sender<Census>,
@@ -46,13 +45,13 @@ pub(crate) struct KeyCensus {
 }
 
 impl KeyCensus {
-    pub(crate) fn new(wanted: Arc<AtomicU8>, results: Sender<Census>) -> Self {
+    pub fn new(wanted: Arc<AtomicU8>, results: Sender<Census>) -> Self {
         Self { wanted, results, pass: Census::default(), next_channel: 0 }
     }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    pub(in crate::replica) fn take_key_census(&mut self) {
+    pub(crate) fn take_key_census(&mut self) {
         let link = self.serving.identities.link.as_mut();
         let Some(census) = link.and_then(|link| link.census.as_deref_mut()) else { return };
         let key = census.wanted.load(Ordering::Relaxed);

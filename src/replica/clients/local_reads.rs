@@ -20,23 +20,23 @@ use core::net::SocketAddr;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
-use crate::limits::{LOCAL_QUERIES_MAX, LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX};
-use crate::mutants::Mutant;
-use crate::replica::cluster::members::moved;
-use crate::replica::core::{Core, Now, Work};
-use crate::replica::leader::quorum;
-use crate::replica::settings::{CoreSettings, PEERS_MAX};
-use crate::service::{Rejection, Reply, Service};
-use crate::stream::channel::local_read::{
+use crate::cluster::members::moved;
+use crate::core::{Core, Now, Work};
+use crate::leader::quorum;
+use crate::settings::{CoreSettings, PEERS_MAX};
+use quorate_base::limits::{LOCAL_QUERIES_MAX, LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Generation, Leadership, Nanos, Position, Sequence, SessionId, Term};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
+use quorate_machine::service::{Rejection, Reply, Service};
+use quorate_stream::channel::local_read::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, CommitAnswer, CommitQuestion, LocalAnswerBody, LocalOutcome,
     LocalQueryBody, MEMBERS_QUERY,
 };
-use crate::stream::transport::datagram::{DatagramKind, parse};
-use crate::stream::transport::network::{Destination, Network, Recipients};
-use crate::stream::transport::path_mtu::DATAGRAM_BYTES_SAFE;
-use crate::types::{Generation, Leadership, Nanos, Position, Sequence, SessionId, Term};
+use quorate_stream::transport::datagram::{DatagramKind, parse};
+use quorate_stream::transport::network::{Destination, Network, Recipients};
+use quorate_stream::transport::path_mtu::DATAGRAM_BYTES_SAFE;
 
 /// Longest time that a query waits on this node, ns, whatever its client asks for.
 const WAIT_NS_MAX: u64 = 10 * Nanos::SECOND;
@@ -47,7 +47,7 @@ const RETRY_NS: u64 = 2 * Nanos::MILLISECOND;
 
 /// Pending local queries, and the known bound on the state's staleness.
 #[derive(Debug)]
-pub(in crate::replica) struct Locals {
+pub(crate) struct Locals {
     waiting: Vec<Waiting>,
     /// A query has arrived since the last `cycle_begins`.
     came: bool,
@@ -70,7 +70,7 @@ pub(in crate::replica) struct Locals {
     /// The leadership in which those requests arrived.
     asked_in: Leadership,
     /// Term of the last entry applied.
-    pub(in crate::replica) applied_term: Term,
+    pub(crate) applied_term: Term,
 }
 
 /// A local query that has not been answered yet.
@@ -142,12 +142,12 @@ impl Waiting {
 
 impl Locals {
     /// Moves per-peer state after a change of the member list. Peer `n` had index `from[n]`.
-    pub(in crate::replica) fn relist(&mut self, from: &[Option<usize>]) {
+    pub(crate) fn relist(&mut self, from: &[Option<usize>]) {
         moved(&mut self.askers, from, None);
         self.askers_count = self.askers.iter().flatten().count();
     }
 
-    pub(in crate::replica) fn new<M: SegmentMemory>(
+    pub(crate) fn new<M: SegmentMemory>(
         settings: &CoreSettings,
         log: &HotLog<M>,
         applied: Position,
@@ -221,7 +221,7 @@ impl Locals {
     ///
     /// That cycle read its clock before it polled the network. If the thread stalled in between, using
     /// that reading would understate the staleness.
-    pub(in crate::replica) fn cycle_begins(&mut self, now: Nanos) {
+    pub(crate) fn cycle_begins(&mut self, now: Nanos) {
         if core::mem::take(&mut self.came) {
             for waiting in self.waiting.iter_mut().filter(|waiting| waiting.since.is_none()) {
                 waiting.since = Some(now);
@@ -230,7 +230,7 @@ impl Locals {
     }
 
     /// The next retry of the read index request, or the next query timeout.
-    pub(in crate::replica) fn deadline(&self) -> Option<Nanos> {
+    pub(crate) fn deadline(&self) -> Option<Nanos> {
         let retry = match self.asking {
             Asking::Leader(asked) => asked.retry_at,
             Asking::No | Asking::Answered(..) => None,
@@ -257,7 +257,7 @@ impl Locals {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Handles the local query in datagram `index` of the current batch.
-    pub(in crate::replica) fn on_local_query(&mut self, index: usize, now: Now) {
+    pub(crate) fn on_local_query(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
         let Ok((_, _, body)) = parse(bytes, self.settings.group) else { return };
         match self.serving.locals.take(now.at, from, body) {
@@ -304,7 +304,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Advances read index requests, and answers the queries that are ready. Returns the amount of work.
     #[inline(always)]
-    pub(in crate::replica) fn serve_locals(&mut self, now: Now) -> usize {
+    pub(crate) fn serve_locals(&mut self, now: Now) -> usize {
         if self.serving.locals.askers_count == 0 && self.serving.locals.is_quiet() {
             0
         } else {
@@ -507,7 +507,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Handles a follower's read index request.
-    pub(in crate::replica) fn on_commit_question(&mut self, index: usize, now: Now, peer: usize) {
+    pub(crate) fn on_commit_question(&mut self, index: usize, now: Now, peer: usize) {
         if let Some(question) = self.body_of::<CommitQuestion>(index) {
             self.note_asker(now, peer, question.number.get());
         }
@@ -567,7 +567,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Handles the leader's answer to a read index request.
-    pub(in crate::replica) fn on_commit_answer(&mut self, index: usize, peer: usize) {
+    pub(crate) fn on_commit_answer(&mut self, index: usize, peer: usize) {
         let Some(answer) = self.body_of::<CommitAnswer>(index) else { return };
         if Some(self.settings.peers[peer].node) == self.leader() {
             self.answered(answer.number.get(), Position(answer.commit.get()));

@@ -17,9 +17,9 @@ mod early;
 pub(super) mod forward;
 mod gateway;
 mod holders;
-pub(crate) mod identities;
+pub mod identities;
 mod invitations;
-pub(crate) mod key_census;
+pub mod key_census;
 mod local_reads;
 mod queries;
 mod replies;
@@ -49,31 +49,31 @@ use super::counters::Counters;
 use super::leader::quorum;
 use super::leader::unapplied;
 use super::settings::CoreSettings;
-use crate::frame::Kind;
-use crate::frame::levels::{LEVEL_5, RUNS_LEVEL};
-use crate::frame::payload::SessionOpen;
-use crate::frame::run::mixed::Mixer;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
-use crate::limits::{
+use quorate_base::frame::Kind;
+use quorate_base::frame::levels::{LEVEL_5, RUNS_LEVEL};
+use quorate_base::frame::payload::SessionOpen;
+use quorate_base::frame::run::mixed::Mixer;
+use quorate_base::limits::{
     LANE_MESSAGE_BYTES_MAX, LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, REPLY_BYTES_MAX, RUN_BYTES_MAX,
 };
-use crate::mutants::Mutant;
-use crate::service::{CloseReason, Reply, Service};
-use crate::session::{Outcome, SessionInfo};
-use crate::stream::auth::proof::WelcomeProof;
-use crate::stream::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
-use crate::stream::channel::endpoint::{ChannelError, EndSettings};
-use crate::stream::channel::lazy_buffer::Room;
-use crate::stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
-use crate::stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
-use crate::stream::transport::datagram::{
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
+use quorate_machine::service::{CloseReason, Reply, Service};
+use quorate_machine::session::{Outcome, SessionInfo};
+use quorate_stream::auth::proof::WelcomeProof;
+use quorate_stream::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
+use quorate_stream::channel::endpoint::{ChannelError, EndSettings};
+use quorate_stream::channel::lazy_buffer::Room;
+use quorate_stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
+use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
+use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody,
     REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody,
     RefuseReason, WelcomeBody,
 };
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// Maximum hellos that wait for their session to commit. Further ones are refused with back-pressure.
 const HELLOS_MAX: usize = 1024;
@@ -234,8 +234,7 @@ impl Clients {
     }
 
     /// Total size of the buffer pools for client traffic.
-    #[cfg(test)]
-    #[cfg(feature = "io")]
+    #[cfg(any(test, feature = "rigs"))]
     pub(super) fn pool_bytes(&self) -> usize {
         self.channels.pools().iter().map(|pool| pool.chunk_count() * pool.chunk_bytes()).sum()
     }
@@ -306,7 +305,7 @@ impl Clients {
                 self.channels.open_carried(now, session, hello.epoch, via).ok()?
             }
         };
-        if let crate::stream::channel::table::Opened::New(channel) = opened {
+        if let quorate_stream::channel::table::Opened::New(channel) = opened {
             if let Caller::Authenticated { mac, .. } = hello.caller {
                 self.channels.protect(channel, mac);
             }

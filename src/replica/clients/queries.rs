@@ -1,20 +1,20 @@
 //! Calls the service for a query. A query cannot change the state, so its panic fails only itself.
 
-use crate::journal::SegmentMemory;
-use crate::replica::core::Core;
-use crate::service::{Rejection, Reply, Service};
-use crate::session::State;
-use crate::stream::transport::network::Network;
-use crate::types::SessionId;
+use crate::core::Core;
+use quorate_base::types::SessionId;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::{Rejection, Reply, Service};
+use quorate_machine::session::State;
+use quorate_stream::transport::network::Network;
 
 /// Runs a query, and returns false if it has panicked.
 type Runner = fn(&mut (dyn FnMut() + Send)) -> bool;
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Queries {
+pub(crate) struct Queries {
     /// Without one, as in the simulator, a panic is not caught.
     runner: Option<Runner>,
-    pub(in crate::replica) panics: u64,
+    pub(crate) panics: u64,
 }
 
 impl Queries {
@@ -39,8 +39,7 @@ impl Queries {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    #[cfg(feature = "io")]
-    pub(crate) fn set_query_runner(&mut self, runner: Runner) {
+    pub fn set_query_runner(&mut self, runner: Runner) {
         self.serving.queries.runner = Some(runner);
     }
 }

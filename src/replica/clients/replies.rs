@@ -3,23 +3,23 @@
 use core::hint::black_box;
 
 use super::{CHANNELS_MAX, Clients};
-use crate::frame::run::{LENGTH_BYTES, mixed};
-use crate::journal::SegmentMemory;
-use crate::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
-use crate::replica::core::{Core, Now};
-use crate::service::Service;
-use crate::session::{Answer, Kept, Outcome, SHORT_BYTES, Sessions, State, Verdict};
-use crate::stream::channel::endpoint::ChannelEnd;
-use crate::stream::channel::message::{AnswerHeader, AnswerKind};
-use crate::stream::channel::packed::{ANSWER_RUN, PACKED_BYTES_MAX, reply_word};
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::datagram::DatagramKind;
-use crate::stream::transport::network::Network;
-use crate::types::{ClientSequence, Sequence, SessionId};
+use crate::core::{Core, Now};
+use quorate_base::frame::run::{LENGTH_BYTES, mixed};
+use quorate_base::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
+use quorate_base::types::{ClientSequence, Sequence, SessionId};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::{Answer, Kept, Outcome, SHORT_BYTES, Sessions, State, Verdict};
+use quorate_stream::channel::endpoint::ChannelEnd;
+use quorate_stream::channel::message::{AnswerHeader, AnswerKind};
+use quorate_stream::channel::packed::{ANSWER_RUN, PACKED_BYTES_MAX, reply_word};
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::datagram::DatagramKind;
+use quorate_stream::transport::network::Network;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sends the due replies and acknowledgements to clients. Returns the number of channels that sent.
-    pub(in crate::replica) fn transmit_channels(&mut self, now: Now) -> usize {
+    pub(crate) fn transmit_channels(&mut self, now: Now) -> usize {
         if now.at < self.clients.deadline() {
             return 0;
         }
@@ -38,7 +38,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
 impl Clients {
     /// Answers the client of an applied entry that was not a new command.
-    pub(in crate::replica) fn answer<S: Service>(&mut self, state: &State<S>, outcome: &Outcome) {
+    pub(crate) fn answer<S: Service>(&mut self, state: &State<S>, outcome: &Outcome) {
         match *outcome {
             Outcome::Repeated { session, .. } => {
                 if let Some(channel) = self.channels.find(session) {
@@ -70,7 +70,7 @@ impl Clients {
     /// Reads the memory that [`Clients::reply`] will need for the mixed run in `payload`. In these
     /// short loops, the cache misses of several sessions overlap.
     #[inline(never)]
-    pub(in crate::replica) fn prefetch(&self, payload: &[u8]) {
+    pub(crate) fn prefetch(&self, payload: &[u8]) {
         let (mut channels, mut count) = ([ChannelIndex(0); RUN_COMMANDS_MAX], 0);
         for (channel, session) in channels.iter_mut().zip(mixed::sessions(payload)) {
             *channel = self.channels.find(session).unwrap_or(ChannelIndex(0));
@@ -85,7 +85,7 @@ impl Clients {
     /// Sends the reply of the command that was just applied, straight from the service's buffer.
     /// Returns the channel if the reply is now its last message.
     #[inline(always)]
-    pub(in crate::replica) fn reply<S: Service>(
+    pub(crate) fn reply<S: Service>(
         &mut self,
         state: &State<S>,
         session: SessionId,
@@ -108,11 +108,7 @@ impl Clients {
 
     /// Writes a channel's outstanding replies in order, as far as there is room.
     #[inline(never)]
-    pub(in crate::replica) fn settle<S: Service>(
-        &mut self,
-        channel: ChannelIndex,
-        state: &State<S>,
-    ) {
+    pub(crate) fn settle<S: Service>(&mut self, channel: ChannelIndex, state: &State<S>) {
         let ingress = self.ingress[channel.0 as usize];
         let Some(info) = state.sessions().info(ingress.session) else { return };
         let Some(mut answered) = ingress.answered else { return };

@@ -8,23 +8,23 @@
 //! * After a mismatch no command of that client is appended. Its numbering differs from the session's,
 //!   so a command with a new number may be one that was applied under another.
 
-use crate::frame::Kind;
-use crate::frame::levels::LEVEL_5;
-use crate::frame::run::Items;
-use crate::journal::SegmentMemory;
-use crate::limits::RUN_COMMANDS_MAX;
-use crate::mutants::Mutant;
-use crate::replica::core::{Core, Now};
-use crate::service::{CloseReason, Rejection, Service};
-use crate::session::command_digest;
-use crate::stream::channel::message::{AnswerHeader, AnswerKind, Request, RequestHeader};
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::network::Network;
-use crate::types::{ClientSequence, Sequence};
+use crate::core::{Core, Now};
+use quorate_base::frame::Kind;
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::run::Items;
+use quorate_base::limits::RUN_COMMANDS_MAX;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{ClientSequence, Sequence};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::{CloseReason, Rejection, Service};
+use quorate_machine::session::command_digest;
+use quorate_stream::channel::message::{AnswerHeader, AnswerKind, Request, RequestHeader};
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::network::Network;
 
 /// The state of a channel whose commands are not simply new.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct Comparison {
+pub(crate) struct Comparison {
     /// The session's last applied command when the channel opened.
     last: u64,
     /// The commands through this one have been compared, so their replies may be written.
@@ -42,7 +42,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Compares the commands in the request at the front of a channel. Returns false if the request is
     /// to be taken as usual, and true if it has been dealt with.
     #[cold]
-    pub(in crate::replica) fn compare_resent(
+    pub(crate) fn compare_resent(
         &mut self,
         now: Now,
         channel: ChannelIndex,
@@ -146,7 +146,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes a request for all stored replies, which must precede the channel's commands. Returns
     /// false if the log has no room to close the session of a client that breaks this rule.
     #[cold]
-    pub(in crate::replica) fn take_recall(&mut self, now: Now, channel: ChannelIndex) -> bool {
+    pub(crate) fn take_recall(&mut self, now: Now, channel: ChannelIndex) -> bool {
         let ingress = &mut self.clients.ingress[channel.0 as usize];
         if self.state.feature_level() < LEVEL_5 || ingress.answered.is_some() {
             return self.close_session(now, channel, CloseReason::Protocol);

@@ -4,7 +4,7 @@ use core::net::SocketAddr;
 
 /// An address as text, without allocating.
 #[derive(Debug)]
-pub(in crate::replica) struct Text {
+pub(crate) struct Text {
     bytes: [u8; 64],
     length: usize,
 }
@@ -16,12 +16,12 @@ impl Default for Text {
 }
 
 impl Text {
-    pub(in crate::replica) fn address(&mut self, address: SocketAddr) {
+    pub(crate) fn address(&mut self, address: SocketAddr) {
         use core::fmt::Write;
         // An IPv6 address with zone and port takes 58 bytes at most.
         let _ = write!(self, "{address}");
     }
-    pub(in crate::replica) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes[..self.length]
     }
 }

@@ -10,13 +10,13 @@
 //! * The permission starts only when its entry is committed.
 //! * The permission ends as soon as a list that revokes it is in the log, committed or not.
 
-use crate::frame::Kind;
-use crate::frame::members::{MemberList, MemberRole, Solo};
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{NodeId, Position};
+use quorate_base::frame::Kind;
+use quorate_base::frame::members::{MemberList, MemberRole, Solo};
+use quorate_base::types::{NodeId, Position};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// The member list with which `own` opens a new generation alone: the other voter becomes an observer.
 ///

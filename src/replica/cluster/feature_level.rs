@@ -4,19 +4,19 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use zerocopy::IntoBytes;
 
-use crate::frame::Kind;
-use crate::frame::levels::LEVEL_4;
-use crate::frame::output::LevelRecord;
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::Leadership;
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::output::LevelRecord;
+use quorate_base::types::Leadership;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Levels {
+pub(crate) struct Levels {
     /// The level to record in the first entry of an empty log.
-    pub(in crate::replica) founding: u64,
+    pub(crate) founding: u64,
     /// The leadership and level of the last switch that this node appended.
     appended: Option<(Leadership, u64)>,
 }
@@ -27,7 +27,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Readers and edges from before level 4 cannot read runs. So a cluster that began below that
     /// level waits until its upgrade is finalized, unless its log has a run already.
     #[inline]
-    pub(in crate::replica) fn packs(&self) -> bool {
+    pub(crate) fn packs(&self) -> bool {
         let has_stored_run = || {
             self.state.feature_level() >= LEVEL_4
                 && self.shared.words().run_found.load(Relaxed) != 0
@@ -37,7 +37,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Appends the entry that raises the level. Without room or a quorum nothing happens, and control
     /// asks again.
-    pub(in crate::replica) fn raise_level(&mut self, level: u64, now: Now) {
+    pub(crate) fn raise_level(&mut self, level: u64, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,

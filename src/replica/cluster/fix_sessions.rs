@@ -3,15 +3,15 @@
 
 use crossbeam_channel::{Receiver, Sender};
 
-use crate::frame::Kind;
-use crate::frame::levels::LEVEL_5;
-use crate::journal::SegmentMemory;
-use crate::link::mail;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::service::fix_acceptor::{Operation, Table};
-use crate::stream::transport::network::Network;
-use crate::types::{Nanos, Sequence};
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::link::mail;
+use quorate_base::types::{Nanos, Sequence};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::service::fix_acceptor::{Operation, Table};
+use quorate_stream::transport::network::Network;
 
 /// The time between two copies, ns.
 const COPY_INTERVAL_NS: u64 = 100 * Nanos::MILLISECOND;
@@ -19,13 +19,13 @@ const COPY_INTERVAL_NS: u64 = 100 * Nanos::MILLISECOND;
 const INTERVAL_PER_SESSION_NS: u64 = 25_000;
 
 /// The core's channels to the control thread's handler. After it has sent an operation, the handler
-/// sends [`ControlToCore::FixOperations`](crate::link::ControlToCore::FixOperations).
+/// sends [`ControlToCore::FixOperations`](quorate_base::link::ControlToCore::FixOperations).
 #[derive(Debug)]
-pub(crate) struct FixLink {
-    pub(crate) operations: Receiver<Operation>,
+pub struct FixLink {
+    pub operations: Receiver<Operation>,
     /// One table travels back and forth, so that the core neither allocates nor locks.
-    pub(crate) spare: Receiver<Table>,
-    pub(crate) copies: Sender<Table>,
+    pub spare: Receiver<Table>,
+    pub copies: Sender<Table>,
 }
 
 #[derive(Debug, Default)]
@@ -38,14 +38,13 @@ pub(super) struct FixSessions {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn link_fix_sessions(&mut self, link: Option<FixLink>) {
+    pub fn link_fix_sessions(&mut self, link: Option<FixLink>) {
         self.cluster.fix.link = link;
     }
 
     /// An operation that cannot be appended is dropped, and the operator's program sends it again.
     #[cold]
-    pub(in crate::replica) fn append_fix_operations(&mut self, now: Now) {
+    pub(crate) fn append_fix_operations(&mut self, now: Now) {
         while let Some(operation) =
             self.cluster.fix.link.as_ref().and_then(|link| mail(&link.operations))
         {
@@ -57,7 +56,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    pub(in crate::replica) fn publish_fix_sessions(&mut self, now: Now) {
+    pub(crate) fn publish_fix_sessions(&mut self, now: Now) {
         let fix = &mut self.cluster.fix;
         if let Some(link) = &fix.link
             && now.at >= fix.copy_due

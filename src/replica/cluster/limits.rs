@@ -5,18 +5,18 @@ use std::sync::Arc;
 
 use zerocopy::IntoBytes;
 
-use crate::frame::Kind;
-use crate::frame::capacity::{LimitId, PerLimit};
-use crate::frame::controls::Who;
-use crate::frame::levels::LEVEL_5;
-use crate::journal::SegmentMemory;
-use crate::link::{CoreToControl, Usage};
-use crate::replica::core::{Core, Now, Work};
-use crate::replica::settings::CoreSettings;
-use crate::service::Service;
-use crate::session::State;
-use crate::stream::transport::network::Network;
-use crate::types::Nanos;
+use crate::core::{Core, Now, Work};
+use crate::settings::CoreSettings;
+use quorate_base::frame::Kind;
+use quorate_base::frame::capacity::{LimitId, PerLimit};
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::link::{CoreToControl, Usage};
+use quorate_base::types::Nanos;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_stream::transport::network::Network;
 
 /// The time between two measurements of the limits' use, ns.
 const USAGE_INTERVAL_NS: u64 = 100 * Nanos::MILLISECOND;
@@ -44,14 +44,13 @@ fn follow(settings: &mut CoreSettings, raised: &PerLimit) {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn share_usage(&mut self, usage: Arc<Usage>) {
+    pub fn share_usage(&mut self, usage: Arc<Usage>) {
         self.cluster.limits.usage = usage;
     }
 
     /// Appends the entry that raises a limit. Without log space or a quorum nothing happens, and the
     /// operator's program asks again.
-    pub(in crate::replica) fn raise_limit(&mut self, id: LimitId, value: u64, by: Who, now: Now) {
+    pub(crate) fn raise_limit(&mut self, id: LimitId, value: u64, by: Who, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,
@@ -63,13 +62,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Whether an applied entry has raised a limit since the last report to control.
-    pub(in crate::replica) fn limits_changed(&self) -> bool {
+    pub(crate) fn limits_changed(&self) -> bool {
         *self.state.raised_limits() != self.cluster.limits.reported
     }
 
     /// Follows and reports a limit that the last applied entry has raised.
     #[cold]
-    pub(in crate::replica) fn limits_applied(&mut self) {
+    pub(crate) fn limits_applied(&mut self) {
         let (raised, entry) = (*self.state.raised_limits(), self.state.sequence());
         let before = core::mem::replace(&mut self.cluster.limits.reported, raised);
         follow(&mut self.settings, &raised);
@@ -78,7 +77,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    pub(in crate::replica) fn publish_usage(&mut self, now: Now) {
+    pub(crate) fn publish_usage(&mut self, now: Now) {
         if now.at < self.cluster.limits.usage_due {
             return;
         }

@@ -3,19 +3,19 @@
 //! Every node decides in the same way whether a change is valid, when it applies the entry. The leader
 //! also checks before it appends, so that invalid changes rarely reach the log.
 
-use crate::frame::Kind;
-use crate::frame::locations::Record;
-use crate::journal::SegmentMemory;
-use crate::link::CoreToControl;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::session::State;
-use crate::stream::transport::network::Network;
-use crate::types::{Leadership, Position, Sequence};
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::locations::Record;
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Leadership, Position, Sequence};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_stream::transport::network::Network;
 
 /// The core's bookkeeping for locations, apart from the replicated table.
 #[derive(Debug)]
-pub(in crate::replica) struct Placed {
+pub(crate) struct Placed {
     /// Every change up to this entry has been sent to control.
     reported: Sequence,
     /// End of the last change that this node appended. Only one is pending at a time, because the next
@@ -27,7 +27,7 @@ pub(in crate::replica) struct Placed {
 
 impl Placed {
     /// Control starts from the same state, so no change is outstanding.
-    pub(in crate::replica) fn new<S: Service>(state: &State<S>) -> Self {
+    pub(crate) fn new<S: Service>(state: &State<S>) -> Self {
         let (proposed, opened) = (Position(0), Leadership::default());
         Self { reported: state.locations().newest(), proposed, opened }
     }
@@ -36,7 +36,7 @@ impl Placed {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends a record for control. If that is not possible now, nothing changes, and the requester
     /// tries again.
-    pub(in crate::replica) fn append_location_record(&mut self, record: &Record, now: Now) {
+    pub(crate) fn append_location_record(&mut self, record: &Record, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
             _ => false,
@@ -55,13 +55,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Whether some applied changes have not been sent to control yet.
-    pub(in crate::replica) fn has_more_locations(&self) -> bool {
+    pub(crate) fn has_more_locations(&self) -> bool {
         self.state.locations().newest() > self.cluster.placed.reported
     }
 
     /// Sends applied changes to control, as far as the channel has room. A record that changed twice is
     /// sent once, with its latest value.
-    pub(in crate::replica) fn report_locations(&mut self) {
+    pub(crate) fn report_locations(&mut self) {
         while self.has_more_locations()
             && let Some((place, kept)) =
                 self.state.locations().changed_after(self.cluster.placed.reported)

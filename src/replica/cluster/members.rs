@@ -14,25 +14,25 @@
 use core::mem;
 use core::net::SocketAddr;
 
-use crate::frame::Kind;
-use crate::frame::members::{MemberList, MemberRole};
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
-use crate::limits::NODES_MAX;
-use crate::link::{CoreToControl, ListInForce, ListRequest, MemberProgress};
-use crate::replica::core::{Core, Now, Work};
-use crate::replica::leader::quorum::{Progress, majority};
-use crate::replica::settings::{CoreSettings, PEERS_MAX, Peer};
-use crate::service::Service;
-use crate::session::State;
-use crate::stream::Pace;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind};
-use crate::stream::transport::network::Network;
-use crate::types::{NodeId, Position};
+use crate::core::{Core, Now, Work};
+use crate::leader::quorum::{Progress, majority};
+use crate::settings::{CoreSettings, PEERS_MAX, Peer};
+use quorate_base::frame::Kind;
+use quorate_base::frame::members::{MemberList, MemberRole};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::{CoreToControl, ListInForce, ListRequest, MemberProgress};
+use quorate_base::types::{NodeId, Position};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_stream::Pace;
+use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind};
+use quorate_stream::transport::network::Network;
 
 /// The member list in force, and what the core needs to replace it without allocating.
 #[derive(Debug)]
-pub(in crate::replica) struct Listed {
+pub(crate) struct Listed {
     /// The members in the configuration file.
     configured: Vec<Peer>,
     now: ListInForce,
@@ -72,11 +72,7 @@ pub fn in_force<M: SegmentMemory, S: Service>(
 }
 
 /// Reorders per-peer state: slot `n` gets the old slot `from[n]`, or `fresh` for a new peer.
-pub(in crate::replica) fn moved<T: Copy>(
-    kept: &mut [T; PEERS_MAX],
-    from: &[Option<usize>],
-    fresh: T,
-) {
+pub(crate) fn moved<T: Copy>(kept: &mut [T; PEERS_MAX], from: &[Option<usize>], fresh: T) {
     let before = mem::replace(kept, [fresh; PEERS_MAX]);
     for (slot, from) in kept.iter_mut().zip(from) {
         *slot = from.map_or(fresh, |index| before[index]);
@@ -85,7 +81,7 @@ pub(in crate::replica) fn moved<T: Copy>(
 
 impl Listed {
     /// Starts with the configured members. `Core::find_list` then consults the log.
-    pub(in crate::replica) fn new(settings: &mut CoreSettings) -> Self {
+    pub(crate) fn new(settings: &mut CoreSettings) -> Self {
         // Reserve the maximum, so that a change of the list allocates nothing.
         let room = |peers: &[Peer]| {
             let mut all = Vec::with_capacity(PEERS_MAX);
@@ -119,7 +115,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Searches the log for the list in force. Called at start and after a truncation.
-    pub(in crate::replica) fn find_list(&mut self) {
+    pub(crate) fn find_list(&mut self) {
         let found = in_force(&self.log, &self.state, self.applied.0);
         self.log.take_list();
         self.relist(&found);
@@ -127,7 +123,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Adopts a list that has joined the log, and sends it to control. Returns whether the newest list
     /// has been sent. Until then the core handles no `ControlToCore` request.
-    pub(in crate::replica) fn check_member_list(&mut self) -> bool {
+    pub(crate) fn check_member_list(&mut self) -> bool {
         if let Some(at) = self.log.take_list()
             && let Some((at, header, payload)) =
                 self.log.frames(at, self.log.tail().position).next()
@@ -175,7 +171,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Overrides the listed address of a member, or ends the override.
-    pub(in crate::replica) fn locate(&mut self, node: NodeId, address: Option<SocketAddr>) {
+    pub(crate) fn locate(&mut self, node: NodeId, address: Option<SocketAddr>) {
         let Some(located) = self.cluster.listed.located.get_mut(usize::from(node.0)) else {
             return;
         };
@@ -199,7 +195,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ///
     /// Until the newer list arrives, the leader's address is the source of this datagram. The datagram
     /// itself is dropped.
-    pub(in crate::replica) fn meet_leader(
+    pub(crate) fn meet_leader(
         &mut self,
         kind: DatagramKind,
         header: &DatagramHeader,
@@ -224,7 +220,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Whether [`Core::check_member_list`] has nothing to do.
     #[inline(always)]
-    pub(in crate::replica) fn list_is_reported(&self) -> bool {
+    pub(crate) fn list_is_reported(&self) -> bool {
         self.cluster.listed.reported && !self.log.has_new_list()
     }
 
@@ -258,7 +254,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Appends a new member list for control. If that is not possible now, nothing changes, and the
     /// requester tries again.
-    pub(in crate::replica) fn append_member_list(&mut self, order: &ListRequest, now: Now) {
+    pub(crate) fn append_member_list(&mut self, order: &ListRequest, now: Now) {
         let ready = match &self.work {
             Work::Leader(leading) => {
                 leading.opened && leading.accepts(now.at) && leading.transfer_target.is_none()
@@ -274,7 +270,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Reports the progress of `node` to control, before a membership change. `to_vote` marks an
     /// observer that is about to be promoted.
-    pub(in crate::replica) fn report_member_progress(&mut self, node: NodeId, to_vote: bool) {
+    pub(crate) fn report_member_progress(&mut self, node: NodeId, to_vote: bool) {
         let peer = self.settings.index_of(node);
         let Work::Leader(leading) = &mut self.work else { return };
         if !leading.opened || leading.over {
@@ -297,7 +293,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 }
 
 /// The stream is paced by the fastest followers that form a majority with the leader.
-pub(in crate::replica) fn pace(settings: &CoreSettings) -> Pace {
+pub(crate) fn pace(settings: &CoreSettings) -> Pace {
     let others = settings.peers.len() - 1;
     Pace::Fastest((majority(settings.voters()) - 1).min(others))
 }

@@ -3,7 +3,7 @@
 
 pub mod designated_primary;
 mod feature_level;
-pub(crate) mod fix_sessions;
+pub mod fix_sessions;
 mod limits;
 mod locations;
 pub mod members;
@@ -20,10 +20,10 @@ use self::old_clients::OldClients;
 use self::schema::SchemaProgress;
 use self::settings::{Values, in_force};
 use super::settings::CoreSettings;
-use crate::frame::controls::GroupControl;
-use crate::link::Durability;
-use crate::service::Service;
-use crate::session::State;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::link::Durability;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// The replicated configuration as this core knows it.
 #[derive(Debug)]

@@ -5,24 +5,24 @@
 use core::net::IpAddr;
 use core::sync::atomic::Ordering::{Relaxed, Release};
 
-use crate::journal::SegmentMemory;
-use crate::replica::core::Core;
-use crate::service::Service;
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::network::Network;
+use crate::core::Core;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::network::Network;
 
 /// The channels that one step looks at.
 const STEP_CHANNELS: usize = 256;
 
 /// The progress of a pass over all channels.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct OldClients {
+pub(crate) struct OldClients {
     next_channel: usize,
     found: usize,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    pub(in crate::replica) fn publish_old_clients(&mut self) {
+    pub(crate) fn publish_old_clients(&mut self) {
         let (pass, clients, words) =
             (&mut self.cluster.old_clients, &self.clients, self.shared.words());
         let channels = (pass.next_channel as u32..).map(ChannelIndex);

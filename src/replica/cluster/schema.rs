@@ -7,14 +7,14 @@
 
 use zerocopy::IntoBytes;
 
-use crate::frame::Kind;
-use crate::frame::levels::SCHEMA_LEVEL;
-use crate::frame::schema::SchemaPart;
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::Leadership;
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::levels::SCHEMA_LEVEL;
+use quorate_base::frame::schema::SchemaPart;
+use quorate_base::types::Leadership;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 /// How much of its schema this node has appended, and in which leadership.
 #[derive(Debug, Default)]
@@ -26,7 +26,7 @@ pub(super) struct SchemaProgress {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the parts that are due. Those that find no room follow at a later call.
     #[cold]
-    pub(in crate::replica) fn record_schema(&mut self, now: Now) {
+    pub(crate) fn record_schema(&mut self, now: Now) {
         let Some(json) = self.state.schema_to_record() else { return };
         let Work::Leader(leading) = &self.work else { return };
         let ready = leading.opened && !leading.pauses() && leading.accepts(now.at);

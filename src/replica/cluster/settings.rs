@@ -14,19 +14,19 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use zerocopy::IntoBytes;
 
-use crate::frame::Kind;
-use crate::frame::controls::{GroupControl, Who};
-use crate::frame::payload::GroupSetting;
-use crate::journal::SegmentMemory;
-use crate::link::{CoreToControl, Durability};
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::session::State;
-use crate::stream::transport::network::Network;
-use crate::types::Position;
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::{GroupControl, Who};
+use quorate_base::frame::payload::GroupSetting;
+use quorate_base::link::{CoreToControl, Durability};
+use quorate_base::types::Position;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_stream::transport::network::Network;
 
 /// The value of each setting, indexed by `GroupControl::index`.
-pub(in crate::replica) type Values = [u64; GroupControl::COUNT];
+pub(crate) type Values = [u64; GroupControl::COUNT];
 
 /// The settings in `state`, with defaults for those that no entry has set.
 #[must_use]
@@ -41,13 +41,7 @@ pub fn in_force<S: Service>(state: &State<S>, founded_with: Durability) -> Value
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends a change of a setting. If that is not possible now, nothing changes, and the requester
     /// tries again.
-    pub(in crate::replica) fn set_control(
-        &mut self,
-        control: GroupControl,
-        value: u64,
-        by: Who,
-        now: Now,
-    ) {
+    pub(crate) fn set_control(&mut self, control: GroupControl, value: u64, by: Who, now: Now) {
         let ready = match &self.work {
             // Append nothing during a leadership transfer: the target must have the whole log.
             Work::Leader(leading) => leading.opened && !leading.pauses() && leading.accepts(now.at),
@@ -74,7 +68,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Control checks the operator's role against the applied policy. Only the core knows of a
     /// stricter one that is still pending.
-    pub(in crate::replica) fn raise_durability(&mut self, to: Durability, by: Who, now: Now) {
+    pub(crate) fn raise_durability(&mut self, to: Durability, by: Who, now: Now) {
         if to.stricter(self.counted_durability()) == to {
             self.set_control(GroupControl::Durability, to.value(), by, now);
         }
@@ -91,12 +85,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// An entry without effect: it repeats the newest durability setting.
-    pub(in crate::replica) fn pending_durability(&self) -> GroupSetting {
+    pub(crate) fn pending_durability(&self) -> GroupSetting {
         GroupControl::Durability.entry(self.pending_value(GroupControl::Durability))
     }
 
     /// The durability policy that the leader's commit rule uses now.
-    pub(in crate::replica) fn counted_durability(&self) -> Durability {
+    pub(crate) fn counted_durability(&self) -> Durability {
         match &self.work {
             Work::Leader(leading)
                 if leading.pending_settings[GroupControl::Durability.index()].is_some() =>
@@ -108,12 +102,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Whether the applied entries have changed a setting since the last report to control.
-    pub(in crate::replica) fn controls_changed(&self) -> bool {
+    pub(crate) fn controls_changed(&self) -> bool {
         in_force(&self.state, self.settings.durability) != self.cluster.controls
     }
 
     /// Puts the settings that were applied up to `applied` in force, and reports each change.
-    pub(in crate::replica) fn controls_applied(&mut self, applied: Position) {
+    pub(crate) fn controls_applied(&mut self, applied: Position) {
         if let Work::Leader(leading) = &mut self.work {
             for pending_settings in &mut leading.pending_settings {
                 pending_settings.take_if(|(end, _)| *end <= applied);
@@ -137,7 +131,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    pub(in crate::replica) fn share_durability(&self) {
+    pub(crate) fn share_durability(&self) {
         self.shared.words().durability.store(self.cluster.durability.value(), Relaxed);
     }
 }

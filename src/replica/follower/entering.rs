@@ -13,13 +13,13 @@
 
 use super::matching::{self, Verdict};
 use super::truncation_rule::{self, LogComparison, PossiblyCommitted};
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::{BadFrame, HotLog, Refusal};
-use crate::mutants::{Mutant, Mutants};
-use crate::stream::transport::datagram::MatchAnswer;
-use crate::stream::{DataOutcome, Receiver};
-use crate::types::{Chain, Generation, Leadership, Nanos, Position, Term};
+use quorate_base::frame::Predecessor;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Chain, Generation, Leadership, Nanos, Position, Term};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::{BadFrame, HotLog, Refusal};
+use quorate_stream::transport::datagram::MatchAnswer;
+use quorate_stream::{DataOutcome, Receiver};
 
 /// A follower's progress in matching its log with the leader's.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

@@ -19,13 +19,13 @@
 
 use zerocopy::little_endian::{U32, U64};
 
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::HotLog;
-use crate::journal::hot::terms::TermSpan;
-use crate::link::{MatchQuestion, MatchReply, Purpose};
-use crate::stream::transport::datagram::{MatchAnswer, MatchRequest};
-use crate::types::{Chain, Generation, Leadership, Position, Term};
+use quorate_base::frame::Predecessor;
+use quorate_base::link::{MatchQuestion, MatchReply, Purpose};
+use quorate_base::types::{Chain, Generation, Leadership, Position, Term};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::HotLog;
+use quorate_journal::hot::terms::TermSpan;
+use quorate_stream::transport::datagram::{MatchAnswer, MatchRequest};
 
 /// [`MatchAnswer::agreed`]: ask again, at or below the leadership in the answer.
 pub const ASK_LOWER: u8 = 0;

@@ -28,20 +28,20 @@ use self::truncation_rule::PossiblyCommitted;
 use super::core::{Core, Deadlines, Now, Start, Work};
 use super::counters::Counters;
 use super::settings::CoreSettings;
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::{BadFrame, HotLog};
-use crate::link::{CoreEvent, CoreToControl, Stage, TransferNotice};
-use crate::mutants::Mutant;
-use crate::service::{Role, Service};
-use crate::stream::transport::datagram::{
+use quorate_base::frame::Predecessor;
+use quorate_base::link::{CoreEvent, CoreToControl, Stage, TransferNotice};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Commit, CutEpoch, Leadership, Nanos, NodeId, Position, Tail};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::{BadFrame, HotLog};
+use quorate_machine::service::{Role, Service};
+use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, FLAG_PADS,
     FLAG_REPAIR, FLAG_WHOLE, MatchAnswer, NakRange, STATUS_ENTERING, STATUS_MTU_PROBED,
     STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
 };
-use crate::stream::transport::network::{Destination, Network};
-use crate::stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
-use crate::types::{Commit, CutEpoch, Leadership, Nanos, NodeId, Position, Tail};
+use quorate_stream::transport::network::{Destination, Network};
+use quorate_stream::{Medium, Receiver, ReceiverOutput, ReceiverSettings};
 
 /// First retry delay of a match request, ns. It doubles up to the heartbeat interval.
 const MATCH_RETRY_NS: u64 = 2 * Nanos::MILLISECOND;

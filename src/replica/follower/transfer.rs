@@ -16,15 +16,15 @@
 
 use super::matching;
 use super::transfer_state::{LogTransfer, Placed, Reply};
-use crate::journal::SegmentMemory;
-use crate::link::{
+use crate::core::{Core, Now, Work};
+use quorate_base::link::{
     CoreEvent, CoreToControl, LogChunk, MatchQuestion, MatchReply, Purpose, TransferNotice,
     TransferRefusal,
 };
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::{Commit, Leadership, NodeId, Position};
+use quorate_base::types::{Commit, Leadership, NodeId, Position};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// The log transfer in progress, for either purpose.
@@ -38,12 +38,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Starts a log transfer from a log with no entry newer than `last`. A log sync ends the current
     /// role.
-    pub(in crate::replica) fn take_over(
-        &mut self,
-        number: u64,
-        last: Leadership,
-        purpose: Purpose,
-    ) {
+    pub(crate) fn take_over(&mut self, number: u64, last: Leadership, purpose: Purpose) {
         let may = match (&self.work, purpose) {
             (Work::Follower(following), Purpose::CatchUp(_)) => following.is_behind(),
             (_, Purpose::CatchUp(_) | Purpose::Repair) => false,
@@ -75,11 +70,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Answers a node that wants to copy this node's log. The reply and the position up to which it
     /// may copy come from the same view of the log.
-    pub(in crate::replica) fn on_match_question(
-        &mut self,
-        asker: NodeId,
-        question: &MatchQuestion,
-    ) {
+    pub(crate) fn on_match_question(&mut self, asker: NodeId, question: &MatchQuestion) {
         let mut reply = matching::reply(&self.log, question);
         if let Purpose::CatchUp(leadership) = question.purpose
             && self.log.last_leadership().generation != leadership.generation
@@ -104,12 +95,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Acts on the source's reply in the divergence search. The source offers its log up to `end`.
-    pub(in crate::replica) fn on_match_reply(
-        &mut self,
-        number: u64,
-        reply: MatchReply,
-        end: Position,
-    ) {
+    pub(crate) fn on_match_reply(&mut self, number: u64, reply: MatchReply, end: Position) {
         let possibly_committed = self.possibly_committed();
         let Some(taking) = Self::taking(&mut self.work) else { return };
         match taking.on_reply(&self.log, possibly_committed, number, reply, end) {
@@ -146,7 +132,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Appends the new bytes of a chunk. Control keeps a reference, so the core frees no memory.
-    pub(in crate::replica) fn take_chunk(&mut self, chunk: LogChunk) {
+    pub(crate) fn take_chunk(&mut self, chunk: LogChunk) {
         let LogChunk { number, from, bytes, committed } = chunk;
         let Some(taking) = Self::taking(&mut self.work) else { return };
         let placed = taking.place(&mut self.log, number, from, &bytes);
@@ -170,7 +156,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Ends a catch-up and repeats the divergence search with the leader. The stream delivers the
     /// rest, if the leader's hot log still has it.
-    pub(in crate::replica) fn rejoin(&mut self, number: u64, now: Now) {
+    pub(crate) fn rejoin(&mut self, number: u64, now: Now) {
         let follows = matches!(self.work, Work::Follower(_));
         if follows && Self::taking(&mut self.work).is_some_and(|taking| taking.number() == number) {
             self.start_matching(now);
@@ -186,7 +172,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.notify_transfer(TransferNotice::Refuses { number, why: TransferRefusal::Log });
     }
 
-    pub(in crate::replica) fn notify_transfer(&mut self, notice: TransferNotice) {
+    pub(crate) fn notify_transfer(&mut self, notice: TransferNotice) {
         self.notify_control(CoreToControl::Lane(notice));
     }
 }

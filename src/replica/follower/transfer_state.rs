@@ -13,12 +13,12 @@
 
 use super::matching::{self, Verdict};
 use super::truncation_rule::{self, LogComparison, PossiblyCommitted};
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::journal::hot::{HotLog, Verification};
-use crate::link::{MatchQuestion, MatchReply, Purpose, TransferRefusal};
-use crate::mutants::Mutants;
-use crate::types::{Chain, Leadership, Position, Received};
+use quorate_base::frame::Predecessor;
+use quorate_base::link::{MatchQuestion, MatchReply, Purpose, TransferRefusal};
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{Chain, Leadership, Position, Received};
+use quorate_journal::SegmentMemory;
+use quorate_journal::hot::{HotLog, Verification};
 
 #[doc(hidden)]
 pub use self::LogTransfer as TakeOver;

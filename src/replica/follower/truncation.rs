@@ -17,18 +17,18 @@
 
 use core::sync::atomic::Ordering::Release;
 
-use crate::frame::Predecessor;
-use crate::journal::SegmentMemory;
-use crate::link::{CoreEvent, CoreToSync};
-use crate::mutants::Mutant;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::{CutEpoch, Durable, Position};
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Predecessor;
+use quorate_base::link::{CoreEvent, CoreToSync};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{CutEpoch, Durable, Position};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 /// A truncation in progress.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct Truncation {
+pub(crate) struct Truncation {
     /// The new end of the log.
     at: Predecessor,
     /// The end of the log before the truncation.
@@ -38,12 +38,12 @@ pub(in crate::replica) struct Truncation {
 }
 
 impl Truncation {
-    pub(in crate::replica) fn new(at: Predecessor, end: Position) -> Self {
+    pub(crate) fn new(at: Predecessor, end: Position) -> Self {
         Self { at, end, asked: false }
     }
 
     /// Where the log will end after the truncation.
-    pub(in crate::replica) fn position(&self) -> Position {
+    pub(crate) fn position(&self) -> Position {
         self.at.position
     }
 }
@@ -75,7 +75,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Sends the truncation request to the sync thread. Called every duty cycle until the channel
     /// has room for it.
-    pub(in crate::replica) fn continue_truncation(&mut self) {
+    pub(crate) fn continue_truncation(&mut self) {
         let Some(truncation) = &mut self.as_follower.truncation else { return };
         if truncation.asked {
             return;
@@ -104,7 +104,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Truncates the hot log, now that the sync thread has saved the suffix and truncated the files.
-    pub(in crate::replica) fn finish_truncation(&mut self, epoch: CutEpoch, now: Now) {
+    pub(crate) fn finish_truncation(&mut self, epoch: CutEpoch, now: Now) {
         let Some(truncation) = self.as_follower.truncation.take_if(|truncation| truncation.asked)
         else {
             return;

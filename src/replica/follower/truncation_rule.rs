@@ -13,8 +13,8 @@
 //! * A node never truncates below its commit position.
 //! * For a newer generation, a node never truncates below `PossiblyCommitted::bound`.
 
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{Commit, Generation, Position};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Commit, Generation, Position};
 
 #[doc(hidden)]
 pub use self::{LogComparison as Meeting, PossiblyCommitted as Answerable};

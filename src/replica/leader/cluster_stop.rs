@@ -5,20 +5,20 @@
 
 use zerocopy::{FromBytes, IntoBytes};
 
-use crate::frame::Kind;
-use crate::frame::controls::Who;
-use crate::frame::payload::{GroupSetting, SETTING_GROUP_STOPS};
-use crate::journal::SegmentMemory;
-use crate::limits::NODES_MAX;
-use crate::link::CoreToControl;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::{NodeId, Position, Sequence, Term};
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::payload::{GroupSetting, SETTING_GROUP_STOPS};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{NodeId, Position, Sequence, Term};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 /// The leader's state during a cluster stop.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct Closing {
+pub(crate) struct Closing {
     /// End of the stop entry.
     end: Position,
     /// By peer: the lower of its durable and commit positions.
@@ -35,14 +35,14 @@ pub(super) struct EarlyStop {
 }
 
 /// Whether this `GroupSetting` payload is a stop entry.
-pub(in crate::replica) fn stops_group(payload: &[u8]) -> bool {
+pub(crate) fn stops_group(payload: &[u8]) -> bool {
     let setting = GroupSetting::ref_from_prefix(payload);
     setting.is_ok_and(|(setting, _)| setting.key.get() == SETTING_GROUP_STOPS)
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the stop entry once the term is open. If that is not possible, control reports a timeout.
-    pub(in crate::replica) fn stop_group(&mut self, by: Who, now: Now) {
+    pub(crate) fn stop_group(&mut self, by: Who, now: Now) {
         let ready = match &mut self.work {
             Work::Leader(leading) if !leading.opened => {
                 leading.early_stop = Some(EarlyStop { by, skipped: [false; NODES_MAX] });
@@ -63,7 +63,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Counts `node` as done.
-    pub(in crate::replica) fn stop_without(&mut self, node: NodeId) {
+    pub(crate) fn stop_without(&mut self, node: NodeId) {
         if let Some(peer) = self.settings.index_of(node) {
             let end = self.log.tail().position;
             self.peer_settles(peer, end, end);
@@ -116,12 +116,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Handles an applied stop entry. It counts only on a follower of the term that wrote it, and only
     /// while it is the last entry of the log.
-    pub(in crate::replica) fn last_entry_applied(
-        &mut self,
-        end: Position,
-        sequence: Sequence,
-        term: Term,
-    ) {
+    pub(crate) fn last_entry_applied(&mut self, end: Position, sequence: Sequence, term: Term) {
         let follows = matches!(self.work, Work::Follower(_)) && term == self.fence.term;
         if follows && end == self.log.tail().position {
             self.notify_control(CoreToControl::GroupStops {

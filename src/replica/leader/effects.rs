@@ -7,16 +7,16 @@ use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
 use super::event_pacer::{EventLoad, EventPacer};
-use crate::frame::Kind;
-use crate::frame::payload::{EventCursor, TimerFired};
-use crate::journal::SegmentMemory;
-use crate::link::EventSender;
-use crate::mutants::Mutant;
-use crate::replica::core::{Core, Deadlines, Now, Work};
-use crate::service::Service;
-use crate::service::timers::{DUE_MAX, Timer};
-use crate::stream::transport::network::Network;
-use crate::types::{Nanos, Position, Timestamp};
+use crate::core::{Core, Deadlines, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::{EventCursor, TimerFired};
+use quorate_base::link::EventSender;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Nanos, Position, Timestamp};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_machine::service::timers::{DUE_MAX, Timer};
+use quorate_stream::transport::network::Network;
 
 /// The cursor is recorded at most this often, ns, unless an eighth of the queue is acknowledged.
 const CURSOR_INTERVAL_NS: u64 = Nanos::MILLISECOND;
@@ -31,7 +31,7 @@ const HELD_CHECK_NS: u64 = 200 * Nanos::MICROSECOND;
 
 /// The leader's state for timers and events. Each term resets all but the outlet and the pacing.
 #[derive(Debug, Default)]
-pub(in crate::replica) struct Outgoing {
+pub(crate) struct Outgoing {
     outlet: Option<EventSender>,
     /// Number of the last event delivered.
     delivered: u64,
@@ -46,7 +46,7 @@ pub(in crate::replica) struct Outgoing {
     /// The last sequence number that a request may get, so that its events find room.
     intake_end: Option<u64>,
     /// When timers or events next need attention.
-    pub(in crate::replica) due: Deadlines,
+    pub(crate) due: Deadlines,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -55,12 +55,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.as_leader.outgoing.outlet = outlet;
     }
 
-    pub(in crate::replica) fn outlet(&self) -> Option<&EventSender> {
+    pub(crate) fn outlet(&self) -> Option<&EventSender> {
         self.as_leader.outgoing.outlet.as_ref()
     }
 
     /// Resumes timers and event delivery from the replicated state when the term opens.
-    pub(in crate::replica) fn open_outgoing(&mut self) {
+    pub(crate) fn open_outgoing(&mut self) {
         let delivered = self.state.effects().outbox.cursor();
         let outlet = self.as_leader.outgoing.outlet.take();
         let (pacer, intake_end) = (
@@ -107,7 +107,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Fires timers, delivers events and paces intake for one duty cycle. Returns the amount of work.
-    pub(in crate::replica) fn serve_outgoing(&mut self, now: Now) -> usize {
+    pub(crate) fn serve_outgoing(&mut self, now: Now) -> usize {
         let Work::Leader(leading) = &self.work else { return 0 };
         self.as_leader.outgoing.due = Deadlines::default();
         if leading.over || leading.pauses() {

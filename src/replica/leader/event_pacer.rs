@@ -8,8 +8,8 @@
 //! the first events after a pause are paced too. A service that has never emitted may use the whole
 //! queue of feature level 5 for its very first events, so it is held back only under extreme load.
 
-use crate::limits::RAISED_EVENTS_MAX;
-use crate::types::Nanos;
+use quorate_base::limits::RAISED_EVENTS_MAX;
+use quorate_base::types::Nanos;
 
 /// A consumer that acknowledges nothing for this long no longer holds commands back, ns.
 const STALL_NS: u64 = Nanos::SECOND;
@@ -24,25 +24,25 @@ const ASSUMED_BURST: (u64, u64) = (4, 16);
 
 /// The leader's view of the event queue.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::replica) struct EventLoad {
+pub(crate) struct EventLoad {
     pub(super) capacity: u64,
     /// The number of the last event emitted.
-    pub(in crate::replica) last: u64,
+    pub(crate) last: u64,
     /// The newest cursor in the log, applied or not.
     pub(super) cursor: u64,
     /// The consumer's acknowledgement.
-    pub(in crate::replica) taken: u64,
+    pub(crate) taken: u64,
     /// Whether a consumer has ever asked for an event.
     pub(super) has_consumer: bool,
     /// The most events of one entry since the previous call.
     pub(super) burst: u64,
     /// The sequence numbers of the last entry applied and the last one appended.
-    pub(in crate::replica) applied: u64,
-    pub(in crate::replica) appended: u64,
+    pub(crate) applied: u64,
+    pub(crate) appended: u64,
 }
 
 #[derive(Debug, Default)]
-pub(in crate::replica) struct EventPacer {
+pub(crate) struct EventPacer {
     /// The most events of one entry, in the current and the previous epoch.
     bursts: [u64; 2],
     epoch_start: u64,

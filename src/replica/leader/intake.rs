@@ -4,11 +4,11 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::transport::network::Network;
-use crate::types::{Nanos, Position};
+use crate::core::{Core, Now, Work};
+use quorate_base::types::{Nanos, Position};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::network::Network;
 
 /// Unused time that may be spent later, ns. It makes up for a sleep that ends late.
 const CREDIT_NS: u64 = 5 * Nanos::MILLISECOND;
@@ -17,7 +17,7 @@ const PAUSE_NS_MAX: u64 = 100 * Nanos::MILLISECOND;
 
 /// A token bucket over the growth of the log.
 #[derive(Debug)]
-pub(in crate::replica) struct Intake {
+pub(crate) struct Intake {
     /// The log up to here has been charged.
     charged: Position,
     /// When that log is paid for at the limit.
@@ -26,12 +26,12 @@ pub(in crate::replica) struct Intake {
 }
 
 impl Intake {
-    pub(in crate::replica) const fn new(tail: Position) -> Self {
+    pub(crate) const fn new(tail: Position) -> Self {
         Self { charged: tail, paid_at: Nanos(0), paused: false }
     }
 
     /// When the current pause ends.
-    pub(in crate::replica) fn deadline(&self) -> Option<Nanos> {
+    pub(crate) fn deadline(&self) -> Option<Nanos> {
         self.paused.then_some(self.paid_at)
     }
 
@@ -59,7 +59,7 @@ impl Intake {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Whether the leader takes no client messages in this duty cycle.
     #[inline]
-    pub(in crate::replica) fn holds_intake(&mut self, now: Now) -> bool {
+    pub(crate) fn holds_intake(&mut self, now: Now) -> bool {
         let Work::Leader(leading) = &mut self.work else { return false };
         let words = self.shared.words();
         let limit = words.intake_limit.load(Relaxed);

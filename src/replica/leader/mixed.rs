@@ -1,4 +1,4 @@
-//! Appends the single commands of gateways' sessions as [mixed runs](crate::frame::run::mixed).
+//! Appends the single commands of gateways' sessions as [mixed runs](quorate_base::frame::run::mixed).
 //!
 //! A command joins a run only if it is plainly the next one of its session. Every other request,
 //! such as a resent command or one that must be refused, is left to `requests.rs`.
@@ -6,22 +6,22 @@
 //! A command counts as appended once it has joined. So a run is appended before the function that
 //! began it does anything else, and that cannot fail: the log's room is checked first.
 
-use crate::frame::levels::MIXED_RUNS_LEVEL;
-use crate::frame::payload::CommandPrefix;
-use crate::frame::run::mixed::Mixer;
-use crate::journal::SegmentMemory;
-use crate::replica::clients::{Clients, Ingress};
-use crate::replica::core::{Core, Now, Work};
-use crate::service::Service;
-use crate::stream::channel::message::{RequestHeader, RequestKind};
-use crate::stream::channel::pool::Parts;
-use crate::stream::channel::table::{ChannelIndex, Offer};
-use crate::stream::transport::network::Network;
-use crate::types::ClientSequence;
+use crate::clients::{Clients, Ingress};
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::levels::MIXED_RUNS_LEVEL;
+use quorate_base::frame::payload::CommandPrefix;
+use quorate_base::frame::run::mixed::Mixer;
+use quorate_base::types::ClientSequence;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::channel::message::{RequestHeader, RequestKind};
+use quorate_stream::channel::pool::Parts;
+use quorate_stream::channel::table::{ChannelIndex, Offer};
+use quorate_stream::transport::network::Network;
 
 /// The limits on the commands of the next mixed run.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::replica) struct Allowance {
+pub(crate) struct Allowance {
     /// The most commands in the run; at least 1.
     commands: u64,
     /// The most unapplied commands of one session.
@@ -33,7 +33,7 @@ impl Allowance {
     /// Adds a request of the channel with this `ingress` to the run, if it may join. `applied` is
     /// the last applied command of its session, unless that is closed.
     #[inline(always)]
-    pub(in crate::replica) fn offer(
+    pub(crate) fn offer(
         &self,
         mixer: &mut Mixer,
         applied: Option<ClientSequence>,
@@ -70,7 +70,7 @@ impl Allowance {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// What a mixed run may hold now, or `None` if none may begin.
-    pub(in crate::replica) fn mixing_allowance(&self, now: Now) -> Option<Allowance> {
+    pub(crate) fn mixing_allowance(&self, now: Now) -> Option<Allowance> {
         let commands = self.event_room();
         let may_begin = self.clients.pack_runs
             && self.state.feature_level() >= MIXED_RUNS_LEVEL
@@ -127,7 +127,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Appends the commands that have joined the run. Returns their number.
-    pub(in crate::replica) fn append_mixed(&mut self, now: Now) -> usize {
+    pub(crate) fn append_mixed(&mut self, now: Now) -> usize {
         let (before, time) = (self.log.tail(), self.cluster_time(now));
         let Some((further, payload)) = self.clients.mixer.finish() else { return 0 };
         self.log

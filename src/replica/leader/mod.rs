@@ -36,22 +36,24 @@ use super::cluster::members::pace;
 use super::core::{Core, Deadlines, Now, Work};
 use super::follower::matching;
 use super::settings::{CoreSettings, PEERS_MAX};
-use crate::frame::Kind;
-use crate::frame::controls::GroupControl;
-use crate::frame::lineage::UncertainTail;
-use crate::frame::payload::{GroupSetting, TermStart};
-use crate::journal::SegmentMemory;
-use crate::link::{CoreEvent, CoreToControl, Durability, DurabilityLevel, Stage};
-use crate::mutants::Mutant;
-use crate::service::{Role, Service};
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::datagram::{
+use quorate_base::frame::Kind;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::lineage::UncertainTail;
+use quorate_base::frame::payload::{GroupSetting, TermStart};
+use quorate_base::link::{CoreEvent, CoreToControl, Durability, DurabilityLevel, Stage};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{
+    Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tail, Timestamp,
+};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::{Role, Service};
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_PADS, FLAG_REPAIR, FLAG_WHOLE, MatchRequest, NakRange,
     STATUS_ENTERING, STATUS_PROVISIONAL, STATUS_STATELESS, STATUS_SUBSCRIBED, StatusBody,
 };
-use crate::stream::transport::network::{Destination, Network};
-use crate::stream::{Report, Sender, SenderSettings, Transmit};
-use crate::types::{Commit, Incarnation, Leadership, Nanos, NodeId, Position, Tail, Timestamp};
+use quorate_stream::transport::network::{Destination, Network};
+use quorate_stream::{Report, Sender, SenderSettings, Transmit};
 
 /// Maximum bytes in one send: as many datagrams as segmentation offload takes at once.
 const SEND_BYTES_MAX: usize = 60 * 1024;

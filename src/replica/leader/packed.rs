@@ -1,4 +1,4 @@
-//! Appends a client's [packed](crate::stream::channel::packed) commands as one [frame](crate::frame::run),
+//! Appends a client's [packed](quorate_stream::channel::packed) commands as one [frame](quorate_base::frame::run),
 //! or as one frame each while packing is off.
 //!
 //! The commands that the log already has are trimmed by number, so a client may cut a resent run
@@ -8,19 +8,19 @@
 use zerocopy::IntoBytes;
 
 use super::requests::NotAppended;
-use crate::frame::Kind;
-use crate::frame::payload::CommandPrefix;
-use crate::frame::run::{Items, LENGTH_BYTES};
-use crate::journal::SegmentMemory;
-use crate::limits::{COMMAND_PREFIX_BYTES, LOG_MAX};
-use crate::mutants::Mutant;
-use crate::replica::core::{Core, Now};
-use crate::service::{CloseReason, Service};
-use crate::stream::channel::message::RequestHeader;
-use crate::stream::channel::packed::holds_commands;
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::network::Network;
-use crate::types::ClientSequence;
+use crate::core::{Core, Now};
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::CommandPrefix;
+use quorate_base::frame::run::{Items, LENGTH_BYTES};
+use quorate_base::limits::{COMMAND_PREFIX_BYTES, LOG_MAX};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::ClientSequence;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::{CloseReason, Service};
+use quorate_stream::channel::message::RequestHeader;
+use quorate_stream::channel::packed::holds_commands;
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::network::Network;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Without packing, each command gets its own frame, which older log readers understand.
@@ -86,7 +86,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Copies the commands into `Clients::run`, as a frame holds them. Returns their size, or
     /// `None` if the request is malformed.
-    pub(in crate::replica) fn load_packed(
+    pub(crate) fn load_packed(
         &mut self,
         channel: ChannelIndex,
         request: &RequestHeader,

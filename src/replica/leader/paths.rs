@@ -5,19 +5,19 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::journal::SegmentMemory;
-use crate::limits::{DATAGRAM_BYTES_MAX, NODES_MAX};
-use crate::replica::core::{Core, Now, Work};
-use crate::replica::settings::CoreSettings;
-use crate::service::Service;
-use crate::stream::transport::datagram::{
+use crate::core::{Core, Now, Work};
+use crate::settings::CoreSettings;
+use quorate_base::limits::{DATAGRAM_BYTES_MAX, NODES_MAX};
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::transport::datagram::{
     DatagramHeader, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, NakRange, STATUS_MTU_PROBED,
     StatusBody,
 };
-use crate::stream::transport::multicast_trust::MulticastTrust;
-use crate::stream::transport::network::{Destination, Network, PathOptions, Recipients};
-use crate::stream::transport::path_mtu::PathMtu;
-use crate::types::{Nanos, NodeId, Position};
+use quorate_stream::transport::multicast_trust::MulticastTrust;
+use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
+use quorate_stream::transport::path_mtu::PathMtu;
 
 /// How often a path with a reduced datagram size is probed at the full size, in nanoseconds.
 const MTU_PROBE_NS: u64 = Nanos::SECOND;
@@ -51,7 +51,7 @@ struct Plan {
 
 /// The paths from this node to the members, by node id.
 #[derive(Debug)]
-pub(in crate::replica) struct Paths {
+pub(crate) struct Paths {
     options: Option<PathOptions>,
     interval_ns: u64,
     members: [Path; NODES_MAX],
@@ -62,7 +62,7 @@ pub(in crate::replica) struct Paths {
 }
 
 impl Paths {
-    pub(in crate::replica) fn new(settings: &CoreSettings, options: Option<PathOptions>) -> Self {
+    pub(crate) fn new(settings: &CoreSettings, options: Option<PathOptions>) -> Self {
         let mtu = PathMtu::new(options.map_or(usize::MAX, |options| options.datagram_bytes));
         let path = Path {
             multicast: MulticastTrust::default(),
@@ -77,7 +77,7 @@ impl Paths {
     }
 
     /// When [`Core::probe_paths`] has work.
-    pub(in crate::replica) const fn deadline(&self) -> Nanos {
+    pub(crate) const fn deadline(&self) -> Nanos {
         self.probe_at
     }
 
@@ -99,7 +99,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Follows a change of the member list.
-    pub(in crate::replica) fn relist_paths(&mut self) {
+    pub(crate) fn relist_paths(&mut self) {
         if matches!(self.work, Work::Leader(_)) {
             self.publish_role();
             self.plan_paths();
@@ -222,7 +222,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 impl Paths {
     /// Sends bytes of the log, or a heartbeat, on the paths that reach `to`.
     #[inline]
-    pub(in crate::replica) fn send(
+    pub(crate) fn send(
         &mut self,
         network: &mut impl Network,
         to: Destination,

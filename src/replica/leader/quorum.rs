@@ -11,9 +11,9 @@
 //! * Observers and stateless nodes never count. A provisional node counts only with synced entries.
 //! * Only acknowledgements from the newest known incarnation of a node count.
 
-use crate::link::DurabilityLevel;
-use crate::stream::transport::flow::nth_highest;
-use crate::types::{Commit, Incarnation, Nanos, Position};
+use quorate_base::link::DurabilityLevel;
+use quorate_base::types::{Commit, Incarnation, Nanos, Position};
+use quorate_stream::transport::flow::nth_highest;
 
 /// The leader's record of one peer, built from the peer's statuses in the current leadership.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -127,7 +127,7 @@ pub fn quorum_heard(others: &[Progress], voters: usize, oldest: Nanos) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::NODES_MAX;
+    use quorate_base::limits::NODES_MAX;
 
     fn voter(promised: u64) -> Progress {
         Progress { voter: true, promised: Position(promised), ..Progress::default() }

@@ -15,17 +15,17 @@
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
-use crate::frame::Kind;
-use crate::frame::payload::CommandPrefix;
-use crate::journal::SegmentMemory;
-use crate::limits::COMMAND_PREFIX_BYTES;
-use crate::mutants::Mutant;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::{CloseReason, Service};
-use crate::stream::channel::message::{AnswerKind, Request, RequestHeader, RequestKind};
-use crate::stream::channel::table::ChannelIndex;
-use crate::stream::transport::network::Network;
-use crate::types::ClientSequence;
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::CommandPrefix;
+use quorate_base::limits::COMMAND_PREFIX_BYTES;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::ClientSequence;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::{CloseReason, Service};
+use quorate_stream::channel::message::{AnswerKind, Request, RequestHeader, RequestKind};
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::network::Network;
 
 /// A duty cycle starts no further burst after this many bursts, requests or bytes of log.
 const BURSTS_MAX: usize = 256;
@@ -34,7 +34,7 @@ const BYTES_MAX: u64 = 256 * 1024;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes requests from the ready channels in turn. Returns their number.
-    pub(in crate::replica) fn take_requests(&mut self, now: Now) -> usize {
+    pub(crate) fn take_requests(&mut self, now: Now) -> usize {
         let (mut requests, start) = (0, self.log.tail().position);
         for _ in 0..BURSTS_MAX {
             if self.event_room() == 0 {

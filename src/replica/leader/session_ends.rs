@@ -3,13 +3,13 @@
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
-use crate::frame::Kind;
-use crate::frame::payload::SessionClose;
-use crate::journal::SegmentMemory;
-use crate::replica::core::{Core, Now, Work};
-use crate::service::{CloseReason, Service};
-use crate::stream::transport::network::Network;
-use crate::types::SessionId;
+use crate::core::{Core, Now, Work};
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::SessionClose;
+use quorate_base::types::SessionId;
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::{CloseReason, Service};
+use quorate_stream::transport::network::Network;
 
 /// A new leader expires no session for this many leader timeouts, so that clients can find it.
 const GRACE_TIMEOUTS: u64 = 10;
@@ -17,12 +17,7 @@ const GRACE_TIMEOUTS: u64 = 10;
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends a session-close entry. No command of the session follows it. Returns whether the
     /// log had room.
-    pub(in crate::replica) fn append_close(
-        &mut self,
-        now: Now,
-        session: SessionId,
-        why: CloseReason,
-    ) -> bool {
+    pub(crate) fn append_close(&mut self, now: Now, session: SessionId, why: CloseReason) -> bool {
         let close =
             SessionClose { session: U64::new(session.0), reason: why as u8, reserved: [0; 7] };
         if !self.append_entry(now, Kind::SessionClose, &[close.as_bytes()]) {
@@ -36,7 +31,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Closes one session whose client has been silent for too long.
-    pub(in crate::replica) fn expire_session(&mut self, now: Now) {
+    pub(crate) fn expire_session(&mut self, now: Now) {
         let Work::Leader(leading) = &self.work else { return };
         let not_before = leading.opened_at.plus(GRACE_TIMEOUTS * self.settings.leader_timeout_ns);
         if let Some(session) = self.state.sessions_mut().silent(now.at, not_before)

@@ -5,19 +5,19 @@
 
 use zerocopy::FromBytes;
 
-use crate::frame::holder::HolderRecord;
-use crate::frame::payload::SessionClose;
-use crate::frame::{FrameHeader, Kind, run};
-use crate::types::{ClientSequence, Position, SessionId};
+use quorate_base::frame::holder::HolderRecord;
+use quorate_base::frame::payload::SessionClose;
+use quorate_base::frame::{FrameHeader, Kind, run};
+use quorate_base::types::{ClientSequence, Position, SessionId};
 
 /// Most frames that are searched for one hello. This bounds the duty cycle. Each command of a mixed
 /// run counts as a frame.
-pub(in crate::replica) const FRAMES_MAX: usize = 1024;
+pub(crate) const FRAMES_MAX: usize = 1024;
 
 /// The last command of `session` once `frames` are applied, given that it is `last` before them.
 /// Returns `None` if they close the session or give it to another client, or there are more than
 /// [`FRAMES_MAX`] of them.
-pub(in crate::replica) fn last_command<'a>(
+pub(crate) fn last_command<'a>(
     frames: impl Iterator<Item = (Position, FrameHeader, &'a [u8])>,
     session: SessionId,
     mut last: ClientSequence,
@@ -54,8 +54,8 @@ pub(in crate::replica) fn last_command<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::run::mixed::tests::frame;
-    use crate::types::Sequence;
+    use quorate_base::frame::run::mixed::rig::frame;
+    use quorate_base::types::Sequence;
 
     #[test]
     fn each_session_of_a_mixed_run_has_its_own_last_command() {

@@ -2,14 +2,12 @@
 //!
 //! Nothing here has access to a `Core`.
 
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod output_start;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod recorder;
+pub mod output_start;
+pub mod recorder;
 pub(super) mod replay;
+#[cfg(test)]
+mod restore_tests;
 pub mod retainer;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod skip_files;
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) mod skip_startup;
+pub mod skip_files;
+pub mod skip_startup;
 pub mod snapshotter;

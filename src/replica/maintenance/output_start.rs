@@ -9,32 +9,32 @@ mod tests;
 use std::io;
 
 use super::replay::{Place, ReplayLog};
-use crate::frame::Predecessor;
-use crate::frame::lineage::Lineage;
-use crate::frame::skip::Skipped;
-use crate::journal::Disk;
-use crate::journal::output::{
+use crate::apply::output::{OutputTap, stored_stamp};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::lineage::Lineage;
+use quorate_base::frame::skip::Skipped;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Nanos, Position, Sequence};
+use quorate_journal::Disk;
+use quorate_journal::output::{
     GenerationEnd, Mark, OutputSettings, OutputStore, QueueWakers, Reopened,
 };
-use crate::journal::segment::files::gone_below;
-use crate::mutants::Mutant;
-use crate::replica::apply::output::{OutputTap, stored_stamp};
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{Nanos, Position, Sequence};
+use quorate_journal::segment::files::gone_below;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// What a start found in the output store.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct OutputReport {
-    pub(crate) reopened: Reopened,
+pub struct OutputReport {
+    pub reopened: Reopened,
     /// Messages below the newest snapshot that were rebuilt from the log.
-    pub(crate) rebuilt: u64,
+    pub rebuilt: u64,
     /// Messages that could not be rebuilt, and the entry after which the store continues.
-    pub(crate) missing: (u64, Sequence),
+    pub missing: (u64, Sequence),
 }
 
 /// An output store that is being filled by start-up replay.
-pub(crate) struct OutputStart<D: Disk> {
+pub struct OutputStart<D: Disk> {
     store: OutputStore<D>,
     tap: OutputTap,
     /// The store has the messages of the entries up to here.
@@ -44,16 +44,15 @@ pub(crate) struct OutputStart<D: Disk> {
 }
 
 /// An output store that matches the state.
-pub(crate) struct StartedOutput<D: Disk> {
-    pub(crate) store: OutputStore<D>,
-    pub(crate) tap: OutputTap,
-    #[cfg_attr(not(feature = "io"), allow(dead_code))] // only a real node reports events
-    pub(crate) report: OutputReport,
+pub struct StartedOutput<D: Disk> {
+    pub store: OutputStore<D>,
+    pub tap: OutputTap,
+    pub report: OutputReport,
 }
 
 impl<D: Disk + Clone> OutputStart<D> {
     /// Opens the store for a replay that will reach at least `limit`, from a state with `lineage`.
-    pub(crate) fn open(
+    pub fn open(
         log: &ReplayLog<'_, D>,
         settings: OutputSettings,
         wakers: QueueWakers,
@@ -71,7 +70,7 @@ impl<D: Disk + Clone> OutputStart<D> {
 
     /// Fills the store up to `state`, which was restored at `at`. `fresh` makes an initial state, and
     /// `skipped` has the entries that skip records after `at` name.
-    pub(crate) fn reach<S: Service>(
+    pub fn reach<S: Service>(
         &mut self,
         log: &ReplayLog<'_, D>,
         state: &State<S>,
@@ -124,7 +123,7 @@ impl<D: Disk + Clone> OutputStart<D> {
     }
 
     /// Takes the messages of the entry that `state` has just applied, which ends at `end`.
-    pub(crate) fn entry<S: Service>(&mut self, state: &mut State<S>, end: Predecessor) {
+    pub fn entry<S: Service>(&mut self, state: &mut State<S>, end: Predecessor) {
         if end.position > self.kept
             && state.has_published()
             && !self.tap.append(state, end.position, end.chain)
@@ -134,7 +133,7 @@ impl<D: Disk + Clone> OutputStart<D> {
     }
 
     /// Ends the replay, which has brought `state` to `at`.
-    pub(crate) fn finish<S: Service>(
+    pub fn finish<S: Service>(
         mut self,
         state: &State<S>,
         at: Place,

@@ -8,60 +8,56 @@ use std::io::{self, ErrorKind};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use zerocopy::{FromZeros, IntoBytes};
 
-pub(crate) use crate::journal::state::replay_hashes::HASHES_NAME;
-use crate::journal::state::replay_hashes::{RECORDS_MAX, Record, read_records};
-use crate::journal::{Disk, DurableFile};
-use crate::replica::ReplayLog;
-use crate::service::Service;
-use crate::session::{Checkpoint, State};
-use crate::types::{Chain, Position, Sequence};
+use crate::ReplayLog;
+use quorate_base::types::{Chain, Position, Sequence};
+pub use quorate_journal::state::replay_hashes::HASHES_NAME;
+use quorate_journal::state::replay_hashes::{RECORDS_MAX, Record, read_records};
+use quorate_journal::{Disk, DurableFile};
+use quorate_machine::service::Service;
+use quorate_machine::session::{Checkpoint, State};
 
 /// Records go back to the oldest of this many snapshots.
 const SNAPSHOTS_MAX: usize = 4;
 /// Checkpoints that may wait for the recorder.
 const QUEUE_DEPTH: usize = 64;
 
-impl Record {
-    fn new(checkpoint: &Checkpoint, snapshot: bool) -> Self {
-        let mut record = Self {
-            chain: checkpoint.chain.0.into(),
-            position: checkpoint.position.0.into(),
-            sequence: checkpoint.sequence.0.into(),
-            state_hash: checkpoint.state_hash.into(),
-            origin: checkpoint.origin.0.into(),
-            replies: checkpoint.replies.into(),
-            snapshot: snapshot.into(),
-            ..Self::new_zeroed()
-        };
-        record.seal();
-        record
-    }
+fn record_of(checkpoint: &Checkpoint, snapshot: bool) -> Record {
+    let mut record = Record::new_zeroed();
+    record.chain = checkpoint.chain.0.into();
+    record.position = checkpoint.position.0.into();
+    record.sequence = checkpoint.sequence.0.into();
+    record.state_hash = checkpoint.state_hash.into();
+    record.origin = checkpoint.origin.0.into();
+    record.replies = checkpoint.replies.into();
+    record.snapshot = snapshot.into();
+    record.seal();
+    record
+}
 
-    fn checkpoint(&self) -> Checkpoint {
-        Checkpoint {
-            position: Position(self.position.get()),
-            chain: Chain(self.chain.get()),
-            sequence: Sequence(self.sequence.get()),
-            state_hash: self.state_hash.get(),
-            origin: Sequence(self.origin.get()),
-            replies: self.replies.get(),
-        }
+fn checkpoint_of(record: &Record) -> Checkpoint {
+    Checkpoint {
+        position: Position(record.position.get()),
+        chain: Chain(record.chain.get()),
+        sequence: Sequence(record.sequence.get()),
+        state_hash: record.state_hash.get(),
+        origin: Sequence(record.origin.get()),
+        replies: record.replies.get(),
     }
 }
 
 /// The records of one node, in log order.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Records(Vec<Record>);
+pub struct Records(Vec<Record>);
 
 impl Records {
     /// Reads the file. Also returns the number of corrupt records, which are left out.
-    pub(crate) fn read(disk: &impl Disk) -> io::Result<(Self, usize)> {
+    pub fn read(disk: &impl Disk) -> io::Result<(Self, usize)> {
         let (slots, corrupt) = read_records(disk)?;
         Ok((Self(slots), corrupt))
     }
 
-    pub(crate) fn checkpoints(&self) -> Vec<Checkpoint> {
-        self.0.iter().map(Record::checkpoint).collect()
+    pub fn checkpoints(&self) -> Vec<Checkpoint> {
+        self.0.iter().map(checkpoint_of).collect()
     }
 
     fn insert(&mut self, checkpoint: &Checkpoint, snapshot: bool) {
@@ -69,15 +65,15 @@ impl Records {
         if let Some(known) = self.0.iter_mut().find(|known| known.position.get() == position) {
             // The first result for a frame stands. Another chain means that the log was replaced.
             *known = if known.chain.get() == checkpoint.chain.0 {
-                Record::new(&known.checkpoint(), snapshot || known.snapshot != 0)
+                record_of(&checkpoint_of(known), snapshot || known.snapshot != 0)
             } else {
-                Record::new(checkpoint, snapshot)
+                record_of(checkpoint, snapshot)
             };
             return;
         }
         self.make_room(position);
         let index = self.0.partition_point(|known| known.position.get() < position);
-        self.0.insert(index, Record::new(checkpoint, snapshot));
+        self.0.insert(index, record_of(checkpoint, snapshot));
     }
 
     /// A later record covers the entries of an earlier one, so dropping a record only widens the
@@ -112,7 +108,7 @@ impl<D: Disk> ReplayLog<'_, D> {
 }
 
 /// Receives the core's checkpoints and writes them to the file.
-pub(crate) struct Recorder<D: Disk> {
+pub struct Recorder<D: Disk> {
     disk: D,
     file: Option<D::File>,
     from_core: Receiver<Checkpoint>,
@@ -122,24 +118,24 @@ pub(crate) struct Recorder<D: Disk> {
 
 impl<D: Disk> Recorder<D> {
     /// Continues `records`. The sender is for the core.
-    pub(crate) fn new(disk: D, records: Records) -> (Self, Sender<Checkpoint>) {
+    pub fn new(disk: D, records: Records) -> (Self, Sender<Checkpoint>) {
         let (sender, from_core) = bounded(QUEUE_DEPTH);
         (Self { disk, file: None, from_core, records, unwritten: false }, sender)
     }
 
-    pub(crate) fn checkpoints(&self) -> Vec<Checkpoint> {
+    pub fn checkpoints(&self) -> Vec<Checkpoint> {
         self.records.checkpoints()
     }
 
     /// Adds the checkpoint of a new snapshot.
-    pub(crate) fn add_snapshot(&mut self, checkpoint: &Checkpoint) {
+    pub fn add_snapshot(&mut self, checkpoint: &Checkpoint) {
         self.records.insert(checkpoint, true);
         self.unwritten = true;
     }
 
     /// Writes new checkpoints, and returns whether there were any. After a failure they are
     /// written with the next one.
-    pub(crate) fn poll(&mut self) -> io::Result<bool> {
+    pub fn poll(&mut self) -> io::Result<bool> {
         while let Ok(checkpoint) = self.from_core.try_recv() {
             self.records.insert(&checkpoint, false);
             self.unwritten = true;
@@ -151,8 +147,7 @@ impl<D: Disk> Recorder<D> {
     }
 
     /// Writes and syncs the last checkpoints.
-    #[cfg(any(test, feature = "io"))]
-    pub(crate) fn finish(&mut self) -> io::Result<()> {
+    pub fn finish(&mut self) -> io::Result<()> {
         self.poll()?;
         if self.file.is_none() {
             return Ok(());
@@ -180,7 +175,7 @@ impl<D: Disk> Recorder<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::storage::memory_disk::MemoryDisk;
+    use quorate_journal::storage::memory_disk::MemoryDisk;
 
     fn checkpoint(entry: u64) -> Checkpoint {
         Checkpoint {

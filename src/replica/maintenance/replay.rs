@@ -10,17 +10,17 @@
 
 use std::io;
 
-use crate::frame::skip::Skipped;
-use crate::frame::versions::ApplyStop;
-use crate::frame::{Predecessor, run};
-use crate::journal::Disk;
-use crate::journal::segment::files::{LogFiles, Presence, gone_below};
-use crate::journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
-use crate::journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
-use crate::replica::apply::current_entry;
-use crate::service::Service;
-use crate::session::{Outcome, Reach, State};
-use crate::types::{Commit, Generation, GroupId, Position, Sequence};
+use crate::apply::current_entry;
+use quorate_base::frame::skip::Skipped;
+use quorate_base::frame::versions::ApplyStop;
+use quorate_base::frame::{Predecessor, run};
+use quorate_base::types::{Commit, Generation, GroupId, Position, Sequence};
+use quorate_journal::Disk;
+use quorate_journal::segment::files::{LogFiles, Presence, gone_below};
+use quorate_journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
+use quorate_journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
+use quorate_machine::service::Service;
+use quorate_machine::session::{Outcome, Reach, State};
 
 /// The result of a start-up replay.
 #[derive(Debug)]
@@ -194,11 +194,10 @@ impl<D: Disk> ReplayLog<'_, D> {
     }
 
     /// The frame that holds `entry`, if the log has it between `from` and `limit`.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
     pub(crate) fn frame_of(
         &self,
         from: Place,
-        entry: crate::frame::entry_id::EntryId,
+        entry: quorate_base::frame::entry_id::EntryId,
         limit: Position,
     ) -> Option<core::ops::Range<Position>> {
         let log = LogFiles::new(self.disk, self.segment_bytes);
@@ -341,8 +340,8 @@ fn stopped(position: Position, why: ApplyStop) -> ReadFailure {
 }
 
 /// The reason, if a replay ended because this build must not go on.
-#[cfg(any(test, feature = "io", feature = "sim"))]
-pub(crate) fn stop_in(failure: &ReadFailure) -> Option<ApplyStop> {
+#[must_use]
+pub fn stop_in(failure: &ReadFailure) -> Option<ApplyStop> {
     let Cause::Host(error) = &failure.cause else { return None };
     error.get_ref()?.downcast_ref().copied()
 }

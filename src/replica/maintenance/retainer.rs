@@ -19,19 +19,19 @@ use std::io;
 
 use zerocopy::FromBytes;
 
-use crate::frame::FrameHeader;
-use crate::frame::levels::RECYCLING_LEVEL;
-use crate::journal::output::OutputFloor;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::reader::LogBytes;
-use crate::journal::segment::recycling::Spares;
-use crate::journal::segment::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
-use crate::journal::snapshot::{SnapshotError, set_aside, snapshots, verify};
-use crate::journal::{Disk, parse_segment_name, segment_name};
-use crate::limits::FRAME_HEADER_BYTES;
-use crate::link::Shared;
-use crate::mutants::{Mutant, Mutants};
-use crate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
+use quorate_base::frame::FrameHeader;
+use quorate_base::frame::levels::RECYCLING_LEVEL;
+use quorate_base::limits::FRAME_HEADER_BYTES;
+use quorate_base::link::Shared;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{GroupId, Nanos, NodeId, Position, Timestamp};
+use quorate_journal::output::OutputFloor;
+use quorate_journal::segment::files::LogFiles;
+use quorate_journal::segment::reader::LogBytes;
+use quorate_journal::segment::recycling::Spares;
+use quorate_journal::segment::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
+use quorate_journal::snapshot::{SnapshotError, set_aside, snapshots, verify};
+use quorate_journal::{Disk, parse_segment_name, segment_name};
 
 /// How often retention checks for segments to delete, ns.
 const CHECK_INTERVAL_NS: u64 = 500 * Nanos::MILLISECOND;
@@ -87,11 +87,11 @@ pub enum RetentionEvent {
 
 /// Log that a member lacks was deleted, because the disk was short of space.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Released {
+pub struct Released {
     /// The member that is furthest behind.
-    pub(crate) member: NodeId,
+    pub member: NodeId,
     /// The free space before the deletion, if the storage reports it.
-    pub(crate) free_bytes: Option<u64>,
+    pub free_bytes: Option<u64>,
 }
 
 /// The state of retention, for status output.
@@ -116,11 +116,11 @@ pub struct Retainer<D> {
     /// Snapshots that have been read and verified, oldest first.
     verified: Vec<Position>,
     output: OutputFloor,
-    pub(crate) spares: Spares,
+    pub spares: Spares,
     /// With less free space than this, no log is kept for other members. `None` always keeps it.
-    pub(crate) release_below_bytes: Option<u64>,
+    pub release_below_bytes: Option<u64>,
     /// Set if the last deleted segment was one that a member lacked.
-    pub(crate) released: Option<Released>,
+    pub released: Option<Released>,
     check_at: Nanos,
     /// Segments deleted since the last `Left` event.
     left: u64,

@@ -4,20 +4,20 @@
 use core::sync::atomic::{AtomicU64, Ordering};
 use std::io;
 
-use crate::frame::entry_id::EntryId;
-use crate::frame::skip::Skipped;
-use crate::journal::recovery::Recovered;
-use crate::types::Position;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::skip::Skipped;
+use quorate_base::types::Position;
+use quorate_journal::recovery::Recovered;
 
 /// Names an entry that the node has never applied. It is removed before the node may apply it.
-pub(crate) const UNAPPLIED_NAME: &str = "unapplied-entry";
+pub const UNAPPLIED_NAME: &str = "unapplied-entry";
 /// Names the entry before which applying is paused.
-pub(crate) const PAUSE_NAME: &str = "apply-paused";
+pub const PAUSE_NAME: &str = "apply-paused";
 /// Lists the entries that committed records skip.
-pub(crate) const SKIPPED_NAME: &str = "skipped-entries";
+pub const SKIPPED_NAME: &str = "skipped-entries";
 
 /// Small text files. Every change is durable when it returns.
-pub(crate) trait TextFiles {
+pub trait TextFiles {
     /// A missing file is empty.
     fn read(&self, name: &str) -> io::Result<String>;
     fn append(&self, name: &str, line: &str) -> io::Result<()>;
@@ -27,23 +27,23 @@ pub(crate) trait TextFiles {
 
 /// A pause, as its file has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct StoredPause {
-    pub(crate) entry: EntryId,
+pub struct StoredPause {
+    pub entry: EntryId,
     /// The end of the log when the pause began. Set before the node confirms the pause to others,
     /// who rely on it from then on.
-    pub(crate) since: Option<Position>,
+    pub since: Option<Position>,
 }
 
 /// The files in one data directory.
 #[derive(Clone, Debug)]
-pub(crate) struct SkipFiles<F>(pub(crate) F);
+pub struct SkipFiles<F>(pub F);
 
 impl<F: TextFiles> SkipFiles<F> {
-    pub(crate) fn unapplied(&self) -> io::Result<Option<EntryId>> {
+    pub fn unapplied(&self) -> io::Result<Option<EntryId>> {
         Ok(entries(&self.0.read(UNAPPLIED_NAME)?).last())
     }
 
-    pub(crate) fn pause(&self) -> io::Result<Option<StoredPause>> {
+    pub fn pause(&self) -> io::Result<Option<StoredPause>> {
         let text = self.0.read(PAUSE_NAME)?;
         let since = |line: &str| line.strip_suffix(" since")?.parse().ok().map(Position);
         let since = text.lines().find_map(since);
@@ -52,7 +52,7 @@ impl<F: TextFiles> SkipFiles<F> {
 
     /// Makes a stopped node pause before `entry`. The inner error names the entry of a confirmed
     /// pause, which must stay.
-    pub(crate) fn pause_before(&self, entry: EntryId) -> io::Result<Result<(), EntryId>> {
+    pub fn pause_before(&self, entry: EntryId) -> io::Result<Result<(), EntryId>> {
         match self.pause()? {
             Some(pause) if pause.entry == entry => Ok(Ok(())),
             Some(StoredPause { entry, since: Some(_) }) => Ok(Err(entry)),
@@ -60,17 +60,12 @@ impl<F: TextFiles> SkipFiles<F> {
         }
     }
 
-    pub(crate) fn confirm_pause(&self, since: Position) -> io::Result<()> {
+    pub fn confirm_pause(&self, since: Position) -> io::Result<()> {
         self.0.append(PAUSE_NAME, &format!("{} since", since.0))
     }
 
     /// Stores a committed skip or resume record for `entry`.
-    pub(crate) fn resolve(
-        &self,
-        entry: EntryId,
-        is_new_skip: bool,
-        ends_pause: bool,
-    ) -> io::Result<()> {
+    pub fn resolve(&self, entry: EntryId, is_new_skip: bool, ends_pause: bool) -> io::Result<()> {
         if is_new_skip {
             self.0.append(SKIPPED_NAME, &entry.to_string())?;
         }
@@ -96,20 +91,20 @@ fn entries(text: &str) -> impl Iterator<Item = EntryId> {
 
 /// What a node can prove about the entries that it has never applied.
 #[derive(Debug)]
-pub(crate) struct Unapplied<F> {
-    pub(crate) files: SkipFiles<F>,
+pub struct Unapplied<F> {
+    pub files: SkipFiles<F>,
     /// No earlier run has applied an entry at or above this position. `u64::MAX` if unknown.
     bound: AtomicU64,
 }
 
 impl<F: TextFiles> Unapplied<F> {
-    pub(crate) fn new(files: SkipFiles<F>, bound: Option<Position>) -> Self {
+    pub fn new(files: SkipFiles<F>, bound: Option<Position>) -> Self {
         Self { files, bound: AtomicU64::new(bound.map_or(u64::MAX, |bound| bound.0)) }
     }
 
     /// Works out how far earlier runs can have applied the log. `rolled_back` says that recovery
     /// has missed a segment.
-    pub(crate) fn after_recovery<M, V>(
+    pub fn after_recovery<M, V>(
         files: SkipFiles<F>,
         recovered: &Recovered<M, V>,
         rolled_back: bool,
@@ -128,13 +123,13 @@ impl<F: TextFiles> Unapplied<F> {
     }
 
     /// Sets an unknown bound, once a node that lost data has caught up to `tail` again.
-    pub(crate) fn caught_up(&self, tail: Position) {
+    pub fn caught_up(&self, tail: Position) {
         let _ = self.bound.compare_exchange(u64::MAX, tail.0, Ordering::AcqRel, Ordering::Acquire);
     }
 
     /// Stores the proof for an entry that this run has not applied and will not apply. Returns
     /// false if an earlier run may have applied it.
-    pub(crate) fn record(&self, entry: EntryId) -> io::Result<bool> {
+    pub fn record(&self, entry: EntryId) -> io::Result<bool> {
         let proven = entry.position.0 >= self.bound.load(Ordering::Acquire);
         if proven && self.files.unapplied()? != Some(entry) {
             self.files.0.append(UNAPPLIED_NAME, &entry.to_string())?;

@@ -5,24 +5,24 @@ use std::io;
 use super::skip_files::{
     PAUSE_NAME, SKIPPED_NAME, SkipFiles, StoredPause, TextFiles, UNAPPLIED_NAME,
 };
-use crate::frame::Predecessor;
-use crate::journal::Disk;
-use crate::journal::segment::reader::ReadFailure;
-use crate::replica::{Place, ReplayLog};
-use crate::service::Service;
-use crate::session::State;
-use crate::types::Position;
+use crate::{Place, ReplayLog};
+use quorate_base::frame::Predecessor;
+use quorate_base::types::Position;
+use quorate_journal::Disk;
+use quorate_journal::segment::reader::ReadFailure;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// Why the replay failed.
 #[derive(Debug)]
-pub(crate) enum ReplayFailure {
+pub enum ReplayFailure {
     Log(ReadFailure),
     File(io::Error),
     Output(io::Error),
 }
 
 /// The replay from a restored snapshot to the commit position, or up to a pause.
-pub(crate) struct StartupReplay<'a, D, F> {
+pub struct StartupReplay<'a, D, F> {
     log: &'a ReplayLog<'a, D>,
     files: &'a SkipFiles<F>,
     from: Place,
@@ -30,12 +30,12 @@ pub(crate) struct StartupReplay<'a, D, F> {
     tail: Position,
     /// The tail, or the start of the frame before which the node pauses.
     limit: Position,
-    pub(crate) pause: Option<StoredPause>,
+    pub pause: Option<StoredPause>,
 }
 
 impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
     /// Finds the pause and the skipped entries, and passes the latter to `state`, which is at `from`.
-    pub(crate) fn prepare<S: Service>(
+    pub fn prepare<S: Service>(
         log: &'a ReplayLog<'a, D>,
         files: &'a SkipFiles<F>,
         from: Place,
@@ -68,12 +68,13 @@ impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
     }
 
     /// How far the log is known to be committed and may be applied.
-    pub(crate) fn goal(&self) -> Position {
+    #[must_use]
+    pub fn goal(&self) -> Position {
         self.commit.min(self.limit)
     }
 
     /// Applies the entries, and calls `applied` after each. Returns the place reached.
-    pub(crate) fn run<S: Service>(
+    pub fn run<S: Service>(
         &self,
         state: &mut State<S>,
         mut applied: impl FnMut(&mut State<S>, Predecessor),

@@ -24,18 +24,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use self::first_state::{FirstState, Pace};
 use self::output_rebuild::Rebuilds;
 use super::replay::{Place, ReplayLog};
-use crate::frame::skip::Skipped;
-use crate::journal::Disk;
-use crate::journal::output::OutputFloor;
-use crate::journal::segment::reader::ReadFailure;
-use crate::journal::snapshot::{
+use quorate_base::frame::skip::Skipped;
+use quorate_base::link::Shared;
+use quorate_base::types::{GroupId, Nanos, Position};
+use quorate_journal::Disk;
+use quorate_journal::output::OutputFloor;
+use quorate_journal::segment::reader::ReadFailure;
+use quorate_journal::snapshot::{
     SnapshotError, SnapshotReader, SnapshotWriter, Stamp, remove_unfinished, set_aside,
     set_aside_for, snapshot_name, snapshots, verify,
 };
-use crate::link::Shared;
-use crate::service::Service;
-use crate::session::{Checkpoint, State, StateLimits};
-use crate::types::{GroupId, Nanos, Position};
+use quorate_machine::service::Service;
+use quorate_machine::session::{Checkpoint, State, StateLimits};
 
 /// Bytes of the log applied in one step.
 const STEP_BYTES: u64 = 1024 * 1024;
@@ -166,39 +166,33 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     }
 
     /// Sets the recorded results that the next snapshot is checked against.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn expect(&mut self, checkpoints: Vec<Checkpoint>) {
+    pub fn expect(&mut self, checkpoints: Vec<Checkpoint>) {
         self.expected = checkpoints;
     }
 
     /// Takes the results at a snapshot that was written since the last call.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn take_checkpoint(&mut self) -> Option<Checkpoint> {
+    pub fn take_checkpoint(&mut self) -> Option<Checkpoint> {
         self.checkpoint.take()
     }
 
     /// Replays only what the core has applied, so that no snapshot holds an entry on which the core panics or pauses. An
     /// entry must be in `skipped` before the core skips it.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn follow_core(&mut self, skipped: Arc<Mutex<Skipped>>) {
+    pub fn follow_core(&mut self, skipped: Arc<Mutex<Skipped>>) {
         self.skipped = Some(skipped);
     }
 
     /// How far the log has been replayed: the position of the snapshot in progress, or else of the newest one.
-    #[cfg(any(test, feature = "io", feature = "sim"))]
-    pub(crate) fn replayed(&self) -> Position {
+    pub fn replayed(&self) -> Position {
         self.work.as_ref().map_or(self.newest, |work| work.at.before.position)
     }
 
     /// Whether a snapshot is in progress.
-    #[cfg(any(test, feature = "sim"))]
-    pub(crate) const fn is_at_work(&self) -> bool {
+    pub const fn is_at_work(&self) -> bool {
         self.work.is_some()
     }
 
     /// Whether there is a request on which work has not begun.
-    #[cfg(feature = "io")]
-    pub(crate) const fn has_new_request(&self) -> bool {
+    pub const fn has_new_request(&self) -> bool {
         self.asked > self.answers
     }
 

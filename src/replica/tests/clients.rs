@@ -6,18 +6,18 @@ use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{Faults, GROUP, TestNetwork, World, address};
-use crate::client::{Client, ClientSettings, ClientState, CloseCause, Refusal};
-use crate::frame::Kind;
-use crate::frame::payload::CommandPrefix;
-use crate::replica::core::Now;
-use crate::replica::leader::unapplied::FRAMES_MAX;
-use crate::service::CloseReason;
-use crate::stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
-use crate::stream::transport::datagram::{
+use crate::core::Now;
+use crate::leader::unapplied::FRAMES_MAX;
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::CommandPrefix;
+use quorate_base::types::{ClientSequence, Leadership, Nanos, NodeId, SessionId, Timestamp};
+use quorate_client::{Client, ClientSettings, ClientState, CloseCause, Refusal};
+use quorate_machine::service::CloseReason;
+use quorate_stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
+use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, WelcomeBody, parse,
 };
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{ClientSequence, Leadership, Nanos, NodeId, SessionId, Timestamp};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// A client on the simulated network, with its own address.
 struct User {

@@ -4,12 +4,12 @@ use super::clients::network;
 use super::local_reads::reader;
 use super::runs::{client_settings, world};
 use super::{Faults, STEP_NS, TestNetwork, World, address};
-use crate::client::{
+use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::types::Nanos;
+use quorate_client::{
     Client, ClientState, CloseCause, Gateway, Outcome, ReadConsistency, ReadOutcome, SessionEvent,
     SessionOptions,
 };
-use crate::frame::levels::LEVEL_4;
-use crate::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;
 const ROUND_TRIP_NS: u64 = 600 * MS;

@@ -5,14 +5,14 @@ use std::rc::Rc;
 use zerocopy::IntoBytes;
 
 use super::{Faults, GROUP, TestNetwork, World, address, leadership};
-use crate::client::{Client, ClientSettings, ClientState, Outcome, Request};
-use crate::limits::LANE_WINDOW_BYTES_DEFAULT;
-use crate::replica::clients::forward::ROUTES_MAX;
-use crate::stream::transport::datagram::{
+use crate::clients::forward::ROUTES_MAX;
+use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
+use quorate_base::types::{Leadership, Nanos, NodeId};
+use quorate_client::{Client, ClientSettings, ClientState, Outcome, Request};
+use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_LANE, HelloBody, parse,
 };
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{Leadership, Nanos, NodeId};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// The first address number for clients.
 const CLIENTS: u16 = 1000;
@@ -213,9 +213,11 @@ fn datagrams_of_a_deposed_leader_are_not_forwarded() {
     };
     assert_eq!(say(&mut world, 1, 0), (true, false), "of its leader, in its term");
     assert_eq!(say(&mut world, 1, 1), (false, true), "of another node");
-    world.nodes[2].order(crate::link::ControlToCore::Fence(leadership(2)));
-    world.nodes[2]
-        .order(crate::link::ControlToCore::Follow { leadership: leadership(2), leader: NodeId(0) });
+    world.nodes[2].order(quorate_base::link::ControlToCore::Fence(leadership(2)));
+    world.nodes[2].order(quorate_base::link::ControlToCore::Follow {
+        leadership: leadership(2),
+        leader: NodeId(0),
+    });
     world.run(1, |_| false);
     assert!(!say(&mut world, 1, 0).0, "the term is over");
     assert!(!say(&mut world, 2, 0).0, "and so are the routes of it");

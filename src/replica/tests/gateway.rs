@@ -3,13 +3,13 @@
 use super::clients::network;
 use super::runs::{LOSSY, client_settings, world};
 use super::{Faults, TestNetwork, World, address};
-use crate::client::{
+use quorate_base::frame::FrameHeader;
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::link::ControlToCore;
+use quorate_base::types::{Nanos, Position};
+use quorate_client::{
     ClientState, CloseCause, Gateway, Outcome, Refusal, SessionEvent, SessionKey, SessionOptions,
 };
-use crate::frame::FrameHeader;
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
-use crate::link::ControlToCore;
-use crate::types::{Nanos, Position};
 
 struct Rig {
     world: World,
@@ -43,7 +43,8 @@ impl Rig {
     }
 
     fn open<const N: usize>(&mut self) -> [SessionKey; N] {
-        let options = SessionOptions { timeout_ns: Nanos::SECOND, ..SessionOptions::default() };
+        let mut options = SessionOptions::default();
+        options.timeout_ns = Nanos::SECOND;
         let keys = [(); N].map(|()| self.gateway.open(options.clone()).unwrap());
         self.until(|rig| keys.iter().all(|key| rig.gateway.state(*key) == Some(ClientState::Open)));
         keys
@@ -142,7 +143,9 @@ fn abandoned_session_expires_alone() {
     let [idle, gone] = rig.open();
     let resume = rig.gateway.abandon(gone);
     rig.until(|rig| rig.world.nodes[0].core.state.sessions().count() == 2);
-    let late = rig.gateway.open(SessionOptions { resume, ..SessionOptions::default() }).unwrap();
+    let mut options = SessionOptions::default();
+    options.resume = resume;
+    let late = rig.gateway.open(options).unwrap();
     assert_eq!(rig.gateway.send(gone, b""), Err(Refusal::Closed));
     rig.gateway.send(idle, b"").unwrap();
     rig.until(|rig| rig.replies.len() == 1 && rig.closed == [(late, CloseCause::SessionLost)]);

@@ -3,12 +3,12 @@
 use super::clients::network;
 use super::runs::{LOSSY, client_settings, connect, runs_in_log, world};
 use super::{Faults, TestNetwork, World};
-use crate::client::{
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::limits::RUN_COMMANDS_MAX;
+use quorate_base::types::{ClientSequence, Nanos};
+use quorate_client::{
     Client, ClientSettings, ClientState, GATHER_NS, Gateway, Outcome, Request, SessionOptions,
 };
-use crate::frame::levels::LEVEL_5;
-use crate::limits::RUN_COMMANDS_MAX;
-use crate::types::{ClientSequence, Nanos};
 
 /// Whether `act` sends a datagram. The nodes do not run meanwhile.
 fn transmits(world: &World, act: impl FnOnce()) -> bool {

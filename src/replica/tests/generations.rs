@@ -3,12 +3,12 @@
 use super::local_reads::{ask, reader};
 use super::transfer::behind;
 use super::{Faults, World, address, leadership};
-use crate::client::{ReadConsistency, ReadOutcome};
-use crate::frame::Kind;
-use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, MatchReply, Purpose};
-use crate::service::Rejection;
-use crate::types::{Chain, Generation, Leadership, NodeId, Position, Term, Timestamp};
+use quorate_base::frame::Kind;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole, Solo};
+use quorate_base::link::{ControlToCore, CoreEvent, CoreToControl, MatchReply, Purpose};
+use quorate_base::types::{Chain, Generation, Leadership, NodeId, Position, Term, Timestamp};
+use quorate_client::{ReadConsistency, ReadOutcome};
+use quorate_machine::service::Rejection;
 
 /// The first leadership of a generation that a forced recovery opened.
 fn newer() -> Leadership {

@@ -6,22 +6,22 @@ use std::rc::Rc;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address, leadership};
-use crate::client::{
+use crate::core::Work;
+use quorate_base::limits::LOCAL_QUERIES_MAX;
+use quorate_base::link::ControlToCore;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{Commit, Leadership, Nanos, NodeId, Position, Sequence};
+use quorate_client::{
     Client, ClientSettings, ClientState, Lag, ReadConsistency, ReadOutcome, Reader,
 };
-use crate::limits::LOCAL_QUERIES_MAX;
-use crate::link::ControlToCore;
-use crate::mutants::{Mutant, Mutants};
-use crate::replica::core::Work;
-use crate::stream::channel::local_read::{
+use quorate_stream::channel::local_read::{
     CommitAnswer, LocalAnswerBody, LocalOutcome, LocalQueryBody,
 };
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{Commit, Leadership, Nanos, NodeId, Position, Sequence};
+use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
+use quorate_stream::transport::network::{Destination, Network};
 
 const SUPERSEDED: ReadOutcome =
-    ReadOutcome::Rejected { code: crate::service::Rejection::DIVERGED.0 };
+    ReadOutcome::Rejected { code: quorate_machine::service::Rejection::DIVERGED.0 };
 
 const MS: u64 = Nanos::MILLISECOND;
 

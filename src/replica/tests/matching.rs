@@ -1,9 +1,9 @@
 //! The divergence search when one core's term index has dropped its older leaderships.
 
 use super::{Faults, World, leadership};
-use crate::link::{MatchReply, Purpose};
-use crate::replica::follower::matching::{self, AGREED, GONE, Verdict};
-use crate::types::{Position, Term};
+use crate::follower::matching::{self, AGREED, GONE, Verdict};
+use quorate_base::link::{MatchReply, Purpose};
+use quorate_base::types::{Position, Term};
 
 /// Nodes 0 and 1 have entries of six terms, but node 0's index holds only two. Node 2 has only the first.
 fn forgetful() -> World {

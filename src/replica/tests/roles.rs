@@ -4,14 +4,16 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::{Faults, GROUP, Node, World, address, leadership};
-use crate::frame::controls::Who;
-use crate::frame::{Kind, Predecessor};
-use crate::link::{ControlToCore, CoreEvent, CoreToControl, Durability, DurabilityLevel, Recency};
-use crate::mutants::{Mutant, Mutants};
-use crate::replica::core::Work;
-use crate::stream::prng::Prng;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, StatusBody};
-use crate::types::{Nanos, NodeId, Position, Term, Timestamp};
+use crate::core::Work;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::{Kind, Predecessor};
+use quorate_base::link::{
+    ControlToCore, CoreEvent, CoreToControl, Durability, DurabilityLevel, Recency,
+};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, NodeId, Position, Term, Timestamp};
+use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, StatusBody};
 
 impl World {
     /// A minimal election: fences `electors`, makes the one with the newest log leader, and has the

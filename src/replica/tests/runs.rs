@@ -2,13 +2,13 @@
 
 use super::clients::network;
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address, settings};
-use crate::client::{Client, ClientSettings, ClientState, Outcome, Refusal, Request};
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
-use crate::frame::{FrameHeader, Kind};
-use crate::limits::PIPELINE_MAX;
-use crate::link::ControlToCore;
-use crate::replica::CoreSettings;
-use crate::types::{ClientSequence, Nanos, Position, Sequence};
+use crate::CoreSettings;
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::{FrameHeader, Kind};
+use quorate_base::limits::PIPELINE_MAX;
+use quorate_base::link::ControlToCore;
+use quorate_base::types::{ClientSequence, Nanos, Position, Sequence};
+use quorate_client::{Client, ClientSettings, ClientState, Outcome, Refusal, Request};
 
 pub(super) const LOSSY: Faults = Faults { loss: 5, duplicate: 3, reorder_ns: 100_000 };
 

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address};
-use crate::client::{Client, ClientSettings, ClientState};
-use crate::frame::Predecessor;
-use crate::limits::STAGE_ROWS;
-use crate::link::{EntryStages, Layout, Shared, SharedWords, Stage};
-use crate::replica::stages::Stages;
-use crate::types::{Chain, Nanos, NodeId, Position, Sequence, Term};
+use crate::stages::Stages;
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::STAGE_ROWS;
+use quorate_base::link::{EntryStages, Layout, Shared, SharedWords, Stage};
+use quorate_base::types::{Chain, Nanos, NodeId, Position, Sequence, Term};
+use quorate_client::{Client, ClientSettings, ClientState};
 
 thread_local! {
     static CLOCK: Cell<u64> = const { Cell::new(0) };

@@ -5,15 +5,15 @@ use zerocopy::FromBytes;
 use super::clients::network;
 use super::runs::{LOSSY, client_settings, world};
 use super::{Faults, TestNetwork, World, address};
-use crate::client::{
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::link::ControlToCore;
+use quorate_base::types::{ClientSequence, Nanos};
+use quorate_client::{
     Answer, Client, ClientSettings, ClientState, CloseCause, Gateway, Obstacle, Outcome,
     SessionEvent, SessionKey, SessionOptions, SessionTicket, Takeover,
 };
-use crate::frame::levels::{LEVEL_4, LEVEL_5};
-use crate::link::ControlToCore;
-use crate::service::Rejection;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, RefuseBody};
-use crate::types::{ClientSequence, Nanos};
+use quorate_machine::service::Rejection;
+use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE, RefuseBody};
 
 const MISMATCH: Outcome = Outcome::Rejected { code: Rejection::COMMAND_MISMATCH.0 };
 const AFTER_MISMATCH: Outcome = Outcome::Rejected { code: Rejection::AFTER_MISMATCH.0 };
@@ -136,7 +136,9 @@ impl Rig {
         };
         let library = if route == Route::Gateway {
             let mut gateway = Gateway::new(settings, network).unwrap();
-            let key = gateway.open(SessionOptions { resume, take_over, ..Default::default() });
+            let mut options = SessionOptions::default();
+            (options.resume, options.take_over) = (resume, take_over);
+            let key = gateway.open(options);
             Library::Gateway(Box::new(gateway), key.unwrap())
         } else {
             let client = match take_over {
@@ -419,7 +421,7 @@ fn takeover_returns_the_stored_replies_and_continues_the_numbers() {
         (0..8).for_each(|_| rig.step());
         rig.fail_over();
         rig.until(|rig| rig.users[standby].state() == ClientState::Open);
-        let Takeover { last_applied, replies } = rig.users[standby].takeover().clone();
+        let Takeover { last_applied, replies, .. } = rig.users[standby].takeover().clone();
         assert_eq!(last_applied, ClientSequence(40));
         assert!(replies.iter().map(|reply| reply.number.0).eq(3..=40));
         assert!(replies.iter().map(|reply| &reply.reply).eq(&commands));

@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use super::{Faults, SEGMENT_BYTES, World, leadership};
-use crate::frame::Predecessor;
-use crate::limits::FRAME_HEADER_BYTES;
-use crate::link::{
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::FRAME_HEADER_BYTES;
+use quorate_base::link::{
     ControlToCore, CoreEvent, CoreToControl, LogChunk, MatchReply, Purpose, TransferNotice,
     TransferRefusal,
 };
-use crate::types::{Commit, NodeId, Position};
+use quorate_base::types::{Commit, NodeId, Position};
 
 const NUMBER: u64 = 7;
 /// Bytes per chunk, chosen so that frames straddle chunks.
@@ -173,7 +173,7 @@ fn a_chunk_that_comes_after_the_fence_is_refused() {
     let Some(TransferNotice::Asks(question)) = world.transfer_notice(1) else {
         panic!("it asks first")
     };
-    let reply = crate::replica::follower::matching::reply(world.nodes[2].core.log(), &question);
+    let reply = crate::follower::matching::reply(world.nodes[2].core.log(), &question);
     world.nodes[1].order(ControlToCore::MatchReply {
         number: NUMBER,
         reply,

@@ -5,12 +5,12 @@ use core::fmt::{self, Display};
 use serde::{Deserialize, Serialize};
 
 use super::protocol::Refusal;
-use crate::io::net::peer::{Peer, group_number, user_number};
-use crate::limits::WHO_BYTES_MAX;
-use crate::runtime::config::AccessSettings;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::text::escape;
-use crate::types::Nanos;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::limits::WHO_BYTES_MAX;
+use quorate_base::text::escape;
+use quorate_base::types::Nanos;
+use quorate_host::config::AccessSettings;
+use quorate_io::net::peer::{Peer, group_number, user_number};
 
 /// The user id of root.
 const ROOT: u32 = 0;
@@ -20,7 +20,7 @@ const REPORT_NS: u64 = Nanos::SECOND;
 
 /// An access level. Each includes the earlier ones.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Role {
+pub enum Role {
     /// Read-only commands.
     View,
     /// Reversible changes that cannot lose data.

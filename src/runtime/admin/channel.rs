@@ -17,7 +17,7 @@ use super::status::{Role, Status};
 const RELAY_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Carries admin commands to one node.
-pub(crate) trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
+pub trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
     /// Sends one request, and returns the node's JSON. Gives up after `limit`, or after the channel's
     /// own timeout if that is shorter.
     fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value>;

@@ -15,10 +15,10 @@ use super::protocol::codec::Reply;
 use super::protocol::response::{Queued, Transferring};
 use super::protocol::{MemberAction, MemberRequest, Refusal, Request, Route, Setting};
 use super::status::{Capacity, Snapshot, Status, VoterStatus};
-use crate::control::cluster::limits::LimitRefusal;
-use crate::frame::versions::SERVICE_VERSION_NAME;
-use crate::text::escape;
-use crate::types::NodeId;
+use quorate_base::frame::versions::SERVICE_VERSION_NAME;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_control::cluster::limits::LimitRefusal;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The leader times out a member change itself, and its reason is worth this much extra time.
@@ -59,7 +59,9 @@ pub enum AdminError {
 impl AdminError {
     /// Whether nothing listens at the node's address. After any other error the node may still run.
     #[cfg(feature = "main")]
-    pub(crate) fn is_not_running(&self) -> bool {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_not_running(&self) -> bool {
         let Self::Unreachable { error, .. } = self else { return false };
         matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused)
     }
@@ -81,30 +83,27 @@ fn unreachable_text(socket: &Path, error: &io::Error) -> String {
 }
 
 /// Reads a response as the type that its request gets.
-pub(crate) fn decode<T: DeserializeOwned>(response: &Value) -> Result<T, AdminError> {
+pub fn decode<T: DeserializeOwned>(response: &Value) -> Result<T, AdminError> {
     T::deserialize(response).map_err(|error| AdminError::Answer(error.to_string()))
 }
 
 /// A client of one node.
 #[derive(Clone, Copy)]
-pub(crate) struct AdminClient<'a>(pub(crate) &'a dyn AdminChannel);
+pub struct AdminClient<'a>(pub &'a dyn AdminChannel);
 
 impl AdminClient<'_> {
     /// Returns the node's response. Ask for a [`Value`] to keep all its keys, or to ignore it.
-    pub(crate) fn ask<T: DeserializeOwned>(self, request: &Request) -> Result<T, AdminError> {
+    pub fn ask<T: DeserializeOwned>(self, request: &Request) -> Result<T, AdminError> {
         self.accept(self.reply(request, Route::Direct)?)
     }
 
     /// As [`AdminClient::ask`], and the node forwards the request to the leader.
-    pub(crate) fn ask_leader<T: DeserializeOwned>(
-        self,
-        request: &Request,
-    ) -> Result<T, AdminError> {
+    pub fn ask_leader<T: DeserializeOwned>(self, request: &Request) -> Result<T, AdminError> {
         self.accept(self.reply(request, Route::Leader)?)
     }
 
     /// For a caller that handles refusals itself. It fails only if the node cannot be reached.
-    pub(crate) fn reply(self, request: &Request, route: Route) -> Result<Reply, AdminError> {
+    pub fn reply(self, request: &Request, route: Route) -> Result<Reply, AdminError> {
         let socket = || self.0.address().to_owned();
         self.0
             .ask(request, route)
@@ -112,26 +111,26 @@ impl AdminClient<'_> {
     }
 
     /// Decodes a response, and turns a refusal into an error.
-    pub(crate) fn accept<T: DeserializeOwned>(self, reply: Reply) -> Result<T, AdminError> {
+    pub fn accept<T: DeserializeOwned>(self, reply: Reply) -> Result<T, AdminError> {
         decode(&reply.map_err(|refusal| refused(escape::text(&self.0.explain(&refusal))))?)
     }
 
     /// The leader's response, or `None` if there is no leader to give one.
-    pub(crate) fn try_leader<T: DeserializeOwned>(
+    pub fn try_leader<T: DeserializeOwned>(
         self,
         request: &Request,
     ) -> Result<Option<T>, AdminError> {
         Ok(self.reply(request, Route::Leader)?.ok().and_then(|response| decode(&response).ok()))
     }
 
-    pub(crate) fn status(self) -> Result<Status, AdminError> {
+    pub fn status(self) -> Result<Status, AdminError> {
         self.ask(&Request::Status)
     }
 
     /// Has the node write to its log's disk, and returns whether that was synced within `timeout`. An
     /// older release cannot be asked, and passes.
     #[cfg(feature = "main")]
-    pub(crate) fn probe_disk(self, timeout: Duration) -> Result<bool, AdminError> {
+    pub fn probe_disk(self, timeout: Duration) -> Result<bool, AdminError> {
         let begin = Instant::now();
         let Queued { request } = match self.reply(&Request::ProbeDisk, Route::Direct)? {
             Err(Refusal::UnknownCommand(_)) => return Ok(true),
@@ -147,7 +146,7 @@ impl AdminClient<'_> {
     }
 
     /// Requests a snapshot, and waits until it is on disk.
-    pub(crate) fn snapshot(self, timeout: Duration) -> Result<Snapshot, AdminError> {
+    pub fn snapshot(self, timeout: Duration) -> Result<Snapshot, AdminError> {
         let begin = Instant::now();
         let Queued { request } = self.ask(&Request::Snapshot)?;
         loop {
@@ -172,7 +171,7 @@ impl AdminClient<'_> {
 
     /// Transfers leadership to `to`, or from this node to the best candidate. Returns the new
     /// leader once this node knows it.
-    pub(crate) fn transfer(self, to: Option<u16>, timeout: Duration) -> Result<u16, AdminError> {
+    pub fn transfer(self, to: Option<u16>, timeout: Duration) -> Result<u16, AdminError> {
         let begin = Instant::now();
         let Transferring { handing_to: to } = match to {
             Some(node) => self.ask_leader(&Request::Transfer(NodeId(node)))?,
@@ -205,25 +204,21 @@ impl AdminClient<'_> {
     }
 
     /// Changes a setting, waits until this node has applied it, and returns the node's status.
-    pub(crate) fn set(self, setting: Setting, timeout: Duration) -> Result<Value, AdminError> {
+    pub fn set(self, setting: Setting, timeout: Duration) -> Result<Value, AdminError> {
         let (name, wanted) = (setting.control.name(), setting.control.text(setting.value));
         let done = |status: &Value| status["controls"][name]["value"] == wanted;
         self.repeat_until(&Request::Set(setting), &format!("{name} is not {wanted}"), timeout, done)
     }
 
     /// As [`AdminClient::set`], for the service version.
-    pub(crate) fn set_service_version(
-        self,
-        version: u32,
-        timeout: Duration,
-    ) -> Result<Value, AdminError> {
+    pub fn set_service_version(self, version: u32, timeout: Duration) -> Result<Value, AdminError> {
         let done = |status: &Value| status["service_version"]["in_force"] == version;
         let pending = format!("{SERVICE_VERSION_NAME} is not {version}");
         self.repeat_until(&Request::SetServiceVersion(version), &pending, timeout, done)
     }
 
     /// Raises a limit, and waits until this node has applied the change. `name` may be the key in `[group]`.
-    pub(crate) fn raise_limit(
+    pub fn raise_limit(
         self,
         name: &str,
         value: u64,
@@ -301,7 +296,7 @@ impl AdminClient<'_> {
     /// change is committed.
     ///
     /// The leader times out an open change itself. `timeout` also applies while no leader answers.
-    pub(crate) fn change_member(
+    pub fn change_member(
         self,
         action: MemberAction,
         timeout: Duration,
@@ -312,7 +307,7 @@ impl AdminClient<'_> {
 
     /// Sends a request that changes the member list, and polls the leader until the change has ended.
     /// Returns the id of the member concerned, and the new list as JSON.
-    pub(crate) fn commit_change(
+    pub fn commit_change(
         self,
         request: &Request,
         timeout: Duration,

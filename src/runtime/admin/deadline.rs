@@ -16,7 +16,7 @@ const GRACE: Duration = Duration::from_secs(2);
 
 /// A channel whose commands all end by one deadline, even if the node hangs.
 #[derive(Debug)]
-pub(crate) struct Deadline {
+pub struct Deadline {
     channel: Arc<dyn AdminChannel>,
     wait: Duration,
     start: Mutex<Instant>,
@@ -24,7 +24,7 @@ pub(crate) struct Deadline {
 
 impl Deadline {
     /// The wait starts now.
-    pub(crate) fn new(channel: Arc<dyn AdminChannel>, wait: Duration) -> Self {
+    pub fn new(channel: Arc<dyn AdminChannel>, wait: Duration) -> Self {
         Self { channel, wait, start: Mutex::new(Instant::now()) }
     }
 
@@ -32,16 +32,16 @@ impl Deadline {
         self.start.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn remaining(&self) -> Duration {
+    pub fn remaining(&self) -> Duration {
         self.wait.saturating_sub(self.start().elapsed())
     }
 
-    pub(crate) fn has_passed(&self) -> bool {
+    pub fn has_passed(&self) -> bool {
         self.remaining().is_zero()
     }
 
     /// Runs `prompt` without counting its time, which is the operator's.
-    pub(crate) fn excluding<T>(&self, prompt: impl FnOnce() -> T) -> T {
+    pub fn excluding<T>(&self, prompt: impl FnOnce() -> T) -> T {
         let begin = Instant::now();
         let result = prompt();
         *self.start() += begin.elapsed();
@@ -50,7 +50,7 @@ impl Deadline {
 
     /// Calls `holds` at each `interval`, at least once. Returns whether it became true within
     /// `limit` and the deadline.
-    pub(crate) fn poll_at_most(
+    pub fn poll_at_most(
         &self,
         limit: Duration,
         interval: Duration,

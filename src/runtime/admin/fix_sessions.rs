@@ -5,51 +5,51 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::protocol::Hex;
-use crate::service::IdentityName;
-use crate::service::fix_acceptor::{Ending, Row};
+use quorate_machine::service::IdentityName;
+use quorate_machine::service::fix_acceptor::{Ending, Row};
 
 /// The refusal of every operation below feature level 5.
-pub(crate) const NOT_FINALIZED: &str = "operating a FIX session needs a finalized upgrade \
+pub const NOT_FINALIZED: &str = "operating a FIX session needs a finalized upgrade \
                                         (feature level 5); run `quorate upgrade finalize`";
 
 /// A page of a node's FIX sessions, in the order of their names.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct FixPage {
-    pub(crate) sessions: Vec<FixSession>,
+pub struct FixPage {
+    pub sessions: Vec<FixSession>,
     /// The sessions that follow this page.
-    pub(crate) more: u64,
+    pub more: u64,
     /// The sessions that the node has no room to list.
-    pub(crate) omitted: u64,
+    pub omitted: u64,
     /// The last entry that the sessions reflect.
-    pub(crate) entry: u64,
+    pub entry: u64,
     /// The last entry that the node has applied. `entry` reaches it within a second.
-    pub(crate) applied: u64,
+    pub applied: u64,
     /// Why the node may lack committed entries.
-    pub(crate) stale: Option<String>,
+    pub stale: Option<String>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct FixSession {
-    pub(crate) identity: IdentityName,
-    pub(crate) logged_on: bool,
-    pub(crate) suspended: Option<Suspension>,
-    pub(crate) next_inbound: u64,
-    pub(crate) next_outbound: u64,
-    pub(crate) backlog: u64,
-    pub(crate) revision: u64,
-    pub(crate) last_operation: Option<LastOperation>,
+pub struct FixSession {
+    pub identity: IdentityName,
+    pub logged_on: bool,
+    pub suspended: Option<Suspension>,
+    pub next_inbound: u64,
+    pub next_outbound: u64,
+    pub backlog: u64,
+    pub revision: u64,
+    pub last_operation: Option<LastOperation>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Suspension {
-    pub(crate) since: String,
-    pub(crate) by: String,
+pub struct Suspension {
+    pub since: String,
+    pub by: String,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct LastOperation {
-    pub(crate) id: Hex,
-    pub(crate) ending: Ending,
+pub struct LastOperation {
+    pub id: Hex,
+    pub ending: Ending,
 }
 
 impl From<&Row> for FixSession {

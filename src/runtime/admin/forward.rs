@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
 use super::protocol::{Answer, Refusal, Response};
-use crate::control::catch_up::{CatchUpAnswer, CatchUpInput};
-use crate::frame::{FrameHeader, Kind};
-use crate::io::random::random_u64;
-use crate::types::{Nanos, NodeId};
+use quorate_base::frame::{FrameHeader, Kind};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::catch_up::{CatchUpAnswer, CatchUpInput};
+use quorate_io::random::random_u64;
 
 /// Maximum number of tracked commands. A new one evicts the oldest.
 const RELAYS_MAX: usize = 16;
@@ -101,7 +101,7 @@ fn frame_json(header: &FrameHeader) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::admin::protocol::codec::encode;
+    use crate::admin::protocol::codec::encode;
 
     #[test]
     fn answer_is_accepted_only_from_the_asked_node_and_times_out() {

@@ -6,61 +6,62 @@ use serde::{Deserialize, Serialize};
 use super::members::Member;
 use super::sites::Site;
 use super::status::{Role, Status, VoterStatus};
-use crate::runtime::security::certificates::EXPIRY_WARNING;
+use quorate_host::security::certificates::EXPIRY_WARNING;
 
 /// The whole group, as one node sees it.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct GroupStatus {
-    pub(crate) group: String,
-    pub(crate) group_name: String,
+pub struct GroupStatus {
+    pub group: String,
+    pub group_name: String,
     /// The node that collected the table.
-    pub(crate) node: u16,
-    pub(crate) leader: Option<u16>,
-    pub(crate) term: u64,
-    pub(crate) quorum: bool,
+    pub node: u16,
+    pub leader: Option<u16>,
+    pub term: u64,
+    pub quorum: bool,
     /// False if the node cannot ask the others: it has no certificate, or runs an older release.
-    pub(crate) members_asked: bool,
-    pub(crate) members: Vec<MemberRow>,
-    pub(crate) sites: Vec<Site>,
+    pub members_asked: bool,
+    pub members: Vec<MemberRow>,
+    pub sites: Vec<Site>,
 }
 
 /// One member. `None` stands for a value that is unknown.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct MemberRow {
-    pub(crate) node: u16,
-    pub(crate) name: String,
-    pub(crate) voter: bool,
+pub struct MemberRow {
+    pub node: u16,
+    pub name: String,
+    pub voter: bool,
     pub(crate) priority: u8,
-    pub(crate) role: Option<Role>,
+    pub role: Option<Role>,
     pub(crate) standing: Option<VoterStatus>,
-    pub(crate) reachable: bool,
+    pub reachable: bool,
     /// Time since the collecting node last heard an unreachable member.
     pub(crate) silent_ms: Option<u64>,
-    pub(crate) lag_entries: Option<u64>,
-    pub(crate) lag_bytes: Option<u64>,
-    pub(crate) transport: Option<String>,
-    pub(crate) version: Option<String>,
+    pub lag_entries: Option<u64>,
+    pub lag_bytes: Option<u64>,
+    pub transport: Option<String>,
+    pub version: Option<String>,
     pub(crate) subscribers: Option<u64>,
     /// The highest feature level that the member's release supports.
-    pub(crate) feature_level: Option<u64>,
-    pub(crate) problems: Vec<String>,
+    pub feature_level: Option<u64>,
+    pub problems: Vec<String>,
 }
 
 /// What the collecting node knows of a member.
 #[derive(Debug)]
-pub(crate) struct Observation<'a> {
-    pub(crate) member: Member,
-    pub(crate) status: Option<&'a Status>,
-    pub(crate) reachable: bool,
-    pub(crate) silent_ms: Option<u64>,
-    pub(crate) feature_level: Option<u64>,
+pub struct Observation<'a> {
+    pub member: Member,
+    pub status: Option<&'a Status>,
+    pub reachable: bool,
+    pub silent_ms: Option<u64>,
+    pub feature_level: Option<u64>,
 }
 
 impl GroupStatus {
     /// `own` is the status of the collecting node. `listed` includes the removed members.
-    pub(crate) fn new(
+    #[must_use]
+    pub fn new(
         own: &Status,
         members_asked: bool,
         listed: &[Observation<'_>],

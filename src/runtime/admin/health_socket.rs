@@ -13,7 +13,7 @@ use serde_json::json;
 use socket2::{Domain, SockAddr, Socket, Type};
 
 use super::vitals::Vitals;
-use crate::runtime::config::Settings;
+use quorate_host::config::Settings;
 
 const BACKLOG: i32 = 64;
 /// Bounds the rate of answers, and of retries while the process is out of file descriptors.
@@ -69,7 +69,8 @@ impl Drop for HealthSocket {
 
 /// The health of a node in this network namespace whose control thread cannot answer.
 #[cfg(feature = "main")]
-pub(crate) fn outage(settings: &Settings) -> Option<super::status::Health> {
+#[must_use]
+pub fn outage(settings: &Settings) -> Option<super::status::Health> {
     use std::io::Read;
 
     const ANSWER_BYTES_MAX: u64 = 4096;
@@ -79,7 +80,8 @@ pub(crate) fn outage(settings: &Settings) -> Option<super::status::Health> {
 
 /// Whether the node's process runs in this network namespace. It may be starting or restarting.
 #[cfg(feature = "main")]
-pub(crate) fn is_open(settings: &Settings) -> bool {
+#[must_use]
+pub fn is_open(settings: &Settings) -> bool {
     connect(settings).is_some()
 }
 
@@ -87,7 +89,7 @@ pub(crate) fn is_open(settings: &Settings) -> bool {
 fn connect(settings: &Settings) -> Option<Socket> {
     use std::os::unix::fs::MetadataExt;
 
-    use crate::io::net::peer::Peer;
+    use quorate_io::net::peer::Peer;
 
     const TIMEOUT: Option<Duration> = Some(Duration::from_secs(1));
 

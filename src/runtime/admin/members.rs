@@ -5,9 +5,9 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::frame::members::{ListedMember, MemberList, MemberRole, Solo};
-use crate::runtime::config::priority;
-use crate::runtime::names::Endpoint;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole, Solo};
+use quorate_host::config::priority;
+use quorate_host::names::Endpoint;
 
 /// The answer to `members`.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

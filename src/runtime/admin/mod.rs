@@ -1,29 +1,29 @@
 //! Admin commands: the local socket, remote operators, authorization, and forwarding to the leader.
 
-pub(crate) mod authorization;
-pub(crate) mod channel;
-pub(crate) mod client;
+pub mod authorization;
+pub mod channel;
+pub mod client;
 #[cfg(feature = "main")]
-pub(crate) mod deadline;
-pub(crate) mod fix_sessions;
+pub mod deadline;
+pub mod fix_sessions;
 pub(crate) mod forward;
-pub(crate) mod group;
-pub(crate) mod health_socket;
+pub mod group;
+pub mod health_socket;
 #[doc(hidden)]
 pub mod members;
 #[cfg(feature = "main")]
-pub(crate) mod operator_file;
+pub mod operator_file;
 #[cfg(feature = "http")]
-pub(crate) mod operators;
+pub mod operators;
 pub(crate) mod peers;
-pub(crate) mod protocol;
-pub(crate) mod recovery;
+pub mod protocol;
+pub mod recovery;
 #[cfg(feature = "main")]
 pub(crate) mod remote;
 #[cfg(feature = "main")]
-pub(crate) mod remote_list;
-pub(crate) mod rotation;
-pub(crate) mod sites;
+pub mod remote_list;
+pub mod rotation;
+pub mod sites;
 pub(crate) mod socket;
 #[doc(hidden)]
 pub mod status;

@@ -5,15 +5,15 @@ use std::path::Path;
 use serde::Deserialize;
 
 use super::operators::{Operator, SECRET_DIGITS, is_hex};
-use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::key_file::{
+use quorate_base::text::escape;
+use quorate_host::security::certificates::Trust;
+use quorate_host::security::key_file::{
     KeyFileError, behind_links, read_secret, toml_problem, write_secret,
 };
-use crate::text::escape;
 
 /// All that another host needs to administer a group, except a node's address.
-pub(crate) struct OperatorFile {
-    pub(crate) secret: String,
+pub struct OperatorFile {
+    pub secret: String,
     pub(super) trust: Trust,
 }
 
@@ -25,11 +25,8 @@ struct Fields {
 
 impl OperatorFile {
     /// The text of a new file. `trust` is the text of a trust file.
-    pub(crate) fn text(
-        Operator { name, role, .. }: &Operator,
-        secret: &str,
-        trust: &str,
-    ) -> String {
+    #[must_use]
+    pub fn text(Operator { name, role, .. }: &Operator, secret: &str, trust: &str) -> String {
         format!(
             "# The Quorate credential of operator {name}, issued with the role {role}. Keep this \
              file secret.\n{}",
@@ -38,13 +35,13 @@ impl OperatorFile {
     }
 
     /// Reads a file of at most 64 KiB that is not world-accessible. Errors never quote it.
-    pub(crate) fn read(path: &Path) -> Result<Self, String> {
+    pub fn read(path: &Path) -> Result<Self, String> {
         let text = read_secret(path).map_err(|error| error.describe("operator file"))?;
         Self::parse(&text).map_err(|why| format!("operator file {}: {why}", escape::path(path)))
     }
 
     /// Makes a file trust the authorities in `trust`, the text of a trust file. Returns whether it has changed.
-    pub(crate) fn set_trust(path: &Path, trust: &str) -> Result<bool, String> {
+    pub fn set_trust(path: &Path, trust: &str) -> Result<bool, String> {
         let describe = |error: KeyFileError| error.describe("operator file");
         let (secret, before) = (Self::read(path)?.secret, read_secret(path).map_err(describe)?);
         let comments = before.split_inclusive('\n').take_while(|line| line.starts_with('#'));
@@ -83,8 +80,8 @@ impl OperatorFile {
 mod tests {
     use super::super::authorization::Role;
     use super::*;
-    use crate::runtime::security::certificates::Authority;
-    use crate::types::GroupId;
+    use quorate_base::types::GroupId;
+    use quorate_host::security::certificates::Authority;
 
     #[test]
     fn file_is_read_back_and_errors_quote_no_secret() {

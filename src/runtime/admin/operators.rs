@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use ring::digest::{SHA256, digest};
 
 use super::authorization::Role;
-use crate::frame::output::IdentityName;
-use crate::runtime::config::Settings;
-use crate::runtime::security::key_file::{KeyFileError, read_protected};
-use crate::text::escape;
+use quorate_base::frame::output::IdentityName;
+use quorate_base::text::escape;
+use quorate_host::config::Settings;
+use quorate_host::security::key_file::{KeyFileError, read_protected};
 
 /// Hexadecimal digits of a secret, and of its hash.
 pub(crate) const SECRET_DIGITS: usize = 64;
@@ -23,30 +23,32 @@ const OTHERS_WRITE: u32 = 0o002;
 
 /// One line of the list.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Operator {
-    pub(crate) name: IdentityName,
-    pub(crate) role: Role,
+pub struct Operator {
+    pub name: IdentityName,
+    pub role: Role,
     /// The hash of the secret, in lower-case hexadecimal.
-    pub(crate) hash: String,
+    pub hash: String,
 }
 
 /// A node's list of operators. Every call reads the file, so a revocation takes effect at once.
 #[derive(Clone, Debug)]
-pub(crate) struct OperatorList(Option<PathBuf>);
+pub struct OperatorList(Option<PathBuf>);
 
 impl OperatorList {
     /// The file in `access.operators`, or else `operators` beside the key file.
-    pub(crate) fn of(settings: &Settings) -> Self {
+    #[must_use]
+    pub fn of(settings: &Settings) -> Self {
         let beside_keys = || Some(settings.keys.file.as_ref()?.with_file_name("operators"));
         Self(settings.operator_list().or_else(beside_keys))
     }
 
-    pub(crate) fn path(&self) -> Option<&Path> {
+    #[must_use]
+    pub fn path(&self) -> Option<&Path> {
         self.0.as_deref()
     }
 
     /// All operators; none if the file does not exist.
-    pub(crate) fn read(&self) -> Result<Vec<Operator>, String> {
+    pub fn read(&self) -> Result<Vec<Operator>, String> {
         let Some(path) = self.path() else { return Ok(Vec::new()) };
         match read_protected(path, OTHERS_WRITE) {
             Ok(text) => {
@@ -68,7 +70,8 @@ impl OperatorList {
 }
 
 /// The hash of a secret, whose case and surrounding white space do not matter.
-pub(crate) fn hash(secret: &str) -> String {
+#[must_use]
+pub fn hash(secret: &str) -> String {
     hex::encode(digest(&SHA256, secret.trim().to_ascii_lowercase().as_bytes()))
 }
 
@@ -108,7 +111,7 @@ fn parse_line(words: &[&str]) -> Result<Operator, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::security::key_file::write_secret;
+    use quorate_host::security::key_file::write_secret;
 
     #[test]
     fn only_a_listed_secret_authenticates() {

@@ -1,16 +1,15 @@
 //! The member list as a command-line tool sees it: from the running node, or from the settings.
 
 use core::net::SocketAddr;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::client::AdminClient;
 use super::members::{Member, Members};
 use super::protocol::Request;
-use crate::runtime::config::{MemberSettings, Settings};
-use crate::runtime::names::{Endpoint, Names};
-use crate::runtime::security::certificates::{CertificateFileError, Trust};
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
+use quorate_host::config::{MemberSettings, Settings};
+use quorate_host::names::{Endpoint, Names};
+use quorate_host::security::certificates::members::RunningMembers;
 
 /// How long [`resolve`] starts new waits for slow DNS lookups.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -81,17 +80,6 @@ pub(crate) fn resolve(settings: &Settings, members: &mut [Peer]) {
     }
 }
 
-impl Trust {
-    /// As [`Trust::text`], with the members' DNS names: those of the running node's member list,
-    /// or else those in `settings`.
-    ///
-    /// # Errors
-    /// [`CertificateFileError`].
-    pub fn text_with_members(
-        path: &Path,
-        settings: &Settings,
-    ) -> Result<String, CertificateFileError> {
-        let members = of_running_node(settings).unwrap_or_else(|| configured(settings));
-        Self::text_with_hosts(path, settings.group.id, &Peer::hosts(&members))
-    }
+inventory::submit! {
+    RunningMembers(|settings| of_running_node(settings).map(|members| Peer::hosts(&members)))
 }

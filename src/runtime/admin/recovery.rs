@@ -4,66 +4,67 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::control::message::PreVoteReply;
-use crate::frame::members::ListedMember;
-use crate::link::Recency;
-use crate::text::escape;
-use crate::types::Timestamp;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::link::Recency;
+use quorate_base::text::escape;
+use quorate_base::types::Timestamp;
+use quorate_control::message::PreVoteReply;
 
 /// The argument of `recover plan`.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct PlanRequest {
+pub struct PlanRequest {
     /// The required number of nodes; 1 by default.
-    pub(crate) required: Option<u16>,
-    pub(crate) overwrite: bool,
+    pub required: Option<u16>,
+    pub overwrite: bool,
     /// Members that count as down even if that cannot be checked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) down: Vec<u16>,
+    pub down: Vec<u16>,
 }
 
 /// The answer to `recover surplus`: whether a running node has entries to discard.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct SurplusState {
+pub struct SurplusState {
     /// The node does not share the cluster's history.
-    pub(crate) is_apart: bool,
+    pub is_apart: bool,
     /// It has compared its log with the leader's, or need not.
-    pub(crate) is_known: bool,
+    pub is_known: bool,
     /// No part of its log is known to be the cluster's.
-    pub(crate) is_whole_log: bool,
+    pub is_whole_log: bool,
     /// The leader that it would follow after a discard.
-    pub(crate) leader: Option<u16>,
+    pub leader: Option<u16>,
 }
 
 /// What a forced recovery keeps and loses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Plan {
-    pub(crate) node: u16,
-    pub(crate) name: String,
-    pub(crate) generation: String,
+pub struct Plan {
+    pub node: u16,
+    pub name: String,
+    pub generation: String,
     /// The last entry that is kept.
-    pub(crate) entry: u64,
-    pub(crate) position: u64,
+    pub entry: u64,
+    pub position: u64,
     /// Commands acknowledged after this time may be lost.
-    pub(crate) written: String,
-    pub(crate) commit: u64,
-    pub(crate) members: Vec<PlannedMember>,
+    pub written: String,
+    pub commit: u64,
+    pub members: Vec<PlannedMember>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct PlannedMember {
-    pub(crate) node: u16,
-    pub(crate) name: String,
-    pub(crate) answers: bool,
+pub struct PlannedMember {
+    pub node: u16,
+    pub name: String,
+    pub answers: bool,
     tail: Option<u64>,
     /// Its log is more recent than the survivor's.
     newer: bool,
     /// It becomes a voter again without an operator.
-    pub(crate) rejoins: bool,
+    pub rejoins: bool,
 }
 
 impl PlannedMember {
-    pub(crate) fn new(member: &ListedMember, reply: Option<PreVoteReply>, own: Recency) -> Self {
+    #[must_use]
+    pub fn new(member: &ListedMember, reply: Option<PreVoteReply>, own: Recency) -> Self {
         Self {
             node: member.node().0,
             name: member.name().to_owned(),
@@ -80,7 +81,8 @@ impl PlannedMember {
 }
 
 /// Formats [`Plan::written`].
-pub(crate) fn time_text(time: Timestamp) -> String {
+#[must_use]
+pub fn time_text(time: Timestamp) -> String {
     format!("{:.3}", jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default())
 }
 
@@ -136,7 +138,7 @@ impl fmt::Display for Plan {
 /// The answer to `recover result`: how the last confirmed recovery of this process ended.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
-pub(crate) enum Progress {
+pub enum Progress {
     #[default]
     None,
     Running,

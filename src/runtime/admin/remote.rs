@@ -25,10 +25,10 @@ use super::channel::AdminChannel;
 use super::operator_file::OperatorFile;
 use super::protocol::{HTTP_PATH, NODE_PROTOCOL, Refusal, Request, Route, codec};
 use super::socket::REQUEST_BYTES_MAX;
-use crate::runtime::client::dialer::HEAD_START_NS;
-use crate::runtime::names::Endpoint;
-use crate::runtime::security::certificates::explain;
-use crate::text::escape;
+use quorate_base::text::escape;
+use quorate_host::client::dialer::HEAD_START_NS;
+use quorate_host::names::Endpoint;
+use quorate_host::security::certificates::explain;
 
 /// The time for one command, including a new connection.
 const TIMEOUT: Duration = Duration::from_secs(10);

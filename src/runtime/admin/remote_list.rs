@@ -17,10 +17,10 @@ use super::channel::AdminChannel;
 use super::operator_file::OperatorFile;
 use super::protocol::{Refusal, Request, Route, codec};
 use super::remote::{RemoteNode, is_change, outcome_unknown};
-use crate::limits::NODES_MAX;
-use crate::runtime::client::dialer::overtaken;
-use crate::runtime::terminal::complain;
-use crate::text::escape;
+use crate::terminal::complain;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::text::escape;
+use quorate_host::client::dialer::overtaken;
 
 /// The time that a node has to give its status.
 const CHOICE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -42,7 +42,7 @@ struct State {
 }
 
 /// Opens a channel to one address, or to one of several that commas separate.
-pub(crate) fn open(text: &str, operator: OperatorFile) -> Result<Arc<dyn AdminChannel>, String> {
+pub fn open(text: &str, operator: OperatorFile) -> Result<Arc<dyn AdminChannel>, String> {
     let addresses: Vec<_> = text.split(',').map(str::trim).filter(|at| !at.is_empty()).collect();
     if !(1..=NODES_MAX).contains(&addresses.len()) {
         return Err(format!("takes 1 to {NODES_MAX} addresses, not {}", addresses.len()));

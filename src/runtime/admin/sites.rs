@@ -34,10 +34,10 @@ pub struct Site {
 }
 
 impl Site {
-    pub(crate) const ACTIVE: &str = "active";
-    pub(crate) const ACTIVATING: &str = "activating";
+    pub const ACTIVE: &str = "active";
+    pub const ACTIVATING: &str = "activating";
     pub(crate) const DEACTIVATING: &str = "deactivating";
-    pub(crate) const STANDBY: &str = "standby";
+    pub const STANDBY: &str = "standby";
 }
 
 /// Everything but the name, in one line.
@@ -58,10 +58,10 @@ impl fmt::Display for Site {
 
 /// The answer to `sites`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct SiteList {
-    pub(crate) sites: Vec<Site>,
+pub struct SiteList {
+    pub sites: Vec<Site>,
     /// On the leader: the target of a switch that it is still checking.
-    pub(crate) checking: Option<String>,
+    pub checking: Option<String>,
     /// On the leader: why it refused the last switch.
-    pub(crate) refusal: Option<String>,
+    pub refusal: Option<String>,
 }

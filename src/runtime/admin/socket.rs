@@ -11,7 +11,7 @@ use mio::{Interest, Registry, Token};
 use serde_json::Value;
 use socket2::{Domain, SockAddr, Socket, Type};
 
-use crate::io::net::peer::Peer;
+use quorate_io::net::peer::Peer;
 
 /// The most connections that are open at once.
 const CONNECTIONS_MAX: usize = 16;

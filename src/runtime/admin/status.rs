@@ -615,7 +615,8 @@ pub enum PinnedBy {
 
 impl Histories {
     /// Describes a split brain.
-    pub(crate) fn problem(&self) -> Option<String> {
+    #[must_use]
+    pub fn problem(&self) -> Option<String> {
         let node = self.split_brain?;
         Some(format!("split brain: the generation of node {node} has its own leader (Q-1420)"))
     }

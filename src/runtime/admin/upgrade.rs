@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::client::{AdminClient, AdminError};
 use super::group::GroupStatus;
 use super::protocol::{Refusal, Request, Route};
-use crate::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::LEVEL_5;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A leader may fail before it has stored a request, so the request is repeated. Each is audited.
@@ -116,7 +116,7 @@ pub struct OldClient {
 
 impl AdminClient<'_> {
     /// The leader's view of the upgrade, or this node's if the leader cannot give one.
-    pub(crate) fn upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
+    pub fn upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
         let own = self.own_upgrade_status()?;
         let mut status = self.try_leader(&Request::Upgrade)?.unwrap_or(own);
         // A feature level does not tell the newest releases apart, but their own statuses do.
@@ -140,7 +140,7 @@ impl AdminClient<'_> {
 
     /// Finalizes the upgrade, and waits until this node has applied the switch. It also waits for a
     /// leader and for members that do not respond.
-    pub(crate) fn finalize_upgrade(self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
+    pub fn finalize_upgrade(self, timeout: Duration) -> Result<UpgradeStatus, AdminError> {
         let begin = Instant::now();
         let (mut send_at, mut refusal, mut may_be_stored) = (begin, None, false);
         let mut own = self.own_upgrade_status()?;
@@ -225,8 +225,8 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::runtime::admin::channel::AdminChannel;
-    use crate::runtime::admin::protocol::codec::encode_refusal;
+    use crate::admin::channel::AdminChannel;
+    use crate::admin::protocol::codec::encode_refusal;
 
     /// A follower whose leader may accept one request and then fails. The next leader refuses.
     #[derive(Debug)]

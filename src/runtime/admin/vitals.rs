@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use super::status::Health;
-use crate::control::disk::{DiskSample, DiskSettings, DiskState, DiskWatch};
-use crate::io::clock::SystemClock;
-use crate::link::Shared;
-use crate::runtime::telemetry::liveness::{STALL_NS, core_age_ns, core_problem};
-use crate::types::{Nanos, Position};
+use crate::telemetry::liveness::{STALL_NS, core_age_ns, core_problem};
+use quorate_base::link::Shared;
+use quorate_base::types::{Nanos, Position};
+use quorate_control::disk::{DiskSample, DiskSettings, DiskState, DiskWatch};
+use quorate_io::clock::SystemClock;
 
 /// An idle control thread cycles every 50 ms. After this long without a cycle, probes stop waiting for it.
 const STUCK_NS: u64 = 2 * Nanos::SECOND;

@@ -13,8 +13,8 @@ use rustls::{ClientConnection, Error};
 use socket2::{Domain, Socket, Type};
 
 use super::probe::Failure;
-use crate::runtime::security::certificates::{Credentials, explain};
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
+use quorate_host::security::certificates::{Credentials, explain};
 
 /// A node closes a connection from an unlisted address within this time, plus one round trip.
 const CLOSE_WAIT: Duration = Duration::from_millis(200);

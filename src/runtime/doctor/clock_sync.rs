@@ -3,7 +3,7 @@
 use std::io;
 
 use super::report::Check;
-use crate::io::clock_sync::ClockSync;
+use quorate_io::clock_sync::ClockSync;
 
 const NAME: &str = "clock sync";
 
@@ -28,7 +28,7 @@ pub(super) fn check(reading: io::Result<ClockSync>) -> Check {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::doctor::Verdict;
+    use crate::doctor::Verdict;
 
     #[test]
     fn each_state_has_its_verdict_and_none_is_a_finding() {

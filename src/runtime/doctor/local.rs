@@ -7,14 +7,14 @@ use std::time::SystemTime;
 
 use super::host::{HostInfo, check_host};
 use super::report::{Check, Verdict};
-use crate::io::net::port::{self, Protocol};
-use crate::runtime::admin::peers::Peer;
-use crate::runtime::admin::socket::ask;
-use crate::runtime::config::Settings;
-use crate::runtime::security::certificates::{Credentials, EXPIRY_WARNING, date};
-use crate::runtime::security::key_file::read_keys;
-use crate::runtime::subscription::capacity::Capacity;
-use crate::stream::auth::keys::{KeyKind, Keyring};
+use crate::admin::peers::Peer;
+use crate::admin::socket::ask;
+use quorate_host::config::Settings;
+use quorate_host::security::certificates::{Credentials, EXPIRY_WARNING, date};
+use quorate_host::security::key_file::read_keys;
+use quorate_host::subscription::capacity::Capacity;
+use quorate_io::net::port::{self, Protocol};
+use quorate_stream::auth::keys::{KeyKind, Keyring};
 
 /// The host checks that can cause packet loss or stop a node. The others only affect latency.
 const ESSENTIAL: [&str; 3] = ["receive buffers", "send buffers", "open files"];

@@ -23,9 +23,9 @@ use self::probe::Prober;
 pub use self::report::{Check, Report, Verdict};
 pub(super) use self::responder::{NodeState, Responder};
 use self::survey::Survey;
-use super::config::{Settings, TransportKind};
-use crate::io::clock_sync::ClockSync;
-use crate::runtime::admin::peers;
+use crate::admin::peers;
+use quorate_host::config::{Settings, TransportKind};
+use quorate_io::clock_sync::ClockSync;
 
 /// Options of [`examine`].
 #[derive(Clone, PartialEq, Eq, Debug)]

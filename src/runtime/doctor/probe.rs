@@ -15,17 +15,17 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::wall_clock_ns;
 use super::wire::{Answer, NodeInfo, Reply, Request};
-use crate::io::net::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypted};
-use crate::io::net::multicast::MulticastSettings;
-use crate::io::net::probe_socket;
-use crate::limits::DATAGRAM_BYTES_MIN;
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
-use crate::stream::channel::local_read::{
+use quorate_base::limits::DATAGRAM_BYTES_MIN;
+use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
+use quorate_io::net::cipher::{Cipher, Envelope, OVERHEAD_BYTES, Port, is_encrypted};
+use quorate_io::net::multicast::MulticastSettings;
+use quorate_io::net::probe_socket;
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_stream::channel::local_read::{
     ANSWERS_DIAGNOSTICS, ANY_AGE_NS, LocalAnswerBody, LocalQueryBody,
 };
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
-use crate::types::{GroupId, Leadership, Nanos, NodeId};
+use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind, parse};
 
 /// Interval at which an unanswered probe is repeated.
 const RESEND: Duration = Duration::from_millis(200);

@@ -4,8 +4,8 @@ use core::fmt;
 
 use serde_json::{Value, json};
 
-use crate::text::escape;
-use crate::types::NodeId;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
 
 /// The outcome of one check.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -9,12 +9,12 @@ use super::probe::{ControlReply, Failure, Prober};
 use super::report::Check;
 use super::wire::Reply;
 use super::{catch_up, local, multicast_group};
-use crate::io::net::udp::Transport;
-use crate::runtime::admin::peers::Peer;
-use crate::runtime::config::{Settings, TransportKind};
-use crate::runtime::environment::udp::udp_settings;
-use crate::runtime::security::certificates::Credentials;
-use crate::types::NodeId;
+use crate::admin::peers::Peer;
+use quorate_base::types::NodeId;
+use quorate_host::config::{Settings, TransportKind};
+use quorate_host::environment::udp::udp_settings;
+use quorate_host::security::certificates::Credentials;
+use quorate_io::net::udp::Transport;
 
 /// One run of the network checks.
 pub(super) struct Survey<'a> {

@@ -9,11 +9,11 @@ use core::net::SocketAddr;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::frame::members::MemberAddress;
-use crate::limits::NODES_MAX;
-use crate::stream::auth::keys::{Encryption, Key, KeyKind, Keyring, TAG_BYTES};
-use crate::stream::transport::datagram::NODE_NONE;
-use crate::types::{GroupId, NodeId};
+use quorate_base::frame::members::MemberAddress;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{GroupId, NodeId};
+use quorate_stream::auth::keys::{Encryption, Key, KeyKind, Keyring, TAG_BYTES};
+use quorate_stream::transport::datagram::NODE_NONE;
 
 /// Magic, version and kind.
 const REQUEST_PREFIX: [u8; 4] = [b'Q', b'd', 1, 1];
@@ -229,10 +229,10 @@ impl Answer {
 pub(super) mod tests {
     use super::*;
 
-    pub(in crate::runtime::doctor) const GROUP: GroupId = GroupId(7);
+    pub(in crate::doctor) const GROUP: GroupId = GroupId(7);
 
     /// Keys whose secrets are filled with these bytes; a group key's id is its byte.
-    pub(in crate::runtime::doctor) fn keyring(group: &[u8], client: u8) -> Keyring {
+    pub(in crate::doctor) fn keyring(group: &[u8], client: u8) -> Keyring {
         let mut keys = Keyring::default();
         for &id in group {
             keys.add(Key::new(KeyKind::Group, id, [id; 32])).unwrap();
@@ -241,7 +241,7 @@ pub(super) mod tests {
         keys
     }
 
-    pub(in crate::runtime::doctor) fn info() -> NodeInfo {
+    pub(in crate::doctor) fn info() -> NodeInfo {
         NodeInfo {
             node: NodeId(2),
             leader: Some(NodeId(0)),

@@ -5,15 +5,15 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Engine;
-use crate::frame::controls::GroupControl;
-use crate::runtime::admin::client::{AdminClient, AdminError};
-use crate::runtime::admin::members::Members;
-use crate::runtime::admin::protocol::{Addresses, MemberAction, Request, Setting};
-use crate::runtime::admin::upgrade::UpgradeStatus;
-use crate::runtime::environment::Environment;
-use crate::runtime::names::Endpoint;
-use crate::text::escape;
-use crate::types::{NodeId, Position, Sequence};
+use crate::admin::client::{AdminClient, AdminError};
+use crate::admin::members::Members;
+use crate::admin::protocol::{Addresses, MemberAction, Request, Setting};
+use crate::admin::upgrade::UpgradeStatus;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::text::escape;
+use quorate_base::types::{NodeId, Position, Sequence};
+use quorate_host::environment::Environment;
+use quorate_host::names::Endpoint;
 
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(600);
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(5);

@@ -4,10 +4,10 @@ use std::sync::PoisonError;
 use std::time::Duration;
 
 use super::Engine;
-use crate::client::{Client, ClientState, Outcome, Refusal, Request};
-use crate::runtime::client::session::{ConnectError, Executed, UdpClient};
-use crate::runtime::environment::{Environment, LiveNetwork};
-use crate::types::{Nanos, Sequence};
+use quorate_base::types::{Nanos, Sequence};
+use quorate_client::{Client, ClientState, Outcome, Refusal, Request};
+use quorate_host::client::session::{ConnectError, Executed, UdpClient};
+use quorate_host::environment::{Environment, LiveNetwork};
 
 /// A session that has been idle this long is replaced, because the cluster may be about to expire it.
 const STALE_NS: u64 = 5 * Nanos::SECOND;
@@ -25,7 +25,7 @@ pub enum ExecuteError {
     #[error("not sent: {0}")]
     Refused(#[source] Refusal),
     /// The service or the engine rejected the request. The state did not change.
-    #[error("log entry {sequence} was {}", crate::service::Rejection(*.code).explain(&[]))]
+    #[error("log entry {sequence} was {}", quorate_machine::service::Rejection(*.code).explain(&[]))]
     Rejected {
         /// A code chosen by the service, or an engine code (0xFF00 and above).
         code: u16,

@@ -3,10 +3,10 @@
 use std::sync::PoisonError;
 
 use super::Engine;
-use crate::client::ReadConsistency;
-use crate::runtime::client::reader::{Read, ReadError, UdpReader};
-use crate::runtime::client::session::ConnectOptions;
-use crate::runtime::environment::Environment;
+use quorate_client::ReadConsistency;
+use quorate_host::client::reader::{Read, ReadError, UdpReader};
+use quorate_host::client::session::ConnectOptions;
+use quorate_host::environment::Environment;
 
 impl<E: Environment> Engine<E> {
     /// Queries this node's copy of the service, whether or not the node is the leader. `demand`

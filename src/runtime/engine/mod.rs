@@ -26,24 +26,24 @@ pub use self::execute::ExecuteError;
 use self::execute::OwnClient;
 pub use self::single_node::ENGINE_FILE;
 use self::supervisor::{Supervisor, Watch, restarting};
-use super::config::{ConfigBuilder, ConfigErrors, Settings};
-use super::environment::{Environment, Host, Transport};
 use super::node::recovery::accept_loss;
 use super::node::recovery::force_new_cluster::ForcedRecoveryError;
 use super::node::start::application::Application;
 use super::node::start::restart_loop::Launcher;
 use super::node::{NodeError, NodeOptions, leadership};
-use super::telemetry::event_sink::NodeEvent;
-use crate::control::event::Event;
-use crate::journal::recovery::AcceptedLoss;
-use crate::link::{CoreRole, EventReceiver, SharedWords, outlet};
-use crate::runtime::client::reader::UdpReader;
-pub use crate::runtime::client::session::Executed;
-use crate::runtime::client::session::{ConnectError, ConnectOptions, UdpClient};
-use crate::runtime::edge::supervisor::OwnModules;
-use crate::runtime::node::control::Ended;
-use crate::service::{Role, Service};
-use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
+use crate::edge::supervisor::OwnModules;
+use crate::node::control::Ended;
+use crate::telemetry::event_sink::NodeEvent;
+use quorate_base::link::{CoreRole, EventReceiver, SharedWords, outlet};
+use quorate_base::types::{Leadership, Nanos, NodeId, Position, Sequence};
+use quorate_control::event::Event;
+use quorate_host::client::reader::UdpReader;
+pub use quorate_host::client::session::Executed;
+use quorate_host::client::session::{ConnectError, ConnectOptions, UdpClient};
+use quorate_host::config::{ConfigBuilder, ConfigErrors, Settings};
+use quorate_host::environment::{Environment, Host, Transport};
+use quorate_journal::recovery::AcceptedLoss;
+use quorate_machine::service::{Role, Service};
 
 /// Maximum number of unread events in [`Engine::events`]. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;
@@ -237,8 +237,8 @@ impl<E: Environment> EngineBuilder<E> {
     /// given up, or `None` if nothing is missing. The node is not started.
     ///
     /// Until then, [`open`](Self::open) fails with
-    /// [`SyncedEntriesLost`](crate::journal::recovery::RecoveryError::SyncedEntriesLost) or
-    /// [`Damage`](crate::journal::recovery::RecoveryError::Damage). This call does what `quorate recover
+    /// [`SyncedEntriesLost`](quorate_journal::recovery::RecoveryError::SyncedEntriesLost) or
+    /// [`Damage`](quorate_journal::recovery::RecoveryError::Damage). This call does what `quorate recover
     /// --accept-loss` does, also on a custom storage. **Acknowledged commands are lost**, so make it only
     /// on an operator's decision, and never at every start.
     ///
@@ -387,13 +387,13 @@ impl<E: Environment> Engine<E> {
     /// After [`ExecuteError::Unknown`] the command may have been applied. After a rejection or a
     /// refusal it was not.
     pub fn execute(&self, command: &[u8], timeout: Duration) -> Result<Executed, ExecuteError> {
-        self.ask(timeout, |client| client.send(command).map(crate::client::Request::Command))
+        self.ask(timeout, |client| client.send(command).map(quorate_client::Request::Command))
     }
 
     /// Applies several commands atomically: all of them or none.
     ///
     /// The reply holds each command's reply after its length. Split it with
-    /// [`batch_items`](crate::service::batch_items).
+    /// [`batch_items`](quorate_machine::service::batch_items).
     ///
     /// # Errors
     /// As for [`Engine::execute`]. A rejection carries the code of the command that was rejected.
@@ -402,7 +402,9 @@ impl<E: Environment> Engine<E> {
         commands: &[&[u8]],
         timeout: Duration,
     ) -> Result<Executed, ExecuteError> {
-        self.ask(timeout, |client| client.send_batch(commands).map(crate::client::Request::Command))
+        self.ask(timeout, |client| {
+            client.send_batch(commands).map(quorate_client::Request::Command)
+        })
     }
 
     /// Runs a read-only query on the leader.
@@ -447,7 +449,7 @@ impl<E: Environment> Engine<E> {
     }
 
     /// Returns the receiver of the events that the service emits with
-    /// [`Context::emit`](crate::service::Context::emit).
+    /// [`Context::emit`](quorate_machine::service::Context::emit).
     ///
     /// The leader delivers them in order and at least once. Acknowledge them with
     /// [`EventReceiver::taken_through`]; the next leader delivers unacknowledged events again. The leader

@@ -5,17 +5,17 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::{EngineError, StartOptions};
-use crate::io::disk::files::FileDisk;
-use crate::io::disk::ownership::Owner;
-use crate::io::memory::hot_tier::told_tier;
-use crate::journal::Disk;
-use crate::journal::state::node_state::NODE_STATE_NAME;
-use crate::runtime::config::{
+use crate::erased::AnyEnvironment;
+use crate::node::NodeError;
+use quorate_base::types::GroupId;
+use quorate_host::config::{
     Bootstrap, BootstrapMember, ConfigBuilder, Origin, Settings, TransportKind, Value,
 };
-use crate::runtime::erased::AnyEnvironment;
-use crate::runtime::node::NodeError;
-use crate::types::GroupId;
+use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::ownership::Owner;
+use quorate_io::memory::hot_tier::told_tier;
+use quorate_journal::Disk;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 /// The name of the configuration file in an engine's directory.
 pub const ENGINE_FILE: &str = "engine.toml";
@@ -66,7 +66,7 @@ fn found(
     service: &str,
 ) -> Result<Settings, EngineError> {
     let mut founding = Bootstrap {
-        group: GroupId(crate::io::random::random_u64().max(1)),
+        group: GroupId(quorate_io::random::random_u64().max(1)),
         transport: TransportKind::Unicast,
         multicast_port: 0, // unused with unicast
         members: vec![transport.addresses(None).map_err(at(folder))?],
@@ -75,7 +75,7 @@ fn found(
     let text = |founding: &Bootstrap| founding.file(folder, 0).map_err(EngineError::Config);
     let chosen = check(file, &text(&founding)?, start)?;
     // Tools decode the commands of the built-in services; those of others are bytes.
-    if service.parse::<crate::service::ServiceKind>().is_ok() {
+    if service.parse::<quorate_machine::service::ServiceKind>().is_ok() {
         founding.settings.push(("group.service".to_owned(), service.to_owned()));
     }
     for (name, assigned) in chosen.effective() {

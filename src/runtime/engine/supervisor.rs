@@ -8,12 +8,12 @@ use std::thread;
 
 use crossbeam_channel::{Receiver, bounded};
 
-use crate::link::Shared;
-use crate::runtime::erased::AnyEnvironment;
-use crate::runtime::node::control::Ended;
-use crate::runtime::node::start::restart_loop::Launcher;
-use crate::runtime::node::{Node, NodeError};
-use crate::runtime::telemetry::event_sink::NodeEvent;
+use crate::erased::AnyEnvironment;
+use crate::node::control::Ended;
+use crate::node::start::restart_loop::Launcher;
+use crate::node::{Node, NodeError};
+use crate::telemetry::event_sink::NodeEvent;
+use quorate_base::link::Shared;
 
 /// A handle to that thread.
 pub(super) struct Supervisor {

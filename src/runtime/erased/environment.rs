@@ -7,22 +7,22 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 use super::{AnyDisk, AnyHotTier};
-use crate::io::disk::files::FileDisk;
-use crate::link::{Shared, Wake};
-use crate::runtime::config::{BootstrapMember, Settings};
-use crate::runtime::environment::error::NodeError;
-use crate::runtime::environment::{
+use quorate_base::link::{Shared, Wake};
+use quorate_base::types::GroupId;
+use quorate_host::config::{BootstrapMember, Settings};
+use quorate_host::environment::error::NodeError;
+use quorate_host::environment::{
     CatchUpNet, ControlNetwork, Environment, LiveNetwork, Storage, Transport,
 };
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::transport::network::{Network, PathOptions};
-use crate::types::GroupId;
+use quorate_io::disk::files::FileDisk;
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::transport::network::{Network, PathOptions};
 
 type Descriptors<'a> = Box<dyn Iterator<Item = BorrowedFd<'a>> + 'a>;
 type Opened<T> = Result<T, NodeError>;
 
 /// The methods of [`Transport`] and [`Storage`] that a node calls.
-pub(crate) trait AnyEnvironment {
+pub trait AnyEnvironment {
     fn network(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<Box<dyn AnyNetwork>>;
     fn control(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<AnyControl>;
     fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn CatchUpNet>>>;
@@ -63,7 +63,7 @@ impl<E: Environment> AnyEnvironment for E {
 }
 
 /// The methods of [`LiveNetwork`] that a node calls before its core starts.
-pub(crate) trait AnyNetwork: Any {
+pub trait AnyNetwork: Any {
     fn descriptors(&self) -> Descriptors<'_>;
     fn path_options(&self) -> Option<PathOptions>;
     fn is_multicast(&self) -> bool;
@@ -119,7 +119,7 @@ impl<C: ControlNetwork> ControlObject for C {
     }
 }
 
-pub(crate) struct AnyControl(Box<dyn ControlObject>);
+pub struct AnyControl(Box<dyn ControlObject>);
 
 impl ControlNetwork for AnyControl {
     forward! { &self:

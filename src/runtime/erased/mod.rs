@@ -28,7 +28,7 @@ mod storage;
 use core::any::Any;
 
 pub(crate) use self::environment::{AnyControl, AnyEnvironment, AnyNetwork};
-pub(crate) use self::service::AnyService;
+pub use self::service::AnyService;
 pub(crate) use self::storage::{AnyDisk, AnyFile, AnyHotTier, AnyMemory, AnyView};
 
 /// Recovers a value whose type was erased.

@@ -5,10 +5,10 @@ use core::ops::RangeInclusive;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use crate::service::built_in::feature_gate::FeatureGate;
-use crate::service::fix_acceptor::FixAcceptor;
-use crate::service::schema::TypeFaults;
-use crate::service::{
+use quorate_machine::service::built_in::feature_gate::FeatureGate;
+use quorate_machine::service::fix_acceptor::FixAcceptor;
+use quorate_machine::service::schema::TypeFaults;
+use quorate_machine::service::{
     Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
 };
 
@@ -22,7 +22,7 @@ impl<S: Service + Clone + 'static> ServiceObject for S {
     }
 }
 
-pub(crate) struct AnyService(Box<dyn ServiceObject>);
+pub struct AnyService(Box<dyn ServiceObject>);
 
 impl AnyService {
     pub(crate) fn new(service: impl Service + Clone + 'static) -> Self {

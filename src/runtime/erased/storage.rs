@@ -3,8 +3,8 @@
 use core::any::Any;
 use std::io;
 
-use crate::journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
-use crate::types::Position;
+use quorate_base::types::Position;
+use quorate_journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
 
 /// Wraps a disk or a hot tier so that it returns trait objects.
 struct Boxing<T>(T);
@@ -41,7 +41,7 @@ macro_rules! forward_tier {
     };
 }
 
-pub(crate) struct AnyFile(Box<dyn DurableFile + Send>);
+pub struct AnyFile(Box<dyn DurableFile + Send>);
 
 impl DurableFile for AnyFile {
     forward! { &self:
@@ -80,7 +80,7 @@ impl<D: Disk<File: Send + 'static> + Clone + Send + 'static> DiskObject for Boxi
     }
 }
 
-pub(crate) struct AnyDisk(Box<dyn DiskObject>);
+pub struct AnyDisk(Box<dyn DiskObject>);
 
 impl AnyDisk {
     pub(super) fn new<D: Disk<File: Send + 'static> + Clone + Send + 'static>(disk: D) -> Self {
@@ -105,7 +105,7 @@ impl Disk for AnyDisk {
     forward_disk!();
 }
 
-pub(crate) struct AnyView(Box<dyn SegmentView>);
+pub struct AnyView(Box<dyn SegmentView>);
 
 impl SegmentView for AnyView {
     forward! { &self: fn bytes(offset: u64, length: usize) -> &[u8]; }
@@ -115,7 +115,7 @@ trait MemoryObject: SegmentMemory + Any {}
 
 impl<M: SegmentMemory + 'static> MemoryObject for M {}
 
-pub(crate) struct AnyMemory(Box<dyn MemoryObject>);
+pub struct AnyMemory(Box<dyn MemoryObject>);
 
 impl AnyMemory {
     pub(crate) fn downcast<M: Any>(self) -> M {
@@ -153,7 +153,7 @@ trait TierObject: HotTier<Memory = AnyMemory, View = AnyView> + Any + Send {}
 impl<H: HotTier<Memory: 'static, View: 'static> + Send + 'static> TierObject for Boxing<H> {}
 
 /// A hot tier whose segments are of type `M`: erased during recovery, and the tier's own for the core.
-pub(crate) struct AnyHotTier<M = AnyMemory>(Box<dyn TierObject>, fn(AnyMemory) -> M);
+pub struct AnyHotTier<M = AnyMemory>(Box<dyn TierObject>, fn(AnyMemory) -> M);
 
 impl AnyHotTier {
     pub(super) fn new<H: HotTier<Memory: 'static, View: 'static> + Send + 'static>(hot: H) -> Self {

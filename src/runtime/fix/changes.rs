@@ -7,11 +7,11 @@ use super::Result;
 use super::config::Counterparty;
 use super::connection::Link;
 use super::roster::Roster;
-use crate::fix::dialect::Dialect;
-use crate::fix::input::Request;
-use crate::fix::throttle::Limit;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::service::StreamName;
+use crate::telemetry::event_sink::EventCode;
+use quorate_machine::fix::dialect::Dialect;
+use quorate_machine::fix::input::Request;
+use quorate_machine::fix::throttle::Limit;
+use quorate_machine::service::StreamName;
 
 /// The cluster knows the open periods of the coming days only.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3600);

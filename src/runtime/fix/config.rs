@@ -2,7 +2,6 @@
 
 use core::fmt::Display;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,33 +10,22 @@ use serde::Deserialize;
 
 use super::timetable::Timetable;
 use super::wall_time;
-use crate::fix::input::Policy;
-use crate::fix::schedule::Schedule;
-use crate::fix::terms::Terms;
-use crate::fix::throttle::{Limit, MESSAGES_MAX};
-use crate::fix::window::IN_FLIGHT_MAX;
-use crate::fix::{Dictionary, Version};
-use crate::runtime::client::file::ClientConfig;
-use crate::runtime::config::paths;
-use crate::runtime::security::credential::Credential;
-use crate::text::escape;
-use crate::types::NodeId;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_host::client::file::ClientConfig;
+use quorate_host::config::paths;
+use quorate_host::security::credential::Credential;
+use quorate_machine::fix::file::{GatewayError, read};
+use quorate_machine::fix::input::Policy;
+use quorate_machine::fix::schedule::Schedule;
+use quorate_machine::fix::terms::Terms;
+use quorate_machine::fix::throttle::{Limit, MESSAGES_MAX};
+use quorate_machine::fix::window::IN_FLIGHT_MAX;
+use quorate_machine::fix::{Dictionary, Version};
 
-const FILE_BYTES_MAX: usize = 16 << 20;
 const COUNTERPARTIES_MAX: usize = 1024;
 const COMP_ID_BYTES_MAX: usize = 64;
 const CLUSTER_TIMEOUT_S: u64 = 5;
-
-/// Why a gateway cannot start, or cannot use new settings.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct GatewayError(String);
-
-impl GatewayError {
-    pub(super) fn new(place: impl Display, reason: impl Display) -> Self {
-        Self(format!("{place}: {reason}"))
-    }
-}
 
 /// The settings of a [`Gateway`](super::Gateway).
 #[derive(Clone)]
@@ -96,7 +84,7 @@ pub struct Counterparty {
     pub transport_dictionary: Option<PathBuf>,
     /// Accepts extra fields, empty fields, unlisted values and any order of fields.
     pub lenient: Option<bool>,
-    /// Enables [`Application::cancel_orders`](crate::fix::Application::cancel_orders).
+    /// Enables [`Application::cancel_orders`](quorate_machine::fix::Application::cancel_orders).
     #[serde(default)]
     pub cancel_on_disconnect: bool,
     /// Starts both sequences at 1 for each connection, so that no earlier message can be requested.
@@ -166,7 +154,7 @@ impl GatewayConfig {
     /// A file is unreadable, larger than 16 MiB or invalid.
     pub fn load(path: impl AsRef<Path>) -> Result<Self, GatewayError> {
         let path = path.as_ref();
-        Self::parse(&read(path, crate::text::read_to_string)?, path)
+        Self::parse(&read(path, quorate_base::text::read_to_string)?, path)
     }
 
     pub(super) fn parse(text: &str, path: &Path) -> Result<Self, GatewayError> {
@@ -301,26 +289,6 @@ impl Counterparty {
         }
         Ok(())
     }
-}
-
-impl Dictionary {
-    /// Reads a file of at most 16 MiB. See [`Dictionary::parse`].
-    ///
-    /// # Errors
-    /// The file is unreadable or invalid.
-    pub fn load(path: impl AsRef<Path>) -> Result<Self, GatewayError> {
-        // Descriptions and comments are often in Latin-1.
-        let xml = read(path.as_ref(), crate::text::read_to_string_lossy)?;
-        Self::parse(&xml).map_err(|error| GatewayError::new(escape::path(path.as_ref()), error))
-    }
-}
-
-pub(super) fn read(
-    path: &Path,
-    decode: fn(File, usize) -> std::io::Result<String>,
-) -> Result<String, GatewayError> {
-    let text = File::open(path).and_then(|file| decode(file, FILE_BYTES_MAX));
-    text.map_err(|error| GatewayError::new(escape::path(path), error))
 }
 
 fn check_comp_id(id: &str) -> Result<(), GatewayError> {

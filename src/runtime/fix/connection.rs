@@ -21,19 +21,19 @@ use super::report::{Counters, Report};
 use super::roster::{Member, Roster};
 use super::socket::Socket;
 use super::{Result, TICK, tls, wall_time};
-use crate::fix::dialect::Dialect;
-use crate::fix::input::Received;
-use crate::fix::throttle::Throttle;
-use crate::fix::window::Activity;
-use crate::fix::wire::find_field;
-use crate::fix::{BODY_BYTES_MAX, Frame, Input, Version, tag};
-use crate::io::clock::SystemClock;
-use crate::io::wake::parking;
-use crate::runtime::client::file::ClientConfig;
-use crate::runtime::security::credential::Credential;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::service::StreamName;
-use crate::text::escape::quoted;
+use crate::telemetry::event_sink::EventCode;
+use quorate_base::text::escape::quoted;
+use quorate_host::client::file::ClientConfig;
+use quorate_host::security::credential::Credential;
+use quorate_io::clock::SystemClock;
+use quorate_io::wake::parking;
+use quorate_machine::fix::dialect::Dialect;
+use quorate_machine::fix::input::Received;
+use quorate_machine::fix::throttle::Throttle;
+use quorate_machine::fix::window::Activity;
+use quorate_machine::fix::wire::find_field;
+use quorate_machine::fix::{BODY_BYTES_MAX, Frame, Input, Version, tag};
+use quorate_machine::service::StreamName;
 
 /// For the TLS handshake and the whole Logon together.
 const LOGON_TIMEOUT: Duration = Duration::from_secs(5);
@@ -160,6 +160,7 @@ pub(super) fn serve(
 fn first_message(reader: &mut Reader<'_>, stop: &AtomicBool) -> Result<[Vec<u8>; 2]> {
     let began = Instant::now();
     let reason = loop {
+        #[deny(clippy::wildcard_enum_match_arm)]
         match reader.frame() {
             Frame::Message { version, body, .. } => return Ok([version.to_vec(), body.to_vec()]),
             Frame::Garbled(_) => break "the first bytes are not a valid FIX message".to_owned(),
@@ -169,6 +170,7 @@ fn first_message(reader: &mut Reader<'_>, stop: &AtomicBool) -> Result<[Vec<u8>;
                 break format!("no Logon within {LOGON_TIMEOUT:?}");
             }
             Frame::Incomplete => reader.fill(4 * TICK)?,
+            _ => unreachable!("the lint above rejects a missing variant"),
         }
     };
     Err(reason.into())

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
 
 /// A search that takes this long has waited for a silent node.
 const SLOW_SEARCH: Duration = Duration::from_secs(1);

@@ -8,10 +8,11 @@ use std::sync::Arc;
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-use super::config::{Counterparty, GatewayConfig, GatewayError};
-use crate::fix::dialect::Dialect;
-use crate::fix::{Dictionary, Version};
-use crate::text::escape::{self, quoted};
+use super::config::{Counterparty, GatewayConfig};
+use quorate_base::text::escape::{self, quoted};
+use quorate_machine::fix::dialect::Dialect;
+use quorate_machine::fix::file::GatewayError;
+use quorate_machine::fix::{Dictionary, Version};
 
 /// The dialects of all counterparties, by `CompID`.
 pub(super) struct Dialects(BTreeMap<String, Vec<Dialect>>);

@@ -5,11 +5,11 @@ use std::sync::{MutexGuard, PoisonError};
 use super::changes::NEEDS_LEVEL_5;
 use super::connection::Link;
 use super::wall_time;
-use crate::fix::throttle::{Class, Limit, Throttle, Verdict, arrival};
-use crate::fix::{Message, tag};
-use crate::io::clock::SystemClock;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::types::{Nanos, Timestamp};
+use crate::telemetry::event_sink::EventCode;
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_io::clock::SystemClock;
+use quorate_machine::fix::throttle::{Class, Limit, Throttle, Verdict, arrival};
+use quorate_machine::fix::{Message, tag};
 
 pub(super) const FLOOD: &str = "Too many messages exceeded the throttle";
 /// Between two events of one connection.

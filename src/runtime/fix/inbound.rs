@@ -10,21 +10,21 @@ use super::connection::{Link, oversize, wrong_version};
 use super::gate::{FLOOD, Gate};
 use super::reader::Reader;
 use super::{Result, TICK, wall_time};
-use crate::client::{Answer, ClientState, Outcome, Refusal};
-use crate::fix::deadlines::Deadlines;
-use crate::fix::input::{Input, Received, Request, is_session_message};
-use crate::fix::liveness::{Due, Liveness};
-use crate::fix::terms::Terms;
-use crate::fix::throttle::Verdict;
-use crate::fix::window::Window;
-use crate::fix::{Frame, Version, tag};
-use crate::runtime::client::session::UdpClient;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::service::Rejection;
-use crate::service::schema::{ADMISSION_ANSWER, ADMISSION_QUERY};
-use crate::text::escape::quoted;
-use crate::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
-use crate::types::{Nanos, Sequence, SessionId};
+use crate::telemetry::event_sink::EventCode;
+use quorate_base::text::escape::quoted;
+use quorate_base::types::{Nanos, Sequence, SessionId};
+use quorate_client::{Answer, ClientState, Outcome, Refusal};
+use quorate_host::client::session::UdpClient;
+use quorate_machine::fix::deadlines::Deadlines;
+use quorate_machine::fix::input::{Input, Received, Request, is_session_message};
+use quorate_machine::fix::liveness::{Due, Liveness};
+use quorate_machine::fix::terms::Terms;
+use quorate_machine::fix::throttle::Verdict;
+use quorate_machine::fix::window::Window;
+use quorate_machine::fix::{Frame, Version, tag};
+use quorate_machine::service::Rejection;
+use quorate_machine::service::schema::{ADMISSION_ANSWER, ADMISSION_QUERY};
+use quorate_machine::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
 
 /// While commands are unanswered, the client is polled this often, so that it can resend them.
 const POLL: Duration = Duration::from_millis(1);
@@ -153,6 +153,7 @@ impl<'a> Inbound<'a> {
         let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), self.host.now());
         let mut has_heard = false;
         let logout = loop {
+            #[deny(clippy::wildcard_enum_match_arm)]
             let (valid, bytes) = match reader.frame() {
                 Frame::Message { version, body, bytes } if dialect.begins(version) => {
                     (self.changes.dialect.validate(body), bytes)
@@ -188,6 +189,7 @@ impl<'a> Inbound<'a> {
                     }
                     continue;
                 }
+                _ => unreachable!("the lint above rejects a missing variant"),
             };
             if let Some((mut received, _)) = valid {
                 if let Some(last) = self.throttle(&mut received, &mut liveness, stop)? {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use rustls::ServerConfig;
 
-use super::config::{GatewayConfig, GatewayError};
+use super::config::GatewayConfig;
 use super::connection::{self, Shared, Stranger};
 use super::detour::Detour;
 use super::reach::{self, Reach};
@@ -20,12 +20,13 @@ use super::report::Report;
 use super::roster::Roster;
 use super::tls::read_certificate;
 use super::{TICK, metrics};
-use crate::fix::Application;
-use crate::fix::window::Activity;
-use crate::io::process::open_files;
-use crate::io::wake::parking;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::typed::Message;
+use crate::telemetry::event_sink::EventCode;
+use quorate_io::process::open_files;
+use quorate_io::wake::parking;
+use quorate_machine::fix::Application;
+use quorate_machine::fix::file::GatewayError;
+use quorate_machine::fix::window::Activity;
+use quorate_machine::typed::Message;
 
 const STRANGERS_MAX: usize = 256;
 const BACKLOG: i32 = 1024;

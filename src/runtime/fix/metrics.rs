@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::connection::Shared;
 use super::report::{Counter, Counters};
 use super::{TICK, wall_time};
-use crate::runtime::http::exposition::Page;
+use crate::http::exposition::Page;
 
 /// One more connection ends the oldest.
 const CONNECTIONS_MAX: usize = 16;

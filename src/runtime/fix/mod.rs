@@ -14,7 +14,7 @@ mod listener;
 mod metrics;
 mod outbound;
 #[cfg(feature = "main")]
-pub(crate) mod program;
+pub mod program;
 mod reach;
 mod reader;
 mod reload;
@@ -28,11 +28,12 @@ mod watch;
 
 use std::time::{Duration, SystemTime};
 
-pub use config::{Counterparty, GatewayConfig, GatewayError};
+pub use config::{Counterparty, GatewayConfig};
 pub use listener::Gateway;
+pub use quorate_machine::fix::file::GatewayError;
 pub use reload::GatewayHandle;
 
-use crate::types::Timestamp;
+use quorate_base::types::Timestamp;
 
 /// The longest that a thread sleeps before it checks its deadlines.
 const TICK: Duration = Duration::from_millis(50);

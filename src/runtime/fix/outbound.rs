@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use super::connection::Link;
 use super::socket::Socket;
 use super::{Result, TICK, wall_time};
-use crate::fix::record::{Instruction, Route, Stored};
-use crate::fix::resend::Resend;
-use crate::io::clock::SystemClock;
-use crate::runtime::subscription::subscriber::Subscriber;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::subscription::client::SubscribeError;
-use crate::subscription::history::Start;
-use crate::types::{Generation, NodeId, SessionId};
+use crate::telemetry::event_sink::EventCode;
+use quorate_base::types::{Generation, NodeId, SessionId};
+use quorate_host::subscription::subscriber::Subscriber;
+use quorate_io::clock::SystemClock;
+use quorate_machine::fix::record::{Instruction, Route, Stored};
+use quorate_machine::fix::resend::Resend;
+use quorate_subscription::client::SubscribeError;
+use quorate_subscription::history::Start;
 
 const BATCH_BYTES: usize = 32 * 1024;
 /// The end of the previous connection may still be on its way to the cluster, so a Logon that it

@@ -14,8 +14,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use super::listener::cannot_start;
 use super::watch::{Edition, Watcher};
 use super::{Gateway, GatewayError};
-use crate::fix::Application;
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
+use quorate_machine::fix::Application;
 
 const SUBCOMMAND: &str = "fix-gateway";
 
@@ -84,6 +84,6 @@ pub fn gateway_main<A: Application>() -> Option<ExitCode> {
 }
 
 /// The subcommand for help, completions and manual pages, if the program has it.
-pub(crate) fn offered_subcommand() -> Option<Command> {
+pub fn offered_subcommand() -> Option<Command> {
     IS_OFFERED.load(Relaxed).then(|| GatewayArgs::command().name(SUBCOMMAND))
 }

@@ -7,12 +7,12 @@ use std::thread;
 use super::config::{Counterparty, GatewayConfig};
 use super::connection::Shared;
 use super::{Result, TICK};
-use crate::runtime::security::credential::Credential;
-use crate::runtime::subscription::subscriber::Subscriber;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::service::StreamName;
-use crate::subscription::history::Start;
-use crate::types::Nanos;
+use crate::telemetry::event_sink::EventCode;
+use quorate_base::types::Nanos;
+use quorate_host::security::credential::Credential;
+use quorate_host::subscription::subscriber::Subscriber;
+use quorate_machine::service::StreamName;
+use quorate_subscription::history::Start;
 
 /// One counterparty's bad credential must not close the port for the others.
 const FAILED_PROBES_MIN: usize = 2;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::Result;
 use super::socket::Socket;
-use crate::fix::{BODY_BYTES_MAX, Frame};
-use crate::io::wake::Parker;
+use quorate_io::wake::Parker;
+use quorate_machine::fix::{BODY_BYTES_MAX, Frame};
 
 pub(super) struct Reader<'a> {
     pub(super) socket: &'a Socket,

@@ -4,11 +4,12 @@ use core::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 
-use super::config::{GatewayConfig, GatewayError};
+use super::config::GatewayConfig;
 use super::connection::Shared;
 use super::roster::Roster;
 use super::tls::read_certificate;
-use crate::runtime::telemetry::event_sink::EventCode;
+use crate::telemetry::event_sink::EventCode;
+use quorate_machine::fix::file::GatewayError;
 
 /// How many counterparties an event names as added, changed or removed.
 const NAMES_MAX: usize = 20;

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use super::wall_time;
-use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::runtime::terminal::stderr_writer;
-use crate::text::escape;
-use crate::types::Nanos;
+use crate::telemetry::event_sink::EventCode;
+use crate::terminal::stderr_writer;
+use quorate_base::text::escape;
+use quorate_base::types::Nanos;
+use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
 /// Further refusals are only counted, so that strangers cannot flood the log.
 const REFUSAL_EVENTS_PER_SECOND: u64 = 20;

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use super::config::{Counterparty, GatewayConfig, GatewayError};
+use super::config::{Counterparty, GatewayConfig};
 use super::dialects::Dialects;
 use super::report::Counters;
 use super::tls;
-use crate::fix::throttle::Throttle;
-use crate::runtime::security::credential::Credential;
-use crate::service::IdentityName;
+use quorate_host::security::credential::Credential;
+use quorate_machine::fix::file::GatewayError;
+use quorate_machine::fix::throttle::Throttle;
+use quorate_machine::service::IdentityName;
 
 /// Settings that have passed their checks. A connection keeps the roster of its Logon.
 pub(super) struct Roster {

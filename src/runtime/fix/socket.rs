@@ -12,8 +12,8 @@ use rustls::pki_types::CertificateDer;
 use rustls::{ServerConfig, ServerConnection};
 
 use super::{Result, TICK, wall_time};
-use crate::fix::wire::restamp;
-use crate::runtime::environment::tls::{TlsFault, TlsStream};
+use quorate_host::environment::tls::{TlsFault, TlsStream};
+use quorate_machine::fix::wire::restamp;
 
 /// How long a counterparty may take to accept one batch of messages.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);

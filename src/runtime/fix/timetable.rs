@@ -7,9 +7,9 @@ use jiff::civil::{Date, Time};
 use jiff::tz::TimeZone;
 
 use super::config::Counterparty;
-use crate::fix::schedule::{Period, Schedule};
-use crate::text::escape::quoted;
-use crate::types::{Nanos, Timestamp};
+use quorate_base::text::escape::quoted;
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_machine::fix::schedule::{Period, Schedule};
 
 const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 
-use super::config::{Counterparty, GatewayConfig, GatewayError};
+use super::config::{Counterparty, GatewayConfig};
 use super::socket::Socket;
-use crate::runtime::security::certificates::counterparty::{self, Expected};
+use quorate_host::security::certificates::counterparty::{self, Expected};
+use quorate_machine::fix::file::GatewayError;
 
 /// Returns `None` if the gateway does not use TLS.
 pub(super) fn read_certificate(

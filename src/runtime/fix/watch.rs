@@ -8,9 +8,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::TICK;
-use super::config::{GatewayConfig, GatewayError, read};
+use super::config::GatewayConfig;
 use super::reload::GatewayHandle;
-use crate::text::escape;
+use quorate_base::text::escape;
+use quorate_machine::fix::file::{GatewayError, read};
 
 /// A change is read when the file has stayed the same for this long.
 const SETTLE: Duration = Duration::from_secs(1);
@@ -43,7 +44,7 @@ pub(super) struct Edition {
 impl Edition {
     pub(super) fn load(path: &Path) -> Result<(Self, GatewayConfig), GatewayError> {
         let stamp = Stamp::of(path);
-        let text = read(path, crate::text::read_to_string)?;
+        let text = read(path, quorate_base::text::read_to_string)?;
         let config = GatewayConfig::parse(&text, path)?;
         let comp_ids = config.counterparties.iter().map(|party| party.comp_id.clone()).collect();
         Ok((Self { stamp, text, comp_ids }, config))

@@ -6,9 +6,9 @@ use hyper::{Method, StatusCode};
 use super::bridge::{BridgeError, Caller};
 use super::context::Context;
 use super::message::{Request, Response, json};
-use crate::runtime::admin::operators::{Operator, OperatorList};
-use crate::runtime::admin::protocol::{self, Refusal, codec};
-use crate::runtime::telemetry::event_page::EventPage;
+use crate::admin::operators::{Operator, OperatorList};
+use crate::admin::protocol::{self, Refusal, codec};
+use crate::telemetry::event_page::EventPage;
 
 const REJECTED: &str = "this node does not accept the operator credential: its secret is unknown \
                         or revoked; check `quorate operator list` on the node";

@@ -13,18 +13,18 @@ use serde_json::Value;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::frame::locations::Assigned;
-use crate::frame::output::StreamName;
-use crate::link::Wake;
-use crate::runtime::admin::authorization::Role;
-use crate::runtime::admin::members::Members;
-use crate::runtime::admin::protocol::{Request, codec};
-use crate::runtime::admin::status::Status;
-use crate::runtime::admin::vitals::{Phase, Vitals};
-use crate::runtime::security::certificates::Credentials;
-use crate::runtime::subscription::roster::Roster;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::fix_acceptor::Row;
+use crate::admin::authorization::Role;
+use crate::admin::members::Members;
+use crate::admin::protocol::{Request, codec};
+use crate::admin::status::Status;
+use crate::admin::vitals::{Phase, Vitals};
+use crate::subscription::roster::Roster;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::locations::Assigned;
+use quorate_base::frame::output::StreamName;
+use quorate_base::link::Wake;
+use quorate_host::security::certificates::Credentials;
+use quorate_machine::service::fix_acceptor::Row;
 
 /// Jobs that wait for the control thread.
 const JOBS_MAX: usize = 64;

@@ -5,9 +5,9 @@ use super::console::ConsoleState;
 use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
-use crate::runtime::admin::status::Identity;
-use crate::runtime::config::Settings;
-use crate::runtime::config::http::HttpSettings;
+use crate::admin::status::Identity;
+use quorate_host::config::Settings;
+use quorate_host::config::http::HttpSettings;
 
 /// Lives on the server's only thread, so a handler's state can be a `RefCell` here.
 pub(crate) struct Context {

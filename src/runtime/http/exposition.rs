@@ -2,8 +2,8 @@
 
 use core::fmt::{Display, Write};
 
-use crate::io::process::background;
-use crate::runtime::admin::status::Histogram;
+use crate::admin::status::Histogram;
+use quorate_io::process::background;
 
 /// A page of metrics. Names are given without the prefix `quorate_`.
 #[derive(Default)]

@@ -7,11 +7,11 @@ use serde_json::Value;
 
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
-use crate::runtime::admin::sites::Site;
-use crate::runtime::admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
-use crate::runtime::admin::upgrade::UpgradeState;
-use crate::runtime::edge::api::views::ownership;
-use crate::service::fix_acceptor::Row;
+use crate::admin::sites::Site;
+use crate::admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
+use crate::admin::upgrade::UpgradeState;
+use crate::edge::api::views::ownership;
+use quorate_machine::service::fix_acceptor::Row;
 
 /// The label of each reason for refusing a client, and its counter.
 const REFUSALS: [(&str, &str); 9] = [

@@ -7,11 +7,11 @@ use serde_json::json;
 
 use super::bridge::{Sample, SharedState};
 use super::{metrics, outage};
-use crate::runtime::admin::status::Health;
-use crate::runtime::admin::vitals::{Phase, Reading};
-use crate::service::fix_acceptor::Row;
+use crate::admin::status::Health;
+use crate::admin::vitals::{Phase, Reading};
+use quorate_machine::service::fix_acceptor::Row;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/metrics.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
 const END_OF_TABLES: &str = "<!-- End of the generated tables -->";
 
 /// The first metric of each section, and the section's heading.

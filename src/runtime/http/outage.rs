@@ -2,11 +2,11 @@
 
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
-use crate::control::disk::DiskState;
-use crate::link::{Layout, SharedWords};
-use crate::runtime::admin::status::{Positions, Role};
-use crate::runtime::admin::vitals::{Phase, Reading};
-use crate::runtime::telemetry::counters;
+use crate::admin::status::{Positions, Role};
+use crate::admin::vitals::{Phase, Reading};
+use crate::telemetry::counters;
+use quorate_base::link::{Layout, SharedWords};
+use quorate_control::disk::DiskState;
 
 const PHASES: [(&str, Phase); 7] = [
     ("resolving", Phase::Resolving),

@@ -5,7 +5,7 @@ use hyper::StatusCode;
 use super::context::Context;
 use super::message::{Request, Response, text};
 use super::probes;
-use crate::runtime::admin::protocol::HTTP_PATH;
+use crate::admin::protocol::HTTP_PATH;
 
 pub(super) async fn route(context: &Context, request: &Request) -> Response {
     match request.path() {

@@ -20,12 +20,12 @@ use super::context::Context;
 use super::disk::DiskReader;
 use super::probes::MetricsCache;
 use super::tls::Certificates;
-use crate::io::process::background;
-use crate::runtime::admin::status::Identity;
-use crate::runtime::admin::vitals::Vitals;
-use crate::runtime::config::Settings;
-use crate::runtime::environment::error::NodeError;
-use crate::runtime::security::certificates::Credentials;
+use crate::admin::status::Identity;
+use crate::admin::vitals::Vitals;
+use quorate_host::config::Settings;
+use quorate_host::environment::error::NodeError;
+use quorate_host::security::certificates::Credentials;
+use quorate_io::process::background;
 
 /// One more connection evicts another, so idle clients cannot lock out a probe.
 const CONNECTIONS_MAX: usize = 64;

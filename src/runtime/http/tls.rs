@@ -13,9 +13,9 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
 use super::bridge::Bridge;
-use crate::runtime::admin::protocol::NODE_PROTOCOL;
-use crate::runtime::security::certificates::{CertificateFileError, WebCertificate};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::admin::protocol::NODE_PROTOCOL;
+use crate::telemetry::event_sink::EventSink;
+use quorate_host::security::certificates::{CertificateFileError, WebCertificate};
 
 /// How long after the start of a read requests wait for it. Then they use the previous certificate.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);

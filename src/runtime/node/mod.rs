@@ -3,11 +3,11 @@
 pub(crate) mod catch_up;
 pub(crate) mod control;
 pub(crate) mod maintenance;
-pub(crate) mod recovery;
-pub(crate) mod start;
+pub mod recovery;
+pub mod start;
 #[cfg(test)]
 mod tests;
-pub(crate) mod threads;
+pub mod threads;
 
 use std::io;
 use std::path::PathBuf;
@@ -25,19 +25,19 @@ use self::start::application::Application;
 use self::start::open::Handles;
 pub use self::start::open::OWN_NAMES;
 #[cfg(feature = "main")]
-pub(crate) use self::start::open::check_service;
-pub(crate) use self::start::settings::description;
+pub use self::start::open::check_service;
+pub use self::start::settings::description;
 pub use self::start::settings::state_limits;
-use super::config::Settings;
-pub use super::environment::error::NodeError;
-use super::environment::{Environment, Host};
-use crate::control::event::Event;
-use crate::link::{EventSender, Shared, SharedWords};
-use crate::runtime::edge::supervisor::OwnModules;
-pub use crate::runtime::node::control::cluster::address_book::MARKER_NAMES;
-use crate::runtime::telemetry::event_sink::NodeEvent;
-use crate::service::Service;
-use crate::types::{Generation, Leadership, Term};
+use crate::edge::supervisor::OwnModules;
+pub use crate::node::control::cluster::address_book::MARKER_NAMES;
+use crate::telemetry::event_sink::NodeEvent;
+use quorate_base::link::{EventSender, Shared, SharedWords};
+use quorate_base::types::{Generation, Leadership, Term};
+use quorate_control::event::Event;
+use quorate_host::config::Settings;
+pub use quorate_host::environment::error::NodeError;
+use quorate_host::environment::{Environment, Host};
+use quorate_machine::service::Service;
 
 /// Options for starting a node, in addition to its configuration.
 #[derive(Clone, Debug, Default)]
@@ -75,7 +75,8 @@ fn host(action: &'static str) -> impl FnOnce(io::Error) -> NodeError {
 }
 
 /// A data directory that cannot be searched gets a better error when it is opened.
-pub(crate) fn has_diverged(settings: &Settings) -> bool {
+#[must_use]
+pub fn has_diverged(settings: &Settings) -> bool {
     settings.node.data_dir.join(recovery::divergence::DIVERGED_MARKER).exists()
 }
 
@@ -112,7 +113,8 @@ impl Node {
         self.shared.words()
     }
 
-    pub(crate) fn shared(&self) -> Shared {
+    #[must_use]
+    pub fn shared(&self) -> Shared {
         Arc::clone(&self.shared)
     }
 

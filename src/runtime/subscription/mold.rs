@@ -10,20 +10,20 @@ use mio::{Interest, Registry, Token};
 use socket2::SockRef;
 
 use super::state::Counters;
-use crate::io::net::interface;
-use crate::journal::output::{Cursor, OutputReader, ReadError};
-use crate::runtime::config::TransportSettings;
-use crate::runtime::config::subscription::MoldSettings;
-use crate::subscription::currency::Currency;
-use crate::subscription::history::NOT_STARTED;
-use crate::subscription::login::stream_view;
-use crate::subscription::mold::{
+use quorate_base::types::{Generation, Nanos};
+use quorate_host::config::TransportSettings;
+use quorate_host::config::subscription::MoldSettings;
+use quorate_io::net::interface;
+use quorate_journal::output::{Cursor, OutputReader, ReadError};
+use quorate_subscription::currency::Currency;
+use quorate_subscription::history::NOT_STARTED;
+use quorate_subscription::login::stream_view;
+use quorate_subscription::mold::{
     self, Answer, Datagram, END_OF_SESSION, HEADER_BYTES, Header, RequestFilter,
 };
-use crate::subscription::pacing::{RequestQueue, SessionEnd};
-use crate::subscription::server::HEARTBEAT_NS;
-use crate::subscription::sessions;
-use crate::types::{Generation, Nanos};
+use quorate_subscription::pacing::{RequestQueue, SessionEnd};
+use quorate_subscription::server::HEARTBEAT_NS;
+use quorate_subscription::sessions;
 
 /// The most bytes published, and the most requests read, in one turn.
 const BATCH_BYTES: usize = 32 * 1024;

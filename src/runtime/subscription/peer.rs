@@ -4,12 +4,12 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
 use super::access::{Access, User};
-use crate::journal::output::OutputReader;
-use crate::runtime::environment::socket::Socket;
-use crate::subscription::delivery::Subscription;
-use crate::subscription::notice::Refusal;
-use crate::subscription::server::Connection;
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
+use quorate_host::environment::socket::Socket;
+use quorate_journal::output::OutputReader;
+use quorate_subscription::delivery::Subscription;
+use quorate_subscription::notice::Refusal;
+use quorate_subscription::server::Connection;
 
 pub(super) struct Peer {
     pub(super) address: SocketAddr,

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::access::User;
 use super::peer::Peer;
 use super::state::SharedState;
-use crate::frame::output::{IdentityName, StreamName};
-use crate::journal::output::OutputReader;
-use crate::stream::auth::keys::KeyKind;
-use crate::types::Nanos;
+use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::types::Nanos;
+use quorate_journal::output::OutputReader;
+use quorate_stream::auth::keys::KeyKind;
 
 #[derive(Clone)]
 #[cfg_attr(not(feature = "http"), allow(dead_code))] // only the console reads every field

@@ -8,10 +8,10 @@ use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
 use super::stages::summary;
-use crate::error::EXIT_DONE;
-use crate::link::{Cell, Layout, STAGES_TABLE, Table};
-use crate::runtime::terminal::{Screen, complain, with_stdout};
-use crate::text::escape;
+use crate::terminal::{Screen, complain, with_stdout};
+use quorate_base::error::EXIT_DONE;
+use quorate_base::link::{Cell, Layout, STAGES_TABLE, Table};
+use quorate_base::text::escape;
 
 #[doc(hidden)]
 pub use self::CountersError as Trouble;
@@ -318,7 +318,7 @@ mod tests {
     use core::sync::atomic::Ordering;
 
     use super::*;
-    use crate::link::SharedWords;
+    use quorate_base::link::SharedWords;
 
     fn described(words: &SharedWords) -> Map<String, Value> {
         let layout = Layout::parse(&SharedWords::layout()).unwrap();

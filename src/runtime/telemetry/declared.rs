@@ -9,14 +9,14 @@ use core::net::{IpAddr, SocketAddr};
 use serde_json::Value;
 
 use super::event_sink::{EventCode, EventSink, Severity};
-use crate::control::event::fields::object;
-use crate::frame::entry_id::EntryId;
-use crate::frame::locations::RecordId;
-use crate::frame::versions::{ApplyStop, VersionRange};
-use crate::journal::snapshot::Stamp;
-use crate::service::Rejection;
-use crate::text::counted;
-use crate::types::{Generation, NodeId, Position, Sequence};
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::locations::RecordId;
+use quorate_base::frame::versions::{ApplyStop, VersionRange};
+use quorate_base::text::counted;
+use quorate_base::types::{Generation, NodeId, Position, Sequence};
+use quorate_control::event::fields::object;
+use quorate_journal::snapshot::Stamp;
+use quorate_machine::service::Rejection;
 
 /// A field that holds the text of a value.
 type Text<'a> = &'a dyn Display;

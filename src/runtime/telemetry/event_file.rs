@@ -5,8 +5,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
-use crate::io::disk::ownership::Owner;
+use quorate_io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use quorate_io::disk::ownership::Owner;
 
 /// Size above which the file is rotated, in bytes.
 const ROTATE_BYTES: u64 = 16 * 1024 * 1024;

@@ -7,18 +7,18 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use quorate_io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
 
 /// The most bytes of a page. A longer line is split.
 const PAGE_BYTES_MAX: usize = 128 * 1024;
 
 /// Consecutive lines of an event file.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(crate) struct EventPage {
+pub struct EventPage {
     /// Empty at the end of the newest file.
-    pub(crate) lines: Vec<String>,
+    pub lines: Vec<String>,
     /// The cursor of the next page: `INODE:OFFSET`.
-    pub(crate) next: String,
+    pub next: String,
 }
 
 impl EventPage {

@@ -5,7 +5,7 @@ use std::io::{self, BufRead, BufReader, ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use quorate_io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
 
 /// Longest line, in bytes. The rest of a longer line is skipped.
 const LINE_BYTES_MAX: usize = 1 << 20;

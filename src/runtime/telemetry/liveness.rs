@@ -2,11 +2,11 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::link::SharedWords;
-use crate::types::Nanos;
+use quorate_base::link::SharedWords;
+use quorate_base::types::Nanos;
 
 /// An idle core cycles every 100 ms. After this long without a cycle it counts as stalled.
-pub(crate) const STALL_NS: u64 = 5 * Nanos::SECOND;
+pub const STALL_NS: u64 = 5 * Nanos::SECOND;
 
 /// The time since the core's last duty cycle. `None` before its first.
 pub(crate) fn core_age_ns(words: &SharedWords, now: Nanos) -> Option<u64> {
@@ -15,7 +15,7 @@ pub(crate) fn core_age_ns(words: &SharedWords, now: Nanos) -> Option<u64> {
 }
 
 /// Why the core does not count as alive, if it does not.
-pub(crate) fn core_problem(words: &SharedWords, now: Nanos) -> Option<String> {
+pub fn core_problem(words: &SharedWords, now: Nanos) -> Option<String> {
     let Some(age_ns) = core_age_ns(words, now) else {
         return Some("the core thread has not started".to_owned());
     };

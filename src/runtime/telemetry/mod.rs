@@ -9,6 +9,6 @@ pub(crate) mod event_queue;
 pub(crate) mod event_reader;
 pub mod event_sink;
 pub(crate) mod histogram;
-pub(crate) mod liveness;
+pub mod liveness;
 mod node_event;
 pub mod stages;

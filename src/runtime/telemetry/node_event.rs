@@ -6,9 +6,9 @@ use std::time::SystemTime;
 use jiff::Timestamp;
 use serde_json::{Map, Value, json};
 
-use crate::control::event_code::{EventCode, Severity};
-use crate::text::escape;
-use crate::types::NodeId;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_control::event_code::{EventCode, Severity};
 
 /// Something that happened on a node. It displays as the line that the node writes to stderr.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -61,10 +61,12 @@ impl NodeEvent {
                 tracing::$level!(target: "quorate", node = node.0, %code, %details, "{text}")
             };
         }
+        #[deny(clippy::wildcard_enum_match_arm)]
         match self.severity {
             Severity::Info => trace!(info),
             Severity::Warning => trace!(warn),
             Severity::Error => trace!(error),
+            _ => unreachable!("the lint above rejects a missing variant"),
         }
     }
 }

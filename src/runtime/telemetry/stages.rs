@@ -2,8 +2,8 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::link::{EntryStages, Layout, Stage};
-use crate::types::{Chain, Nanos, Sequence};
+use quorate_base::link::{EntryStages, Layout, Stage};
+use quorate_base::types::{Chain, Nanos, Sequence};
 
 /// The key in the result of [`told`] for the time at which the node received the entry, in
 /// nanoseconds since the Unix epoch. Its value is null if the node has not read its wall clock yet.
@@ -85,9 +85,9 @@ mod tests {
     use core::sync::atomic::Ordering::Relaxed;
 
     use super::*;
-    use crate::frame::Predecessor;
-    use crate::link::SharedWords;
-    use crate::types::{Position, Term};
+    use quorate_base::frame::Predecessor;
+    use quorate_base::link::SharedWords;
+    use quorate_base::types::{Position, Term};
 
     #[test]
     fn an_entry_is_told_by_what_came_after_its_arrival_or_why_it_is_not() {

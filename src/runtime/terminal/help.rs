@@ -13,7 +13,7 @@ use clap_mangen::Man;
 use super::reference::markdown;
 use super::version::version;
 use super::{complain, with_stdout};
-use crate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_USAGE};
 
 /// Headings, each with the names of its subcommands, in the order of `--help`.
 pub type Groups = &'static [(&'static str, &'static [&'static str])];

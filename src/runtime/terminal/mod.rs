@@ -13,14 +13,14 @@ use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
 use std::sync::OnceLock;
 use std::time::Instant;
 
-use crate::error::{EXIT_DONE, EXIT_FAILURE};
-use crate::io::process::screen::rows;
-use crate::text::escape;
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
+use quorate_base::text::escape;
+use quorate_io::process::screen::rows;
 
 #[cfg(feature = "main")]
 #[doc(hidden)]
-pub use self::version::commit;
-use crate::runtime::line_writer::{FLUSH_TIMEOUT, LineWriter};
+pub use self::version::{Sources, commit};
+use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter};
 
 /// Runs `body` with a buffered stdout and returns its exit code. A closed pipe (`| head`) is not an
 /// error.

@@ -1,7 +1,18 @@
-//! The version and commit of this build. `tools/build.rs` supplies the variables.
+//! The version and commit of this build.
 
 use std::path::Path;
 use std::process::Command;
+
+/// What `tools/build.rs` knows about the sources. The package `quorate` registers it, so that a new
+/// commit recompiles none of the inner crates.
+pub struct Sources {
+    /// Their abbreviated commit.
+    pub commit: Option<&'static str>,
+    /// The checkout of a development build, which does not record its commit.
+    pub checkout: Option<&'static str>,
+}
+
+inventory::collect!(Sources);
 
 /// The text of `--version`, after the program's name: `0.1.0 (0123456789)`.
 pub(super) fn version() -> String {
@@ -15,8 +26,8 @@ pub(super) fn version() -> String {
 /// program was linked.
 #[must_use]
 pub fn commit() -> Option<String> {
-    let recorded = option_env!("QUORATE_BUILD_COMMIT").map(str::to_owned);
-    recorded.or_else(|| checked_out(Path::new(option_env!("QUORATE_CHECKOUT")?)))
+    let sources = inventory::iter::<Sources>().next()?;
+    sources.commit.map(str::to_owned).or_else(|| checked_out(Path::new(sources.checkout?)))
 }
 
 fn checked_out(checkout: &Path) -> Option<String> {

@@ -8,14 +8,14 @@
 
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
-use crate::control::monitor::backlog::{BacklogPolicy, ReplayProgress};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::host::machine::Process;
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::types::{Nanos, Position};
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::host::machine::Process;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Nanos, Position};
+use quorate_control::monitor::backlog::{BacklogPolicy, ReplayProgress};
 
 const MIB: u64 = 1 << 20;
 /// The speed of the slow replay. A slower node would not be allowed to slow the cluster.

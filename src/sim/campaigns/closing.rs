@@ -9,14 +9,14 @@
 //! * `one_end`: all nodes that stop by themselves stop at the same position, and no node with state
 //!   restarts with a shorter log.
 
-use crate::frame::controls::Who;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::host::machine::{Part, Started};
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::types::{Nanos, Position, Sequence};
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::faults::{Fault, Strike};
+use crate::host::machine::{Part, Started};
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::frame::controls::Who;
+use quorate_base::types::{Nanos, Position, Sequence};
 
 /// Time allowed for the stop, including one fault and a repeated request, ns.
 pub(crate) const CLOSE_NS: u64 = 60 * Nanos::SECOND;

@@ -4,22 +4,22 @@
 use std::io;
 
 use super::survivors::survivors_list;
-use crate::control::changes::MembershipChange;
-use crate::control::forced_recovery::precedence;
-use crate::control::rejoin::next_generation;
-use crate::journal::recovery::new_generation::Opening;
-use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
-use crate::journal::state::node_state::{CleanMark, NodeStateStore};
-use crate::journal::storage::memory_disk::MemoryFile;
-use crate::journal::{HeapMemory, HeapView};
-use crate::mutants::Mutant;
-use crate::replica::RoleState;
-use crate::replica::alone::agreed;
-use crate::replica::members::in_force;
-use crate::sim::host::machine::{Alone, Machine, Opened};
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::types::{Leadership, Nanos, NodeId, Term};
+use crate::host::machine::{Alone, Machine, Opened};
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::generations;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Leadership, Nanos, NodeId, Term};
+use quorate_control::changes::MembershipChange;
+use quorate_control::rejoin::next_generation;
+use quorate_journal::recovery::new_generation::Opening;
+use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, recover};
+use quorate_journal::state::node_state::{CleanMark, NodeStateStore};
+use quorate_journal::storage::memory_disk::MemoryFile;
+use quorate_journal::{HeapMemory, HeapView};
+use quorate_replica::RoleState;
+use quorate_replica::alone::agreed;
+use quorate_replica::members::in_force;
 
 /// The timeout of the request for that agreement, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;
@@ -60,11 +60,11 @@ impl Machine {
             let newest = promised.generation.max(written.generation);
             let (time, drawn) = (self.clock.choice_time(now), self.life as u32);
             let rank = match why {
-                Alone::Agreed => precedence::automatic(own, drawn),
+                Alone::Agreed => generations::automatic(own, drawn),
                 _ if plan.mutants().has(Mutant::PreferEarlierChoice) => {
-                    !precedence::chosen(own, time, drawn)
+                    !generations::chosen(own, time, drawn)
                 }
-                _ => precedence::chosen(own, time, drawn),
+                _ => generations::chosen(own, time, drawn),
             };
             let generation = next_generation(newest, rank);
             let term = Term(promised.term.max(written.term).0 + 1);

@@ -8,13 +8,13 @@
 //!   which is what keeps the previous release away from the switch.
 
 use super::upgrade::NEW_VERSION;
-use crate::frame::levels::LEVEL_5;
-use crate::frame::members::ListedMember;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::host::machine::Machine;
-use crate::sim::world::World;
-use crate::types::{Nanos, NodeId};
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::host::machine::Machine;
+use crate::world::World;
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::types::{Nanos, NodeId};
 
 /// How long a member keeps the previous release after it has gone back, ns.
 const ROLLED_BACK_NS: u64 = 400 * Nanos::MILLISECOND;

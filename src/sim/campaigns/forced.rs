@@ -8,21 +8,21 @@
 //!   if it crashes. No node discards entries by itself unless another has overwritten them.
 
 use super::survivors::{Lost, Parts, Stage};
-use crate::control::forced_recovery::online::{
+use crate::check::Violation;
+use crate::faults::nemesis::{PROGRESS_NS, Phase};
+use crate::faults::{Fault, Strike};
+use crate::host::machine::{Alone, GROUP, Machine, Part, Stopping};
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::Nanos;
+use quorate_control::forced_recovery::online::{
     Conflict, Order, Refusal, Request, Startup, startup,
 };
-use crate::control::forced_recovery::overwrite::Modes;
-use crate::control::forced_recovery::survivor;
-use crate::control::message::VoterStatus;
-use crate::journal::segment::files::{self, LogFiles};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::{PROGRESS_NS, Phase};
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::host::machine::{Alone, GROUP, Machine, Part, Stopping};
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::types::Nanos;
+use quorate_control::forced_recovery::overwrite::Modes;
+use quorate_control::forced_recovery::survivor;
+use quorate_control::message::VoterStatus;
+use quorate_journal::segment::files::{self, LogFiles};
 
 /// How long the operator tries a recovery that is not needed, ns.
 const DOUBT_NS: u64 = 4 * Nanos::SECOND;

@@ -9,16 +9,16 @@
 //! * `limits`: a node's limit is the initial one or one that the operator has asked for, and it
 //!   rises at the same entry on every node, also after a restart or a snapshot transfer.
 
-use crate::frame::capacity::{LimitId, PerLimit};
-use crate::frame::controls::Who;
-use crate::limits::SESSION_IN_FLIGHT_MAX;
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::limits;
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, Sequence};
+use crate::check::Violation;
+use crate::host::machine::limits;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::frame::capacity::{LimitId, PerLimit};
+use quorate_base::frame::controls::Who;
+use quorate_base::limits::SESSION_IN_FLIGHT_MAX;
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Sequence};
 
 /// The limits that rise.
 const RISING: [LimitId; 4] =
@@ -188,11 +188,11 @@ impl World {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
+#[cfg(feature = "slow-tests")]
 mod tests {
     use super::*;
-    use crate::sim::world::coverage::Coverage;
-    use crate::sim::world::run;
+    use crate::world::coverage::Coverage;
+    use crate::world::run;
 
     /// Busy runs that take snapshots and delete old log.
     fn plans() -> impl Iterator<Item = Plan> {

@@ -7,16 +7,15 @@
 //!   member of the active site is promoted.
 //! * `liveness`: after the faults, exactly the members of the active site vote, without an operator.
 
-use crate::frame::members::MemberList;
-use crate::frame::members::sites::{SiteName, Sites};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::world::plan::Plan;
-use crate::sim::world::wire::Endpoint;
-use crate::sim::world::{Event, World};
-use crate::types::{Nanos, NodeId};
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::faults::{Fault, Strike};
+use crate::world::plan::Plan;
+use crate::world::wire::Endpoint;
+use crate::world::{Event, World};
+use quorate_base::frame::members::MemberList;
+use quorate_base::frame::members::sites::{SiteName, Sites};
+use quorate_base::types::{Nanos, NodeId};
 
 /// The delay in each direction between the sites.
 const LINK_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -60,15 +59,6 @@ impl Plan {
         let (Endpoint::Node(from), Endpoint::Node(to)) = (from, to) else { return 0 };
         let crosses = self.sites && self.observers[from] != self.observers[to];
         if crosses { LINK_NS / self.pace } else { 0 }
-    }
-}
-
-impl Mutant {
-    /// Whether the planted bug shows only in a run with sites.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn needs_sites(self) -> bool {
-        matches!(self, Self::ForgetSiteSwitch | Self::DemoteSiteEarly)
     }
 }
 

@@ -13,21 +13,21 @@
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::collections::BTreeSet;
 
-use crate::client::Outcome;
-use crate::frame::controls::Who;
-use crate::frame::entry_id::EntryId;
-use crate::frame::run::is_inner;
-use crate::frame::skip::Resolution;
-use crate::mutants::Mutant;
-use crate::service::Rejection;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::host::machine::{Machine, Part};
-use crate::sim::host::steps::SUPERVISOR_NS;
-use crate::sim::workload::client::{ClientResult, Ended};
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::types::Nanos;
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::host::machine::{Machine, Part};
+use crate::host::steps::SUPERVISOR_NS;
+use crate::workload::client::{ClientResult, Ended};
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::run::is_inner;
+use quorate_base::frame::skip::Resolution;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::Nanos;
+use quorate_client::Outcome;
+use quorate_machine::service::Rejection;
 
 /// Time allowed for the phase, ns.
 const SKIP_NS: u64 = 40 * Nanos::SECOND;

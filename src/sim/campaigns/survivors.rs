@@ -18,30 +18,32 @@ use std::collections::BTreeSet;
 
 use super::designated_primary::Log;
 use super::forced::Overwriting;
-use crate::control::changes::MembershipChange;
-use crate::control::disk::DiskState;
-use crate::control::forced_recovery::online::{
+use crate::check::Violation;
+use crate::faults::interruptions::Interrupt;
+use crate::faults::members::configured;
+use crate::faults::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
+use crate::faults::{Fault, Strike};
+use crate::host::machine::{Alone, GROUP, Machine, Part};
+use crate::workload::client::{ClientResult, Ended};
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::link::Recency;
+use quorate_base::types::{Nanos, NodeId, Position, Tail};
+use quorate_control::changes::MembershipChange;
+use quorate_control::disk::DiskState;
+use quorate_control::forced_recovery::online::{
     Refusal, Request, Survivor, overwrite_list, recovery_list,
 };
-use crate::control::message::{PreVoteReply, VoterStatus};
-use crate::control::rejoin::as_survivor;
-use crate::frame::Predecessor;
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::journal::recovery::{RecoveryError, TruncationError, cut_by_hand, give_up_all, recover};
-use crate::journal::state::node_state::{NodeState, NodeStateStore};
-use crate::link::Recency;
-use crate::node::settings::voter_status;
-use crate::replica::{Observation, RoleState};
-use crate::sim::check::Violation;
-use crate::sim::faults::interruptions::Interrupt;
-use crate::sim::faults::members::configured;
-use crate::sim::faults::nemesis::{AGREE_NS, PROGRESS_NS, Phase};
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::host::machine::{Alone, GROUP, Machine, Part};
-use crate::sim::workload::client::{ClientResult, Ended};
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::types::{Nanos, NodeId, Position, Tail};
+use quorate_control::message::{PreVoteReply, VoterStatus};
+use quorate_control::rejoin::as_survivor;
+use quorate_journal::recovery::{
+    RecoveryError, TruncationError, cut_by_hand, give_up_all, recover,
+};
+use quorate_journal::state::node_state::{NodeState, NodeStateStore};
+use quorate_node::settings::voter_status;
+use quorate_replica::{Observation, RoleState};
 
 /// Additional commands that each client may send before the loss, and again after it.
 const COMMANDS: u64 = 20;
@@ -218,7 +220,6 @@ impl World {
 
     /// Begins the phase in a scenario: the other nodes are lost now, and return with their disks.
     #[cfg(test)]
-    #[cfg(feature = "sim")]
     pub(crate) fn lose_all_but(&mut self, survivor: usize) {
         self.paths.heal();
         self.phase = Phase::Lost(Stage::Loss);
@@ -479,11 +480,11 @@ impl Machine {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
+#[cfg(feature = "slow-tests")]
 mod tests {
     use super::*;
-    use crate::sim::world::coverage::Coverage;
-    use crate::sim::world::run;
+    use crate::world::coverage::Coverage;
+    use crate::world::run;
 
     #[test]
     fn forced_recovery_discards_no_history_silently() {

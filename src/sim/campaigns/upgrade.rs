@@ -5,15 +5,15 @@
 //!
 //! The restart times come from a separate random generator.
 
-use crate::frame::controls::Who;
-use crate::link::ControlToCore;
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::faults::Fault;
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, NodeId};
+use crate::check::Violation;
+use crate::faults::Fault;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::frame::controls::Who;
+use quorate_base::link::ControlToCore;
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, NodeId};
 
 /// The newest version of the new build. The old build runs only version 1.
 pub(crate) const NEW_VERSION: u32 = 2;
@@ -157,11 +157,11 @@ impl World {
 }
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
+#[cfg(feature = "slow-tests")]
 mod tests {
     use super::*;
-    use crate::sim::world::coverage::Coverage;
-    use crate::sim::world::run;
+    use crate::world::coverage::Coverage;
+    use crate::world::run;
 
     #[test]
     fn short_worlds_with_an_upgrade_keep_every_invariant() {

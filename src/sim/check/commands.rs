@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
-use crate::frame::run;
-use crate::sim::host::machine::SimCore;
-use crate::types::{Position, Sequence};
+use crate::host::machine::SimCore;
+use quorate_base::frame::run;
+use quorate_base::types::{Position, Sequence};
 
 /// The commands of the committed log.
 #[derive(Default)]

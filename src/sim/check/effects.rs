@@ -8,9 +8,9 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
-use crate::sim::host::machine::Process;
-use crate::sim::world::coverage::Coverage;
-use crate::types::{Nanos, NodeId};
+use crate::host::machine::Process;
+use crate::world::coverage::Coverage;
+use quorate_base::types::{Nanos, NodeId};
 
 /// The consumer acknowledges events during one millisecond in this many.
 const TAKES_EVERY: u64 = 8;

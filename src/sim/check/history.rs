@@ -19,11 +19,11 @@ use core::sync::atomic::Ordering::Relaxed;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Checked, Violation};
-use crate::link::Shared;
-use crate::sim::host::machine::HASH_INTERVAL;
-use crate::sim::workload::client::{ClientResult, Ended};
-use crate::sim::workload::ledger::Ledger;
-use crate::types::{Nanos, NodeId, Sequence, Timestamp};
+use crate::host::machine::HASH_INTERVAL;
+use crate::workload::client::{ClientResult, Ended};
+use crate::workload::ledger::Ledger;
+use quorate_base::link::Shared;
+use quorate_base::types::{Nanos, NodeId, Sequence, Timestamp};
 
 /// By sequence: a node's own state hash, and the hashes that its peers reported.
 type Hashes = BTreeMap<u64, (Option<u64>, BTreeMap<NodeId, u64>)>;

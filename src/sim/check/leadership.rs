@@ -17,13 +17,13 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
-use crate::control::message::VoterStatus;
-use crate::link::HardState;
-use crate::replica::{Observation, RoleState};
-use crate::sim::faults::members::Voters;
-use crate::sim::host::machine::Started;
-use crate::sim::world::plan::Plan;
-use crate::types::{Generation, Leadership, Nanos, NodeId};
+use crate::faults::members::Voters;
+use crate::host::machine::Started;
+use crate::world::plan::Plan;
+use quorate_base::link::HardState;
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
+use quorate_control::message::VoterStatus;
+use quorate_replica::{Observation, RoleState};
 
 /// The leaders, votes and fences observed so far.
 pub(super) struct Leaderships {

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 
 use super::history::History;
 use super::{Checked, Violation};
-use crate::client::ReadOutcome;
-use crate::service::Rejection;
-use crate::sim::workload::reader::Read;
-use crate::types::{Nanos, Sequence};
+use crate::workload::reader::Read;
+use quorate_base::types::{Nanos, Sequence};
+use quorate_client::ReadOutcome;
+use quorate_machine::service::Rejection;
 
 /// Simulated clocks drift by less than one part in this many.
 const DRIFT: u64 = 1_000;
@@ -89,9 +89,9 @@ impl Locals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::{Lag, ReadConsistency};
-    use crate::sim::workload::reader::Asked;
-    use crate::types::{Leadership, Position, Term};
+    use crate::workload::reader::Asked;
+    use quorate_base::types::{Leadership, Position, Term};
+    use quorate_client::{Lag, ReadConsistency};
 
     /// An answer with 0 commands, after the entry `sequence`.
     fn read(sequence: u64) -> Read {

@@ -23,16 +23,16 @@
 use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
-use crate::frame::Predecessor;
-use crate::journal::Disk;
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::link::{Durability, DurabilityLevel};
-use crate::replica::{Observation, RoleState};
-use crate::sim::faults::members::Voters;
-use crate::sim::host::machine::{GROUP, SimCore, Started};
-use crate::sim::world::plan::Plan;
-use crate::types::{Chain, CutEpoch, Incarnation, Leadership, Nanos, Position, Term};
+use crate::faults::members::Voters;
+use crate::host::machine::{GROUP, SimCore, Started};
+use crate::world::plan::Plan;
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::link::{Durability, DurabilityLevel};
+use quorate_base::types::{Chain, CutEpoch, Incarnation, Leadership, Nanos, Position, Term};
+use quorate_journal::Disk;
+use quorate_journal::storage::memory_disk::MemoryDisk;
+use quorate_replica::{Observation, RoleState};
 
 /// Shadow copies of all nodes' logs and of the committed log.
 pub(super) struct Logs {

@@ -33,20 +33,20 @@ pub(crate) use output::Subscribers;
 use sessions::Sessions;
 pub(crate) use sessions::{Note, Noted, command_hash};
 
-use crate::client::ReadOutcome;
-use crate::control::message::VoterStatus;
-use crate::frame::Predecessor;
-use crate::frame::versions::ApplyStop;
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::link::{HardState, Shared};
-use crate::replica::Observation;
-use crate::sim::faults::members::Voters;
-use crate::sim::host::machine::{Process, SimCore, Started};
-use crate::sim::workload::client::Ended;
-use crate::sim::workload::reader::Read;
-use crate::sim::world::coverage::Coverage;
-use crate::sim::world::plan::Plan;
-use crate::types::{Leadership, Nanos, NodeId, Position, Sequence};
+use crate::faults::members::Voters;
+use crate::host::machine::{Process, SimCore, Started};
+use crate::workload::client::Ended;
+use crate::workload::reader::Read;
+use crate::world::coverage::Coverage;
+use crate::world::plan::Plan;
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::versions::ApplyStop;
+use quorate_base::link::{HardState, Shared};
+use quorate_base::types::{Leadership, Nanos, NodeId, Position, Sequence};
+use quorate_client::ReadOutcome;
+use quorate_control::message::VoterStatus;
+use quorate_journal::storage::memory_disk::MemoryDisk;
+use quorate_replica::Observation;
 
 /// A violated property.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -357,9 +357,9 @@ impl Checks {
     pub(crate) fn halt_has_cause(
         &self,
         node: usize,
-        event: &crate::control::event::Event,
+        event: &quorate_control::event::Event,
     ) -> Checked {
-        use crate::control::event::Event::{NoMajorityState, StateHashMismatch};
+        use quorate_control::event::Event::{NoMajorityState, StateHashMismatch};
         if matches!(event, StateHashMismatch { .. } | NoMajorityState { .. })
             && self.last_diverged.is_none()
         {

@@ -10,15 +10,15 @@
 //!   retention is on, the node must then report that its history is incomplete.
 
 use super::{Checked, Violation};
-use crate::frame::output::StreamName;
-use crate::journal::output::{Cursor, OutputReader, ReadError};
-use crate::sim::host::machine::Machine;
-use crate::sim::workload::ledger::Ledger;
-use crate::sim::world::coverage::Coverage;
-use crate::sim::world::plan::Plan;
-use crate::stream::prng::Prng;
-use crate::subscription::login::stream_view;
-use crate::types::{Generation, Nanos};
+use crate::host::machine::Machine;
+use crate::workload::ledger::Ledger;
+use crate::world::coverage::Coverage;
+use crate::world::plan::Plan;
+use quorate_base::frame::output::StreamName;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Generation, Nanos};
+use quorate_journal::output::{Cursor, OutputReader, ReadError};
+use quorate_subscription::login::stream_view;
 
 /// The longest time that a subscriber stays with one node in a full-length run, in nanoseconds.
 const STAY_NS: u64 = 400 * Nanos::MILLISECOND;

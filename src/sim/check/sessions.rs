@@ -12,15 +12,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Checked, Violation};
-use crate::client::{Outcome, Takeover};
-use crate::frame::Kind;
-use crate::frame::holder::HolderRecord;
-use crate::frame::levels::LEVEL_5;
-use crate::frame::run;
-use crate::service::Rejection;
-use crate::service::hash::Fingerprint;
-use crate::sim::host::machine::SimCore;
-use crate::types::{Position, Sequence, SessionId};
+use crate::host::machine::SimCore;
+use quorate_base::frame::Kind;
+use quorate_base::frame::holder::HolderRecord;
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::run;
+use quorate_base::types::{Position, Sequence, SessionId};
+use quorate_client::{Outcome, Takeover};
+use quorate_machine::service::Rejection;
+use quorate_machine::service::hash::Fingerprint;
 
 /// A command is compared at least while fewer than this many follow it.
 const COMPARED: u64 = 1024;

@@ -2,15 +2,15 @@
 
 use super::nemesis::Phase;
 use super::stories::Story;
-use crate::control::message::VoterStatus;
-use crate::journal::state::node_state::{
+use crate::faults::{Fault, Strike};
+use crate::world::{Event, World};
+use quorate_base::types::Nanos;
+use quorate_control::message::VoterStatus;
+use quorate_journal::state::node_state::{
     NODE_STATE_COPY_BYTES, NODE_STATE_NAME, decode_node_state,
 };
-use crate::journal::{Disk, DurableFile};
-use crate::replica::RoleState;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::world::{Event, World};
-use crate::types::Nanos;
+use quorate_journal::{Disk, DurableFile};
+use quorate_replica::RoleState;
 
 /// The longest gap between two stories, ns.
 const STORY_GAP_NS: u64 = 900 * Nanos::MILLISECOND;
@@ -155,14 +155,14 @@ impl World {
         let names = disk.list().unwrap_or_default();
         let names: Vec<_> = names
             .iter()
-            .filter(|name| crate::journal::parse_segment_name(name).is_some())
+            .filter(|name| quorate_journal::parse_segment_name(name).is_some())
             .collect();
         let Some(name) = names.get(draw as usize % names.len().max(1)) else { return };
         // Aim at the header and the written part: a simulated log fills little of its first file.
         let reach = written.clamp(1, self.plan.segment_bytes);
-        let anywhere = (draw >> 8) % (crate::limits::SEGMENT_HEADER_BYTES as u64 + reach);
+        let anywhere = (draw >> 8) % (quorate_base::limits::SEGMENT_HEADER_BYTES as u64 + reach);
         // Sometimes hit both seals of the file, which are adjacent.
-        let between_seals = crate::journal::segment::header::SEAL_OFFSETS[1] as u64 - 1;
+        let between_seals = quorate_journal::segment::header::SEAL_OFFSETS[1] as u64 - 1;
         let offset = if (draw >> 54).is_multiple_of(16) { between_seals } else { anywhere };
         disk.rot(name, offset, |bytes| {
             for byte in bytes.iter_mut().take(1 + (draw >> 40) as usize % 40) {

@@ -1,11 +1,11 @@
 //! Clients that pause for longer than their session timeout, so that the leader expires their
 //! sessions.
 
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::faults::{Fault, Strike};
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 /// Mean time between two pauses, ns.
 const GAP_NS: u64 = 2 * Nanos::SECOND;

@@ -1,11 +1,11 @@
 //! A machine that returns with a disk from another bootstrap of the cluster. It keeps
 //! that hard state and is refused here, until the operator gives it an empty disk.
 
-use crate::journal::state::node_state::{NodeState, NodeStateStore};
-use crate::sim::faults::Strike;
-use crate::sim::host::machine::{GROUP, Machine};
-use crate::sim::world::{Event, World};
-use crate::types::{Generation, Leadership, Nanos, NodeId};
+use crate::faults::Strike;
+use crate::host::machine::{GROUP, Machine};
+use crate::world::{Event, World};
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
+use quorate_journal::state::node_state::{NodeState, NodeStateStore};
 
 /// The longest time until the node starts with that disk, ns.
 const START_NS: u64 = 5 * Nanos::MILLISECOND;

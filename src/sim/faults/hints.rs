@@ -1,12 +1,12 @@
 //! Crash hints, true and false, and the check that a hint alone never turns a voter against its leader.
 
-use crate::control::controller::Input;
-use crate::control::election::CoreStatus;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::Part;
-use crate::sim::world::{Event, World};
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, NodeId};
+use crate::check::Violation;
+use crate::host::machine::Part;
+use crate::world::{Event, World};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::controller::Input;
+use quorate_control::election::CoreStatus;
 
 /// Mean time between two bursts of false hints, in leader timeouts.
 const GAP_TIMEOUTS: u64 = 2;

@@ -4,17 +4,17 @@
 //! They use a separate random generator, and occur only in runs with `Plan::host_faults`.
 
 #[cfg(test)]
-#[cfg(feature = "sim")]
+#[cfg(feature = "slow-tests")]
 mod tests;
 
-use crate::journal::{Disk, parse_segment_name, segment_name};
-use crate::limits::{SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES};
-use crate::sim::check::Violation;
-use crate::sim::host::clock::Clock;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, Position};
+use crate::check::Violation;
+use crate::host::clock::Clock;
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::limits::{SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Position};
+use quorate_journal::{Disk, parse_segment_name, segment_name};
 
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
 const YEAR_NS: i64 = 365 * DAY_NS.cast_signed();

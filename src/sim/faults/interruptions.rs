@@ -3,18 +3,17 @@
 //!
 //! The campaign that runs the operation checks the result. The coverage shows which step was hit.
 
-use crate::frame::Predecessor;
-use crate::journal::Disk;
-use crate::journal::state::node_state::{NodeState, NodeStateStore};
-use crate::sim::check::Violation;
-use crate::sim::host::machine::{Alone, GROUP};
-use crate::sim::world::World;
-use crate::stream::prng::Prng;
-use crate::types::{NodeId, Position};
+use crate::check::Violation;
+use crate::host::machine::{Alone, GROUP};
+use crate::world::World;
+use quorate_base::frame::Predecessor;
+use quorate_base::prng::Prng;
+use quorate_base::types::{NodeId, Position};
+use quorate_journal::Disk;
+use quorate_journal::state::node_state::{NodeState, NodeStateStore};
 
 /// The steps after which a node can crash.
 #[cfg(test)]
-#[cfg(feature = "sim")]
 pub(crate) const INTERRUPTED_STATES: [&str; 9] = [
     "opening-not-begun",
     "opening-undone-at-start",
@@ -38,7 +37,6 @@ pub(crate) enum Interrupt {
     AtRandom,
     /// After this many changes of the disk.
     #[cfg(test)]
-    #[cfg(feature = "sim")]
     After(u64),
 }
 
@@ -61,7 +59,6 @@ impl Interruptions {
             Interrupt::AtRandom if self.random.below(2) == 0 => self.random.below(CHANGES_MAX),
             Interrupt::Never | Interrupt::AtRandom => return None,
             #[cfg(test)]
-            #[cfg(feature = "sim")]
             Interrupt::After(changes) => changes,
         };
         self.struck |= 1 << node;

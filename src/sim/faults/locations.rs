@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 
 use zerocopy::FromZeros;
 
-use crate::edge::LocationsOutput;
-use crate::edge::Token;
-use crate::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
-use crate::link::mail;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::Part;
-use crate::sim::world::World;
-use crate::types::{Leadership, Nanos, Sequence};
+use crate::check::Violation;
+use crate::host::machine::Part;
+use crate::world::World;
+use quorate_base::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
+use quorate_base::link::mail;
+use quorate_base::types::{Leadership, Nanos, Sequence};
+use quorate_edge::LocationsOutput;
+use quorate_edge::Token;
 
 /// Few ids, so that each location is created, changed and removed many times.
 const IDS: [&str; 3] = ["london", "paris", "tokyo"];

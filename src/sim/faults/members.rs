@@ -1,13 +1,13 @@
 //! Changes the member list during the faults, through the production code: nodes are added, removed,
 //! promoted and demoted. A removed node keeps running, and may not know that it was removed.
 
-use crate::control::changes::{ChangeProgress, MembershipChange};
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::sim::host::machine::{Part, SimCore};
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::wire::Endpoint;
-use crate::types::{Nanos, NodeId};
+use crate::host::machine::{Part, SimCore};
+use crate::world::World;
+use crate::world::plan::Plan;
+use crate::world::wire::Endpoint;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::changes::{ChangeProgress, MembershipChange};
 
 /// How long a change may take, ns.
 const PATIENCE_NS: u64 = Nanos::SECOND;

@@ -18,9 +18,9 @@ pub(super) mod stories;
 pub(super) mod takeovers;
 
 use self::interruptions::Interruptions;
-use crate::sim::world::plan::Plan;
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::world::plan::Plan;
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 /// The state of each kind of fault that has any. Most have their own random numbers, so that one
 /// kind does not change which others a seed draws.

@@ -9,20 +9,20 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use crate::frame::controls::{GroupControl, Who};
-use crate::journal::segment_name;
-use crate::link::{Durability, DurabilityLevel};
-use crate::replica::RoleState;
-use crate::sim::campaigns::survivors::Stage;
-use crate::sim::check::Violation;
-use crate::sim::faults::{self, Fault, Strike};
-use crate::sim::host::machine::{Part, SESSIONS_MAX};
-use crate::sim::workload::client::SimClient;
-use crate::sim::world::paths::Traffic;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, NodeId, Position};
+use crate::campaigns::survivors::Stage;
+use crate::check::Violation;
+use crate::faults::{self, Fault, Strike};
+use crate::host::machine::{Part, SESSIONS_MAX};
+use crate::workload::client::SimClient;
+use crate::world::paths::Traffic;
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::frame::controls::{GroupControl, Who};
+use quorate_base::link::{Durability, DurabilityLevel};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_journal::segment_name;
+use quorate_replica::RoleState;
 
 /// Time in which a healed quorum must answer every client, ns.
 pub(crate) const PROGRESS_NS: u64 = 10 * Nanos::SECOND;
@@ -356,7 +356,7 @@ impl World {
     pub(crate) fn cut(&mut self, strike: &Strike, cut: bool) {
         let &Strike { fault, node, other, sides, .. } = strike;
         let nodes = self.plan.nodes;
-        let all = |paths: &mut crate::sim::world::paths::Paths, traffic| {
+        let all = |paths: &mut crate::world::paths::Paths, traffic| {
             for other in (0..nodes).filter(|&other| other != node) {
                 paths.cut(node, other, traffic, cut);
                 paths.cut(other, node, traffic, cut);
@@ -613,7 +613,7 @@ impl World {
     }
 }
 
-impl crate::sim::host::machine::Machine {
+impl crate::host::machine::Machine {
     fn tail_segment(&self) -> Position {
         let process = self.process.as_ref();
         let tail = process.map_or(Position(0), |process| process.core.observe().tail.position);

@@ -9,14 +9,14 @@
 //!   an older release than the log needs never becomes a voter.
 
 use super::nemesis::Phase;
-use crate::frame::levels::{LEVEL_4, LEVEL_5, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL};
-use crate::mutants::Mutant;
-use crate::sim::campaigns::upgrade::NEW_VERSION;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::Machine;
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::types::Nanos;
+use crate::campaigns::upgrade::NEW_VERSION;
+use crate::check::Violation;
+use crate::host::machine::Machine;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::Nanos;
 
 /// How long a node keeps the older release, ns.
 const OLD_NS: u64 = 1500 * Nanos::MILLISECOND;

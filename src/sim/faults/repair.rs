@@ -1,14 +1,14 @@
 //! Corrupts the files of running nodes, and drives the scrub and repair that must restore them.
 
-use crate::control::repair::{RepairEvent, RepairOutput};
-use crate::journal::parse_segment_name;
-use crate::journal::repair::scrub::ScrubEvent;
-use crate::journal::segment::files::first_segment;
-use crate::journal::snapshot::snapshots;
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::sim::world::{Event, World};
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, Position};
+use crate::world::{Event, World};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Position};
+use quorate_control::repair::{RepairEvent, RepairOutput};
+use quorate_journal::parse_segment_name;
+use quorate_journal::repair::scrub::ScrubEvent;
+use quorate_journal::segment::files::first_segment;
+use quorate_journal::snapshot::snapshots;
 
 /// Repair worker steps per step of the segment allocator thread.
 const STEPS: usize = 4;
@@ -57,7 +57,7 @@ impl World {
         let Some(process) = &mut self.machines[node].process else { return };
         let (reach, segment) = (process.repair_worker.scrub().reach(), self.plan.segment_bytes);
         let machine = &self.machines[node];
-        let names = crate::journal::Disk::list(&machine.disk).unwrap_or_default();
+        let names = quorate_journal::Disk::list(&machine.disk).unwrap_or_default();
         let mut names: Vec<_> = names
             .iter()
             .filter_map(|name| Some((parse_segment_name(name)?, name)))
@@ -154,7 +154,7 @@ impl World {
                     self.send_catch_up(
                         node,
                         to,
-                        &crate::sim::host::catch_up::CatchUpMessage::Request(request),
+                        &crate::host::catch_up::CatchUpMessage::Request(request),
                     );
                 }
                 RepairOutput::Event(event) => self.note_repair(node, &event),

@@ -3,10 +3,10 @@
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-use crate::sim::world::wire::Endpoint;
-use crate::sim::world::{Event, World};
-use crate::stream::transport::datagram::{DatagramKind, FLAG_LANE, parse};
-use crate::types::{Leadership, Nanos};
+use crate::world::wire::Endpoint;
+use crate::world::{Event, World};
+use quorate_base::types::{Leadership, Nanos};
+use quorate_stream::transport::datagram::{DatagramKind, FLAG_LANE, parse};
 
 /// The most control datagrams, and the most data datagrams, that are kept per node.
 const KEPT_MAX: usize = 512;
@@ -58,7 +58,7 @@ impl Captured {
 
     /// Captures a datagram between cores. Skips heartbeats, which are frequent and carry little.
     pub(crate) fn data(&mut self, from: usize, bytes: &Rc<[u8]>) {
-        let Ok((header, kind, _)) = parse(bytes, crate::sim::host::machine::GROUP) else { return };
+        let Ok((header, kind, _)) = parse(bytes, crate::host::machine::GROUP) else { return };
         if kind == DatagramKind::Heartbeat {
             return;
         }

@@ -2,12 +2,12 @@
 //! or forward their traffic.
 
 use super::nemesis::Phase;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::workload::client::SimClient;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::faults::{Fault, Strike};
+use crate::workload::client::SimClient;
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 /// Mean time between two such restrictions, ns.
 const GAP_NS: u64 = Nanos::SECOND;
@@ -98,10 +98,10 @@ impl SimClient {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sim::run;
+    use crate::run;
 
     /// Runs a quiet cluster whose only fault restricts clients to one node.
-    fn with_restricted_clients(forward: bool) -> crate::sim::Outcome {
+    fn with_restricted_clients(forward: bool) -> crate::Outcome {
         let ordinary = |plan: &Plan| plan.stories.is_empty() && plan.far.0 == 0;
         let mut plan =
             (0..100).map(|seed| Plan::draw(seed, Some(3))).find(ordinary).expect("many are");

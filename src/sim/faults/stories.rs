@@ -3,11 +3,11 @@
 //! Independent random faults rarely produce such an order. A story draws its timings at random and
 //! repeats throughout an otherwise ordinary run. Its node numbers are relative to the leader, which is 0.
 
-use crate::mutants::Mutant;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::world::plan::Plan;
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::faults::{Fault, Strike};
+use crate::world::plan::Plan;
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;
 

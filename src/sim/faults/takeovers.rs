@@ -5,14 +5,14 @@
 //! claim with the same ticket. `check/sessions.rs` has the invariants.
 
 use super::nemesis::Phase;
-use crate::mutants::Mutant;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::host::machine::SESSIONS_MAX;
-use crate::sim::workload::client::Claim;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Event, World};
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::faults::{Fault, Strike};
+use crate::host::machine::SESSIONS_MAX;
+use crate::workload::client::Claim;
+use crate::world::plan::Plan;
+use crate::world::{Event, World};
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 /// The mean number of claims in a run, apart from those that follow another at once.
 const CLAIMS: u64 = 10;

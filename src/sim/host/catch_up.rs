@@ -6,17 +6,17 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Acquire;
 
 use super::machine::GROUP;
-use crate::control::catch_up::{
+use crate::faults::nemesis::Phase;
+use crate::world::wire::Endpoint;
+use crate::world::{Event, World};
+use quorate_base::link::{LogChunk, MatchReply};
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpRequest, MatchAnswer, RangeRequest, Source,
 };
-use crate::control::controller::Input;
-use crate::journal::segment::files::{LogFiles, gone_below};
-use crate::link::{LogChunk, MatchReply};
-use crate::replica::RoleState;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::world::wire::Endpoint;
-use crate::sim::world::{Event, World};
-use crate::types::{Nanos, NodeId, Position};
+use quorate_control::controller::Input;
+use quorate_journal::segment::files::{LogFiles, gone_below};
+use quorate_replica::RoleState;
 
 /// A `PullStall` fault expires if no log sync data arrives within this time, ns.
 const LOG_SYNC_SOON_NS: u64 = 500 * Nanos::MILLISECOND;

@@ -1,6 +1,6 @@
 //! A machine's clocks: a monotonic clock with its own offset and drift, and a wall clock that can step.
 
-use crate::types::{Nanos, Timestamp};
+use quorate_base::types::{Nanos, Timestamp};
 
 /// Wall clocks begin here, ns since 1970.
 const WALL_START_NS: u64 = 1_700_000_000 * Nanos::SECOND;

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
-use crate::frame::levels::NEWEST_LEVEL;
-use crate::node::settings::LevelMarkers;
-use crate::replica::maintenance::skip_files::TextFiles;
+use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_node::settings::LevelMarkers;
+use quorate_replica::maintenance::skip_files::TextFiles;
 
 const OVERWRITE_USED: &str = "overwrite-used";
 const FINALIZING: &str = "finalizing";

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use super::machine::{GROUP, Machine, Part, WakeFlag};
-use crate::journal::Disk;
-use crate::journal::output::fetch::HistoryFetch;
-use crate::journal::output::source::HistorySource;
-use crate::journal::output::{
+use crate::check::Violation;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Nanos, NodeId, Position, Timestamp};
+use quorate_journal::Disk;
+use quorate_journal::output::fetch::HistoryFetch;
+use quorate_journal::output::source::HistorySource;
+use quorate_journal::output::{
     OUTPUT_FOLDER, OutputEvent, OutputReader, OutputRetention, OutputSettings, OutputStore,
 };
-use crate::journal::segment::files::LogFiles;
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::types::{Nanos, NodeId, Position, Timestamp};
+use quorate_journal::segment::files::LogFiles;
+use quorate_journal::storage::memory_disk::MemoryDisk;
 
 /// Seeds with this remainder modulo 4 publish.
 const PUBLISHES_OF_FOUR: u64 = 3;
@@ -69,14 +69,14 @@ impl Plan {
             // With bursts, it fills inside runs.
             entry_bytes: if self.bursts() && !self.streams { 31 * KIB } else { 16 * KIB },
             mutants: self.mutants(),
-            ..OutputSettings::new(GROUP, OutputRetention { size_bytes, age_ns: 0 })
+            ..OutputSettings::new(GROUP, OutputRetention::new(size_bytes, 0))
         };
         // The stream campaign has few messages, and keeps all.
         let for_streams = OutputSettings {
             segment_bytes: 4 * KIB as u64,
             block_bytes: KIB,
             backlog_bytes: 2 * KIB,
-            reserve_bytes: crate::sim::campaigns::streams::RESERVE_BYTES,
+            reserve_bytes: crate::campaigns::streams::RESERVE_BYTES,
             retention: OutputRetention::default(),
             ..usual
         };

@@ -3,25 +3,25 @@
 use std::sync::{Arc, Mutex};
 
 use super::machine::{GROUP, Machine, limits};
-use crate::control::catch_up::{CatchUpAnswer, CatchUpInput, Fetched, SnapshotRequest};
-use crate::control::monitor::peer_progress::PeerProgress;
-use crate::control::output::Restart;
-use crate::frame::skip::Skipped;
-use crate::frame::versions::ApplyStop;
-use crate::journal::output::OutputFloor;
-use crate::journal::segment::retention::RetentionLimits;
-use crate::journal::snapshot::incoming::{IncomingSettings, Piece, adopt, read_piece};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::limits::LANE_PIECE_BYTES;
-use crate::link::Shared;
-use crate::replica::retainer::{Retainer, RetainerSettings, RetentionEvent};
-use crate::replica::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
-use crate::sim::campaigns::backlog::SlowReplay;
-use crate::sim::workload::ledger::Ledger;
-use crate::sim::workload::service::SimService;
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::types::{Nanos, NodeId, Position, Timestamp};
+use crate::campaigns::backlog::SlowReplay;
+use crate::workload::ledger::Ledger;
+use crate::workload::service::SimService;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::frame::skip::Skipped;
+use quorate_base::frame::versions::ApplyStop;
+use quorate_base::limits::LANE_PIECE_BYTES;
+use quorate_base::link::Shared;
+use quorate_base::types::{Nanos, NodeId, Position, Timestamp};
+use quorate_control::catch_up::{CatchUpAnswer, CatchUpInput, Fetched, SnapshotRequest};
+use quorate_control::monitor::peer_progress::PeerProgress;
+use quorate_control::output::Restart;
+use quorate_journal::output::OutputFloor;
+use quorate_journal::segment::retention::RetentionLimits;
+use quorate_journal::snapshot::incoming::{IncomingSettings, Piece, adopt, read_piece};
+use quorate_journal::storage::memory_disk::MemoryDisk;
+use quorate_replica::retainer::{Retainer, RetainerSettings, RetentionEvent};
+use quorate_replica::snapshotter::{SnapshotEvent, SnapshotSettings, Snapshotter};
 
 /// The replay worker: it takes snapshots and deletes old segments.
 pub(crate) struct Worker {

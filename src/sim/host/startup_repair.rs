@@ -4,21 +4,21 @@ use std::sync::Arc;
 
 use super::catch_up::CatchUpMessage;
 use super::machine::GROUP;
-use crate::control::catch_up::{CatchUpAnswer, CatchUpInput, CatchUpRequest};
-use crate::control::repair::startup::{Progress, StartupRepair, TIMEOUT_NS, peers};
-use crate::control::repair::{RepairOutput, Repairs};
-use crate::frame::Predecessor;
-use crate::frame::members::ListedMember;
-use crate::journal::recovery::{DamagedRange, RecoveryError, readable_members};
-use crate::journal::repair::worker::RepairWorker;
-use crate::journal::segment::files::{LogFiles, first_segment};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::link::{Shared, SharedWords};
-use crate::sim::check::Violation;
-use crate::sim::faults::members::configured;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::world::{Event, World};
-use crate::types::{Nanos, NodeId, Position};
+use crate::check::Violation;
+use crate::faults::members::configured;
+use crate::faults::nemesis::Phase;
+use crate::world::{Event, World};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::link::{Shared, SharedWords};
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_control::catch_up::{CatchUpAnswer, CatchUpInput, CatchUpRequest};
+use quorate_control::repair::startup::{Progress, StartupRepair, TIMEOUT_NS, peers};
+use quorate_control::repair::{RepairOutput, Repairs};
+use quorate_journal::recovery::{DamagedRange, RecoveryError, readable_members};
+use quorate_journal::repair::worker::RepairWorker;
+use quorate_journal::segment::files::{LogFiles, first_segment};
+use quorate_journal::storage::memory_disk::MemoryDisk;
 
 /// Longest delay before a repairing node notices a message or goes on with its work, ns.
 const TURN_NS: u64 = Nanos::MILLISECOND;

@@ -4,16 +4,16 @@
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use super::machine::{Part, Process, Stopping};
-use crate::control::controller::Input;
-use crate::journal::recovery::RecoveryError;
-use crate::journal::segment::allocator::AllocatorEvent;
-use crate::journal::state::node_state::CleanMark;
-use crate::link::{ControlToCore, CoreToControl};
-use crate::replica::{Now, RoleState};
-use crate::sim::check::Violation;
-use crate::sim::world::wire::Endpoint;
-use crate::sim::world::{Event, World};
-use crate::types::{Durable, Nanos, Position};
+use crate::check::Violation;
+use crate::world::wire::Endpoint;
+use crate::world::{Event, World};
+use quorate_base::link::{ControlToCore, CoreToControl};
+use quorate_base::types::{Durable, Nanos, Position};
+use quorate_control::controller::Input;
+use quorate_journal::recovery::RecoveryError;
+use quorate_journal::segment::allocator::AllocatorEvent;
+use quorate_journal::state::node_state::CleanMark;
+use quorate_replica::{Now, RoleState};
 
 /// Longest sleep of the sync thread while there are unsynced bytes, ns.
 const SYNC_SLEEP_NS: u64 = 20 * Nanos::MILLISECOND;

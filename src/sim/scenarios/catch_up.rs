@@ -1,15 +1,15 @@
 //! Catch-up from a source that is silent, or whose log diverges below the start of this node's log.
 
 use super::MS;
-use crate::control::catch_up::{
+use quorate_base::link::{ControlToCore, MatchQuestion, MatchReply, TransferNotice};
+use quorate_base::types::{Chain, Generation, Leadership, Nanos, NodeId, Position, Term};
+use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpMachine, CatchUpOutput, MatchAnswer,
 };
-use crate::control::event::{CatchUpFailure, Event};
-use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT};
-use crate::journal::segment::files::LogFiles;
-use crate::journal::{Disk, segment_name};
-use crate::link::{ControlToCore, MatchQuestion, MatchReply, TransferNotice};
-use crate::types::{Chain, Generation, Leadership, Nanos, NodeId, Position, Term};
+use quorate_control::event::{CatchUpFailure, Event};
+use quorate_journal::rig::{GENERATION, GROUP, Rig, SEGMENT};
+use quorate_journal::segment::files::LogFiles;
+use quorate_journal::{Disk, segment_name};
 
 const OWN: Leadership = Leadership { generation: GENERATION, term: Term(1) };
 

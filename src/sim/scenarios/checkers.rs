@@ -2,15 +2,15 @@
 
 use super::stage::Stage;
 use super::{Fault, Script};
-use crate::control::message::VoterStatus::{self, Clean, Stateless};
-use crate::frame::controls::{GroupControl, Who};
-use crate::journal::segment_name;
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::link::{ControlToCore, Durability, DurabilityLevel, HardState};
-use crate::replica::{Observation, RoleState};
-use crate::sim::check::{Checks, Violation};
-use crate::sim::host::machine::Part;
-use crate::types::{Generation, Leadership, Nanos, NodeId, Term};
+use crate::check::{Checks, Violation};
+use crate::host::machine::Part;
+use quorate_base::frame::controls::{GroupControl, Who};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::link::{ControlToCore, Durability, DurabilityLevel, HardState};
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId, Term};
+use quorate_control::message::VoterStatus::{self, Clean, Stateless};
+use quorate_journal::segment_name;
+use quorate_replica::{Observation, RoleState};
 
 const ELECTION: Leadership =
     Leadership { generation: Generation { counter: 1, random: 1 }, term: Term(4) };

@@ -2,9 +2,9 @@
 
 use super::stage::Stage;
 use super::{MS, Script};
-use crate::sim::faults::Fault;
-use crate::sim::host::clock::Clock;
-use crate::types::Nanos;
+use crate::faults::Fault;
+use crate::host::clock::Clock;
+use quorate_base::types::Nanos;
 
 const YEAR_NS: i64 = 365 * 86_400 * 1_000_000_000;
 

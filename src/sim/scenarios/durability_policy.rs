@@ -1,7 +1,7 @@
 //! Changes of the durability policy while commands are in flight.
 
 use super::{Fault, Script};
-use crate::link::{Durability, DurabilityLevel};
+use quorate_base::link::{Durability, DurabilityLevel};
 
 /// Requests a policy at `ms`. Bit 0 is the leader's level and bit 1 the followers'; a set bit means `disk`.
 fn change(script: Script, ms: u64, bits: u64) -> Script {

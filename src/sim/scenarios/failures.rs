@@ -4,11 +4,11 @@ use std::rc::Rc;
 
 use super::rules::busy;
 use super::{Fault, MS, Played, Script, Strike};
-use crate::control::message::{Envelope, Message, VoterStatus};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::GROUP;
-use crate::sim::world::Event;
+use crate::check::Violation;
+use crate::host::machine::GROUP;
+use crate::world::Event;
+use quorate_base::mutants::Mutant;
+use quorate_control::message::{Envelope, Message, VoterStatus};
 
 /// The outage after a leader crash must be shorter than this: 2.5 leader timeouts.
 const OUTAGE_MS: u64 = 375;

@@ -2,7 +2,7 @@
 
 use super::rules::busy;
 use super::{Fault, MS, Played, Script};
-use crate::mutants::Mutant;
+use quorate_base::mutants::Mutant;
 
 fn hinted(nodes: usize) -> Script {
     let mut script = busy(Script::of(nodes));

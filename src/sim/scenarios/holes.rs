@@ -2,8 +2,8 @@
 
 use super::rules::busy;
 use super::{Fault, MS, Played, Script};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
+use crate::check::Violation;
+use quorate_base::mutants::Mutant;
 
 /// The outage after a leader crash must be shorter than this: 2.5 leader timeouts.
 const OUTAGE_MS: u64 = 375;

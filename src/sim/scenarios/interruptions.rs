@@ -1,10 +1,10 @@
 //! A forced recovery and the discards that follow it, with a crash at every disk operation.
 
 use super::{MS, Script};
-use crate::sim::check::Violation;
-use crate::sim::faults::interruptions::{INTERRUPTED_STATES, Interrupt, Interruptions};
-use crate::sim::world::coverage::Coverage;
-use crate::stream::prng::Prng;
+use crate::check::Violation;
+use crate::faults::interruptions::{INTERRUPTED_STATES, Interrupt, Interruptions};
+use crate::world::coverage::Coverage;
+use quorate_base::prng::Prng;
 
 /// Node 2 lags and is forced, so nodes 0 and 1 must discard entries. They return in a random order.
 fn recover_and_discard(changes: u64) -> Result<Coverage, Violation> {

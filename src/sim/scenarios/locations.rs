@@ -4,9 +4,9 @@ use zerocopy::FromZeros;
 
 use super::Script;
 use super::stage::Stage;
-use crate::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
-use crate::sim::check::Violation;
-use crate::sim::host::machine::Part;
+use crate::check::Violation;
+use crate::host::machine::Part;
+use quorate_base::frame::locations::{Body, LocationRecord, Ordered, Record, RecordKind, Text};
 
 impl Stage {
     /// Has the leader append `record`, and waits until its core has queued `queued` changes for the control thread.

@@ -1,11 +1,11 @@
 //! The leader loses its newest segment while one follower lags and the other is down.
 
 use super::{Fault, MS, Script};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::journal::{Disk, segment_name};
-use crate::link::DurabilityLevel;
-use crate::sim::world::Event;
-use crate::types::Position;
+use crate::world::Event;
+use quorate_base::link::DurabilityLevel;
+use quorate_base::types::Position;
+use quorate_journal::storage::memory_disk::MemoryDisk;
+use quorate_journal::{Disk, segment_name};
 
 /// Node 0 leads, and node 1 is down from 300 ms on. At `at_ms` nodes 0 and 2 lose power, and `lose`
 /// damages the segment in which the durable log of node 0 ends.

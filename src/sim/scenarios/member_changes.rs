@@ -4,12 +4,12 @@
 use super::nemesis::{corrupt_first_segment, long_log};
 use super::stage::Stage;
 use super::{Fault, MS, Script};
-use crate::frame::members::{ListedMember, MemberRole};
-use crate::replica::RoleState;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::Part;
-use crate::sim::world::Event;
-use crate::types::NodeId;
+use crate::check::Violation;
+use crate::host::machine::Part;
+use crate::world::Event;
+use quorate_base::frame::members::{ListedMember, MemberRole};
+use quorate_base::types::NodeId;
+use quorate_replica::RoleState;
 
 // Values of `sides` that select what `Fault::Members` does to a voter.
 const DEMOTE: u64 = 0;

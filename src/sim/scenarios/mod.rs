@@ -33,11 +33,11 @@ mod store;
 mod terms;
 
 use super::Plan;
-use crate::link::{Durability, DurabilityLevel};
-use crate::mutants::Mutant;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::world::{Outcome, run_script};
-use crate::types::Nanos;
+use crate::faults::{Fault, Strike};
+use crate::world::{Outcome, run_script};
+use quorate_base::link::{Durability, DurabilityLevel};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;
 /// The default length of a script's fault phase.

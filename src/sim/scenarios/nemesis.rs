@@ -3,17 +3,17 @@
 use super::retention::trimming;
 use super::stage::Stage;
 use super::{Fault, MS, Script};
-use crate::frame::controls::Who;
-use crate::journal::segment_name;
-use crate::journal::state::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::link::ControlToCore;
-use crate::sim::campaigns::closing::CLOSE_NS;
-use crate::sim::check::Violation;
-use crate::sim::faults::stories::Story;
-use crate::sim::host::machine::Part;
-use crate::stream::prng::Prng;
-use crate::types::{Leadership, Position, Term};
+use crate::campaigns::closing::CLOSE_NS;
+use crate::check::Violation;
+use crate::faults::stories::Story;
+use crate::host::machine::Part;
+use quorate_base::frame::controls::Who;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::link::ControlToCore;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Leadership, Position, Term};
+use quorate_journal::segment_name;
+use quorate_journal::state::node_state::{NODE_STATE_COPY_BYTES, NODE_STATE_NAME};
 
 /// A group that writes many small segments and deletes none.
 pub(super) fn long_log(nodes: usize) -> Script {

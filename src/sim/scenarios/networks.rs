@@ -1,7 +1,7 @@
 //! Networks without multicast or with a small MTU, at the default timeouts.
 
 use super::{Fault, Played, Script};
-use crate::sim::world::odd_network::{Multicast, OddNetwork};
+use crate::world::odd_network::{Multicast, OddNetwork};
 
 fn on(multicast: [Multicast; 3], mtu: [usize; 3]) -> Script {
     let mut script = Script::of(3);

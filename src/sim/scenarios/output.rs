@@ -1,8 +1,8 @@
 //! Subscribers see exactly the published messages, and the checker notices when they do not.
 
-use crate::mutants::Mutant;
-use crate::sim::world::plan::Plan;
-use crate::sim::{Coverage, run};
+use crate::world::plan::Plan;
+use crate::{Coverage, run};
+use quorate_base::mutants::Mutant;
 
 fn publishing(worlds: usize) -> impl Iterator<Item = Plan> {
     (0..).map(|seed| Plan::draw_short(seed, None)).filter(Plan::publishes).take(worlds)

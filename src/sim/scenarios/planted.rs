@@ -1,10 +1,10 @@
 //! Rules that matter in only one order of events. A story produces that order, and a checker must
 //! detect the planted bug.
 
-use crate::mutants::Mutant;
-use crate::sim::faults::stories::Story;
-use crate::sim::run;
-use crate::sim::world::plan::Plan;
+use crate::faults::stories::Story;
+use crate::run;
+use crate::world::plan::Plan;
+use quorate_base::mutants::Mutant;
 
 /// The number of seeds to try.
 const WORLDS: u64 = 60;

@@ -3,11 +3,11 @@
 //! writes, syncs and directory changes.
 
 use super::{MS, Script};
-use crate::link::{Durability, DurabilityLevel};
-use crate::sim::Plan;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::world::{Event, World};
+use crate::Plan;
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::world::{Event, World};
+use quorate_base::link::{Durability, DurabilityLevel};
 
 const NODES: usize = 3;
 /// Power returns after this time, ms.

@@ -3,12 +3,12 @@
 
 use super::retention::trimming;
 use super::{Fault, MS, Script};
-use crate::journal::{Disk, parse_segment_name};
-use crate::link::{Durability, DurabilityLevel};
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::world::{Event, World};
-use crate::types::Nanos;
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use crate::world::{Event, World};
+use quorate_base::link::{Durability, DurabilityLevel};
+use quorate_base::types::Nanos;
+use quorate_journal::{Disk, parse_segment_name};
 
 /// Power returns after this time, ms.
 const DARK_MS: u64 = 40;
@@ -117,7 +117,7 @@ impl History {
         while self.world.phase == Phase::Chaos {
             self.play().expect("nothing goes wrong by itself");
             let changed =
-                |(old, machine): (&(u64, Vec<String>), &crate::sim::host::machine::Machine)| {
+                |(old, machine): (&(u64, Vec<String>), &crate::host::machine::Machine)| {
                     old.0 != machine.disk.changes()
                 };
             if !before.iter().zip(&self.world.machines).any(changed) {

@@ -1,9 +1,9 @@
 //! Retention deletes segments while a node is unreachable.
 
 use super::{MS, Script};
-use crate::mutants::Mutant;
-use crate::sim::faults::Fault;
-use crate::sim::world::run_script;
+use crate::faults::Fault;
+use crate::world::run_script;
+use quorate_base::mutants::Mutant;
 
 /// A busy cluster with small segments and a small retention limit.
 pub(super) fn trimming(nodes: usize) -> Script {

@@ -1,7 +1,7 @@
 //! Two-node clusters, leadership transfers, command order, and which node may answer clients.
 
 use super::{Fault, Played, Script};
-use crate::mutants::Mutant;
+use quorate_base::mutants::Mutant;
 
 /// Two nodes of which only one votes, so that it forms a quorum by itself.
 fn voter_and_observer() -> Script {

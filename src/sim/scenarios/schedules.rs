@@ -8,13 +8,13 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::rules::busy;
 use super::stage::Stage;
 use super::{Fault, MS, Played, Script};
-use crate::control::forced_recovery::precedence::HistoryNotice;
-use crate::control::message::{ControlDatagram, Envelope, Message};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::{GROUP, Part};
-use crate::sim::world::Event;
-use crate::types::{Leadership, NodeId, Term};
+use crate::check::Violation;
+use crate::host::machine::{GROUP, Part};
+use crate::world::Event;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{Leadership, NodeId, Term};
+use quorate_control::forced_recovery::precedence::HistoryNotice;
+use quorate_control::message::{ControlDatagram, Envelope, Message};
 
 /// Node 0 leads, and only node 1 receives its last entries. Node 0 crashes and node 2 is elected. Node 1
 /// learns of the new term, but gets none of its log for a while. With `few`, neither does node 3.

@@ -2,10 +2,10 @@
 
 use super::stage::Stage;
 use super::{Fault, MS, Script};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::Phase;
-use crate::types::NodeId;
+use crate::check::Violation;
+use crate::faults::nemesis::Phase;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::NodeId;
 
 /// After each step: the voters, and whether site b leads.
 const STEPS: [(usize, bool); 8] =
@@ -64,7 +64,7 @@ fn standby_delays_no_commit_and_a_busy_group_switches_within_a_second() -> Resul
     (script.plan.think_ns, script.plan.commands) = (MS, 4000);
     let mut stage = script.stage();
     stage.until(700)?;
-    stage.world.pace = crate::sim::Pace::default();
+    stage.world.pace = crate::Pace::default();
     stage.until(1000)?;
     let before = stage.world.pace;
     assert!(before.waited_ns / before.answers < 5 * MS, "{before:?}");

@@ -1,7 +1,7 @@
 //! Two-node clusters in which node 0 is the designated primary.
 
 use super::{Fault, Script};
-use crate::sim::check::Violation;
+use crate::check::Violation;
 
 fn pair() -> Script {
     let mut script = Script::of(2);

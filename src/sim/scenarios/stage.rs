@@ -3,14 +3,14 @@
 use std::rc::Rc;
 
 use super::{MS, Played, Script};
-use crate::link::ControlToCore;
-use crate::replica::{Observation, RoleState};
-use crate::sim::check::Violation;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::host::machine::{Part, Process};
-use crate::sim::world::wire::Endpoint;
-use crate::sim::world::{Event, World, play_out};
-use crate::types::Nanos;
+use crate::check::Violation;
+use crate::faults::{Fault, Strike};
+use crate::host::machine::{Part, Process};
+use crate::world::wire::Endpoint;
+use crate::world::{Event, World, play_out};
+use quorate_base::link::ControlToCore;
+use quorate_base::types::Nanos;
+use quorate_replica::{Observation, RoleState};
 
 pub(super) struct Stage {
     pub(super) world: World,

@@ -1,7 +1,7 @@
 //! Cluster start-up, the choice of leader among equal logs, and observers.
 
 use super::{Fault, Played, Script};
-use crate::mutants::Mutant;
+use quorate_base::mutants::Mutant;
 
 /// One node starts 1.5 s after the others.
 fn one_is_late() -> Script {

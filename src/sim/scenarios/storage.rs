@@ -3,11 +3,11 @@
 
 use super::retention::trimming;
 use super::{Fault, MS, Played, Script};
-use crate::journal::snapshot::{snapshot_name, snapshots};
-use crate::journal::{Disk, parse_segment_name};
-use crate::sim::Plan;
-use crate::sim::world::{Event, World};
-use crate::types::Nanos;
+use crate::Plan;
+use crate::world::{Event, World};
+use quorate_base::types::Nanos;
+use quorate_journal::snapshot::{snapshot_name, snapshots};
+use quorate_journal::{Disk, parse_segment_name};
 
 /// Runs a script to its end, and calls `look` about once per millisecond.
 fn watch(script: &Script, mut look: impl FnMut(&mut World)) -> World {
@@ -147,7 +147,7 @@ fn snapshots_do_not_slow_clients() {
     };
     let (with, without) = (play(128 * 1024), play(0));
     assert!(with.coverage.of("snapshot-taken") > 5 && without.coverage.of("snapshot-taken") == 0);
-    let mean = |pace: &crate::sim::Pace| pace.waited_ns / pace.answers;
+    let mean = |pace: &crate::Pace| pace.waited_ns / pace.answers;
     let (a, b) = (with.pace, without.pace);
     assert!(mean(&a) <= mean(&b) * 11 / 10, "{} and {} ns", mean(&a), mean(&b));
     assert!(a.longest_wait_ns <= b.longest_wait_ns * 3 / 2, "{a:?} {b:?}");

@@ -3,8 +3,8 @@
 
 use super::rules::busy;
 use super::{Fault, Played, Script};
-use crate::sim::{Plan, run};
-use crate::types::Nanos;
+use crate::{Plan, run};
+use quorate_base::types::Nanos;
 
 #[test]
 fn partitioned_follower_accepts_no_commands() {

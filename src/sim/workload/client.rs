@@ -7,20 +7,20 @@ use super::guest::Requests;
 use super::ledger::{Ledger, REFUSED};
 use super::library::{Entry, Library};
 use super::reader::Wrote;
-use crate::client::{
+use crate::check::{Note, Noted, command_hash};
+use crate::faults::identities::prover;
+use crate::host::clock::Clock;
+use crate::host::machine::GROUP;
+use crate::world::keyed::guard;
+use crate::world::plan::Plan;
+use crate::world::wire::{Endpoint, SharedPort, SimNetwork};
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::{ClientSequence, Generation, Nanos, SessionId};
+use quorate_client::{
     ClientSettings, ClientState, GATHER_NS, Outcome, Refusal, Request, SeenHistory, SessionTicket,
 };
-use crate::mutants::Mutant;
-use crate::service::Rejection;
-use crate::sim::check::{Note, Noted, command_hash};
-use crate::sim::faults::identities::prover;
-use crate::sim::host::clock::Clock;
-use crate::sim::host::machine::GROUP;
-use crate::sim::world::keyed::guard;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::wire::{Endpoint, SharedPort, SimNetwork};
-use crate::stream::prng::Prng;
-use crate::types::{ClientSequence, Generation, Nanos, SessionId};
+use quorate_machine::service::Rejection;
 
 /// The pause after a burst grows with its size up to this, so that the commands last the run.
 const BURST_GAP_NS_MAX: u64 = 60 * Nanos::MILLISECOND;

@@ -8,15 +8,15 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
-use crate::frame::entry_id::EntryId;
-use crate::frame::output::{IdentityName, StreamName};
-use crate::replica::apply::current_entry;
-use crate::service::hash::Fingerprint;
-use crate::service::image::{read_start, read_words, write_start, write_words};
-use crate::service::{Context, Rejection, Reply, Service};
-use crate::sim::campaigns::skipping::Poison;
-use crate::sim::world::plan::Plan;
-use crate::types::{Nanos, Timestamp};
+use crate::campaigns::skipping::Poison;
+use crate::world::plan::Plan;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_machine::service::hash::Fingerprint;
+use quorate_machine::service::image::{read_start, read_words, write_start, write_words};
+use quorate_machine::service::{Context, Rejection, Reply, Service};
+use quorate_replica::apply::current_entry;
 
 const MAGIC: [u8; 4] = *b"QSIM";
 const VERSION: u32 = 2;

@@ -1,17 +1,17 @@
 //! The client library of a simulated client: a session on its own channel, or one that a gateway carries.
 
 use super::ledger::REFUSED;
-use crate::client::{
+use crate::world::plan::Plan;
+use crate::world::wire::SimNetwork;
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::{ClientSequence, Generation, Nanos};
+use quorate_client::{
     Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, Gateway, Outcome,
     Refusal, Request, SeenHistory, SessionEvent, SessionKey, SessionOptions, SessionTicket,
     Takeover,
 };
-use crate::mutants::Mutant;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::wire::SimNetwork;
-use crate::stream::auth::proof::Prover;
-use crate::stream::prng::Prng;
-use crate::types::{ClientSequence, Generation, Nanos};
+use quorate_stream::auth::proof::Prover;
 
 impl Plan {
     /// Whether clients queue several commands at once, which makes runs. Scenarios have seed 1.
@@ -113,8 +113,8 @@ impl Library {
         prover: Option<Prover>,
         carried: bool,
     ) -> Self {
-        let options =
-            SessionOptions { timeout_ns: settings.session_timeout_ns, ..SessionOptions::default() };
+        let mut options = SessionOptions::default();
+        options.timeout_ns = settings.session_timeout_ns;
         let mut client = match entry {
             Entry::Open => Client::new(settings, network),
             Entry::Resume(ticket) => {

@@ -1,7 +1,7 @@
 //! What the simulated cluster serves: the service, its clients and its readers.
 
 pub(super) mod client;
-pub(crate) mod guest;
+pub mod guest;
 pub(super) mod ledger;
 pub(super) mod library;
 pub(super) mod reader;

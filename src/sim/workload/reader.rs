@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use crate::client::{Lag, ReadConsistency, ReadOutcome, Reader};
-use crate::sim::host::clock::Clock;
-use crate::sim::host::machine::GROUP;
-use crate::sim::world::keyed::guard;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::wire::{Endpoint, SharedPort, SimNetwork};
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, Sequence};
+use crate::host::clock::Clock;
+use crate::host::machine::GROUP;
+use crate::world::keyed::guard;
+use crate::world::plan::Plan;
+use crate::world::wire::{Endpoint, SharedPort, SimNetwork};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Sequence};
+use quorate_client::{Lag, ReadConsistency, ReadOutcome, Reader};
 
 /// Upper bound of the maximum staleness that a read asks for, ns.
 const WITHIN_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -133,12 +133,9 @@ impl SimReader {
     }
 }
 
-impl crate::sim::world::World {
+impl crate::world::World {
     /// Runs a reader.
-    pub(crate) fn step_reader(
-        &mut self,
-        reader: usize,
-    ) -> Result<(), crate::sim::check::Violation> {
+    pub(crate) fn step_reader(&mut self, reader: usize) -> Result<(), crate::check::Violation> {
         self.trace.event(self.now, [3, reader as u64, 0]);
         let lives: Vec<u64> = self.machines.iter().map(|machine| machine.life).collect();
         // Each reader is paired with a client, and tests read-your-writes for it.
@@ -174,9 +171,9 @@ impl crate::sim::world::World {
 
 #[cfg(test)]
 mod tests {
-    use crate::mutants::Mutant;
-    use crate::sim::{Outcome, Plan, run};
-    use crate::types::Nanos;
+    use crate::{Outcome, Plan, run};
+    use quorate_base::mutants::Mutant;
+    use quorate_base::types::Nanos;
 
     /// Runs a seed with two local readers and `mutant` planted.
     fn world(seed: u64, nodes: usize, mutant: Option<Mutant>) -> Outcome {
@@ -189,7 +186,7 @@ mod tests {
 
     #[test]
     fn local_reads_are_correct_under_node_and_network_faults() {
-        let mut total = crate::sim::Coverage::default();
+        let mut total = crate::Coverage::default();
         for seed in 0..6 {
             let outcome = world(seed, 3, None);
             assert!(outcome.violation.is_none(), "seed {seed}: {:?}", outcome.violation);

@@ -5,10 +5,10 @@ use std::io::{self, Read, Write};
 
 use super::guest::unpadded;
 use super::ledger::Ledger;
-use crate::service::{
+use crate::world::plan::Plan;
+use quorate_machine::service::{
     Capacity, CloseReason, Context, QueryContext, Rejection, Reply, Role, Service, TextForm,
 };
-use crate::sim::world::plan::Plan;
 
 /// Dereferences to the ledger, which stays empty beside a guest.
 pub(crate) struct SimService {

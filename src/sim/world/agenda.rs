@@ -6,9 +6,9 @@
 use core::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-use crate::sim::host::machine::Part;
-use crate::sim::world::Event;
-use crate::types::Nanos;
+use crate::host::machine::Part;
+use crate::world::Event;
+use quorate_base::types::Nanos;
 
 /// An alarm that is not set.
 const NEVER: u128 = u128::MAX;

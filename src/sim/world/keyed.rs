@@ -10,10 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use zerocopy::FromBytes;
 
 use super::plan::Plan;
-use crate::sim::host::machine::GROUP;
-use crate::stream::auth::authenticator::{Authenticator, ControlMac};
-use crate::stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
-use crate::stream::transport::datagram::{DatagramHeader, parse};
+use crate::host::machine::GROUP;
+use quorate_stream::auth::authenticator::{Authenticator, ControlMac};
+use quorate_stream::auth::keys::{Key, KeyKind, Keyring, SECRET_BYTES, TAG_BYTES};
+use quorate_stream::transport::datagram::{DatagramHeader, parse};
 
 /// Log2 of the datagram counter range that each process instance gets.
 const INSTANCE_DATAGRAMS_LOG2: u32 = 40;
@@ -102,9 +102,9 @@ impl Witness {
 
 #[cfg(test)]
 mod tests {
-    use crate::mutants::Mutant;
-    use crate::sim::world::plan::KEYED_EVERY;
-    use crate::sim::{Plan, run};
+    use crate::world::plan::KEYED_EVERY;
+    use crate::{Plan, run};
+    use quorate_base::mutants::Mutant;
 
     /// A plan with frequent corruption and duplication.
     fn rough(seed: u64, mutant: Option<Mutant>) -> Plan {

@@ -21,21 +21,21 @@ use self::paths::Paths;
 use self::plan::Plan;
 use self::trace::Trace;
 use self::wire::{Endpoint, Sent};
-use crate::sim::campaigns::closing::GroupEnd;
-use crate::sim::campaigns::limits::RisingLimits;
-use crate::sim::campaigns::skipping::Skipping;
-use crate::sim::campaigns::survivors::Lost;
-use crate::sim::check::{Checks, Subscribers, Violation};
-use crate::sim::faults::nemesis::{Nemesis, Phase};
-use crate::sim::faults::{Faults, Strike};
-use crate::sim::host::catch_up::CatchUpMessage;
-use crate::sim::host::clock::Clock;
-use crate::sim::host::machine::{GROUP, Machine, Part};
-use crate::sim::workload::client::SimClient;
-use crate::sim::workload::reader::SimReader;
-use crate::stream::prng::Prng;
-use crate::stream::transport::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
-use crate::types::Nanos;
+use crate::campaigns::closing::GroupEnd;
+use crate::campaigns::limits::RisingLimits;
+use crate::campaigns::skipping::Skipping;
+use crate::campaigns::survivors::Lost;
+use crate::check::{Checks, Subscribers, Violation};
+use crate::faults::nemesis::{Nemesis, Phase};
+use crate::faults::{Faults, Strike};
+use crate::host::catch_up::CatchUpMessage;
+use crate::host::clock::Clock;
+use crate::host::machine::{GROUP, Machine, Part};
+use crate::workload::client::SimClient;
+use crate::workload::reader::SimReader;
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
+use quorate_stream::transport::datagram::{DatagramKind, FLAG_LANE, StatusBody, parse};
 
 /// The most events in one run. Exceeding it is a liveness violation.
 const EVENTS_MAX: u64 = 50_000_000;
@@ -163,7 +163,7 @@ pub(crate) struct World {
 pub fn run(plan: &Plan, text: bool) -> Outcome {
     let mut world = World::new(plan, text);
     world.begin();
-    if plan.streams { crate::sim::campaigns::streams::play(world) } else { play_out(world) }
+    if plan.streams { crate::campaigns::streams::play(world) } else { play_out(world) }
 }
 
 /// Runs a plan with additional faults at the given times, in nanoseconds.
@@ -420,7 +420,7 @@ impl World {
         if !is_log {
             return Rc::clone(bytes);
         }
-        self.changed(bytes, crate::limits::DATAGRAM_HEADER_BYTES)
+        self.changed(bytes, quorate_base::limits::DATAGRAM_HEADER_BYTES)
     }
 
     /// Flips one random bit at or after byte `first`.

@@ -5,9 +5,9 @@
 
 use super::plan::Plan;
 use super::wire::Endpoint;
-use crate::stream::prng::Prng;
-use crate::stream::transport::datagram::{DatagramHeader, FLAG_MULTICAST};
-use crate::types::Nanos;
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
+use quorate_stream::transport::datagram::{DatagramHeader, FLAG_MULTICAST};
 use zerocopy::FromBytes;
 
 /// How long intermittent multicast works, and then how long it does not, in nanoseconds.

@@ -2,7 +2,7 @@
 
 use super::plan::{MILLION, Plan};
 use super::wire::Endpoint;
-use crate::stream::prng::Prng;
+use quorate_base::prng::Prng;
 
 /// The number of active cuts on a path between two nodes, for each kind of traffic.
 #[derive(Clone, Copy, Default)]

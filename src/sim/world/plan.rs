@@ -5,15 +5,15 @@
 //! not consume numbers from the main generator, so they leave a seed's other parameters unchanged.
 
 use super::odd_network::OddNetwork;
-use crate::client::SESSION_TIMEOUT_NS_DEFAULT;
-use crate::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
-use crate::link::{Durability, DurabilityLevel};
-use crate::mutants::{Mutant, Mutants};
-use crate::sim::faults::Fault;
-use crate::sim::faults::stories::Story;
-use crate::sim::workload::guest::Guest;
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::faults::Fault;
+use crate::faults::stories::Story;
+use crate::workload::guest::Guest;
+use quorate_base::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
+use quorate_base::link::{Durability, DurabilityLevel};
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
+use quorate_client::SESSION_TIMEOUT_NS_DEFAULT;
 
 /// The parameters of one run.
 #[derive(Clone, PartialEq, Eq, Debug)]

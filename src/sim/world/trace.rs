@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 
-use crate::service::hash::Fingerprint;
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
+use quorate_machine::service::hash::Fingerprint;
 
 /// The most lines that are kept. Older ones are dropped.
 const LINES_MAX: usize = 100_000;

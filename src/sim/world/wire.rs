@@ -9,10 +9,10 @@ use zerocopy::IntoBytes;
 
 use super::keyed::Witness;
 use super::plan::Plan;
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
-use crate::stream::transport::network::{Destination, Network, PathOptions, Recipients};
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
 
 /// The size of a socket's receive buffer, in bytes.
 const INBOX_BYTES_MAX: usize = 1024 * 1024;

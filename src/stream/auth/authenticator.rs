@@ -18,10 +18,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::keys::{KeyKind, Keyring, TAG_BYTES};
 use super::replay::NodeWindow;
-use crate::limits::NODES_MAX;
-use crate::mutants::{Mutant, Mutants};
-use crate::stream::transport::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader};
-use crate::types::{GroupId, NodeId};
+use crate::transport::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::mutants::{Mutant, Mutants};
+use quorate_base::types::{GroupId, NodeId};
 
 #[doc(hidden)]
 pub use self::{Authenticator as Guard, ControlMac as ControlTag};
@@ -159,7 +159,7 @@ impl Authenticator {
 
     /// Like [`Authenticator::renew`]. Returns whether there were new keys.
     #[inline]
-    pub(crate) fn take_renewed(&mut self) -> bool {
+    pub fn take_renewed(&mut self) -> bool {
         let Some(keys) = self.renewed.as_ref().and_then(|renewed| renewed.try_recv().ok()) else {
             return false;
         };
@@ -324,19 +324,19 @@ impl Authenticator {
     }
 }
 
-#[cfg(feature = "io")]
 impl Authenticator {
-    pub(crate) const fn group(&self) -> Option<GroupId> {
+    #[must_use]
+    pub const fn group(&self) -> Option<GroupId> {
         self.group
     }
 
     /// Counts a datagram that was refused before it reached the guard.
-    pub(crate) fn count_refusal(&mut self, refusal: KeyRefusal) {
+    pub fn count_refusal(&mut self, refusal: KeyRefusal) {
         self.count(Err(refusal));
     }
 
     /// Like [`Authenticator::admit`], for a datagram without a MAC that a key of `kind` has decrypted.
-    pub(crate) fn admit_decrypted(
+    pub fn admit_decrypted(
         &mut self,
         bytes: &[u8],
         kind: KeyKind,
@@ -369,9 +369,9 @@ struct Claim {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stream::auth::keys::{Key, SECRET_BYTES};
-    use crate::stream::transport::datagram::DatagramKind;
-    use crate::types::Leadership;
+    use crate::auth::keys::{Key, SECRET_BYTES};
+    use crate::transport::datagram::DatagramKind;
+    use quorate_base::types::Leadership;
 
     const GROUP: GroupId = GroupId(7);
 
@@ -430,8 +430,8 @@ mod tests {
             changed[bit / 8] ^= 1 << (bit % 8);
             let mut guard = guard(BOTH, 0);
             let admitted = guard.admit(&changed, |_| false).map(|length| &changed[..length]);
-            let read = admitted
-                .and_then(|bytes| crate::stream::transport::datagram::parse(bytes, GROUP).ok());
+            let read =
+                admitted.and_then(|bytes| crate::transport::datagram::parse(bytes, GROUP).ok());
             assert!(read.is_none(), "bit {bit}");
         }
         for length in size_of::<DatagramHeader>()..bytes.len() {

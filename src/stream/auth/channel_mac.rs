@@ -14,12 +14,12 @@ use zerocopy::little_endian::U64;
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::keys::ENCRYPTION_BYTES;
-use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, WelcomeBody};
-use crate::stream::transport::network::{Destination, Network};
+use crate::transport::datagram::{ChannelHeader, DatagramHeader, WelcomeBody};
+use crate::transport::network::{Destination, Network};
 
 /// An end of a channel. It is part of each MAC, so that a datagram cannot be sent back to its sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::stream) enum Side {
+pub(crate) enum Side {
     Client = 1,
     Leader = 2,
 }
@@ -47,29 +47,29 @@ impl fmt::Debug for ChannelMac {
 }
 
 impl ChannelMac {
-    pub(in crate::stream) fn new(key: [u8; 32], side: Side, invitation: u64) -> Self {
+    pub(crate) fn new(key: [u8; 32], side: Side, invitation: u64) -> Self {
         let (words, _) = key.as_chunks::<8>();
         let key = core::array::from_fn(|n| u64::from_le_bytes(words[n]));
         Self { key, side, invitation, sent: 0, received: 0 }
     }
 
     /// The invitation from which the key was derived.
-    pub(in crate::stream) const fn invitation(&self) -> u64 {
+    pub(crate) const fn invitation(&self) -> u64 {
         self.invitation
     }
 
-    pub(in crate::stream) fn welcome_mac(&self, welcome: &WelcomeBody) -> u64 {
+    pub(crate) fn welcome_mac(&self, welcome: &WelcomeBody) -> u64 {
         self.tag(&[&[WELCOME][..], welcome.as_bytes()])
     }
 
     /// The MAC of the next message of a carried session. It covers the message's place in the order.
-    pub(crate) fn sign_message(&mut self, header: &[u8], payload: &[&[u8]]) -> u64 {
+    pub fn sign_message(&mut self, header: &[u8], payload: &[&[u8]]) -> u64 {
         self.sent += 1;
         self.message_mac(self.side, self.sent, header, payload)
     }
 
     /// Whether `tag` is the other end's MAC of its next message.
-    pub(crate) fn verify_message(&mut self, header: &[u8], payload: &[u8], tag: u64) -> bool {
+    pub fn verify_message(&mut self, header: &[u8], payload: &[u8], tag: u64) -> bool {
         self.received += 1;
         let sender = if self.side == Side::Client { Side::Leader } else { Side::Client };
         self.message_mac(sender, self.received, header, &[payload]) == tag
@@ -83,7 +83,7 @@ impl ChannelMac {
 
     /// As [`Network::send`], in datagrams of at most `datagram_bytes` that each have a MAC.
     #[inline(never)]
-    pub(in crate::stream) fn send(
+    pub(crate) fn send(
         &mut self,
         network: &mut impl Network,
         to: Destination,
@@ -118,7 +118,7 @@ impl ChannelMac {
 
     /// Verifies the bytes after the channel header. Returns the counter and the remaining bytes.
     #[inline(never)]
-    pub(in crate::stream) fn open<'a>(
+    pub(crate) fn open<'a>(
         &self,
         header: &DatagramHeader,
         body: &'a [u8],

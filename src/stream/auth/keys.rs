@@ -12,12 +12,12 @@ use highway::{HighwayHash, HighwayHasher};
 
 use super::identity_keys::{IDENTITY_KEY_KIND, IdentityKeys};
 use super::rotation::Rotation;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
+use crate::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Size of the MAC at the end of a datagram.
 pub const TAG_BYTES: usize = 8;
 /// Bytes that encryption adds to a datagram, in place of the MAC.
-pub(crate) const ENCRYPTION_BYTES: usize = 52;
+pub const ENCRYPTION_BYTES: usize = 52;
 /// Most keys in a keyring, group and client keys together.
 pub const KEYS_MAX: usize = 8;
 /// Bytes of a secret.
@@ -68,7 +68,6 @@ const ENCRYPTION_LINE: [&str; 2] = ["encryption", "aes-256-gcm"];
 
 /// Which datagrams are encrypted with AES-256-GCM, instead of carrying a MAC.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-#[non_exhaustive]
 pub enum Encryption {
     /// None.
     #[default]
@@ -115,7 +114,8 @@ impl Key {
     }
 
     /// For deriving encryption keys, and for passing the key to another node.
-    pub(crate) const fn secret(&self) -> [u8; SECRET_BYTES] {
+    #[must_use]
+    pub const fn secret(&self) -> [u8; SECRET_BYTES] {
         self.secret
     }
 
@@ -243,7 +243,8 @@ impl Keyring {
     }
 
     /// The unfinished rotation that `quorate rotate start` has begun.
-    pub(crate) fn rotation(&self) -> Option<Rotation> {
+    #[must_use]
+    pub fn rotation(&self) -> Option<Rotation> {
         self.rotation.filter(|rotation| rotation.has_its_keys(self))
     }
 

@@ -6,4 +6,4 @@ pub mod identity_keys;
 pub mod keys;
 pub mod proof;
 pub mod replay;
-pub(crate) mod rotation;
+pub mod rotation;

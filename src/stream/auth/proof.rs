@@ -16,10 +16,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::channel_mac::{ChannelMac, Side};
 use super::identity_keys::IdentityKeys;
 use super::keys::KEYS_MAX;
-use crate::frame::identities::SessionCredential;
-use crate::frame::output::IdentityName;
-use crate::stream::transport::datagram::{HelloBody, WelcomeBody};
-use crate::types::GroupId;
+use crate::transport::datagram::{HelloBody, WelcomeBody};
+use quorate_base::frame::identities::SessionCredential;
+use quorate_base::frame::output::IdentityName;
+use quorate_base::types::GroupId;
 
 /// A keyed hash of concatenated parts. The runtime passes HMAC-SHA256. It must not allocate.
 pub type KeyedHash = fn(&[u8; 32], &[&[u8]]) -> [u8; 32];
@@ -149,7 +149,8 @@ impl HelloProof {
 }
 
 /// Compares in a time that does not depend on where the tags differ.
-pub(crate) fn equal_tags(first: [u8; 16], second: [u8; 16]) -> bool {
+#[must_use]
+pub fn equal_tags(first: [u8; 16], second: [u8; 16]) -> bool {
     core::hint::black_box(u128::from_le_bytes(first) ^ u128::from_le_bytes(second)) == 0
 }
 

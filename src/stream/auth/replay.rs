@@ -9,7 +9,7 @@
 //! * A window accepts each counter at most once.
 //! * It never accepts 0, or a counter that is older than the window.
 
-use crate::stream::transport::datagram::DatagramHeader;
+use crate::transport::datagram::DatagramHeader;
 
 #[doc(hidden)]
 pub use self::ChannelWindow as LaneWindow;

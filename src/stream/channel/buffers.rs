@@ -7,8 +7,8 @@ use super::message::{
     AnswerHeader, RequestHeader, is_message_length, message_length, message_span,
 };
 use super::pool::{Chain, Claim, Parts, Pool, PoolEmpty};
-use crate::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES};
-use crate::types::Position;
+use quorate_base::limits::{LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES};
+use quorate_base::types::Position;
 
 #[doc(hidden)]
 pub use self::{ChannelInput as LaneIn, ChannelOutput as LaneOut, ChannelRefusal as LaneRefusal};
@@ -50,7 +50,8 @@ pub struct Message<'p> {
 impl Message<'_> {
     /// The bytes that it occupies in the stream, including padding.
     #[inline(always)]
-    pub(crate) fn span(&self) -> u64 {
+    #[must_use]
+    pub fn span(&self) -> u64 {
         message_span(self.request().length.get())
     }
     /// Its header, if a client sent it.
@@ -70,7 +71,7 @@ impl Message<'_> {
 /// The whole messages at the front of a channel, read in place. It ends before an incomplete message
 /// or an impossible length.
 #[derive(Clone, Debug)]
-pub(crate) struct Messages<'p>(Parts<'p>);
+pub struct Messages<'p>(Parts<'p>);
 
 impl<'p> Iterator for Messages<'p> {
     type Item = Message<'p>;
@@ -281,28 +282,24 @@ impl ChannelOutput {
     }
     /// The bytes that are written and not acknowledged.
     #[inline(always)]
-    pub(in crate::stream) fn held(&self) -> u64 {
+    pub(crate) fn held(&self) -> u64 {
         self.written.since(self.acknowledged)
     }
     /// Whether `bytes` more would exceed the buffer's limit.
     #[inline(always)]
-    pub(in crate::stream) fn lacks_room(&self, bytes: u64) -> bool {
+    pub(crate) fn lacks_room(&self, bytes: u64) -> bool {
         self.held() > 0 && self.held() + bytes > self.buffer_bytes
     }
     /// Allocates memory for `bytes` more, whatever the buffer's limit.
     #[inline(always)]
-    pub(in crate::stream) fn reserve(
-        &mut self,
-        pool: &mut Pool,
-        bytes: u64,
-    ) -> Result<(), PoolEmpty> {
+    pub(crate) fn reserve(&mut self, pool: &mut Pool, bytes: u64) -> Result<(), PoolEmpty> {
         // A message that is alone in its buffer may use the reserve, so that a full pool starves no channel.
         let claim = if self.held() == 0 { Claim::Front(self.channel) } else { Claim::Ordinary };
         self.chain.cover(pool, self.written.plus(bytes), claim)
     }
     /// Writes a message, whose header has its length, into reserved memory. Returns the new end.
     #[inline(always)]
-    pub(in crate::stream) fn append(
+    pub(crate) fn append(
         &mut self,
         pool: &mut Pool,
         header: AnswerHeader,
@@ -319,7 +316,7 @@ impl ChannelOutput {
     }
     /// As [`ChannelOutput::append`], for a message after its envelope, which is a bare header.
     #[inline(always)]
-    pub(in crate::stream) fn append_enveloped(
+    pub(crate) fn append_enveloped(
         &mut self,
         pool: &mut Pool,
         [envelope, header]: [AnswerHeader; 2],
@@ -421,10 +418,10 @@ fn write_message(room: &mut [u8], header: &AnswerHeader, parts: &[&[u8]]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::COMMAND_BYTES_MAX;
-    use crate::stream::channel::message::AnswerKind;
-    use crate::types::{ClientSequence, Sequence};
+    use crate::channel::message::AnswerKind;
     use proptest::prelude::*;
+    use quorate_base::limits::COMMAND_BYTES_MAX;
+    use quorate_base::types::{ClientSequence, Sequence};
 
     fn answer(number: u64) -> AnswerHeader {
         AnswerHeader::new(AnswerKind::Applied, ClientSequence(number), Sequence(number * 10))

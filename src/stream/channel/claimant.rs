@@ -4,17 +4,17 @@
 //! that release leave at 0.
 
 /// Set in the id of every client that sends one.
-pub(crate) const ID_BIT: u64 = 1 << 63;
+pub const ID_BIT: u64 = 1 << 63;
 
 /// Set in the session id of a hello that must not resume the session unless that is fenced. A leader
 /// below feature level 5 knows no such session, so it leaves the session's client alone.
-pub(crate) const SESSION_FENCED_ONLY: u64 = 1 << 63;
+pub const SESSION_FENCED_ONLY: u64 = 1 << 63;
 
 const MISMATCHED: u64 = 1 << 8;
 
 /// How a client came by its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) enum ClaimKind {
+pub enum ClaimKind {
     /// It has opened the session, or resumed it below feature level 5.
     #[default]
     Unrecorded = 0,
@@ -26,25 +26,28 @@ pub(crate) enum ClaimKind {
 
 /// The sender of a hello.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Claimant {
+pub struct Claimant {
     /// A random number with [`ID_BIT`], which differs between the clients of one session.
-    pub(crate) id: u64,
-    pub(crate) standing: ClaimKind,
+    pub id: u64,
+    pub standing: ClaimKind,
     /// It has sent other bytes under a used number, so none of its new commands may be applied.
-    pub(crate) mismatched: bool,
+    pub mismatched: bool,
 }
 
 impl Claimant {
     /// Whether the client is of a release before 0.1.3, and so has said nothing about itself.
-    pub(crate) fn is_old(self) -> bool {
+    #[must_use]
+    pub fn is_old(self) -> bool {
         self.id & ID_BIT == 0
     }
 
-    pub(crate) fn words(self) -> [u64; 2] {
+    #[must_use]
+    pub fn words(self) -> [u64; 2] {
         [self.id, self.standing as u64 | if self.mismatched { MISMATCHED } else { 0 }]
     }
 
-    pub(crate) fn from_words([id, word]: [u64; 2]) -> Self {
+    #[must_use]
+    pub fn from_words([id, word]: [u64; 2]) -> Self {
         if id & ID_BIT == 0 {
             return Self::default();
         }

@@ -1,7 +1,7 @@
 //! Timers of the client channels: an indexed min-heap with at most one entry per channel,
 //! so that a duty cycle visits only the channels that are due.
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// Marks a channel that is not in the heap.
 const ABSENT: u32 = u32::MAX;

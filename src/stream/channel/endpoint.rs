@@ -13,19 +13,19 @@ use zerocopy::{FromBytes, IntoBytes};
 use super::buffers::{BadMessage, ChannelInput, Message, Messages};
 use super::pool::Pool;
 use super::reply_time::ReplyTime;
-use crate::limits::{LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT};
-use crate::stream::auth::channel_mac::ChannelMac;
-use crate::stream::auth::replay::ChannelWindow;
-use crate::stream::transport::datagram::{
+use crate::auth::channel_mac::ChannelMac;
+use crate::auth::replay::ChannelWindow;
+use crate::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, FLAG_REPAIR, NakRange, StatusBody,
 };
-use crate::stream::transport::flow::{Pace, Report};
-use crate::stream::transport::nak::Medium;
-use crate::stream::transport::network::{Destination, Network, Recipients};
-use crate::stream::transport::path_mtu::PathMtu;
-use crate::stream::transport::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
-use crate::stream::transport::sender::{Sender, SenderSettings, Transmit};
-use crate::types::{Nanos, Position, Received, SessionId};
+use crate::transport::flow::{Pace, Report};
+use crate::transport::nak::Medium;
+use crate::transport::network::{Destination, Network, Recipients};
+use crate::transport::path_mtu::PathMtu;
+use crate::transport::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
+use crate::transport::sender::{Sender, SenderSettings, Transmit};
+use quorate_base::limits::{LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT};
+use quorate_base::types::{Nanos, Position, Received, SessionId};
 
 #[doc(hidden)]
 pub use self::{ChannelEnd as LaneEnd, ChannelError as LaneError};
@@ -194,10 +194,11 @@ impl ChannelEnd {
         self.advertised_window_end = self.receiver.window_end();
     }
     /// Makes the channel that has just begun send and require this MAC.
-    pub(crate) fn protect(&mut self, mac: ChannelMac) {
+    pub fn protect(&mut self, mac: ChannelMac) {
         self.mac = Some(mac);
     }
-    pub(crate) fn mac(&self) -> Option<&ChannelMac> {
+    #[must_use]
+    pub fn mac(&self) -> Option<&ChannelMac> {
         self.mac.as_ref()
     }
     pub(super) fn mac_mut(&mut self) -> Option<&mut ChannelMac> {
@@ -205,7 +206,7 @@ impl ChannelEnd {
     }
     /// Allows for the peer's delay of acknowledgements before anything is repeated.
     #[inline(always)]
-    pub(crate) fn set_reply_time(&mut self, time: ReplyTime) {
+    pub fn set_reply_time(&mut self, time: ReplyTime) {
         self.sender.ack_delay_ns = time.long_ns();
     }
     /// Sets how long an acknowledgement may wait for a datagram to carry it.
@@ -215,7 +216,7 @@ impl ChannelEnd {
     }
     /// Lets the pending acknowledgement wait for `delay_ns`, unless it is urgent.
     #[inline(always)]
-    pub(crate) fn delay_status(&mut self, now: Nanos, delay_ns: u64) {
+    pub fn delay_status(&mut self, now: Nanos, delay_ns: u64) {
         if self.status_due > now {
             self.status_due = self.status_due.max(now.plus(delay_ns));
         }
@@ -318,11 +319,12 @@ impl ChannelEnd {
     }
     /// Iterates over the complete messages, in order.
     #[inline(always)]
-    pub(crate) fn messages<'p>(&self, pool: &'p Pool) -> Messages<'p> {
+    #[must_use]
+    pub fn messages<'p>(&self, pool: &'p Pool) -> Messages<'p> {
         self.input.messages(pool, self.receiver.received().position())
     }
     /// Consumes several messages. `bytes` is the sum of their spans.
-    pub(crate) fn consume_burst(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
+    pub fn consume_burst(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
         self.input.consume_burst(pool, self.receiver.received().position(), bytes);
         self.move_window(now, pool);
     }
@@ -345,7 +347,7 @@ impl ChannelEnd {
     }
 
     /// Makes the next [`ChannelEnd::transmit`] send a heartbeat, which the other end answers at once.
-    pub(crate) fn probe(&mut self) {
+    pub fn probe(&mut self) {
         self.sender.speak_now();
     }
 

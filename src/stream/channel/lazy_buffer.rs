@@ -9,24 +9,26 @@ use super::pool::Parts;
 
 /// A fixed-capacity buffer that never reallocates. It dereferences to its initialised prefix.
 #[derive(Debug)]
-pub(crate) struct Room {
+pub struct Room {
     used: Vec<u8>,
     size: usize,
 }
 
 impl Room {
-    pub(crate) fn new(size: usize) -> Self {
+    #[must_use]
+    pub fn new(size: usize) -> Self {
         Self { used: Vec::with_capacity(size), size }
     }
 
     /// The capacity, in bytes.
-    pub(crate) const fn size(&self) -> usize {
+    #[must_use]
+    pub const fn size(&self) -> usize {
         self.size
     }
 
     /// Returns `range` for writing. Bytes are zero on first use.
     #[inline(always)]
-    pub(crate) fn part(&mut self, range: Range<usize>) -> &mut [u8] {
+    pub fn part(&mut self, range: Range<usize>) -> &mut [u8] {
         if range.end > self.used.len() {
             self.grow(range.end);
         }
@@ -35,7 +37,7 @@ impl Room {
 
     /// Returns a payload in one piece: in place if possible, or else copied here.
     #[inline(always)]
-    pub(crate) fn contiguous<'a>(&'a mut self, payload: Parts<'a>) -> &'a [u8] {
+    pub fn contiguous<'a>(&'a mut self, payload: Parts<'a>) -> &'a [u8] {
         if let Some(bytes) = payload.contiguous() {
             return bytes;
         }

@@ -16,9 +16,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// In [`LocalQueryBody::within`]: any staleness is fine. In [`LocalAnswerBody::lag`] and `heard`: unknown.
 pub const ANY_AGE_NS: u64 = u64::MAX;
 /// With `at_least` of `u64::MAX`, asks for the payload of the last applied member list.
-pub(crate) const MEMBERS_QUERY: &[u8] = b"quorate members 1?";
+pub const MEMBERS_QUERY: &[u8] = b"quorate members 1?";
 /// Flag in [`LocalAnswerBody::reserved`]: the node's control port answers diagnostic requests.
-pub(crate) const ANSWERS_DIAGNOSTICS: u8 = 1;
+pub const ANSWERS_DIAGNOSTICS: u8 = 1;
 
 /// A local read request. The query's bytes follow.
 #[derive(
@@ -149,7 +149,8 @@ mod tests {
     #[test]
     fn a_question_and_an_answer_fit_where_the_limits_say() {
         assert_eq!((size_of::<LocalQueryBody>(), size_of::<LocalAnswerBody>()), (40, 64));
-        let smallest = crate::limits::DATAGRAM_BYTES_MIN - crate::limits::DATAGRAM_HEADER_BYTES;
+        let smallest =
+            quorate_base::limits::DATAGRAM_BYTES_MIN - quorate_base::limits::DATAGRAM_HEADER_BYTES;
         assert!(size_of::<LocalAnswerBody>() + 64 <= smallest, "and some bytes of a reply");
     }
 }

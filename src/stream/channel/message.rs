@@ -19,10 +19,10 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
 use super::packed::REQUEST_RUN;
-use crate::limits::{
+use quorate_base::limits::{
     LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES,
 };
-use crate::types::{ClientSequence, Sequence};
+use quorate_base::types::{ClientSequence, Sequence};
 
 /// The type of a client's message.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -61,7 +61,7 @@ pub const REQUEST_RECALL: u8 = 9;
 
 /// Everything that a client may ask for: each [`RequestKind`], and the kinds that were added later.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Request {
+pub enum Request {
     Command,
     Batch,
     Query,
@@ -188,7 +188,8 @@ impl RequestHeader {
         RequestKind::from_u8(self.kind)
     }
     #[inline(always)]
-    pub(crate) fn decode(&self) -> Request {
+    #[must_use]
+    pub fn decode(&self) -> Request {
         match self.kind() {
             Some(RequestKind::Command) => Request::Command,
             Some(RequestKind::Batch) => Request::Batch,
@@ -289,8 +290,10 @@ mod tests {
     #[test]
     fn lengths_from_nothing_to_the_largest_command() {
         assert_eq!(message_length(0), Some(24));
-        assert!(message_length(crate::limits::COMMAND_BYTES_MAX).is_some_and(is_message_length));
-        assert_eq!(message_length(crate::limits::COMMAND_BYTES_MAX + 8), None);
+        assert!(
+            message_length(quorate_base::limits::COMMAND_BYTES_MAX).is_some_and(is_message_length)
+        );
+        assert_eq!(message_length(quorate_base::limits::COMMAND_BYTES_MAX + 8), None);
         assert!(!is_message_length(23) && !is_message_length(u32::MAX));
         assert_eq!((message_span(24), message_span(25)), (24, 32));
     }

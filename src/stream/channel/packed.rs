@@ -9,8 +9,8 @@
 //! set if it was rejected, and the rejection code in the low 16 bits.
 
 use super::message::RequestHeader;
-use crate::frame::run::{Items, LENGTH_BYTES};
-use crate::limits::RUN_BYTES_MAX;
+use quorate_base::frame::run::{Items, LENGTH_BYTES};
+use quorate_base::limits::RUN_BYTES_MAX;
 
 /// [`RequestHeader::kind`] of a run of commands.
 pub const REQUEST_RUN: u8 = 6;
@@ -18,15 +18,15 @@ pub const REQUEST_RUN: u8 = 6;
 /// channel that has sent a run gets one.
 pub const ANSWER_RUN: u8 = 10;
 /// Longer commands and replies travel alone.
-pub(crate) const PACKED_BYTES_MAX: usize = RUN_BYTES_MAX / 4;
+pub const PACKED_BYTES_MAX: usize = RUN_BYTES_MAX / 4;
 /// The longest payload of a request. The first length is in the header.
-pub(crate) const REQUEST_BYTES_MAX: usize = RUN_BYTES_MAX - LENGTH_BYTES;
+pub const REQUEST_BYTES_MAX: usize = RUN_BYTES_MAX - LENGTH_BYTES;
 const LENGTH_SHIFT: u32 = 17;
 const REJECTED: u32 = 1 << 16;
 
 /// Turns the header of a command into that of a run, with `further` commands in `more` bytes.
 #[inline]
-pub(crate) fn extend(header: &mut RequestHeader, further: u8, more: usize) {
+pub fn extend(header: &mut RequestHeader, further: u8, more: usize) {
     header.reserved.set((header.length.get() as usize - size_of::<RequestHeader>()) as u16);
     header.length += more as u32;
     (header.kind, header.flags) = (REQUEST_RUN, further);
@@ -42,7 +42,8 @@ pub fn holds_commands(items: &[u8], count: u64, longest: usize) -> bool {
 
 /// The word before a reply. `answer` is 0, or the rejection code with bit 16 set.
 #[inline(always)]
-pub(crate) fn reply_word(length: u32, answer: u32) -> [u8; LENGTH_BYTES] {
+#[must_use]
+pub fn reply_word(length: u32, answer: u32) -> [u8; LENGTH_BYTES] {
     (length << LENGTH_SHIFT | answer).to_le_bytes()
 }
 

@@ -14,8 +14,8 @@
 use core::ops::Range;
 
 use super::lazy_buffer::Room;
-use crate::limits::LANE_MESSAGE_BYTES_MAX;
-use crate::types::Position;
+use quorate_base::limits::LANE_MESSAGE_BYTES_MAX;
+use quorate_base::types::Position;
 
 /// No chunk.
 const NONE: u32 = u32::MAX;

@@ -11,9 +11,9 @@
 use core::net::SocketAddr;
 
 use super::index::SessionIndex;
-use crate::stream::auth::replay::ChannelWindow;
-use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, NODE_NONE};
-use crate::types::Nanos;
+use crate::auth::replay::ChannelWindow;
+use crate::transport::datagram::{ChannelHeader, DatagramHeader, NODE_NONE};
+use quorate_base::types::Nanos;
 
 /// Idle time after which a route may be evicted from a full table, in nanoseconds.
 const ROUTE_IDLE_NS: u64 = 5 * Nanos::SECOND;
@@ -99,7 +99,8 @@ impl Routes {
     }
 
     /// The epoch of the newest hello with this nonce.
-    pub(crate) fn epoch(&self, nonce: u64) -> Option<u64> {
+    #[must_use]
+    pub fn epoch(&self, nonce: u64) -> Option<u64> {
         self.by_nonce.find(nonce).map(|number| self.table[number as usize].epoch)
     }
 

@@ -15,7 +15,7 @@ use std::collections::VecDeque;
 use zerocopy::FromBytes;
 
 use self::carried::Route;
-pub(crate) use self::carried::{Offer, Unpacked, Via};
+pub use self::carried::{Offer, Unpacked, Via};
 use super::buffers::{BadMessage, ChannelOutput, ChannelRefusal, Message, Messages};
 use super::deadlines::Deadlines;
 use super::endpoint::{ChannelEnd, ChannelError, EndSettings, Outgoing};
@@ -24,14 +24,14 @@ use super::lazy_buffer::Room;
 use super::message::AnswerHeader;
 use super::pool::Pool;
 use super::reply_time::ReplyTime;
-use crate::limits::{
+use crate::auth::channel_mac::ChannelMac;
+use crate::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
+use crate::transport::network::Network;
+use quorate_base::limits::{
     LANE_CHUNK_BYTES_DEFAULT, LANE_MESSAGE_BYTES_MAX, LANE_POOL_BYTES_DEFAULT,
     LANE_WINDOW_BYTES_DEFAULT, SESSIONS_MAX,
 };
-use crate::stream::auth::channel_mac::ChannelMac;
-use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
-use crate::stream::transport::network::Network;
-use crate::types::{Nanos, Position, SessionId};
+use quorate_base::types::{Nanos, Position, SessionId};
 
 #[doc(hidden)]
 pub use self::{
@@ -209,7 +209,7 @@ impl ChannelTable {
         Ok(Opened::New(ChannelIndex(number)))
     }
     /// Makes a channel that has just been opened send and require this MAC.
-    pub(crate) fn protect(&mut self, channel: ChannelIndex, mac: ChannelMac) {
+    pub fn protect(&mut self, channel: ChannelIndex, mac: ChannelMac) {
         self.channels[channel.0 as usize].end.protect(mac);
     }
     /// Closes a channel and frees its buffers.
@@ -263,7 +263,7 @@ impl ChannelTable {
     }
     /// As [`ChannelTable::find`], but tries the channel of the previous call first.
     #[inline(always)]
-    pub(crate) fn find_again(&mut self, session: SessionId) -> Option<ChannelIndex> {
+    pub fn find_again(&mut self, session: SessionId) -> Option<ChannelIndex> {
         let recent = &self.channels[self.recent.0 as usize];
         if recent.state == ChannelState::Closed || recent.end.session() != session {
             self.recent = self.find(session)?;
@@ -333,7 +333,7 @@ impl ChannelTable {
 
     /// Records the time from a command's append to its reply.
     #[inline(always)]
-    pub(crate) fn reply_took(&mut self, took_ns: u64) {
+    pub fn reply_took(&mut self, took_ns: u64) {
         self.reply_time.sample(took_ns);
     }
 
@@ -372,11 +372,12 @@ impl ChannelTable {
     }
     /// Iterates over the channel's complete messages, in order.
     #[inline(always)]
-    pub(crate) fn messages(&self, channel: ChannelIndex) -> Messages<'_> {
+    #[must_use]
+    pub fn messages(&self, channel: ChannelIndex) -> Messages<'_> {
         self.slot(channel).end.messages(&self.input_pool)
     }
     /// Consumes several messages of a channel. `bytes` is the sum of their spans.
-    pub(crate) fn consume_burst(&mut self, now: Nanos, channel: ChannelIndex, bytes: u64) {
+    pub fn consume_burst(&mut self, now: Nanos, channel: ChannelIndex, bytes: u64) {
         self.channels[channel.0 as usize].end.consume_burst(now, &mut self.input_pool, bytes);
         self.after_consume(now, channel);
     }

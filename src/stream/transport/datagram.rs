@@ -7,8 +7,10 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use crate::limits::DATAGRAM_HEADER_BYTES;
-use crate::types::{Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term};
+use quorate_base::limits::DATAGRAM_HEADER_BYTES;
+use quorate_base::types::{
+    Generation, GroupId, Incarnation, Leadership, Nanos, NodeId, Position, Term,
+};
 
 #[doc(hidden)]
 pub use self::ChannelHeader as LaneHeader;
@@ -31,30 +33,30 @@ pub const FLAG_LANE: u8 = 4;
 pub const FLAG_WHOLE: u8 = 8;
 
 /// Welcome, client channel: the group is at feature level 4, so it takes runs and gateway messages.
-pub(crate) const FLAG_RUNS: u8 = 8;
+pub const FLAG_RUNS: u8 = 8;
 
 /// Welcome: the log names this client as the session's holder.
-pub(crate) const FLAG_FENCED: u8 = 2;
+pub const FLAG_FENCED: u8 = 2;
 
 /// Hello: the client cannot reach the leader, and asks this node to forward its datagrams.
 pub const FLAG_FORWARD: u8 = 16;
 
 /// Data, heartbeat: sent to the multicast group by a leader that chooses the transport per member.
-pub(crate) const FLAG_MULTICAST: u8 = 32;
+pub const FLAG_MULTICAST: u8 = 32;
 
 /// Data, heartbeat: the leader wants NAKs by unicast.
-pub(crate) const FLAG_NAK_UNICAST: u8 = 64;
+pub const FLAG_NAK_UNICAST: u8 = 64;
 
 /// Heartbeat: padded with zeros to the full datagram size, to test the path MTU.
-pub(crate) const FLAG_MTU_PROBE: u8 = 128;
+pub const FLAG_MTU_PROBE: u8 = 128;
 
 /// [`RefuseBody::reason`] for a request whose MAC the node could not verify. It is not a
 /// [`RefuseReason`], because the client usually cannot verify the refusal either.
-pub(crate) const REFUSE_BAD_KEY: u32 = 8;
+pub const REFUSE_BAD_KEY: u32 = 8;
 /// [`RefuseBody::reason`] for a hello whose credential is unknown, revoked or wrongly proved.
-pub(crate) const REFUSE_BAD_CREDENTIAL: u32 = 9;
+pub const REFUSE_BAD_CREDENTIAL: u32 = 9;
 /// [`RefuseBody::reason`] for a hello whose credential the leader has no identity key for.
-pub(crate) const REFUSE_NO_IDENTITY_KEY: u32 = 10;
+pub const REFUSE_NO_IDENTITY_KEY: u32 = 10;
 /// [`RefuseBody::reason`] for a client whose session another has taken over. The header's `stamp`
 /// is the id of the replaced client.
 pub const REFUSE_REPLACED: u32 = 11;
@@ -64,15 +66,15 @@ pub const REFUSE_LOW_EPOCH: u32 = 12;
 
 /// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: the group has never had a
 /// leader. The lower 16 bits are the voters that the node does not hear.
-pub(crate) const REFUSE_BOOTSTRAPPING: u32 = 1 << 16;
+pub const REFUSE_BOOTSTRAPPING: u32 = 1 << 16;
 /// In [`RefuseBody::reserved`] for an unknown session: the cluster is at feature level 5.
-pub(crate) const REFUSE_AT_LEVEL_5: u32 = 1 << 17;
+pub const REFUSE_AT_LEVEL_5: u32 = 1 << 17;
 /// In [`RefuseBody::reserved`] for an unknown session: the session is open, and the refusal is for
 /// a replaced client of a release that does not know [`REFUSE_REPLACED`].
-pub(crate) const REFUSE_OLD_CLIENT: u32 = 1 << 18;
+pub const REFUSE_OLD_CLIENT: u32 = 1 << 18;
 /// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: another history has superseded
 /// that of the node's log.
-pub(crate) const REFUSE_SUPERSEDED: u32 = 1 << 19;
+pub const REFUSE_SUPERSEDED: u32 = 1 << 19;
 
 /// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -100,14 +102,14 @@ pub enum DatagramKind {
     Redirect = 10,
     /// A refusal and its reason: [`RefuseBody`].
     Refuse = 11,
-    /// A local read: [`LocalQueryBody`](crate::stream::channel::local_read::LocalQueryBody), then the query.
+    /// A local read: [`LocalQueryBody`](crate::channel::local_read::LocalQueryBody), then the query.
     LocalQuery = 12,
-    /// The response to a local read: [`LocalAnswerBody`](crate::stream::channel::local_read::LocalAnswerBody), then the reply.
+    /// The response to a local read: [`LocalAnswerBody`](crate::channel::local_read::LocalAnswerBody), then the reply.
     LocalAnswer = 13,
     /// A follower asks the leader for a read index:
-    /// [`CommitQuestion`](crate::stream::channel::local_read::CommitQuestion).
+    /// [`CommitQuestion`](crate::channel::local_read::CommitQuestion).
     CommitQuestion = 14,
-    /// The leader's read index: [`CommitAnswer`](crate::stream::channel::local_read::CommitAnswer).
+    /// The leader's read index: [`CommitAnswer`](crate::channel::local_read::CommitAnswer).
     CommitAnswer = 15,
 }
 
@@ -303,9 +305,9 @@ pub const STATUS_STATELESS: u32 = 2;
 /// [`StatusBody::flags`]: the sender has not found its match point yet. Only the echo is valid.
 pub const STATUS_ENTERING: u32 = 4;
 /// [`StatusBody::flags`]: an MTU probe arrived since the previous status.
-pub(crate) const STATUS_MTU_PROBED: u32 = 8;
+pub const STATUS_MTU_PROBED: u32 = 8;
 /// [`StatusBody::flags`]: the sender has subscribers, which wait for each new commit position.
-pub(crate) const STATUS_SUBSCRIBED: u32 = 16;
+pub const STATUS_SUBSCRIBED: u32 = 16;
 
 /// A receiver's progress report, which serves as acknowledgement and window update.
 #[derive(

@@ -2,8 +2,8 @@
 
 use super::datagram::StatusBody;
 use super::round_trip::RoundTrip;
-use crate::limits::NODES_MAX;
-use crate::types::{Nanos, Position, Received};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{Nanos, Position, Received};
 
 /// Which receivers limit a sender.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -132,7 +132,7 @@ pub(crate) fn paced(
 /// The highest position that at least `needed` of `positions` have reached. There are at most
 /// [`NODES_MAX`] of them, and `needed` is at least 1.
 #[inline(always)]
-pub(crate) fn nth_highest(
+pub fn nth_highest(
     positions: &(impl Iterator<Item = Position> + Clone),
     needed: usize,
 ) -> Option<Position> {

@@ -1,6 +1,6 @@
 //! A receiver's missing ranges: a sorted, disjoint list of bounded length.
 
-use crate::types::{Nanos, Position};
+use quorate_base::types::{Nanos, Position};
 
 /// One missing range and its NAK state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

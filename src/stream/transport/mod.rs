@@ -3,10 +3,10 @@
 pub mod datagram;
 pub mod flow;
 mod gaps;
-pub(crate) mod multicast_trust;
+pub mod multicast_trust;
 pub mod nak;
 pub mod network;
-pub(crate) mod path_mtu;
+pub mod path_mtu;
 pub mod receiver;
 pub mod round_trip;
 pub mod sender;

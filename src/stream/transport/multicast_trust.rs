@@ -5,7 +5,7 @@
 //! the quorum alive; if only the unicast copies keep arriving, it falls back to unicast. A member
 //! that is merely paused or dead causes no fallback.
 
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// After a fallback, multicast must work for this long before it is used again, in nanoseconds.
 /// The time doubles with each fallback.
@@ -14,7 +14,7 @@ const HOLD_NS_MAX: u64 = 64 * Nanos::SECOND;
 
 /// The multicast state of one member. Times are on the leader's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct MulticastTrust {
+pub struct MulticastTrust {
     trusted: bool,
     /// The count in the last status, and when it last changed.
     count: u32,
@@ -27,13 +27,14 @@ pub(crate) struct MulticastTrust {
 
 impl MulticastTrust {
     /// Whether the member gets the log by multicast.
-    pub(crate) const fn is_trusted(&self) -> bool {
+    #[must_use]
+    pub const fn is_trusted(&self) -> bool {
         self.trusted
     }
 
     /// Called at least once per `interval_ns`, the longest silence of an idle leader. Returns
     /// whether the member needs a heartbeat both ways.
-    pub(crate) fn needs_probe(&mut self, now: Nanos, interval_ns: u64) -> bool {
+    pub fn needs_probe(&mut self, now: Nanos, interval_ns: u64) -> bool {
         if self.trusted && now.since(self.counted_at) > interval_ns + interval_ns / 2 {
             self.doubted_at.get_or_insert(now);
         }
@@ -42,13 +43,7 @@ impl MulticastTrust {
 
     /// Takes a status of the member. Returns whether its transport changes.
     #[inline]
-    pub(crate) fn on_status(
-        &mut self,
-        now: Nanos,
-        count: u32,
-        echo: Nanos,
-        interval_ns: u64,
-    ) -> bool {
+    pub fn on_status(&mut self, now: Nanos, count: u32, echo: Nanos, interval_ns: u64) -> bool {
         if count != self.count && count != 0 {
             let gap_ns = now.since(self.counted_at);
             (self.count, self.counted_at, self.doubted_at) = (count, now, None);

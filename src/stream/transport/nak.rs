@@ -1,8 +1,8 @@
 //! NAK timing and congestion control: when a receiver requests missing bytes, and how many at once.
 
 use super::round_trip::RoundTrip;
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 /// How the sender's datagrams are delivered, which determines how soon a receiver sends a NAK.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -29,7 +29,9 @@ const DOUBLINGS_MAX: u32 = 6;
 const RETRY_MAX_NS: u64 = 100 * Nanos::MILLISECOND;
 
 const _: () = assert!(
-    ASK_BYTES_MIN >= (crate::limits::NAK_RANGES_MAX * crate::limits::DATAGRAM_BYTES_DEFAULT) as u64,
+    ASK_BYTES_MIN
+        >= (quorate_base::limits::NAK_RANGES_MAX * quorate_base::limits::DATAGRAM_BYTES_DEFAULT)
+            as u64,
     "one NAK full of lost datagrams is asked for at once"
 );
 
@@ -63,7 +65,6 @@ impl NakPace {
             guessed_at: Nanos(0),
         }
     }
-    #[cfg(feature = "sim")]
     pub(crate) fn fold(&mut self) {
         (self.halved_at, self.first_due, self.guessed_at) = (Nanos(0), Nanos(0), Nanos(0));
     }

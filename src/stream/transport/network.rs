@@ -3,7 +3,7 @@
 use core::net::SocketAddr;
 
 use super::datagram::DatagramHeader;
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
 
 /// The receivers of [`Network::send`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -37,7 +37,6 @@ impl PathOptions {
 
 /// The receivers of [`Network::send_on_path`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-#[non_exhaustive]
 pub enum Recipients<'a> {
     /// As for [`Network::send`].
     Destination(Destination),
@@ -77,7 +76,7 @@ pub trait Network {
         None
     }
     /// As [`Network::send`], in datagrams of at most `datagram_bytes`, which is at least
-    /// [`DATAGRAM_BYTES_MIN`](crate::limits::DATAGRAM_BYTES_MIN). The default ignores the size.
+    /// [`DATAGRAM_BYTES_MIN`](quorate_base::limits::DATAGRAM_BYTES_MIN). The default ignores the size.
     fn send_on_path(
         &mut self,
         (to, _datagram_bytes): (Recipients<'_>, usize),

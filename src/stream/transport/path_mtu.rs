@@ -5,11 +5,11 @@
 //! after the first repair reach it. A dead or cut-off receiver gives no such evidence.
 
 use super::datagram::NakRange;
-use crate::limits::DATAGRAM_BYTES_DEFAULT;
-use crate::types::{Nanos, Position};
+use quorate_base::limits::DATAGRAM_BYTES_DEFAULT;
+use quorate_base::types::{Nanos, Position};
 
 /// UDP payload that fits the minimum MTU of IPv6, and so nearly every tunnel.
-pub(crate) const DATAGRAM_BYTES_SAFE: usize = 1200;
+pub const DATAGRAM_BYTES_SAFE: usize = 1200;
 /// Sizes to fall back to, largest first. The last one fits the minimum of IPv4.
 const STEPS: [usize; 3] = [DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_SAFE, 512];
 /// Most bytes that header, channel header, channel MAC and encryption add to the bytes of a stream.
@@ -30,28 +30,30 @@ struct Gap {
 
 /// The datagram size for one path.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct PathMtu {
+pub struct PathMtu {
     datagram_bytes: usize,
     gap: Option<Gap>,
 }
 
 impl PathMtu {
-    pub(crate) const fn new(datagram_bytes: usize) -> Self {
+    #[must_use]
+    pub const fn new(datagram_bytes: usize) -> Self {
         Self { datagram_bytes, gap: None }
     }
 
     /// Largest datagram to send on this path.
-    pub(crate) const fn datagram_bytes(&self) -> usize {
+    #[must_use]
+    pub const fn datagram_bytes(&self) -> usize {
         self.datagram_bytes
     }
 
     /// Forgets the evidence, because positions start over. The size stays.
-    pub(crate) const fn restart(&mut self) {
+    pub const fn restart(&mut self) {
         self.gap = None;
     }
 
     /// The receiver, which has everything below `received`, asks for `ranges`.
-    pub(crate) fn on_nak(&mut self, now: Nanos, received: Position, ranges: &[NakRange]) {
+    pub fn on_nak(&mut self, now: Nanos, received: Position, ranges: &[NakRange]) {
         let Some(first) = ranges.iter().find(|range| range.from.get() == received.0) else {
             return;
         };
@@ -63,7 +65,7 @@ impl PathMtu {
 
     /// The receiver reports its position and echoes a send time. Returns whether the size shrank.
     #[inline]
-    pub(crate) fn on_status(&mut self, received: Position, echo: Nanos) -> bool {
+    pub fn on_status(&mut self, received: Position, echo: Nanos) -> bool {
         let Some(gap) = self.gap else { return false };
         if received > gap.from {
             self.gap = None;

@@ -16,8 +16,8 @@ use super::datagram::NakRange;
 use super::gaps::{Gap, Gaps};
 use super::nak::{Medium, NakPace};
 use super::round_trip::RoundTrip;
-use crate::limits::{GAPS_MAX, NAK_RANGES_MAX, WINDOW_BYTES_DEFAULT};
-use crate::types::{Nanos, Position, Received};
+use quorate_base::limits::{GAPS_MAX, NAK_RANGES_MAX, WINDOW_BYTES_DEFAULT};
+use quorate_base::types::{Nanos, Position, Received};
 
 /// Settings of a [`Receiver`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -126,7 +126,6 @@ impl Receiver {
     }
 
     /// Clears timers and counters, so that the model checker merges states that differ only in these.
-    #[cfg(feature = "sim")]
     pub fn fold(&mut self) {
         for gap in self.gaps.iter_mut() {
             *gap = Gap::seen(gap.from, gap.to, Nanos(0));
@@ -254,7 +253,7 @@ impl Receiver {
         self.pace.round_trip_mut().sample(round_trip_ns);
     }
     /// Discards the samples, and starts again from the estimate `initial_ns`.
-    pub(in crate::stream) fn forget_round_trip(&mut self, initial_ns: u64) {
+    pub(crate) fn forget_round_trip(&mut self, initial_ns: u64) {
         *self.pace.round_trip_mut() = RoundTrip::new(initial_ns);
     }
     /// Replaces the initial estimate. Unlike [`Receiver::hint_round_trip`] this is not a sample: the

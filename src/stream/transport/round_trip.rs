@@ -3,7 +3,7 @@
 /// Lower clamp for samples, in nanoseconds. A faster response came from the host's own queue.
 const SHORTEST_NS: u64 = 1_000;
 /// Upper clamp for samples, in nanoseconds. A slower response means a pause, not network latency.
-pub(crate) const LONGEST_NS: u64 = 1_000_000_000;
+pub const LONGEST_NS: u64 = 1_000_000_000;
 /// Shortest retry timeout, in nanoseconds. The peer needs time to be scheduled.
 const RETRY_FLOOR_NS: u64 = 20_000;
 

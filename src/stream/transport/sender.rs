@@ -16,8 +16,8 @@
 use super::datagram::NakRange;
 use super::flow::{Pace, Peer, Report, paced};
 use super::round_trip::RoundTrip;
-use crate::limits::{NODES_MAX, REPAIRS_MAX, WINDOW_BYTES_DEFAULT};
-use crate::types::{Nanos, Position, Received};
+use quorate_base::limits::{NODES_MAX, REPAIRS_MAX, WINDOW_BYTES_DEFAULT};
+use quorate_base::types::{Nanos, Position, Received};
 use std::collections::VecDeque;
 
 /// Most doublings of the heartbeat backoff. In practice `heartbeat_ns` caps it earlier.
@@ -150,7 +150,7 @@ pub struct Sender {
     last_sent: Nanos,
     heartbeat_due: Nanos,
     /// How long a receiver may hold an acknowledgement back, in nanoseconds.
-    pub(in crate::stream) ack_delay_ns: u64,
+    pub(crate) ack_delay_ns: u64,
     counters: SenderCounters,
 }
 
@@ -197,7 +197,7 @@ impl Sender {
     }
 
     /// Returns every receiver to the initial round-trip estimate, which is the result.
-    pub(in crate::stream) fn forget_round_trips(&mut self) -> u64 {
+    pub(crate) fn forget_round_trips(&mut self) -> u64 {
         for peer in &mut self.peers {
             peer.round_trip = RoundTrip::new(self.settings.round_trip_ns);
         }

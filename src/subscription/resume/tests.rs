@@ -1,13 +1,13 @@
 use core::ops::Range;
 
 use super::*;
-use crate::frame::lineage::{Fork, TermRecord};
-use crate::subscription::client::Follower;
-use crate::subscription::history::split_session;
-use crate::subscription::position::{PositionError, StreamPosition};
-use crate::subscription::server::{Connection, Timeouts};
-use crate::subscription::soup::PAYLOAD_BYTES_MAX;
-use crate::types::{Nanos, NodeId, Timestamp};
+use crate::client::Follower;
+use crate::history::split_session;
+use crate::position::{PositionError, StreamPosition};
+use crate::server::{Connection, Timeouts};
+use crate::soup::PAYLOAD_BYTES_MAX;
+use quorate_base::frame::lineage::{Fork, TermRecord};
+use quorate_base::types::{Nanos, NodeId, Timestamp};
 
 const TRADES: StreamName = StreamName::public("trades");
 const OLD: Generation = Generation { counter: 1, random: 10 };

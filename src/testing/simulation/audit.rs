@@ -12,10 +12,10 @@ use super::{Build, Observed, Setup, Timers};
 use crate::limits::REPLY_BYTES_MAX;
 use crate::service::{Rejection, Service};
 use crate::session::StateLimits;
-use crate::testing::instance::{Instance, copy_state};
-use crate::testing::probe::Probe;
-use crate::testing::step::Action;
 use crate::typed::schema::UNORDERED;
+use quorate_machine::testing::instance::{Instance, copy_state};
+use quorate_machine::testing::probe::Probe;
+use quorate_machine::testing::step::Action;
 
 /// Variants restart after each of the first entries, and from then on at an interval, because a
 /// snapshot's cost grows with the state.

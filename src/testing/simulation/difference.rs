@@ -9,11 +9,11 @@ use serde_json::Value;
 use super::report::guarded;
 use crate::service::read_words;
 use crate::service::schema::schema_of;
-use crate::testing::probe::AnyService;
-use crate::testing::step::shown;
 use crate::typed::Schema;
 use crate::typed::schema::Shape;
 use crate::typed::state::read_encoded;
+use quorate_machine::testing::probe::AnyService;
+use quorate_machine::testing::step::shown;
 
 /// The service's snapshot, or as much as it could write.
 pub(super) fn image_of(service: &dyn AnyService) -> Vec<u8> {

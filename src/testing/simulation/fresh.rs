@@ -19,8 +19,8 @@ use crate::io::process::false_clock::set_wall_clock;
 use crate::io::process::fork_server::{ForkServer, Worker};
 use crate::limits::REPLY_BYTES_MAX;
 use crate::session::StateLimits;
-use crate::testing::instance::Instance;
 use crate::types::SessionId;
+use quorate_machine::testing::instance::Instance;
 
 /// The wall clocks of the processes, in seconds since 1970. They differ in the year, the month, the
 /// day of the week and the hour. In UTC: Saturday 2100-01-02 22:30, Tuesday 1971-07-06 03:00,

@@ -10,9 +10,9 @@ use crate::limits::REPLY_BYTES_MAX;
 use crate::service::{MessageKind, TextForm};
 use crate::session::StateLimits;
 use crate::sim::workload::guest::Frame;
-use crate::testing::instance::Instance;
-use crate::testing::step::{Entry, Rejected, list};
 use crate::types::{Sequence, SessionId};
+use quorate_machine::testing::instance::Instance;
+use quorate_machine::testing::step::{Entry, Rejected, list};
 
 /// What it means if each part of [`Results`] differs, in the order in which they are compared.
 const DIFFERENCES: [&str; 6] = [

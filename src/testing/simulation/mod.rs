@@ -6,7 +6,6 @@ mod difference;
 mod fresh;
 mod history;
 mod report;
-mod rng;
 mod run;
 mod timers;
 
@@ -20,16 +19,16 @@ use std::time::{Duration, Instant};
 use self::fresh::FreshProcesses;
 use self::report::Finding;
 pub use self::report::{Cause, Failure, Summary};
-pub use self::rng::Rng;
 pub use self::timers::Timers;
-use super::harness::identity_name;
-use super::instance::check_successor;
-use super::probe::{AnyService, Probe, downcast};
-use super::step::{Entry, Step, encode};
+use super::Rng;
 use crate::service::schema::unreadable_types;
 use crate::service::{IdentityName, Service};
 use crate::sim::workload::guest::Cluster;
 use crate::typed::Machine;
+use quorate_machine::testing::harness::identity_name;
+use quorate_machine::testing::instance::check_successor;
+use quorate_machine::testing::probe::{AnyService, Probe, downcast};
+use quorate_machine::testing::step::{Entry, Step, encode};
 
 const CLIENTS_MAX: usize = 8;
 /// How often a failing log is replayed. Two `HashMap`s with two keys agree half of the time, so

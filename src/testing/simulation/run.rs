@@ -6,9 +6,9 @@ use super::report::{Cause, Failure, Finding, Summary, guarded};
 use super::{Build, Generator, Rng, Setup};
 use crate::service::{CloseReason, IdentityName};
 use crate::sim::workload::guest::{self, COMMAND_BYTES_MAX, Cluster, Frame, Guest};
-use crate::testing::entries::{self, Draft};
-use crate::testing::step::Action;
 use crate::types::{Nanos, SessionId, Timestamp};
+use quorate_machine::testing::entries::{self, Draft};
+use quorate_machine::testing::step::Action;
 
 /// One request in this many is a batch.
 const BATCH_EVERY: u64 = 10;

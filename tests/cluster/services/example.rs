@@ -26,6 +26,9 @@ impl Example {
             cargo.args(["build", "--examples"]);
             // The same profile and features as this test, so that the library is not built again.
             cargo.args(["--profile", if name == "debug" { "test" } else { name }]);
+            if !cfg!(all(feature = "fix", feature = "sim", feature = "tracing")) {
+                cargo.args(["--package", "quorate"]);
+            }
             cargo.args(cfg!(feature = "fix").then_some("--features=fix"));
             cargo.args(cfg!(feature = "sim").then_some("--features=sim"));
             cargo.args(cfg!(feature = "tracing").then_some("--features=tracing"));

@@ -4,8 +4,10 @@
 use std::error::Error;
 use std::time::Instant;
 
-use quorate::client::{ClientConfig, Refusal};
-use quorate::{Nanos, Outcome};
+use quorate_base::types::Nanos;
+use quorate_client::Outcome;
+use quorate_client::Refusal;
+use quorate_host::client::file::ClientConfig;
 
 const TIMEOUT_NS: u64 = 10 * Nanos::SECOND;
 

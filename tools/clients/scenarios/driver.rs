@@ -9,8 +9,16 @@ use std::task::{Context, Poll, Wake};
 use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use quorate::client::{ClientConfig, ClientError, ClientEvent, Pending, StopCause, Takeover};
-use quorate::subscribe::{AsyncSubscriber, Start, StreamName, SubscribeError, Subscriber};
+use quorate_base::frame::output::StreamName;
+use quorate_client::Takeover;
+use quorate_host::client::events::ClientEvent;
+use quorate_host::client::file::ClientConfig;
+use quorate_host::client::shared::{ClientError, Pending};
+use quorate_host::client::stop::StopCause;
+use quorate_host::subscription::async_subscriber::AsyncSubscriber;
+use quorate_host::subscription::subscriber::Subscriber;
+use quorate_subscription::client::SubscribeError;
+use quorate_subscription::history::Start;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
@@ -63,7 +71,7 @@ fn read(subscriber: &mut AsyncSubscriber, limit: Duration) -> Result<String> {
     })
 }
 
-fn event(client: &quorate::Client, limit: Duration) -> Result<&'static str> {
+fn event(client: &quorate_host::client::shared::Client, limit: Duration) -> Result<&'static str> {
     Ok(match within(limit, client.events().next()).flatten() {
         Some(ClientEvent::Connected(_)) => "connected",
         Some(ClientEvent::LeaderChanged(_)) => "leader-changed",
@@ -82,7 +90,8 @@ fn main() -> Result<()> {
     let mut limit = Duration::from_secs(60);
     let mut config = ClientConfig::load(std::env::args().nth(1).ok_or("no client file")?)?;
     config.timeout = limit;
-    let mut client: quorate::Client = quorate::Client::connect_with(config.clone()).wait()?;
+    let mut client: quorate_host::client::shared::Client =
+        quorate_host::client::shared::Client::connect_with(config.clone()).wait()?;
     let mut spare = client.clone();
     let stream = StreamName::public("commands");
     let mut subscriber = Subscriber::new(&config, stream, Start::New)?.into_async()?;
@@ -99,13 +108,17 @@ fn main() -> Result<()> {
             }
             ("ticket", _) => answer = format!("ticket {}", client.ticket().wait()?),
             ("take-over", ticket) => {
-                let (new, takeover) =
-                    quorate::Client::take_over(config.clone(), ticket.parse()?).wait()?;
+                let (new, takeover) = quorate_host::client::shared::Client::take_over(
+                    config.clone(),
+                    ticket.parse()?,
+                )
+                .wait()?;
                 (spare, answer) = (new, describe(&takeover));
             }
             ("rejoin", ticket) => {
                 config.resume = Some(ticket.parse()?);
-                spare = quorate::Client::connect_with(config.clone()).wait()?;
+                spare =
+                    quorate_host::client::shared::Client::connect_with(config.clone()).wait()?;
             }
             ("swap", _) => std::mem::swap(&mut client, &mut spare),
             ("event", _) => event(&client, limit)?.clone_into(&mut answer),

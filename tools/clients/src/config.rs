@@ -4,7 +4,8 @@ use std::ffi::c_char;
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-use quorate::client::{ClientConfig, ClientSettingsError, SessionTicket, CLIENT_NAME_BYTES_MAX};
+use quorate_client::{ClientSettingsError, SessionTicket, CLIENT_NAME_BYTES_MAX};
+use quorate_host::client::file::ClientConfig;
 
 use crate::boundary::{self, call, create, free, required};
 use crate::status::{Failure, Result, Status};

@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
-use quorate::client::SharedGateway;
+use quorate_host::client::shared::SharedGateway;
 
 use crate::boundary::{create, create_with_takeover, required};
 use crate::config::Config;

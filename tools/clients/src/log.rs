@@ -5,12 +5,12 @@ use std::mem::{offset_of, MaybeUninit};
 use std::path::Path;
 use std::sync::Mutex;
 
-use quorate::frame::payload::{batch_items, CommandPrefix, SessionClose};
-use quorate::journal::segment::reader::Cause;
-use quorate::log::{
-    Found, IgnoredCommands, Kind, LogReader, OpenError, ReadFailure, ReadOptions, Target,
-};
-use quorate::Sequence;
+use quorate_base::frame::payload::{batch_items, CommandPrefix, SessionClose};
+use quorate_base::frame::Kind;
+use quorate_base::types::Sequence;
+use quorate_io::log_reader::{IgnoredCommands, LogReader, OpenError, ReadOptions, Target};
+use quorate_journal::segment::reader::Cause;
+use quorate_journal::segment::reader::{Found, ReadFailure};
 
 use crate::boundary::{self, call, create, exclusive, free, required, Bytes};
 use crate::status::{Failure, Result, Status};

@@ -3,7 +3,7 @@
 use std::mem::MaybeUninit;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use quorate::client::{yield_until, ClientError, Collector, Completion, Operation};
+use quorate_host::client::shared::{yield_until, ClientError, Collector, Completion, Operation};
 
 use crate::boundary::{call, required, Bytes};
 use crate::notifier::{Listener, Notifier};
@@ -15,7 +15,7 @@ use crate::status::{Failure, Result, Status};
 pub struct Pending {
     pub(crate) slot: Arc<Slot>,
     /// A client that exists only for this request.
-    pub(crate) client: Option<quorate::Client>,
+    pub(crate) client: Option<quorate_host::client::shared::Client>,
     owner: Owner,
 }
 
@@ -80,7 +80,10 @@ impl Collector for Slot {
 }
 
 impl Pending {
-    pub(crate) fn start(client: &quorate::Client, operation: Operation) -> Self {
+    pub(crate) fn start(
+        client: &quorate_host::client::shared::Client,
+        operation: Operation,
+    ) -> Self {
         let pending = Self::default();
         client.submit(operation, pending.slot.clone(), 0);
         pending

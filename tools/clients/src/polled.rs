@@ -4,9 +4,12 @@ use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 use std::sync::{Mutex, MutexGuard};
 
-use quorate::client::{CloseCause, ConnectError, PolledClient, Refusal, Request, StopCause};
-use quorate::service::Rejection;
-use quorate::Outcome;
+use quorate_client::Outcome;
+use quorate_client::{CloseCause, Refusal, Request};
+use quorate_host::client::polled::PolledClient;
+use quorate_host::client::session::ConnectError;
+use quorate_host::client::stop::StopCause;
+use quorate_machine::service::Rejection;
 
 use crate::boundary::{self, call, create, create_with_takeover, exclusive, required, Bytes};
 use crate::config::{ticket_of, Config};
@@ -48,8 +51,8 @@ pub struct Answer {
     pub rejection: u16,
 }
 
-impl From<quorate::client::Answer<'_>> for Answer {
-    fn from(answer: quorate::client::Answer<'_>) -> Self {
+impl From<quorate_client::Answer<'_>> for Answer {
+    fn from(answer: quorate_client::Answer<'_>) -> Self {
         let (status, rejection) = match answer.outcome {
             Outcome::Applied => (Status::QUORATE_OK, 0),
             // A service's rejection with one of these codes would have a log entry.

@@ -2,11 +2,12 @@
 
 use std::ffi::c_void;
 
-use quorate::client::{Operation, Refusal};
-use quorate::limits::COMMAND_BYTES_MAX;
-use quorate::typed::Schema;
-use quorate::types::NodeId;
-use quorate::Sequence;
+use quorate_base::limits::COMMAND_BYTES_MAX;
+use quorate_base::types::NodeId;
+use quorate_base::types::Sequence;
+use quorate_client::Refusal;
+use quorate_host::client::shared::Operation;
+use quorate_machine::typed::Schema;
 
 use crate::boundary;
 use crate::config::ticket_of;
@@ -42,8 +43,8 @@ pub const QUORATE_SERVICE_ERROR: u16 = 1;
 /// service version.
 pub const QUORATE_UNKNOWN_MESSAGE: u16 = 2;
 
-const _: () = assert!(QUORATE_SERVICE_ERROR == quorate::typed::MACHINE_ERROR.0);
-const _: () = assert!(QUORATE_UNKNOWN_MESSAGE == quorate::typed::UNKNOWN_MESSAGE.0);
+const _: () = assert!(QUORATE_SERVICE_ERROR == quorate_machine::typed::MACHINE_ERROR.0);
+const _: () = assert!(QUORATE_UNKNOWN_MESSAGE == quorate_machine::typed::UNKNOWN_MESSAGE.0);
 
 /// JSON is longer than the command that it becomes.
 const JSON_BYTES_MAX: usize = 16 * COMMAND_BYTES_MAX;
@@ -84,7 +85,10 @@ pub struct Request {
 
 impl Request {
     /// A handle with the request's options.
-    pub(crate) fn client(&self, shared: Option<&Shared>) -> Result<quorate::Client> {
+    pub(crate) fn client(
+        &self,
+        shared: Option<&Shared>,
+    ) -> Result<quorate_host::client::shared::Client> {
         // The earlier requests have their own timeouts, which may exceed the configured one.
         let is_last = matches!(self.kind, QUORATE_TICKET | QUORATE_CLOSE) && self.timeout_ns == 0;
         let mut client = with_timeout(shared, if is_last { u64::MAX } else { self.timeout_ns })?;
@@ -97,7 +101,10 @@ impl Request {
     }
 
     /// The pointers must be NULL, or valid for their lengths.
-    pub(crate) unsafe fn operation(&self, client: &quorate::Client) -> Result<Operation> {
+    pub(crate) unsafe fn operation(
+        &self,
+        client: &quorate_host::client::shared::Client,
+    ) -> Result<Operation> {
         // SAFETY: the caller guarantees it.
         let data = unsafe { boundary::bytes(self.data, self.length) };
         if self.kind == QUORATE_COMMAND {
@@ -110,7 +117,7 @@ impl Request {
             QUORATE_QUERY => Operation::Query(self.copy(data?)?),
             QUORATE_LOCAL_QUERY => {
                 let demand = self.demand.map(|&Demand { within_ns, at_least, wait_ns, .. }| {
-                    quorate::client::ReadConsistency {
+                    quorate_client::ReadConsistency {
                         within_ns,
                         at_least: Sequence(at_least),
                         wait_ns,
@@ -129,7 +136,10 @@ impl Request {
     }
 
     /// As for [`Request::operation`].
-    pub(crate) unsafe fn commands(&self, client: &quorate::Client) -> Result<Vec<Vec<u8>>> {
+    pub(crate) unsafe fn commands(
+        &self,
+        client: &quorate_host::client::shared::Client,
+    ) -> Result<Vec<Vec<u8>>> {
         // SAFETY: the caller guarantees it.
         let copies = unsafe { boundary::bytes(self.data, self.length) }.and_then(|data| {
             // SAFETY: the caller guarantees it.
@@ -146,7 +156,7 @@ impl Request {
 
 /// Copies a command for `client`. `data` must be NULL, or point to `length` bytes.
 pub(crate) unsafe fn command_of(
-    client: &quorate::Client,
+    client: &quorate_host::client::shared::Client,
     data: *const c_void,
     length: usize,
 ) -> Result<Operation> {
@@ -156,7 +166,7 @@ pub(crate) unsafe fn command_of(
 }
 
 /// A command that is refused here leaves the same gap as one that the client refuses.
-fn or_unsent<T>(client: &quorate::Client, command: Result<T>) -> Result<T> {
+fn or_unsent<T>(client: &quorate_host::client::shared::Client, command: Result<T>) -> Result<T> {
     command.inspect_err(|_| client.report_unsent())
 }
 

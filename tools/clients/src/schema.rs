@@ -3,9 +3,9 @@
 use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 
-use quorate::client::Operation;
-use quorate::text::escape;
-use quorate::typed::schema::Shape;
+use quorate_base::text::escape;
+use quorate_host::client::shared::Operation;
+use quorate_machine::typed::schema::Shape;
 
 use crate::boundary::{self, call, create, free, required, Bytes};
 use crate::config::Config;
@@ -14,7 +14,7 @@ use crate::status::{Failure, Result, Status};
 
 /// The layout of a typed service's messages, for streams, logs and the polled client. Fetch it again
 /// after an upgrade of the service.
-pub struct Schema(quorate::typed::Schema);
+pub struct Schema(quorate_machine::typed::Schema);
 
 impl Schema {
     fn shape(&self, part: &[u8]) -> Result<&Shape> {
@@ -73,7 +73,8 @@ pub extern "C" fn quorate_schema_request(
 ) -> Status {
     create(pending, "pending", || {
         let config = required(config, "config")?.0.clone();
-        let client = quorate::Client::unconnected(config).map_err(Failure::system)?;
+        let client =
+            quorate_host::client::shared::Client::unconnected(config).map_err(Failure::system)?;
         let mut pending = Pending::start(&client, Operation::Schema);
         pending.client = Some(client);
         Ok(pending)
@@ -90,7 +91,8 @@ pub unsafe extern "C" fn quorate_schema_new(
     create(schema, "schema", || {
         // SAFETY: the header requires `length` readable bytes or NULL.
         let reply = unsafe { boundary::bytes(reply.data.cast(), reply.length) }?;
-        let parsed = quorate::typed::Schema::from_answer(reply).map_err(Failure::invalid)?;
+        let parsed =
+            quorate_machine::typed::Schema::from_answer(reply).map_err(Failure::invalid)?;
         let absent = || Failure::new(Status::QUORATE_UNTYPED, "the service has no schema");
         parsed.map(Schema).ok_or_else(absent)
     })

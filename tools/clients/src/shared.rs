@@ -4,7 +4,7 @@ use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
-use quorate::client::{ClientError, Operation};
+use quorate_host::client::shared::{ClientError, Operation};
 
 use crate::boundary::{self, call, create, create_with_takeover, required};
 use crate::config::{ticket_of, Config};
@@ -18,19 +18,21 @@ use crate::takeover::Takeover;
 /// A session that threads can share. Its own thread keeps it alive, queues up to 64 MiB of
 /// requests, and by default opens a new session if the cluster has expired the old one.
 pub struct Shared {
-    client: quorate::Client,
+    client: quorate_host::client::shared::Client,
     owner: Owner,
 }
 
 impl Shared {
-    pub(crate) fn of(client: quorate::Client) -> Self {
+    pub(crate) fn of(client: quorate_host::client::shared::Client) -> Self {
         Self { client, owner: Owner::default() }
     }
 
     fn unconnected(config: &Config) -> Result<Self> {
         // The shared client reports every failure as text. This gives unusable files their status.
         config.0.check()?;
-        quorate::Client::unconnected(config.0.clone()).map(Self::of).map_err(Failure::system)
+        quorate_host::client::shared::Client::unconnected(config.0.clone())
+            .map(Self::of)
+            .map_err(Failure::system)
     }
 
     /// `ticket` must be NULL or a C string.
@@ -45,12 +47,15 @@ impl Shared {
     }
 }
 
-pub(crate) fn client_of(shared: Option<&Shared>) -> Result<&quorate::Client> {
+pub(crate) fn client_of(shared: Option<&Shared>) -> Result<&quorate_host::client::shared::Client> {
     let shared = required(shared, "shared")?;
     shared.owner.check().map(|()| &shared.client)
 }
 
-pub(crate) fn with_timeout(shared: Option<&Shared>, timeout_ns: u64) -> Result<quorate::Client> {
+pub(crate) fn with_timeout(
+    shared: Option<&Shared>,
+    timeout_ns: u64,
+) -> Result<quorate_host::client::shared::Client> {
     let client = client_of(shared)?;
     Ok(match timeout_ns {
         0 => client.clone(),
@@ -206,7 +211,7 @@ pub extern "C" fn quorate_shared_wait_room(shared: Option<&Shared>, timeout_ns: 
 /// A client with strict order then stops. For any other client it does nothing.
 #[no_mangle]
 pub extern "C" fn quorate_shared_report_unsent(shared: Option<&Shared>) -> Status {
-    call(|| client_of(shared).map(quorate::Client::report_unsent))
+    call(|| client_of(shared).map(quorate_host::client::shared::Client::report_unsent))
 }
 
 /// Returns QUORATE_OK while the client sends commands. Otherwise it has stopped for good, and the status

@@ -5,7 +5,9 @@ use std::cell::RefCell;
 use std::ffi::c_char;
 use std::fmt::Display;
 
-use quorate::client::{ClientError, ConnectError, StopCause};
+use quorate_host::client::session::ConnectError;
+use quorate_host::client::shared::ClientError;
+use quorate_host::client::stop::StopCause;
 
 /// The result of a call.
 #[repr(C)]

@@ -5,9 +5,13 @@ use std::mem::MaybeUninit;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Waker};
 
-use quorate::subscribe::{self, Start, StreamName, StreamPosition, SubscribeError};
-use quorate::text::escape;
-use quorate::types::Generation;
+use quorate_base::frame::output::StreamName;
+use quorate_base::text::escape;
+use quorate_base::types::Generation;
+use quorate_host::subscription::subscriber as subscribe;
+use quorate_subscription::client::SubscribeError;
+use quorate_subscription::history::Start;
+use quorate_subscription::position::StreamPosition;
 
 use crate::boundary::{self, call, create, exclusive, required, Bytes};
 use crate::config::Config;

@@ -2,14 +2,14 @@
 
 use std::mem::MaybeUninit;
 
-use quorate::Outcome;
+use quorate_client::Outcome;
 
 use crate::boundary::{call, create, free, required, Bytes};
 use crate::pending::Pending;
 use crate::status::{Failure, Result, Status};
 
 /// How far the replaced client had got.
-pub struct Takeover(pub(crate) quorate::client::Takeover);
+pub struct Takeover(pub(crate) quorate_client::Takeover);
 
 /// The result of a command of the replaced client.
 #[repr(C)]

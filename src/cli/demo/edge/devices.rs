@@ -7,7 +7,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate::edge::Token;
+use quorate_edge::Token;
 
 /// Both sides' file of drivers, for a module that does nothing else.
 const MODULE: &str = r#"

@@ -11,21 +11,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use quorate::runtime::admin::protocol::Request;
-use quorate::runtime::location_views::{Lookup, Ownership, Stored, view};
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::location_views::{Lookup, Ownership, Stored, view};
 use serde_json::{Value, json};
 
-use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate::runtime::terminal::with_stdout;
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_runtime::terminal::with_stdout;
 
 use self::devices::{Devices, drivers};
 use self::wire::wire;
 use super::group::{ASK_INTERVAL, Group, PATIENCE, this_program};
 use super::kill::leader;
 use super::{Args, check};
-use crate::cli::cluster::status::request;
-use crate::cli::failure::{Failure, Outcome};
-use crate::cli::launcher::{self, Process};
+use crate::cluster::status::request;
+use crate::failure::{Failure, Outcome};
+use crate::launcher::{self, Process};
 
 /// The silence after which the cluster takes a location over. This is the shortest that is allowed.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -11,23 +11,23 @@ use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::operator_file::OperatorFile;
-use quorate::runtime::admin::protocol::response::Exported;
-use quorate::runtime::admin::protocol::{Hex, Request};
-use quorate::runtime::config::units;
-use quorate::runtime::security::certificates::rollout::{self, Member, Step};
-use quorate::runtime::{Authority, write_public, write_secret};
-use quorate::stream::auth::rotation::Phase;
-use quorate::text::escape;
-use quorate::types::NodeId;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_host::config::units;
+use quorate_host::security::certificates::rollout::{self, Member, Step};
+use quorate_runtime::admin::operator_file::OperatorFile;
+use quorate_runtime::admin::protocol::response::Exported;
+use quorate_runtime::admin::protocol::{Hex, Request};
+use quorate_runtime::{Authority, write_public, write_secret};
+use quorate_stream::auth::rotation::Phase;
 use serde_json::Value;
 
 use self::survey::{Driver, Pending, Survey, refused};
 use super::cert::DAYS;
-use crate::cli::admin::NodeFlags;
-use crate::cli::failure::{Failure, Outcome, print_line};
-use crate::cli::flags::directory;
+use crate::admin::NodeFlags;
+use crate::failure::{Failure, Outcome, print_line};
+use crate::flags::directory;
 
 /// Replace the keys and certificates of all nodes, while the cluster serves
 ///

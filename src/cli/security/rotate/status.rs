@@ -2,17 +2,17 @@
 
 use std::io::{self, Write};
 
-use quorate::error::EXIT_DONE;
-use quorate::runtime::admin::rotation::MemberKeys;
-use quorate::runtime::terminal::with_stdout;
-use quorate::stream::auth::rotation::Phase;
-use quorate::text::escape;
-use quorate::types::NodeId;
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_runtime::admin::rotation::MemberKeys;
+use quorate_runtime::terminal::with_stdout;
+use quorate_stream::auth::rotation::Phase;
 use serde_json::json;
 
 use super::survey::Survey;
-use crate::cli::cluster::group_status::print_table;
-use crate::cli::failure::print_line;
+use crate::cluster::group_status::print_table;
+use crate::failure::print_line;
 
 pub(super) fn print(survey: &Survey, as_json: bool) -> u8 {
     if !as_json {

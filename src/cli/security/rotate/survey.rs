@@ -2,18 +2,18 @@
 
 use std::time::{Duration, Instant};
 
-use quorate::limits::NODES_MAX;
-use quorate::runtime::AdminError;
-use quorate::runtime::admin::members::Members;
-use quorate::runtime::admin::protocol::{Refusal, Request, Route};
-use quorate::runtime::admin::rotation::{MemberKeys, Named};
-use quorate::runtime::terminal::complain;
-use quorate::text::escape;
-use quorate::types::NodeId;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_runtime::AdminError;
+use quorate_runtime::admin::members::Members;
+use quorate_runtime::admin::protocol::{Refusal, Request, Route};
+use quorate_runtime::admin::rotation::{MemberKeys, Named};
+use quorate_runtime::terminal::complain;
 use serde::de::DeserializeOwned;
 
-use crate::cli::admin::{NodeFlags, Target};
-use crate::cli::failure::Failure;
+use crate::admin::{NodeFlags, Target};
+use crate::failure::Failure;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// A command says what it waits for once it has taken this long.

@@ -1,11 +1,11 @@
 //! Which nodes may claim to have won the bootstrap election.
 
-use super::rig::{Rig, recency, settings};
-use crate::control::election::{ElectionSettings, NodeId, Position, Tail};
-use crate::control::event::Event;
-use crate::control::message::{Message, VoterStatus};
-use crate::link::Recency;
-use crate::types::Incarnation;
+use crate::election::rig::{Rig, recency, settings};
+use crate::election::{ElectionSettings, NodeId, Position, Tail};
+use crate::event::Event;
+use crate::message::{Message, VoterStatus};
+use quorate_base::link::Recency;
+use quorate_base::types::Incarnation;
 
 /// Founder 1 is cut off before it receives an entry, and 0 and 2 commit. Node 2 is wiped. Node 1 campaigns with
 /// its empty log, gets the wiped node's vote, and restarts. With a vote for itself and an empty log, it resembles
@@ -69,7 +69,7 @@ fn replayed_bootstrap_does_not_make_a_wiped_node_a_founder() {
         *to == NodeId(2) && matches!(envelope.message, Message::VoteRequest { .. })
     });
     let asked: Vec<_> = to_it.map(|(_, envelope)| *envelope).collect();
-    let won = crate::control::election::Envelope {
+    let won = crate::election::Envelope {
         message: Message::Founded,
         ..*asked.last().expect("it was asked")
     };
@@ -81,7 +81,7 @@ fn replayed_bootstrap_does_not_make_a_wiped_node_a_founder() {
     rig.partition(&[2], &[0, 1]);
     rig.restart(2);
     for late in asked.into_iter().chain([won]) {
-        rig.nodes[2].machine.handle(rig.now, crate::control::election::Input::Message(late));
+        rig.nodes[2].machine.handle(rig.now, crate::election::Input::Message(late));
         rig.execute(2);
         rig.run(20);
     }
@@ -99,9 +99,8 @@ fn bootstrap_winner_remembers_its_win_until_a_newer_term() {
         let before = rig.sent.len();
         rig.restart(0);
         rig.run(5);
-        let says = |(_, envelope): &(_, crate::control::election::Envelope)| {
-            envelope.message == Message::Founded
-        };
+        let says =
+            |(_, envelope): &(_, crate::election::Envelope)| envelope.message == Message::Founded;
         assert!(rig.sent[before..].iter().any(says));
         rig.kill(0);
     }

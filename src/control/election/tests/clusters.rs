@@ -1,13 +1,13 @@
 //! Elections in whole clusters: who becomes leader, and what must never happen.
 
-use super::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency, settings};
-use crate::control::election::leader::TransferRefusal;
-use crate::control::election::{Election, ElectionSettings, Input, Output};
-use crate::control::event::{Event, IntruderReason, TransferFailure};
-use crate::control::message::{Envelope, Message, PreVoteReply, VoterStatus};
-use crate::control::monitor::disk::DiskState;
-use crate::link::{ControlToCore, CoreToControl, Recency};
-use crate::types::{Generation, Incarnation, Leadership, Nanos, NodeId, Position, Term};
+use crate::election::leader::TransferRefusal;
+use crate::election::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency, settings};
+use crate::election::{Election, ElectionSettings, Input, Output};
+use crate::event::{Event, IntruderReason, TransferFailure};
+use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
+use crate::monitor::disk::DiskState;
+use quorate_base::link::{ControlToCore, CoreToControl, Recency};
+use quorate_base::types::{Generation, Incarnation, Leadership, Nanos, NodeId, Position, Term};
 
 const TIMEOUT_MS: u64 = TIMEOUT_NS / Nanos::MILLISECOND;
 

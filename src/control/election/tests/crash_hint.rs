@@ -1,11 +1,11 @@
 //! Crash hints. The rig's leader timeout is 150 ms and its heartbeat interval 10 ms.
 
-use super::rig::{Rig, TIMEOUT_NS};
-use crate::control::election::Input;
-use crate::control::message::Message;
-use crate::frame::members::DesignatedPrimary;
-use crate::link::CoreToControl;
-use crate::types::{Nanos, NodeId, Sequence};
+use crate::election::Input;
+use crate::election::rig::{Rig, TIMEOUT_NS};
+use crate::message::Message;
+use quorate_base::frame::members::DesignatedPrimary;
+use quorate_base::link::CoreToControl;
+use quorate_base::types::{Nanos, NodeId, Sequence};
 
 /// A settled group that node 0 leads.
 fn group(priorities: &[u8]) -> Rig {

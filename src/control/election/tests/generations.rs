@@ -1,12 +1,12 @@
 //! Nodes that learn of a newer generation.
 
-use super::rig::{Rig, TIMEOUT_NS, leadership, member, settings};
-use crate::control::election::{Election, ElectionSettings, Input, Output};
-use crate::control::event::Event;
-use crate::control::message::{Envelope, Message, VoterStatus};
-use crate::frame::members::DesignatedPrimary;
-use crate::link::{ControlToCore, CoreToControl, Recency};
-use crate::types::{Durable, Generation, Leadership, Nanos, NodeId, Term};
+use crate::election::rig::{Rig, TIMEOUT_NS, leadership, member, settings};
+use crate::election::{Election, ElectionSettings, Input, Output};
+use crate::event::Event;
+use crate::message::{Envelope, Message, VoterStatus};
+use quorate_base::frame::members::DesignatedPrimary;
+use quorate_base::link::{ControlToCore, CoreToControl, Recency};
+use quorate_base::types::{Durable, Generation, Leadership, Nanos, NodeId, Term};
 
 const BEGIN: Nanos = Nanos(10 * Nanos::SECOND);
 const ALONE_NS: u64 = 10 * TIMEOUT_NS;

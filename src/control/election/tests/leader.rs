@@ -1,12 +1,12 @@
 //! When a leader announces itself again, and when it campaigns again.
 
-use super::rig::{Rig, Role, leadership, recency};
-use crate::control::event::{Event, TransferFailure};
-use crate::control::message::{Message, PreVoteReply, VoterStatus};
-use crate::control::monitor::disk::DiskState;
-use crate::frame::members::DesignatedPrimary;
-use crate::link::ControlToCore;
-use crate::types::NodeId;
+use crate::election::rig::{Rig, Role, leadership, recency};
+use crate::event::{Event, TransferFailure};
+use crate::message::{Message, PreVoteReply, VoterStatus};
+use crate::monitor::disk::DiskState;
+use quorate_base::frame::members::DesignatedPrimary;
+use quorate_base::link::ControlToCore;
+use quorate_base::types::NodeId;
 
 /// Node 0 leads term 2, and all others follow.
 fn led(priorities: &[u8]) -> Rig {

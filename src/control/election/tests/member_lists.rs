@@ -1,10 +1,10 @@
 //! Elections among nodes with different or outdated member lists.
 
-use super::rig::{Rig, Role, leadership, member, recency, settings};
-use crate::control::election::Input;
-use crate::control::message::{Message, VoterStatus};
-use crate::link::Recency;
-use crate::types::{Incarnation, Nanos, NodeId};
+use crate::election::Input;
+use crate::election::rig::{Rig, Role, leadership, member, recency, settings};
+use crate::message::{Message, VoterStatus};
+use quorate_base::link::Recency;
+use quorate_base::types::{Incarnation, Nanos, NodeId};
 
 /// The first node's older log ends with a list without the second node. The second's newer log ends with a list
 /// in which the third has no vote. Each needs another node's vote, and only the second can get it.

@@ -6,5 +6,4 @@ mod crash_hint;
 mod generations;
 mod leader;
 mod member_lists;
-pub(crate) mod rig;
 mod transfer;

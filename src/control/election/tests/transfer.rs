@@ -1,10 +1,10 @@
 //! Leadership transfers: what is durable before the leader stops, and what a reservation permits.
 
-use super::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency};
-use crate::control::event::{Event, TransferFailure};
-use crate::control::message::{Message, VoterStatus};
-use crate::link::{ControlToCore, Recency};
-use crate::types::{Nanos, NodeId, Tail, Term};
+use crate::election::rig::{Rig, Role, TIMEOUT_NS, leadership, member, recency};
+use crate::event::{Event, TransferFailure};
+use crate::message::{Message, VoterStatus};
+use quorate_base::link::{ControlToCore, Recency};
+use quorate_base::types::{Nanos, NodeId, Tail, Term};
 
 const TIMEOUT_MS: u64 = TIMEOUT_NS / Nanos::MILLISECOND;
 const TO: NodeId = NodeId(1);
@@ -37,7 +37,7 @@ fn writes(rig: &Rig) -> usize {
 
 /// How many votes `from` granted to node 1 in `term`.
 fn grants(rig: &Rig, from: u16, term: u32) -> usize {
-    let grant = |(to, sent): &&(NodeId, crate::control::message::Envelope)| {
+    let grant = |(to, sent): &&(NodeId, crate::message::Envelope)| {
         (*to, sent.from, sent.leadership) == (TO, NodeId(from), leadership(term))
             && matches!(sent.message, Message::Vote { granted: true, .. })
     };

@@ -3,12 +3,12 @@
 use zerocopy::IntoBytes;
 
 use super::*;
-use crate::control::admission::GroupConstants;
-use crate::control::election::tests::rig::{leadership, recency};
-use crate::control::message::{Envelope, VoterStatus};
-use crate::control::monitor::disk::DiskState;
-use crate::frame::members::Solo;
-use crate::types::GroupId;
+use crate::admission::GroupConstants;
+use crate::election::rig::{leadership, recency};
+use crate::message::{Envelope, VoterStatus};
+use crate::monitor::disk::DiskState;
+use quorate_base::frame::members::Solo;
+use quorate_base::types::GroupId;
 
 const OWN: NodeId = NodeId(0);
 const ONE: Request = Request { required: 1, overwrite: false };

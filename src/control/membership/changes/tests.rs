@@ -1,7 +1,7 @@
 //! Tests of member list changes.
 
 use super::*;
-use crate::types::{Commit, Position};
+use quorate_base::types::{Commit, Position};
 
 const NOW: Nanos = Nanos(Nanos::SECOND);
 

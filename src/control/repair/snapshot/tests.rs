@@ -1,6 +1,6 @@
 use super::super::*;
 use super::SILENT_TRIES;
-use crate::link::{RepairReport, SnapshotPiece, SnapshotTaken};
+use quorate_base::link::{RepairReport, SnapshotPiece, SnapshotTaken};
 
 const SEGMENT: u64 = 65_536;
 const BASE: Position = Position(SEGMENT);

@@ -7,7 +7,7 @@
 use ring::aead::LessSafeKey;
 
 use super::KeyName;
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
 
 /// The slots in which one sender's keys may be stored.
 const WAYS: usize = 4;

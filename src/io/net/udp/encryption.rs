@@ -12,17 +12,17 @@ use socket2::SockAddr;
 use zerocopy::IntoBytes;
 
 use super::{BAD_KEY_REPLY_NS, SendSockets, Sockets, is_elsewhere};
-use crate::io::clock::SystemClock;
-use crate::io::net::cipher::{Cipher, OVERHEAD_BYTES, Port, is_encrypted};
-use crate::io::net::faults::FaultLayer;
-use crate::limits::{DATAGRAM_HEADER_BYTES, NODES_MAX};
-use crate::stream::auth::authenticator::{Authenticator, KeyRefusal};
-use crate::stream::auth::keys::{Encryption, KeyKind, Keyring, TAG_BYTES};
-use crate::stream::transport::datagram::{
+use crate::clock::SystemClock;
+use crate::net::cipher::{Cipher, OVERHEAD_BYTES, Port, is_encrypted};
+use crate::net::faults::FaultLayer;
+use quorate_base::limits::{DATAGRAM_HEADER_BYTES, NODES_MAX};
+use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
+use quorate_stream::auth::authenticator::{Authenticator, KeyRefusal};
+use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring, TAG_BYTES};
+use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, REFUSE_BAD_KEY, RefuseBody, parse,
 };
-use crate::stream::transport::network::{Destination, Recipients};
-use crate::types::{GroupId, Leadership, Nanos, NodeId};
+use quorate_stream::transport::network::{Destination, Recipients};
 
 /// The most notices per poll. A client that gets none retransmits.
 const NOTICES_MAX: usize = 16;

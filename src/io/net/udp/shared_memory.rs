@@ -9,12 +9,12 @@ use socket2::{MsgHdr, SockAddr};
 use zerocopy::{FromBytes, IntoBytes};
 
 use super::{SendSockets, Sockets, UdpNetwork};
-use crate::io::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemoryCounters};
-use crate::link::Wake;
-use crate::stream::auth::authenticator::Authenticator;
-use crate::stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
-use crate::stream::transport::network::{Destination, Recipients};
-use crate::types::GroupId;
+use crate::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemoryCounters};
+use quorate_base::link::Wake;
+use quorate_base::types::GroupId;
+use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
+use quorate_stream::transport::network::{Destination, Recipients};
 
 #[derive(Debug)]
 pub(super) enum SharedMemory {
@@ -99,11 +99,7 @@ impl UdpNetwork {
     }
 
     /// Lets a node accept the offers of clients on its host. `wake` wakes the thread that polls.
-    pub(crate) fn serve_shared_memory(
-        &mut self,
-        group: GroupId,
-        wake: Arc<dyn Wake>,
-    ) -> io::Result<()> {
+    pub fn serve_shared_memory(&mut self, group: GroupId, wake: Arc<dyn Wake>) -> io::Result<()> {
         if self.allows_shared_memory() && self.sockets.node.is_some() {
             self.shared_memory = SharedMemory::Node(Box::new(NodeSide::start(group, wake)?));
         }
@@ -111,7 +107,7 @@ impl UdpNetwork {
     }
 
     /// Makes a client start or stop offering shared memory.
-    pub(crate) fn set_shared_memory(&mut self, enabled: bool) {
+    pub fn set_shared_memory(&mut self, enabled: bool) {
         let offers = matches!(&self.shared_memory, SharedMemory::Client(c) if !c.is_udp_only());
         if self.sockets.node.is_some() || (enabled && offers) {
             return;
@@ -124,7 +120,8 @@ impl UdpNetwork {
         };
     }
 
-    pub(crate) fn shared_memory(&self) -> SharedMemoryCounters {
+    #[must_use]
+    pub fn shared_memory(&self) -> SharedMemoryCounters {
         let peers = match &self.shared_memory {
             SharedMemory::Off => 0,
             SharedMemory::Node(node) => node.clients(),
@@ -138,7 +135,8 @@ impl UdpNetwork {
     }
 
     /// Asks the peers for doorbells, before the thread sleeps. Returns whether there is work instead.
-    pub(crate) fn waits(&self) -> bool {
+    #[must_use]
+    pub fn waits(&self) -> bool {
         match &self.shared_memory {
             SharedMemory::Off => false,
             SharedMemory::Node(node) => node.waits(),

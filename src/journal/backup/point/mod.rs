@@ -12,29 +12,27 @@
 //! * No snapshot, replay hash, output message or feature level of a later entry is restored.
 
 mod sources;
-#[cfg(test)]
-mod tests;
 mod write;
 
 use std::io::{self, Read};
 
 use super::restore::{Restoring, verify_for};
 use super::{BackupError, Flaw, Manifest, failed};
-use crate::frame::levels::{LEVEL_5, image_needs_level_5, level_in};
-use crate::frame::skip::{Resolution, SKIPPED_MAX};
-use crate::frame::versions::version_in;
-use crate::frame::{Kind, Predecessor};
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::reader::{Found, FrameWalker};
-use crate::journal::snapshot::{SnapshotReader, Stamp, snapshot_name};
-use crate::journal::storage::{Disk, parse_segment_name, segment_name};
-use crate::types::{Generation, Position, Sequence, Timestamp};
+use crate::segment::files::LogFiles;
+use crate::segment::reader::{Found, FrameWalker};
+use crate::snapshot::{SnapshotReader, Stamp, snapshot_name};
+use crate::storage::{Disk, parse_segment_name, segment_name};
+use quorate_base::frame::levels::{LEVEL_5, image_needs_level_5, level_in};
+use quorate_base::frame::skip::{Resolution, SKIPPED_MAX};
+use quorate_base::frame::versions::version_in;
+use quorate_base::frame::{Kind, Predecessor};
+use quorate_base::types::{Generation, Position, Sequence, Timestamp};
 
-pub(crate) use sources::{Gap, JoinedLog, Source};
+pub use sources::{Gap, JoinedLog, Source};
 
 /// Where the restored log ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Target {
+pub enum Target {
     /// At the last committed entry of the sources.
     End,
     Entry(Sequence),
@@ -44,14 +42,15 @@ pub(crate) enum Target {
 
 /// An entry's number and timestamp.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub(crate) struct Entry {
-    pub(crate) sequence: Sequence,
-    pub(crate) time: Timestamp,
+pub struct Entry {
+    #[doc(hidden)]
+    pub sequence: Sequence,
+    pub time: Timestamp,
 }
 
 /// Why the sources cannot be restored to the target.
 #[derive(Debug)]
-pub(crate) enum PlanError {
+pub enum PlanError {
     Backup(BackupError),
     /// The backup has no state from before `earliest`.
     TooEarly {
@@ -73,31 +72,31 @@ impl From<BackupError> for PlanError {
 }
 
 /// What a restore would write.
-pub(crate) struct Plan<'a, D> {
-    pub(crate) backup: Manifest,
-    pub(crate) log: JoinedLog<'a, D>,
-    pub(crate) contents: Contents,
+pub struct Plan<'a, D> {
+    pub backup: Manifest,
+    pub log: JoinedLog<'a, D>,
+    pub contents: Contents,
     /// The snapshots that stay, oldest first.
-    pub(crate) snapshots: Vec<Stamp>,
-    restoring: Restoring,
+    pub snapshots: Vec<Stamp>,
+    pub restoring: Restoring,
 }
 
 /// What the joined log holds before and after the target.
 #[derive(Debug, Default)]
-pub(crate) struct Contents {
+pub struct Contents {
     /// The last entry that stays.
-    pub(crate) kept: Entry,
+    pub kept: Entry,
     /// The generation of that entry.
-    pub(crate) generation: Generation,
+    pub generation: Generation,
     /// The last committed entry.
-    pub(crate) last: Entry,
+    pub last: Entry,
     /// The skip records after `kept` that name an entry up to it.
-    pub(crate) skips: Vec<Vec<u8>>,
+    pub skips: Vec<Vec<u8>>,
     /// The highest version that the kept snapshots and entries use, or 0.
-    pub(crate) service_version: u32,
+    pub service_version: u32,
     needs_level_5: bool,
     /// The end of the frame that holds `kept`, or of the padding after it.
-    end: Predecessor,
+    pub end: Predecessor,
     /// The restored frames equal the original ones up to here.
     unchanged_to: Position,
     /// Whether an entry after the target was found.
@@ -106,7 +105,7 @@ pub(crate) struct Contents {
 
 impl<'a, D: Disk> Plan<'a, D> {
     /// Verifies the backup, reads the sources to their end, and finds the target.
-    pub(crate) fn make(
+    pub fn make(
         from: &'a D,
         sources: &'a [Source<D>],
         target: Target,
@@ -147,7 +146,7 @@ impl<'a, D: Disk> Plan<'a, D> {
     }
 
     /// Adds a warning if the restored node would replace segments in its own archive with others.
-    pub(crate) fn check_own_archive(&mut self, archive: &Source<D>) {
+    pub fn check_own_archive(&mut self, archive: &Source<D>) {
         let from = if self.restoring.as_new_group {
             self.backup.first
         } else {

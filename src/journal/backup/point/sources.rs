@@ -7,32 +7,32 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::{fmt, io};
 
-use crate::frame::Predecessor;
-use crate::journal::backup::{BackupError, Flaw, Manifest, failed};
-use crate::journal::segment::file::{file_bytes, seal_base};
-use crate::journal::segment::header::{HeaderError, SegmentHeader};
-use crate::journal::segment::reader::{FileBytes, FrameWalker, follow_chain};
-use crate::journal::segment::sync_marker::Seal;
-use crate::journal::state::node_state::NODE_STATE_NAME;
-use crate::journal::state::recorded_end::newest_state;
-use crate::journal::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::types::{Generation, Position, Sequence, Term};
+use crate::backup::{BackupError, Flaw, Manifest, failed};
+use crate::segment::file::{file_bytes, seal_base};
+use crate::segment::header::{HeaderError, SegmentHeader};
+use crate::segment::reader::{FileBytes, FrameWalker, follow_chain};
+use crate::segment::sync_marker::Seal;
+use crate::state::node_state::NODE_STATE_NAME;
+use crate::state::recorded_end::newest_state;
+use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
+use quorate_base::frame::Predecessor;
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_base::types::{Generation, Position, Sequence, Term};
 
 /// An archive or a data directory.
-pub(crate) struct Source<D> {
+pub struct Source<D> {
     /// The name for messages.
-    pub(crate) name: String,
-    pub(crate) disk: D,
+    pub name: String,
+    pub disk: D,
 }
 
 /// A break in the log, after which the sources have further segments.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) struct Gap {
+pub struct Gap {
     /// The last entry before the gap.
     pub(crate) after: Sequence,
     /// The segment that is missing or incomplete.
-    pub(crate) needed: Position,
+    pub needed: Position,
     /// The next file that a source has, and its first entry.
     pub(crate) later_file: String,
     pub(crate) later_entry: Sequence,
@@ -54,7 +54,7 @@ impl fmt::Display for Gap {
 }
 
 /// The backup's files, with each segment replaced by the copy that was chosen for it.
-pub(crate) struct JoinedLog<'a, D> {
+pub struct JoinedLog<'a, D> {
     backup: &'a D,
     sources: &'a [Source<D>],
     /// The source of each segment that does not come from the backup.
@@ -62,12 +62,12 @@ pub(crate) struct JoinedLog<'a, D> {
     /// The header of the first segment.
     pub(super) start: SegmentHeader,
     /// The end of the last valid frame.
-    pub(crate) end: Predecessor,
+    pub end: Predecessor,
     /// The files record the log as committed up to here.
     pub(super) committed: Position,
-    pub(crate) gap: Option<Gap>,
+    pub gap: Option<Gap>,
     /// The files that could not be used, or only in part.
-    pub(crate) flaws: Vec<Flaw>,
+    pub flaws: Vec<Flaw>,
 }
 
 /// One source's copy of a segment.
@@ -158,7 +158,7 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
     }
 
     /// Each source's name, and the number of segments that come from it.
-    pub(crate) fn usage(&self) -> impl Iterator<Item = (&str, usize)> {
+    pub fn usage(&self) -> impl Iterator<Item = (&str, usize)> {
         self.sources.iter().enumerate().map(|(index, source)| {
             (source.name.as_str(), self.chosen.values().filter(|&&from| from == index).count())
         })

@@ -5,22 +5,22 @@ use std::io;
 use zerocopy::IntoBytes;
 
 use super::{Contents, Plan};
-use crate::frame::levels::LEVEL_5_MARKER;
-use crate::frame::skip::Resolution;
-use crate::frame::{FrameHeader, Kind, Predecessor, crc, span};
-use crate::journal::backup::restore::{Work, checksum_of, conclude, prepare};
-use crate::journal::backup::{BackupError, Manifest, Pace, Restored, failed};
-use crate::journal::output::copy::back_up_keeping;
-use crate::journal::output::{Mark, OUTPUT_FOLDER};
-use crate::journal::segment::file::{file_bytes, file_offset, write_zeroes};
-use crate::journal::segment::header::SegmentHeader;
-use crate::journal::snapshot::snapshot_name;
-use crate::journal::state::description::{Description, OF_BACKUP};
-use crate::journal::state::replay_hashes::HASHES_NAME;
-use crate::journal::state::service_name;
-use crate::journal::storage::{Disk, DurableFile, segment_name, small_file};
-use crate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
-use crate::types::{Generation, Position, Timestamp};
+use crate::backup::restore::{Work, checksum_of, conclude, prepare};
+use crate::backup::{BackupError, Manifest, Pace, Restored, failed};
+use crate::output::copy::back_up_keeping;
+use crate::output::{Mark, OUTPUT_FOLDER};
+use crate::segment::file::{file_bytes, file_offset, write_zeroes};
+use crate::segment::header::SegmentHeader;
+use crate::snapshot::snapshot_name;
+use crate::state::description::{Description, OF_BACKUP};
+use crate::state::replay_hashes::HASHES_NAME;
+use crate::state::service_name;
+use crate::storage::{Disk, DurableFile, segment_name, small_file};
+use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::frame::skip::Resolution;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor, crc, span};
+use quorate_base::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
+use quorate_base::types::{Generation, Position, Timestamp};
 
 /// Returns the streams' generation and last message numbers in the backup's snapshot at a position.
 type StreamsAt<'a> = dyn Fn(Position) -> io::Result<(Generation, Vec<u64>)> + 'a;
@@ -28,7 +28,7 @@ type StreamsAt<'a> = dyn Fn(Position) -> io::Result<(Generation, Vec<u64>)> + 'a
 impl<D: Disk> Plan<'_, D> {
     /// Writes the data directory `to`, which must be empty or hold only an interrupted restore.
     /// After an error it is either unchanged, or marked so that no node starts in it.
-    pub(crate) fn restore<T: Disk>(
+    pub fn restore<T: Disk>(
         &self,
         to: &T,
         streams_at: &StreamsAt<'_>,

@@ -3,10 +3,10 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::*;
-use crate::journal::storage::heap::HeapHotTier;
-use crate::journal::storage::{HotTier, SegmentView};
-use crate::stream::prng::Prng;
-use crate::types::Received;
+use crate::storage::heap::HeapHotTier;
+use crate::storage::{HotTier, SegmentView};
+use quorate_base::prng::Prng;
+use quorate_base::types::Received;
 
 /// Appends as many of `payloads` as one burst takes, and returns their number.
 fn burst(log: &mut HotLog<HeapMemory>, payloads: &[Vec<u8>]) -> usize {

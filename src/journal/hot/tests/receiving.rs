@@ -3,8 +3,8 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::frame::FrameError;
-use crate::types::Received;
+use quorate_base::frame::FrameError;
+use quorate_base::types::Received;
 
 /// A hot log with a minimal receiver, which tracks missing data byte by byte.
 struct Follower {

@@ -3,9 +3,9 @@
 use super::super::fetch::HistoryFetch;
 use super::super::source::HistorySource;
 use super::*;
-use crate::journal::rig::{Rig as LogRig, SEGMENT};
-use crate::journal::segment::files::LogFiles;
-use crate::types::NodeId;
+use crate::rig::{Rig as LogRig, SEGMENT};
+use crate::segment::files::LogFiles;
+use quorate_base::types::NodeId;
 
 const COUNT: u64 = 600;
 

@@ -1,10 +1,10 @@
 use super::*;
-use crate::frame::Predecessor;
-use crate::journal::recovery::RecoveryError;
-use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::snapshot::SNAPSHOT_FOLDER;
-use crate::journal::snapshot::incoming::{IncomingSettings, read_piece};
-use crate::journal::storage::memory_disk::{MemoryDisk, MemoryFile};
+use crate::recovery::RecoveryError;
+use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use crate::snapshot::SNAPSHOT_FOLDER;
+use crate::snapshot::incoming::{IncomingSettings, read_piece};
+use crate::storage::memory_disk::{MemoryDisk, MemoryFile};
+use quorate_base::frame::Predecessor;
 
 const PIECE: u64 = 50_000;
 const BASE: Position = Position(SEGMENT);
@@ -106,7 +106,7 @@ fn only_a_valid_snapshot_of_this_committed_log_is_accepted() {
     // A snapshot at the same position in another history.
     let before = place(&rig, 3 * SEGMENT + 9000);
     theirs.disk.remove(&snapshot_name(at)).unwrap();
-    let chain = crate::types::Chain(before.chain.0 ^ 1);
+    let chain = quorate_base::types::Chain(before.chain.0 ^ 1);
     write_snapshot(&theirs.disk, Predecessor { chain, ..before });
     refused(&theirs.disk, whole, "another history");
 }

@@ -1,8 +1,8 @@
 use super::*;
-use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::journal::segment::file::file_bytes;
+use crate::rig::{GROUP, Rig, SEGMENT};
+use crate::segment::file::file_bytes;
 
-fn scrubber(rig: &mut Rig) -> Scrubber<crate::journal::storage::memory_disk::MemoryDisk> {
+fn scrubber(rig: &mut Rig) -> Scrubber<crate::storage::memory_disk::MemoryDisk> {
     let tail = rig.tail().position;
     let shared: Shared = rig.node().shared.clone();
     shared.words().commit.store(tail.0, Ordering::Release);
@@ -20,9 +20,7 @@ fn running(position: u64) -> Rig {
 }
 
 /// Runs one round and returns its events.
-fn round(
-    scrub: &mut Scrubber<crate::journal::storage::memory_disk::MemoryDisk>,
-) -> Vec<ScrubEvent> {
+fn round(scrub: &mut Scrubber<crate::storage::memory_disk::MemoryDisk>) -> Vec<ScrubEvent> {
     scrub.hurry();
     let mut events = Vec::new();
     for _ in 0..100_000 {
@@ -157,7 +155,7 @@ fn rot_is_found_wherever_it_is_and_named() {
             |rig| {
                 rig.disk.rot(&name(SEGMENT), 0, |page| {
                     let mut header = SegmentHeader::decode(page).unwrap();
-                    header.before.chain = crate::types::Chain(9);
+                    header.before.chain = quorate_base::types::Chain(9);
                     header.encode_into(page);
                 });
             },

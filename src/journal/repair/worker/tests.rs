@@ -1,6 +1,6 @@
 use super::*;
-use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::types::NodeId;
+use crate::rig::{GROUP, Rig, SEGMENT};
+use quorate_base::types::NodeId;
 
 const BASE: Position = Position(0);
 /// Enough steps for the worker to become idle.

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::*;
-use crate::journal::storage::SegmentMemory;
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::journal::{HeapHotTier, HeapMemory, HeapView};
-use crate::limits::SEGMENT_BYTES_MIN;
-use crate::link::{
+use crate::storage::SegmentMemory;
+use crate::storage::memory_disk::MemoryDisk;
+use crate::{HeapHotTier, HeapMemory, HeapView};
+use quorate_base::limits::SEGMENT_BYTES_MIN;
+use quorate_base::link::{
     CoreLink, CoreRole, Durability, DurabilityLevel, SegmentRetired, SharedWords, SyncLink, link,
 };
 

@@ -9,10 +9,10 @@ use core::ops::Range;
 use zerocopy::FromBytes;
 
 use super::LogBytes;
-use crate::frame::run::LENGTH_BYTES;
-use crate::frame::{FrameHeader, Kind, Predecessor, check_frame};
-use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
-use crate::types::Position;
+use quorate_base::frame::run::LENGTH_BYTES;
+use quorate_base::frame::{FrameHeader, Kind, Predecessor, check_frame};
+use quorate_base::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
+use quorate_base::types::Position;
 
 /// Scanning this many bytes is cheaper than searching for a later starting point.
 pub const NARROW_BYTES: u64 = 256 * 1024;

@@ -1,11 +1,11 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::journal::hot::{HeaderPage, HotLog, HotSettings};
-use crate::journal::storage::HotTier;
-use crate::journal::storage::heap::{HeapHotTier, HeapMemory};
-use crate::limits::SEGMENT_BYTES_MIN;
-use crate::types::{GroupId, Received, Term};
+use crate::hot::{HeaderPage, HotLog, HotSettings};
+use crate::storage::HotTier;
+use crate::storage::heap::{HeapHotTier, HeapMemory};
+use quorate_base::limits::SEGMENT_BYTES_MIN;
+use quorate_base::types::{GroupId, Received, Term};
 use zerocopy::IntoBytes;
 
 pub(super) const SEGMENT: u64 = SEGMENT_BYTES_MIN;

@@ -6,10 +6,10 @@ use std::io;
 use zerocopy::FromBytes;
 
 use super::{Cause, Found, FrameWalker, HeldFrames, LogBytes, ReadFailure};
-use crate::frame::run::{self, INNER_REACH, Unpacker};
-use crate::frame::{FrameError, FrameHeader, Predecessor};
-use crate::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
-use crate::types::Position;
+use quorate_base::frame::run::{self, INNER_REACH, Unpacker};
+use quorate_base::frame::{FrameError, FrameHeader, Predecessor};
+use quorate_base::limits::{FRAME_ALIGNMENT, FRAME_BYTES_MAX, FRAME_HEADER_BYTES};
+use quorate_base::types::Position;
 
 /// The bytes of a header up to and including `flags`, which tells whether the frame is a run.
 const THROUGH_FLAGS_BYTES: usize = offset_of!(FrameHeader, flags) + 1;

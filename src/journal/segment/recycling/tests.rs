@@ -1,16 +1,16 @@
 use super::*;
-use crate::frame::Kind;
-use crate::journal::recovery::table::Decision;
-use crate::journal::recovery::{Boot, RecoveryError, cut_by_hand};
-use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::segment::file::file_offset;
-use crate::journal::segment::files::{LogFiles, first_segment};
-use crate::journal::segment::header::SEAL_OFFSETS;
-use crate::journal::segment::reader::Walker;
-use crate::journal::snapshot::SNAPSHOT_FOLDER;
-use crate::journal::state::node_state::{BootId, NodeStateStore};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::types::{Incarnation, NodeId};
+use crate::recovery::table::Decision;
+use crate::recovery::{Boot, RecoveryError, cut_by_hand};
+use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use crate::segment::file::file_offset;
+use crate::segment::files::{LogFiles, first_segment};
+use crate::segment::header::SEAL_OFFSETS;
+use crate::segment::reader::Walker;
+use crate::snapshot::SNAPSHOT_FOLDER;
+use crate::state::node_state::{BootId, NodeStateStore};
+use crate::storage::memory_disk::MemoryDisk;
+use quorate_base::frame::Kind;
+use quorate_base::types::{Incarnation, NodeId};
 
 /// The first segment that [`recycle`] makes from a spare.
 const REUSED: Position = Position(4 * SEGMENT);

@@ -1,9 +1,9 @@
 use super::*;
-use crate::frame::Predecessor;
-use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::snapshot::{SNAPSHOT_FOLDER, verify};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::journal::sync::loss::count_log;
+use crate::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use crate::snapshot::{SNAPSHOT_FOLDER, verify};
+use crate::storage::memory_disk::MemoryDisk;
+use crate::sync::loss::count_log;
+use quorate_base::frame::Predecessor;
 
 const PIECE: u64 = 50_000;
 const SETTINGS: IncomingSettings =

@@ -13,9 +13,9 @@ use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::NODE_STATE_COPY_BYTES;
-use crate::frame::crc::crc32c;
-use crate::journal::storage::DurableFile;
-use crate::types::{CutEpoch, Position};
+use crate::storage::DurableFile;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::types::{CutEpoch, Position};
 
 const MAGIC: [u8; 8] = *b"QUOREXT1";
 /// Offset of the block in `node.state`: after the two copies of the state.
@@ -24,20 +24,20 @@ const SLOT_BYTES: usize = 512;
 
 /// One version of the record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::journal) struct Extent {
+pub(crate) struct Extent {
     /// Increases by one with each write.
     number: u64,
     /// The log was durable up to here. Later batches in the same segment do not update it.
-    pub(in crate::journal) end: Position,
+    pub(crate) end: Position,
     /// The log's cut epoch at that time. A later truncation makes `end` obsolete.
-    pub(in crate::journal) epoch: CutEpoch,
+    pub(crate) epoch: CutEpoch,
     /// [`DurableFile::created`] of the file that the record was written to.
-    pub(in crate::journal) created: Option<u64>,
+    pub(crate) created: Option<u64>,
 }
 
 impl Extent {
     /// The newest valid record. A slot that is absent, unreadable or corrupt is ignored.
-    pub(in crate::journal) fn read<F: DurableFile>(file: &F) -> Option<Self> {
+    pub(crate) fn read<F: DurableFile>(file: &F) -> Option<Self> {
         let slots = (0..2).filter_map(|slot| {
             let mut bytes = [0; SLOT_BYTES];
             file.read_at(&mut bytes, slot_offset(slot)).ok()?;
@@ -124,8 +124,8 @@ impl Slot {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::journal::Disk;
-    use crate::journal::storage::memory_disk::MemoryDisk;
+    use crate::Disk;
+    use crate::storage::memory_disk::MemoryDisk;
 
     #[test]
     fn stored_layout_is_the_documented_one() {

@@ -20,12 +20,12 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use super::{BootId, CleanMark, Extent, NodeState, Refused, Truncation};
-use crate::frame::Predecessor;
-use crate::frame::crc::crc32c;
-use crate::journal::segment::sync_marker::Mark;
-use crate::journal::storage::{Disk, DurableFile};
-use crate::mutants::Mutants;
-use crate::types::{
+use crate::segment::sync_marker::Mark;
+use crate::storage::{Disk, DurableFile};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::mutants::Mutants;
+use quorate_base::types::{
     Commit, CutEpoch, Generation, GroupId, Incarnation, Leadership, NodeId, Position, Term,
 };
 
@@ -194,7 +194,7 @@ impl<F: DurableFile> NodeStateStore<F> {
     }
 
     /// Like [`NodeStateStore::record_start`], but skips the write. Used only by a planted bug.
-    pub(in crate::journal) fn assume_start(&self, state: &NodeState) {
+    pub(crate) fn assume_start(&self, state: &NodeState) {
         if let Some((_, current)) = &mut self.lock().current {
             current.clone_from(state);
         }
@@ -220,7 +220,7 @@ impl<F: DurableFile> NodeStateStore<F> {
 
     /// Records durably that the log is durable up to `end` in cut epoch `epoch`. Does nothing on a
     /// node without state, whose next start is provisional anyway.
-    pub(in crate::journal) fn record_extent(
+    pub(crate) fn record_extent(
         &self,
         end: Position,
         epoch: CutEpoch,

@@ -1,7 +1,7 @@
 use super::*;
-use crate::journal::TermStartAt;
-use crate::journal::rig::{GENERATION, GROUP, Rig, SEGMENT};
-use crate::types::Term;
+use crate::TermStartAt;
+use crate::rig::{GENERATION, GROUP, Rig, SEGMENT};
+use quorate_base::types::Term;
 
 /// The number of terms in the test log, enough to fill many segments.
 const TERMS: u32 = 60;
@@ -100,10 +100,10 @@ fn deleted_range_is_gone_and_unreadable_range_is_unknown() {
         let older = MatchReply::Older { leadership: of(term), end: below, next: None, below };
         LogFiles::new(&disk, SEGMENT).filed(GROUP, older)
     };
-    rig.disk.rot(&crate::journal::segment_name(bases[1]), 20, |bytes| bytes[0] ^= 1);
+    rig.disk.rot(&crate::segment_name(bases[1]), 20, |bytes| bytes[0] ^= 1);
     assert_eq!(ask(&rig, ends[0].0), MatchReply::Unknown, "a header page is damaged");
     for base in &bases[..2] {
-        rig.disk.remove(&crate::journal::segment_name(*base)).unwrap();
+        rig.disk.remove(&crate::segment_name(*base)).unwrap();
     }
     assert_eq!(ask(&rig, ends[0].0), MatchReply::Gone(bases[2]));
     // A core that restarted after the deletion knows no term before the start of its log.
@@ -125,7 +125,7 @@ fn peer_reply_below_the_hot_tier_is_completed_from_the_files() {
     assert!(known.1 > hot_base.plus(SEGMENT), "some on either side");
     let disk = rig.disk.clone();
     let files = LogFiles::new(&disk, SEGMENT);
-    let chain = crate::types::Chain(9);
+    let chain = quorate_base::types::Chain(9);
     for (&position, &own) in rig.ends.iter().step_by(7) {
         let reply = MatchReply::Agreed { position, chain };
         let found = MatchReply::AgreedFiled { own, chain };

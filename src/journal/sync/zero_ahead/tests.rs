@@ -1,10 +1,10 @@
 use std::sync::atomic::Ordering;
 
 use super::*;
-use crate::journal::rig::{Rig, SEGMENT};
-use crate::journal::storage::Disk;
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::link::{CoreRole, Durability, DurabilityLevel};
+use crate::rig::{Rig, SEGMENT};
+use crate::storage::Disk;
+use crate::storage::memory_disk::MemoryDisk;
+use quorate_base::link::{CoreRole, Durability, DurabilityLevel};
 
 const DEFAULT: Durability =
     Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory };

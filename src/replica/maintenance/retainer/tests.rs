@@ -3,13 +3,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::*;
-use crate::frame::Predecessor;
-use crate::journal::DurableFile;
-use crate::journal::recovery::RecoveryError;
-use crate::journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
-use crate::journal::segment::files::first_segment;
-use crate::journal::snapshot::{SNAPSHOT_FOLDER, snapshot_name};
-use crate::journal::storage::memory_disk::MemoryDisk;
+use quorate_base::frame::Predecessor;
+use quorate_journal::DurableFile;
+use quorate_journal::recovery::RecoveryError;
+use quorate_journal::rig::{GROUP, Rig, SEGMENT, write_snapshot};
+use quorate_journal::segment::files::first_segment;
+use quorate_journal::snapshot::{SNAPSHOT_FOLDER, snapshot_name};
+use quorate_journal::storage::memory_disk::MemoryDisk;
 
 /// A log of `segments` whole segments, all of it on the disk and committed.
 fn long(segments: u64) -> Rig {
@@ -254,7 +254,7 @@ fn files_are_recycled_only_from_level_4_and_before_they_expire() {
         while retainer.step(Nanos(0), Timestamp(time), &[], &mut |_| Ok(())) > 0 {}
         let names = rig.disk.list().unwrap();
         let found =
-            names.iter().filter(|name| crate::journal::segment::recycling::is_spare(name)).count();
+            names.iter().filter(|name| quorate_journal::segment::recycling::is_spare(name)).count();
         assert_eq!((first(&rig), found), (3 * SEGMENT, spares));
     }
 }

@@ -5,8 +5,8 @@
 
 use std::io::{self, Read, Write};
 
-use crate::frame::capacity::LimitId;
-use crate::service::Service;
+use quorate_base::frame::capacity::LimitId;
+use quorate_machine::service::Service;
 
 /// Bytes copied between two calls of `pace`: one page, because touching a new page takes microseconds.
 const PIECE_BYTES: usize = 4 * 1024;

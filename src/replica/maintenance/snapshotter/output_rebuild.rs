@@ -10,17 +10,17 @@ use std::io;
 
 use super::first_state::Pace;
 use super::{STEP_BYTES, Snapshotter};
-use crate::frame::Predecessor;
-use crate::journal::Disk;
-use crate::journal::output::{Fill, History, Mark};
-use crate::journal::segment::files::gone_below;
-use crate::journal::segment::reader::Cause;
-use crate::journal::snapshot::{SnapshotError, SnapshotReader, snapshots};
-use crate::replica::apply::output::stored_stamp;
-use crate::replica::maintenance::replay::Place;
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{Nanos, Position};
+use crate::apply::output::stored_stamp;
+use crate::maintenance::replay::Place;
+use quorate_base::frame::Predecessor;
+use quorate_base::types::{Nanos, Position};
+use quorate_journal::Disk;
+use quorate_journal::output::{Fill, History, Mark};
+use quorate_journal::segment::files::gone_below;
+use quorate_journal::segment::reader::Cause;
+use quorate_journal::snapshot::{SnapshotError, SnapshotReader, snapshots};
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// The pause after a failure: the first, and the longest, ns.
 const RETRY_NS: (u64, u64) = (Nanos::SECOND, 64 * Nanos::SECOND);

@@ -1,14 +1,14 @@
 use zerocopy::IntoBytes;
 
 use super::*;
-use crate::frame::Kind;
-use crate::frame::payload::{CommandPrefix, SessionOpen};
-use crate::journal::rig::{GROUP, Rig, SEGMENT};
-use crate::journal::snapshot::SNAPSHOT_FOLDER;
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::journal::storage::segment_name;
-use crate::service::{Context, Echo, Rejection, Reply};
-use crate::types::{ClientSequence, Commit, SessionId};
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::{CommandPrefix, SessionOpen};
+use quorate_base::types::{ClientSequence, Commit, SessionId};
+use quorate_journal::rig::{GROUP, Rig, SEGMENT};
+use quorate_journal::snapshot::SNAPSHOT_FOLDER;
+use quorate_journal::storage::memory_disk::MemoryDisk;
+use quorate_journal::storage::segment_name;
+use quorate_machine::service::{Context, Echo, Rejection, Reply};
 
 type Worker = Snapshotter<MemoryDisk, Echo>;
 
@@ -104,7 +104,7 @@ impl World {
     }
 
     /// Replays to the end of the log as a start does. Returns the state and the replay's result.
-    fn start(&mut self) -> (State<Echo>, crate::replica::Replayed) {
+    fn start(&mut self) -> (State<Echo>, crate::Replayed) {
         let tail = self.rig.tail().position;
         let mut state = State::new(Echo::new(), limits());
         let replayed = self.log().replay(Commit(tail), tail, &mut state).unwrap();
@@ -122,7 +122,7 @@ impl World {
 }
 
 fn limits() -> StateLimits {
-    let sessions = crate::session::SessionLimits {
+    let sessions = quorate_machine::session::SessionLimits {
         sessions_max: 4,
         in_flight_max: 8,
         reply_bytes_total: 64 * 1024,
@@ -141,7 +141,7 @@ fn run(worker: &mut Snapshotter<MemoryDisk, impl Service>) -> Vec<SnapshotEvent>
     panic!("it never comes to rest");
 }
 
-fn refused(replayed: &crate::replica::Replayed) -> Vec<Position> {
+fn refused(replayed: &crate::Replayed) -> Vec<Position> {
     replayed.refused.iter().map(|(position, _)| *position).collect()
 }
 

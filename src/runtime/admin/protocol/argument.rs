@@ -7,18 +7,18 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
 
 use super::request::{Addresses, Hex, MemberAction, MemberRequest, Owner, Setting};
-use crate::frame::controls::GroupControl;
-use crate::frame::entry_id::EntryId;
-use crate::frame::fix_operation::Ticket;
-use crate::frame::locations::{RecordId, is_id};
-use crate::frame::members::sites::SiteName;
-use crate::frame::output::IdentityName;
-use crate::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
-use crate::runtime::admin::members::ChangeRequest;
-use crate::runtime::admin::recovery::PlanRequest;
-use crate::runtime::names::Endpoint;
-use crate::text::escape;
-use crate::types::{Chain, NodeId, Position, Sequence};
+use crate::admin::members::ChangeRequest;
+use crate::admin::recovery::PlanRequest;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::fix_operation::Ticket;
+use quorate_base::frame::locations::{RecordId, is_id};
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::frame::output::IdentityName;
+use quorate_base::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
+use quorate_base::text::escape;
+use quorate_base::types::{Chain, NodeId, Position, Sequence};
+use quorate_host::names::Endpoint;
 
 /// The part of a line that has not been read yet, without white space at its ends.
 pub(super) struct Words<'a>(pub(super) &'a str);

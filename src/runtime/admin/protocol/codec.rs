@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use super::argument::Words;
 use super::request::{FORMS, Form, Request, Route};
 use super::response::{Answer, Refusal, Response};
-use crate::frame::versions::SERVICE_VERSION_NAME;
-use crate::runtime::admin::authorization::Condition;
-use crate::text::escape;
-use crate::types::NodeId;
+use crate::admin::authorization::Condition;
+use quorate_base::frame::versions::SERVICE_VERSION_NAME;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
 
 impl Route {
     /// The line that sends `request` this way.
@@ -202,7 +202,7 @@ pub(crate) fn encode_refusal(refusal: &Refusal) -> Value {
 
 /// An answer as a caller gets it. A response stays JSON, because only the request says which it is,
 /// and because the command line prints keys that only a newer node has.
-pub(crate) type Reply = Result<Value, Refusal>;
+pub type Reply = Result<Value, Refusal>;
 
 pub(crate) fn decode(answer: Value) -> Reply {
     let Some(text) = answer["error"].as_str() else { return Ok(answer) };
@@ -251,6 +251,7 @@ pub(crate) fn relay_number(answer: &Value) -> Option<u64> {
 }
 
 /// Whether this is a [`Response::Waiting`].
-pub(crate) fn is_waiting(answer: &Value) -> bool {
+#[must_use]
+pub fn is_waiting(answer: &Value) -> bool {
     answer["waits"] == true
 }

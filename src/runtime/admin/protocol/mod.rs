@@ -25,16 +25,16 @@
 //! row to `docs/reference/status.md`.
 
 mod argument;
-pub(crate) mod codec;
+pub mod codec;
 mod request;
-pub(crate) mod response;
+pub mod response;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use self::request::{
+pub use self::request::{
     Addresses, Form, Hex, MemberAction, MemberRequest, Owner, Request, Route, Scope, Setting,
 };
-pub(crate) use self::response::{Answer, Refusal, Response};
+pub use self::response::{Answer, Refusal, Response};
 
 /// The path at which the HTTP server takes admin commands.
 #[cfg(feature = "http")]

@@ -3,20 +3,20 @@
 use serde_json::Value;
 
 use super::argument::{Argument, Words};
-use crate::frame::controls::GroupControl;
-use crate::frame::entry_id::EntryId;
-use crate::frame::fix_operation::Ticket;
-use crate::frame::locations::RecordId;
-use crate::frame::members::sites::SiteName;
-use crate::frame::output::IdentityName;
-use crate::runtime::admin::authorization::Role;
-use crate::runtime::admin::recovery::PlanRequest;
-use crate::runtime::names::Endpoint;
-use crate::types::{Chain, NodeId, Position, Sequence};
+use crate::admin::authorization::Role;
+use crate::admin::recovery::PlanRequest;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::fix_operation::Ticket;
+use quorate_base::frame::locations::RecordId;
+use quorate_base::frame::members::sites::SiteName;
+use quorate_base::frame::output::IdentityName;
+use quorate_base::types::{Chain, NodeId, Position, Sequence};
+use quorate_host::names::Endpoint;
 
 /// Which node the caller wants an answer from.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Route {
+pub enum Route {
     /// The node that receives the request.
     Direct,
     /// The leader, to which another node forwards the request.
@@ -25,7 +25,7 @@ pub(crate) enum Route {
 
 /// Which nodes answer a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Scope {
+pub enum Scope {
     /// The node that receives it. It is never forwarded.
     Local,
     /// Any node. It can be forwarded to the leader.
@@ -36,7 +36,7 @@ pub(crate) enum Scope {
 
 /// What is known of a request apart from its arguments.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Form {
+pub struct Form {
     /// The words of the line in lower case, and then its arguments in upper case.
     pub(crate) usage: &'static str,
     /// The least role that may send it.
@@ -55,7 +55,7 @@ macro_rules! requests {
     )*) => {
         /// An admin command with its arguments.
         #[derive(Clone, PartialEq, Debug)]
-        pub(crate) enum Request {
+        pub enum Request {
             $($(#[$about])* $variant $(($($type),+))?,)*
         }
 
@@ -198,28 +198,29 @@ requests! {
 
 /// A value for a cluster setting.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Setting {
-    pub(crate) control: GroupControl,
-    pub(crate) value: u64,
+pub struct Setting {
+    pub control: GroupControl,
+    pub value: u64,
 }
 
 /// The id of a credential, or the fingerprint of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Hex(pub(crate) u64);
+pub struct Hex(pub u64);
 
 /// The identity whose private stream a grant covers. `None` stands for all.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct Owner(pub(crate) Option<IdentityName>);
+pub struct Owner(pub Option<IdentityName>);
 
 impl Owner {
     /// The streams, for messages.
-    pub(crate) fn streams(self) -> String {
+    #[must_use]
+    pub fn streams(self) -> String {
         self.0.map_or_else(|| "all streams".to_owned(), |owner| format!("@{owner}"))
     }
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct MemberRequest {
+pub struct MemberRequest {
     pub(crate) action: MemberAction,
     /// How long the leader keeps the change open.
     pub(crate) wait_ms: u64,
@@ -227,7 +228,7 @@ pub(crate) struct MemberRequest {
 
 /// A change of the member list.
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) enum MemberAction {
+pub enum MemberAction {
     /// The leader chooses what is `None`. `again` allows the id or name of a removed node.
     Add {
         node: Option<NodeId>,
@@ -248,8 +249,8 @@ pub(crate) enum MemberAction {
 }
 
 #[derive(Clone, PartialEq, Debug)]
-pub(crate) struct Addresses {
-    pub(crate) data: Endpoint,
-    pub(crate) control: Endpoint,
-    pub(crate) catch_up: Endpoint,
+pub struct Addresses {
+    pub data: Endpoint,
+    pub control: Endpoint,
+    pub catch_up: Endpoint,
 }

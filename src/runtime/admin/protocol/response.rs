@@ -6,20 +6,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::request::{Hex, Setting};
-use crate::runtime::admin::fix_sessions::FixPage;
-use crate::runtime::admin::group::GroupStatus;
-use crate::runtime::admin::members::{ChangeAccepted, Members};
-use crate::runtime::admin::recovery::{Plan, Progress, SurplusState};
-use crate::runtime::admin::sites::SiteList;
-use crate::runtime::admin::status::Status;
-use crate::runtime::admin::upgrade::UpgradeStatus;
-use crate::types::{NodeId, Sequence};
+use crate::admin::fix_sessions::FixPage;
+use crate::admin::group::GroupStatus;
+use crate::admin::members::{ChangeAccepted, Members};
+use crate::admin::recovery::{Plan, Progress, SurplusState};
+use crate::admin::sites::SiteList;
+use crate::admin::status::Status;
+use crate::admin::upgrade::UpgradeStatus;
+use quorate_base::types::{NodeId, Sequence};
 
-pub(crate) type Answer = Result<Response, Refusal>;
+pub type Answer = Result<Response, Refusal>;
 
 /// The answer to an accepted request. For a change it confirms only that the change has begun.
 #[derive(Clone, Debug)]
-pub(crate) enum Response {
+pub enum Response {
     Status(Box<Status>),
     Members(Members),
     Group(Box<GroupStatus>),
@@ -68,7 +68,7 @@ pub(crate) enum Response {
 
 /// Why a node has not run a request. It displays as the text for the operator.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// The node's release does not have the command.
     #[error("{0}")]
     UnknownCommand(String),
@@ -119,8 +119,8 @@ macro_rules! objects {
     ($($(#[$about:meta])* $name:ident { $($field:ident: $type:ty),* })*) => {$(
         $(#[$about])*
         #[derive(Clone, Debug, Serialize, Deserialize)]
-        pub(crate) struct $name {
-            $(pub(crate) $field: $type,)*
+        pub struct $name {
+            $(pub $field: $type,)*
         }
     )*};
 }
@@ -148,10 +148,10 @@ objects! {
 
 /// The plan of a forced recovery, its text for people, and the token that confirms it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct OfferedPlan {
+pub struct OfferedPlan {
     #[serde(flatten)]
-    pub(crate) plan: Plan,
+    pub plan: Plan,
     pub(crate) text: String,
     #[serde(rename = "plan")]
-    pub(crate) token: String,
+    pub token: String,
 }

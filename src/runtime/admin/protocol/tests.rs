@@ -5,8 +5,8 @@ use serde_json::json;
 use super::codec::{Forward, decode, encode, encode_refusal};
 use super::request::FORMS;
 use super::{Form, Refusal, Request, Response, Scope};
-use crate::runtime::admin::authorization::{Condition, Role};
-use crate::types::NodeId;
+use crate::admin::authorization::{Condition, Role};
+use quorate_base::types::NodeId;
 
 /// The lines with arguments, as released programs send them.
 const LINES: &str = r#"relayed 7

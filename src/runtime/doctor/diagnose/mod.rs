@@ -7,9 +7,9 @@ use super::catch_up::Connected;
 use super::probe::{ControlReply, DataReply, Failure};
 use super::report::{Check, Verdict};
 use super::wire::{NodeInfo, Refusal, Reply};
-use crate::runtime::admin::peers::Peer;
-use crate::runtime::config::TransportKind;
-use crate::types::NodeId;
+use crate::admin::peers::Peer;
+use quorate_base::types::NodeId;
+use quorate_host::config::TransportKind;
 
 /// A clock offset that is certainly larger than this is a finding.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);

@@ -4,8 +4,8 @@ use std::ops::RangeInclusive;
 
 use super::cpus::is_virtual;
 use super::facts::HostInfo;
-use crate::limits::SEGMENT_BYTES_DEFAULT;
-use crate::runtime::doctor::Verdict;
+use crate::doctor::Verdict;
+use quorate_base::limits::SEGMENT_BYTES_DEFAULT;
 
 /// The longest acceptable exit latency of a CPU idle state, in microseconds. A commit takes about
 /// as long.
@@ -350,8 +350,8 @@ fn virtual_machine(facts: &HostInfo) -> Option<Judged> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::limits::SOCKET_BUFFER_BYTES_DEFAULT;
-    use crate::runtime::doctor::host::Disturbance;
+    use crate::doctor::host::Disturbance;
+    use quorate_base::limits::SOCKET_BUFFER_BYTES_DEFAULT;
 
     const IDLE: &str = "/sys/devices/system/cpu/cpu1/cpuidle";
 

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::cpus::{CpuWatch, Disturbance};
-use crate::io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
-use crate::limits::SOCKET_BUFFER_BYTES_DEFAULT;
+use quorate_base::limits::SOCKET_BUFFER_BYTES_DEFAULT;
+use quorate_io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
 
 /// How long CPU usage is sampled.
 const WATCHED: Duration = Duration::from_secs(1);

@@ -3,10 +3,10 @@
 
 use std::collections::HashMap;
 
-use crate::edge::{
+use quorate_base::types::Nanos;
+use quorate_edge::{
     CallId, Calls, End, Instance, LinkId, ModuleCall, Request, Response, TaskReport,
 };
-use crate::types::Nanos;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum CalledBy {

@@ -9,22 +9,22 @@ use std::thread::{self, JoinHandle};
 
 use super::calls::CalledBy;
 use super::{EdgeAgent, EdgeOptions, NO_MODULES};
-use crate::edge::{
+use crate::edge::api::client_credentials::nodes_text;
+use crate::edge::net::listener::reject_revoked;
+use crate::edge::net::listener::{
+    ClientRequest, EdgeListener, ListenerCommand, ListenerEvent, ListenerHandle, REJECTION_REASON,
+};
+use crate::edge::net::pinned_tls::pinned_server;
+use crate::edge::net::secret::LocationSecret;
+use crate::edge::supervisor::response;
+use crate::edge::supervisor::{Answer, SupervisorCommand};
+use quorate_base::frame::locations::{Body, Record, RecordId};
+use quorate_base::link::Wake;
+use quorate_base::types::Nanos;
+use quorate_edge::{
     Act, Ask, CALLS_MAX, CallId, Change, EdgeFrame, End, LinkId, ModuleCall, Ownership, Pointed,
     Pointer, Response, Routing, Task, TaskEnd, TaskReport,
 };
-use crate::frame::locations::{Body, Record, RecordId};
-use crate::link::Wake;
-use crate::runtime::edge::api::client_credentials::nodes_text;
-use crate::runtime::edge::net::listener::reject_revoked;
-use crate::runtime::edge::net::listener::{
-    ClientRequest, EdgeListener, ListenerCommand, ListenerEvent, ListenerHandle, REJECTION_REASON,
-};
-use crate::runtime::edge::net::pinned_tls::pinned_server;
-use crate::runtime::edge::net::secret::LocationSecret;
-use crate::runtime::edge::supervisor::response;
-use crate::runtime::edge::supervisor::{Answer, SupervisorCommand};
-use crate::types::Nanos;
 
 /// Tasks from clients are numbered from here. Tasks from the leader have lower numbers.
 const FIRST_NUMBER: u64 = 1 << 63;

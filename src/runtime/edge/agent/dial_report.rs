@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
 
 /// The outcomes of the current round, and the last explanation that was printed.
 #[derive(Debug, Default)]

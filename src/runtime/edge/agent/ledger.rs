@@ -5,13 +5,13 @@ use std::fs;
 use std::io::ErrorKind;
 
 use super::{EdgeAgent, EdgeOptions};
-use crate::edge::{EdgeFrame, Ledger, Side, Token};
-use crate::frame::crc::crc32c;
-use crate::frame::locations::{Body, LedgerRecord, Ordered, Record};
-use crate::io::clock::wall_time;
-use crate::runtime::edge::api::fields::ledger_in;
-use crate::runtime::security::key_file::replace;
-use crate::types::Nanos;
+use crate::edge::api::fields::ledger_in;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::locations::{Body, LedgerRecord, Ordered, Record};
+use quorate_base::types::Nanos;
+use quorate_edge::{EdgeFrame, Ledger, Side, Token};
+use quorate_host::security::key_file::replace;
+use quorate_io::clock::wall_time;
 
 /// The ledger file in the edge's data directory: a log record in hexadecimal, and its checksum.
 const NAME: &str = "edge.ledger";

@@ -11,11 +11,11 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::EdgeAgent;
-use crate::edge::{Copier, EdgeFrame, Here, LogPiece, LogWant};
-use crate::io::disk::files::FileDisk;
-use crate::journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER};
-use crate::link::Wake;
-use crate::types::{Chain, Nanos, Position};
+use quorate_base::link::Wake;
+use quorate_base::types::{Chain, Nanos, Position};
+use quorate_edge::{Copier, EdgeFrame, Here, LogPiece, LogWant};
+use quorate_io::disk::files::FileDisk;
+use quorate_journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER};
 
 /// The directory of the copy, inside the edge's data directory.
 const LOG_FOLDER: &str = "log";

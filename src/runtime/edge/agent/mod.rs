@@ -36,23 +36,23 @@ use super::net::connector::{Attempt, Handshake};
 use super::net::secret::{LocationSecret, SignaturePurpose};
 use super::supervisor::{
     Answer, OwnModules, SupervisorCommand, SupervisorEvent, SupervisorHandle, SupervisorOptions,
-    open_supervisor,
 };
-use crate::edge::{
+use crate::edge::net::secret::random_id;
+use crate::edge::supervisor::called;
+use crate::edge::supervisor::open_supervisor;
+use crate::edge::supervisor::want;
+use quorate_base::frame::locations::{Record, RecordId, is_id};
+use quorate_base::link::Wake;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_edge::{
     Agent, AgentOutput, EdgeFrame, EdgeHello, End, Ledger, Request, Response, SILENCE_NS, Task,
     TaskReport, Token, next_life,
 };
-use crate::frame::locations::{Record, RecordId, is_id};
-use crate::io::clock::{SystemClock, wall_time};
-use crate::io::disk::files::Held;
-use crate::link::Wake;
-use crate::runtime::edge::net::secret::random_id;
-use crate::runtime::edge::supervisor::called;
-use crate::runtime::edge::supervisor::want;
-use crate::runtime::names::{Endpoint, Family, MemberAddresses};
-use crate::runtime::security::certificates::Trust;
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, NodeId};
+use quorate_host::names::{Endpoint, Family, MemberAddresses};
+use quorate_host::security::certificates::Trust;
+use quorate_io::clock::{SystemClock, wall_time};
+use quorate_io::disk::files::Held;
 
 /// The longest sleep, and so the longest delay in noticing the stop flag, in nanoseconds.
 const SLEEP_NS: u64 = 100 * Nanos::MILLISECOND;
@@ -582,11 +582,4 @@ fn charge_text(token: Option<Token>) -> String {
         || "not in charge".into(),
         |token| format!("in charge of the location, with {token}"),
     )
-}
-
-impl Wake for Waker {
-    fn wake(&self) {
-        // This fails only if the eventfd counter is full, and then the poll is already awake.
-        let _ = Self::wake(self);
-    }
 }

@@ -5,14 +5,14 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::edge::{Change, EdgeFrame, JOURNAL_MAX, Journal};
-use crate::frame::controls::Who;
-use crate::frame::crc::crc32c;
-use crate::frame::locations::{Ordered, Record, RecordId, RecordKind};
-use crate::io::disk::ownership::Owner;
-use crate::runtime::edge::api::fields as location_fields;
-use crate::runtime::edge::api::fields::{FieldError, clients_in, fields_of};
-use crate::types::Sequence;
+use crate::edge::api::fields as location_fields;
+use crate::edge::api::fields::{FieldError, clients_in, fields_of};
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::locations::{Ordered, Record, RecordId, RecordKind};
+use quorate_base::types::Sequence;
+use quorate_edge::{Change, EdgeFrame, JOURNAL_MAX, Journal};
+use quorate_io::disk::ownership::Owner;
 
 const RECORDS_NAME: &str = "edge.records";
 const CHANGES_NAME: &str = "edge.changes";
@@ -232,8 +232,8 @@ mod tests {
     use zerocopy::FromZeros;
 
     use super::*;
-    use crate::frame::locations::{Body, ModuleRecord, SystemRecord, Text};
-    use crate::io::disk::test_directory::TestDirectory;
+    use quorate_base::frame::locations::{Body, ModuleRecord, SystemRecord, Text};
+    use quorate_io::disk::test_directory::TestDirectory;
 
     fn read_all(folder: &TestDirectory) -> (EdgeRecords, Vec<String>) {
         let mut reported = Vec::new();

@@ -4,9 +4,9 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use crate::edge::{Epoch, Profile, Side, SiteRecord};
-use crate::frame::crc::crc32c;
-use crate::runtime::security::key_file::replace;
+use quorate_base::frame::crc::crc32c;
+use quorate_edge::{Epoch, Profile, Side, SiteRecord};
+use quorate_host::security::key_file::replace;
 
 /// The state file in the edge's data directory.
 const STATE_NAME: &str = "edge.state";

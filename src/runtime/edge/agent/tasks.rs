@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::edge::{
+use crate::edge::supervisor::{CANCELLED, SupervisorCommand};
+use quorate_edge::{
     Act, CallId, Instance, Ownership, Request, Response, Served, Serving, Task, TaskEnd, TaskReport,
 };
-use crate::runtime::edge::supervisor::{CANCELLED, SupervisorCommand};
 
 /// The leader's tasks at this edge, and their results.
 #[derive(Debug)]

@@ -14,11 +14,11 @@ use serde_json::{Map, Value, json};
 use super::views::{
     Clients, Incidents, Ledger, Location, LocationList, Ownership, Secret, Stored, to_json, view,
 };
-use crate::runtime::admin::channel::AdminChannel;
-use crate::runtime::admin::protocol::{Request, Route};
-use crate::runtime::edge::net::secret::draw_location_secret;
-use crate::runtime::edge::net::secret::random_id;
-use crate::text::escape;
+use crate::admin::channel::AdminChannel;
+use crate::admin::protocol::{Request, Route};
+use crate::edge::net::secret::draw_location_secret;
+use crate::edge::net::secret::random_id;
+use quorate_base::text::escape;
 
 /// The interval between checks for the result of a change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -60,7 +60,8 @@ impl LocationCaller {
         Self::through(Arc::new(socket.to_owned()), patience)
     }
 
-    pub(crate) fn through(node: Arc<dyn AdminChannel>, patience: Duration) -> Self {
+    #[doc(hidden)]
+    pub fn through(node: Arc<dyn AdminChannel>, patience: Duration) -> Self {
         Self { node, patience, cancel: Arc::default() }
     }
 

@@ -14,19 +14,19 @@ use serde_json::Value;
 
 use super::client_credentials::ClientFile;
 use super::requests::{ClientEnd, RequestEnd};
-use crate::edge::{
+use crate::edge::net::connection::EdgeConnection;
+use crate::edge::net::connector::{Attempt, Handshake};
+use crate::edge::net::pinned_tls::pinned_client;
+use crate::edge::net::secret::SignaturePurpose;
+use crate::edge::net::secret::random_id;
+use quorate_base::frame::locations::{RecordId, is_id};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_edge::{
     Ask, BEAT_NS, CALL_MS, CallId, Change, ClientHello, EdgeFrame, HandoffMessage, Pointed,
     Pointer, Refused, Route, SILENCE_NS, Side, Step, is_task_text,
 };
-use crate::frame::locations::{RecordId, is_id};
-use crate::io::clock::SystemClock;
-use crate::runtime::edge::net::connection::EdgeConnection;
-use crate::runtime::edge::net::connector::{Attempt, Handshake};
-use crate::runtime::edge::net::pinned_tls::pinned_client;
-use crate::runtime::edge::net::secret::SignaturePurpose;
-use crate::runtime::edge::net::secret::random_id;
-use crate::runtime::names::{Family, MemberAddresses};
-use crate::types::{Nanos, NodeId};
+use quorate_host::names::{Family, MemberAddresses};
+use quorate_io::clock::SystemClock;
 
 /// The retry interval during a handoff or an election.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -47,7 +47,7 @@ fn unknown(why: &str) -> RequestEnd {
 ///
 /// It finds the current owner by itself, follows redirects, and never resends a request that may
 /// have been executed. Create its credentials file with `quorate client new` or
-/// [`make_client`](crate::runtime::make_client).
+/// [`make_client`](crate::make_client).
 pub struct LocationClient {
     file: ClientFile,
     /// The TLS configuration for connections to the edge.
@@ -115,7 +115,7 @@ impl LocationClient {
 
     /// Changes a module's configuration. `fields` is a JSON object with keys of `quorate location
     /// module show --json`, except `system`. The client needs
-    /// [`ClientOptions::changes`](crate::runtime::ClientOptions::changes).
+    /// [`ClientOptions::changes`](crate::ClientOptions::changes).
     ///
     /// An edge that owns the location applies the change at once, and queues it if the cluster is
     /// unreachable. A concurrent change in the cluster wins.

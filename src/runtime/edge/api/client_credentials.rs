@@ -11,13 +11,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde::{Deserialize, Serialize};
 
-use crate::edge::{ClientHello, Side};
-use crate::frame::locations::{RecordId, is_id};
-use crate::runtime::edge::net::secret::{LocationSecret, SignaturePurpose, bytes};
-use crate::runtime::names::Endpoint;
-use crate::runtime::security::certificates::Trust;
-use crate::runtime::security::key_file::{read_secret, replace};
-use crate::types::NodeId;
+use crate::edge::net::secret::{LocationSecret, SignaturePurpose, bytes};
+use quorate_base::frame::locations::{RecordId, is_id};
+use quorate_base::types::NodeId;
+use quorate_edge::{ClientHello, Side};
+use quorate_host::names::Endpoint;
+use quorate_host::security::certificates::Trust;
+use quorate_host::security::key_file::{read_secret, replace};
 
 /// Settings for [`make_client`].
 #[derive(Clone, Debug)]
@@ -246,9 +246,9 @@ impl Addresses {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
-    use crate::runtime::{Authority, draw_location_secret};
-    use crate::types::GroupId;
+    use crate::{Authority, draw_location_secret};
+    use quorate_base::types::GroupId;
+    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_client_is_vouched_for_and_keeps_where_it_was_pointed_last() {

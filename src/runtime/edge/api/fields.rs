@@ -7,18 +7,18 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::{Map, Value};
 use zerocopy::FromZeros;
 
-use crate::edge::Change;
-use crate::edge::{Profile, TIMEOUT_MIN_NS, Window, WindowError};
-use crate::frame::locations::LedgerRecord;
-use crate::frame::locations::{
+use quorate_base::frame::locations::LedgerRecord;
+use quorate_base::frame::locations::{
     Body, ClientsRecord, LocationRecord, ModuleRecord, Ordered, Record, RecordError, RecordId,
     RecordKind, STAGES, SecretRecord, SystemRecord, Text, is_id,
 };
-use crate::frame::members::MemberAddress;
-use crate::io::net::peer::{group_number, user_number};
-use crate::limits::MODULE_SETTINGS_BYTES_MAX;
-use crate::text::escape;
-use crate::types::Nanos;
+use quorate_base::frame::members::MemberAddress;
+use quorate_base::limits::MODULE_SETTINGS_BYTES_MAX;
+use quorate_base::text::escape;
+use quorate_base::types::Nanos;
+use quorate_edge::Change;
+use quorate_edge::{Profile, TIMEOUT_MIN_NS, Window, WindowError};
+use quorate_io::net::peer::{group_number, user_number};
 
 /// Values of `neither_has_control`, indexed by their stored number.
 pub(super) const NEITHER: [&str; 2] = ["edge", "master"];

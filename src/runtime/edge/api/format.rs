@@ -5,9 +5,9 @@ use std::io::{self, Write};
 use serde_json::Value;
 
 use super::views::{Incidents, LocationList, Module, Ownership, Span, view};
-use crate::text::escape;
+use quorate_base::text::escape;
 
-/// Writes the result of [`locations_json`](crate::runtime::locations_json) as a tree of
+/// Writes the result of [`locations_json`](crate::locations_json) as a tree of
 /// locations, systems and modules.
 ///
 /// # Errors
@@ -55,7 +55,7 @@ fn ownership_text(ownership: &Ownership) -> String {
     format!("{who}{alone}, since {since} (epoch {epoch}{offer}){by}{incidents}")
 }
 
-/// Writes the result of [`LocationCaller::incidents`](crate::runtime::LocationCaller::incidents).
+/// Writes the result of [`LocationCaller::incidents`](crate::LocationCaller::incidents).
 ///
 /// # Errors
 /// Writing to `out` fails.

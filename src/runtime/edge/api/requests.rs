@@ -13,12 +13,12 @@ use super::admin::{LocationCaller, LocationError, TRIES_MAX, text_of};
 use super::views::{
     LocationList, Lookup, Module, ModuleReport, ModuleStatus, OutputPage, Stored, to_json, view,
 };
-use crate::edge::{Act, Ownership, TASK_TEXT_BYTES_MAX, TaskEnd, TaskReport};
-use crate::frame::crc::crc32c;
-use crate::frame::locations::STAGES;
-use crate::runtime::admin::protocol::{Refusal, Request, Route};
-use crate::runtime::edge::net::secret::random_id;
-use crate::runtime::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
+use crate::admin::protocol::{Refusal, Request, Route};
+use crate::edge::net::secret::random_id;
+use crate::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
+use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::locations::STAGES;
+use quorate_edge::{Act, Ownership, TASK_TEXT_BYTES_MAX, TaskEnd, TaskReport};
 
 /// The interval between checks for the result of a request.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);

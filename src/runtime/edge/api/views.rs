@@ -11,13 +11,13 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use super::fields::{NEITHER, settings_text};
-use crate::edge::{Profile, Side, spans};
-use crate::frame::locations::{
+use quorate_base::frame::locations::{
     Assigned, Body, Kept, LedgerRecord, LocationRecord, ModuleRecord, Record, RecordKind, STAGES,
     SpanRecord, SystemRecord,
 };
-use crate::session::Locations;
-use crate::types::{Nanos, Timestamp};
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_edge::{Profile, Side, spans};
+use quorate_machine::session::Locations;
 
 /// Owners of a location, indexed by their stored number.
 const OWNERS: [&str; 3] = ["nobody", "edge", "group"];

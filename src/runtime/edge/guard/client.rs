@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::{DeadlineStream, GuardKey};
-use crate::edge::{
+use crate::edge::net::secret::random_bytes;
+use quorate_edge::{
     AnswerFrame, GuardAnswer, GuardQuestion, QuestionFrame, answer_text, question_text,
 };
-use crate::runtime::edge::net::secret::random_bytes;
 
 /// Why [`ask_guard`] got no valid reply.
 #[derive(Debug, thiserror::Error)]

@@ -7,10 +7,10 @@ use std::path::Path;
 
 use ring::hmac;
 
-use crate::frame::locations::{RecordId, is_id};
-use crate::runtime::edge::net::secret::bytes;
-use crate::runtime::edge::net::secret::random_bytes;
-use crate::runtime::security::key_file::{read_secret, write_secret};
+use crate::edge::net::secret::bytes;
+use crate::edge::net::secret::random_bytes;
+use quorate_base::frame::locations::{RecordId, is_id};
+use quorate_host::security::key_file::{read_secret, write_secret};
 
 /// The first word of a key file.
 const HEAD: &str = "quorate-guard-key-1";
@@ -68,7 +68,8 @@ impl GuardKey {
     }
 
     /// The text of a key file.
-    pub(crate) fn text(&self) -> String {
+    #[doc(hidden)]
+    pub fn text(&self) -> String {
         let whose = self.location.as_ref().map_or(ALL, RecordId::as_str);
         format!("{HEAD} {whose} {}\n", hex::encode(self.secret))
     }
@@ -112,7 +113,7 @@ impl GuardKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
     fn each_location_has_a_key_of_its_own_made_of_the_groups() {

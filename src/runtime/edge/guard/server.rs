@@ -12,15 +12,15 @@ use std::time::{Duration, Instant};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::{DeadlineStream, GuardKey};
-use crate::edge::{
+use crate::edge::net::secret::random_bytes;
+use quorate_base::frame::crc::crc32c;
+use quorate_edge::{
     Admission, AnswerFrame, Guard, GuardAnswer, GuardQuestion, QuestionFrame, Token, answer_text,
     question_text,
 };
-use crate::frame::crc::crc32c;
-use crate::io::clock::SystemClock;
-use crate::io::disk::files::Held;
-use crate::runtime::edge::net::secret::random_bytes;
-use crate::runtime::security::key_file::replace;
+use quorate_host::security::key_file::replace;
+use quorate_io::clock::SystemClock;
+use quorate_io::disk::files::Held;
 
 /// The most connections that are served at once.
 const CALLERS_MAX: usize = 256;
@@ -210,10 +210,10 @@ mod tests {
     use std::sync::mpsc;
 
     use super::*;
-    use crate::edge::{Claim, Epoch};
-    use crate::frame::locations::RecordId;
-    use crate::io::disk::test_directory::TestDirectory;
-    use crate::runtime::edge::guard::{AskError, ask_guard, draw_guard_key};
+    use crate::edge::guard::{AskError, ask_guard, draw_guard_key};
+    use quorate_base::frame::locations::RecordId;
+    use quorate_edge::{Claim, Epoch};
+    use quorate_io::disk::test_directory::TestDirectory;
 
     const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -1,18 +1,18 @@
 //! Routes calls from modules and location clients to the side on which the target module runs.
 
 use super::state::{Caller, LocationHandler};
-use crate::edge::{
+use crate::edge::net::listener::reject_revoked;
+use crate::edge::net::listener::{ClientRequest, ListenerCommand};
+use crate::edge::net::secret::random_id;
+use crate::edge::supervisor::CallRequest;
+use crate::edge::supervisor::called;
+use crate::edge::supervisor::response;
+use quorate_base::frame::locations::{Body, RecordId};
+use quorate_base::types::Nanos;
+use quorate_edge::{
     Act, Ask, End, LinkId, ModuleCall, Pointed, Pointer, Request, Response, Routing, Serving, Task,
     TaskReport,
 };
-use crate::frame::locations::{Body, RecordId};
-use crate::runtime::edge::net::listener::reject_revoked;
-use crate::runtime::edge::net::listener::{ClientRequest, ListenerCommand};
-use crate::runtime::edge::net::secret::random_id;
-use crate::runtime::edge::supervisor::CallRequest;
-use crate::runtime::edge::supervisor::called;
-use crate::runtime::edge::supervisor::response;
-use crate::types::Nanos;
 
 impl LocationHandler {
     /// A module on this node calls another one.

@@ -6,11 +6,11 @@ use std::net::SocketAddr;
 use serde_json::{Value, json};
 
 use super::state::{CorePort, LocationHandler};
-use crate::edge::LinkId;
-use crate::frame::locations::{ClientsRecord, RecordId, RecordKind};
-use crate::runtime::edge::api::fields::clients_in;
-use crate::runtime::edge::net::secret::random_id;
-use crate::types::Nanos;
+use crate::edge::api::fields::clients_in;
+use crate::edge::net::secret::random_id;
+use quorate_base::frame::locations::{ClientsRecord, RecordId, RecordKind};
+use quorate_base::types::Nanos;
+use quorate_edge::LinkId;
 
 /// An address that has not committed after this time is proposed again, in nanoseconds.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;

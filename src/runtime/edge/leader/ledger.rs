@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use super::state::LocationHandler;
-use crate::edge::{Claim, Ledger, Side};
-use crate::frame::locations::{Body, Ordered, Record, RecordId, RecordKind};
-use crate::runtime::edge::api::fields::ledger_in;
-use crate::session::Locations;
-use crate::types::{Nanos, Timestamp};
+use crate::edge::api::fields::ledger_in;
+use quorate_base::frame::locations::{Body, Ordered, Record, RecordId, RecordKind};
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_edge::{Claim, Ledger, Side};
+use quorate_machine::session::Locations;
 
 /// A ledger that has not committed after this time is proposed again, in nanoseconds.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;

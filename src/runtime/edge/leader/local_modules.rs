@@ -4,14 +4,14 @@
 use super::ownership::location;
 use super::state::LocationHandler;
 use super::unassigned;
-use crate::edge::{Epoch, FORMER_NS, LinkId, LocationsOutput, Token};
-use crate::frame::locations::{Record, RecordId, RecordKind};
-use crate::runtime::edge::net::listener::ListenerCommand;
-use crate::runtime::edge::supervisor::want;
-use crate::runtime::edge::supervisor::{DesiredState, SupervisorCommand, SupervisorEvent};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::session::Locations;
-use crate::types::Nanos;
+use crate::edge::net::listener::ListenerCommand;
+use crate::edge::supervisor::want;
+use crate::edge::supervisor::{DesiredState, SupervisorCommand, SupervisorEvent};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::locations::{Record, RecordId, RecordKind};
+use quorate_base::types::Nanos;
+use quorate_edge::{Epoch, FORMER_NS, LinkId, LocationsOutput, Token};
+use quorate_machine::session::Locations;
 
 /// All records of a location: its own, and those of its clients, systems and modules. An empty `id`
 /// selects the systems that have no location.

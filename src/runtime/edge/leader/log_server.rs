@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::control::catch_up::{CatchUpAnswer, RangeRequest, Source};
-use crate::edge::{Here, LOG_START_BYTES, LinkId, LogPiece, LogWant};
-use crate::io::clock::SystemClock;
-use crate::journal::segment::files::{LogFiles, Presence, first_segment};
-use crate::journal::{Disk, DurableFile, segment_name};
-use crate::link::{Purpose, Shared};
-use crate::runtime::catch_up_rate::{Pace, read_range};
-use crate::runtime::edge::net::listener::{ListenerCommand, ListenerSender};
-use crate::types::{GroupId, Position};
+use crate::catch_up_rate::{Pace, read_range};
+use crate::edge::net::listener::{ListenerCommand, ListenerSender};
+use quorate_base::link::{Purpose, Shared};
+use quorate_base::types::{GroupId, Position};
+use quorate_control::catch_up::{CatchUpAnswer, RangeRequest, Source};
+use quorate_edge::{Here, LOG_START_BYTES, LinkId, LogPiece, LogWant};
+use quorate_io::clock::SystemClock;
+use quorate_journal::segment::files::{LogFiles, Presence, first_segment};
+use quorate_journal::{Disk, DurableFile, segment_name};
 
 /// The most queued requests. Each edge has one at a time, and repeats it if it is dropped.
 const QUEUE: usize = 64;

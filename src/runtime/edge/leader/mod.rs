@@ -25,19 +25,19 @@ pub(crate) use self::state::{CorePort, LocationHandler};
 use self::state::{Ledgers, Tasks};
 use super::api::fields as location_fields;
 use super::api::fields::{FieldError, warnings};
-use crate::edge::{ClusterLocations, LocationRequest};
-use crate::frame::controls::Who;
-use crate::frame::levels::MODULE_SETTINGS_LEVEL;
-use crate::frame::locations::{
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::levels::MODULE_SETTINGS_LEVEL;
+use quorate_base::frame::locations::{
     Body, Kept, Ordered, Record, RecordError, RecordId, RecordKind, is_id,
 };
-use crate::link::ControlLink;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::session::{Locations, RecordRefusal, State};
-use crate::types::{Nanos, Sequence};
+use quorate_base::link::ControlLink;
+use quorate_base::types::{Nanos, Sequence};
+use quorate_edge::{ClusterLocations, LocationRequest};
+use quorate_machine::service::Service;
+use quorate_machine::session::{Locations, RecordRefusal, State};
 
 /// A parsed `location` command.
 struct ChangeCommand {
@@ -338,9 +338,9 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::edge::CALLS_MAX;
-    use crate::runtime::edge::supervisor::TASKS_MAX;
-    use crate::types::{Generation, Leadership, Term, Timestamp};
+    use crate::edge::supervisor::TASKS_MAX;
+    use quorate_base::types::{Generation, Leadership, Term, Timestamp};
+    use quorate_edge::CALLS_MAX;
 
     /// A leader's handler whose changes are applied at once.
     struct Fixture(LocationHandler, u64);

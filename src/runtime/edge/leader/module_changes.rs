@@ -4,14 +4,14 @@
 use serde_json::{Value, json};
 
 use super::state::{CorePort, LocationHandler, PendingChange};
-use crate::edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, TaskReport};
-use crate::frame::locations::{RecordId, RecordKind};
-use crate::runtime::admin::protocol::{self, Refusal, codec};
-use crate::runtime::edge::api::fields::fields_of;
-use crate::runtime::edge::net::listener::ListenerCommand;
-use crate::runtime::edge::net::listener::reject_revoked;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Nanos;
+use crate::admin::protocol::{self, Refusal, codec};
+use crate::edge::api::fields::fields_of;
+use crate::edge::net::listener::ListenerCommand;
+use crate::edge::net::listener::reject_revoked;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::locations::{RecordId, RecordKind};
+use quorate_base::types::Nanos;
+use quorate_edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, TaskReport};
 
 /// A change that has not committed after this time is proposed again, ns.
 const AGAIN_NS: u64 = 20 * Nanos::MILLISECOND;

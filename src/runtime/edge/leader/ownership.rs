@@ -8,17 +8,17 @@ use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
 
 use super::state::{CorePort, LocationHandler};
-use crate::edge::{HandoffMessage, LinkId, LocationRequest, LocationsOutput, Side, Window};
-use crate::frame::controls::Who;
-use crate::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
-use crate::io::clock::wall_time;
-use crate::link::ControlLink;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::edge::api::views::{EdgeStatus, LogProgress, ownership};
-use crate::runtime::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
-use crate::runtime::security::certificates::Credentials;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Leadership, Nanos};
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::edge::api::views::{EdgeStatus, LogProgress, ownership};
+use crate::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
+use quorate_base::link::ControlLink;
+use quorate_base::types::{Leadership, Nanos};
+use quorate_edge::{HandoffMessage, LinkId, LocationRequest, LocationsOutput, Side, Window};
+use quorate_host::security::certificates::Credentials;
+use quorate_io::clock::wall_time;
 
 /// The shortest time between two checks of a restore window, which are costly, in nanoseconds.
 const WINDOW_NS: u64 = 200 * Nanos::MILLISECOND;

@@ -1,11 +1,11 @@
 //! The releases of the connected edges, which matter for an upgrade. Only the leader knows them.
 
 use super::state::{LocationHandler, OldEdge};
-use crate::edge::{LinkId, TIMEOUT_MIN_NS};
-use crate::frame::levels::{LEVEL_5, MODULE_SETTINGS_LEVEL};
-use crate::frame::locations::{RecordId, RecordKind};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Nanos;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::levels::{LEVEL_5, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::locations::{RecordId, RecordKind};
+use quorate_base::types::Nanos;
+use quorate_edge::{LinkId, TIMEOUT_MIN_NS};
 
 impl LocationHandler {
     /// An edge that supports the feature level `level` has connected.

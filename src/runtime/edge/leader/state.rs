@@ -5,16 +5,16 @@ use std::net::SocketAddr;
 
 use serde_json::Value;
 
-use crate::edge::{
+use crate::edge::net::listener::ListenerHandle;
+use crate::edge::supervisor::{DesiredState, SupervisorHandle};
+use quorate_base::frame::locations::{Record, RecordId};
+use quorate_base::link::{ControlLink, Wake};
+use quorate_base::types::{Nanos, Position};
+use quorate_edge::{
     CallId, Calls, Change, ClusterLocations, End, Instance, Ledger, LinkId, Ownership, Served,
     Task, TaskReport, Token,
 };
-use crate::frame::locations::{Record, RecordId};
-use crate::link::{ControlLink, Wake};
-use crate::runtime::edge::net::listener::ListenerHandle;
-use crate::runtime::edge::supervisor::{DesiredState, SupervisorHandle};
-use crate::session::Locations;
-use crate::types::{Nanos, Position};
+use quorate_machine::session::Locations;
 
 /// The locations as of this node's applied log, and the leader's state for serving them.
 #[derive(Debug)]

@@ -6,18 +6,18 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use super::state::{LocationHandler, Tasks, TrackedTask};
-use crate::edge::{
+use crate::admin::protocol::{self, Answer, Refusal};
+use crate::edge::api::requests::ClientEnd;
+use crate::edge::net::listener::ListenerCommand;
+use crate::edge::supervisor::TASKS_MAX;
+use crate::edge::supervisor::response;
+use crate::edge::supervisor::{CANCELLED, DesiredState, SupervisorCommand};
+use quorate_base::frame::locations::{RecordId, RecordKind, is_id};
+use quorate_base::types::Nanos;
+use quorate_edge::{
     Act, End, Instance, LinkId, Ownership, Response, Served, Task, TaskEnd, TaskReport,
     is_task_text,
 };
-use crate::frame::locations::{RecordId, RecordKind, is_id};
-use crate::runtime::admin::protocol::{self, Answer, Refusal};
-use crate::runtime::edge::api::requests::ClientEnd;
-use crate::runtime::edge::net::listener::ListenerCommand;
-use crate::runtime::edge::supervisor::TASKS_MAX;
-use crate::runtime::edge::supervisor::response;
-use crate::runtime::edge::supervisor::{CANCELLED, DesiredState, SupervisorCommand};
-use crate::types::Nanos;
 
 /// How long the result of a task is kept, ns. A read-only task is polled often, so its result is kept less long.
 const KEPT_NS: u64 = 60 * Nanos::SECOND;

@@ -4,12 +4,12 @@
 //! The supervisor treats them as one more location, with an empty ID and no guards.
 
 use super::state::LocationHandler;
-use crate::edge::{Claim, Epoch, Token};
-use crate::frame::locations::{Body, Kept, RecordKind};
-use crate::limits::LOCATION_RECORDS_MAX;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::session::Locations;
-use crate::types::Nanos;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::locations::{Body, Kept, RecordKind};
+use quorate_base::limits::LOCATION_RECORDS_MAX;
+use quorate_base::types::Nanos;
+use quorate_edge::{Claim, Epoch, Token};
+use quorate_machine::session::Locations;
 
 /// Their slot in the supervisor, which is beyond every slot of the record table.
 pub(super) const PLACE: usize = LOCATION_RECORDS_MAX;

@@ -4,11 +4,11 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 
-use crate::edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
-use crate::frame::levels::{LEVEL_5, MODULE_SETTINGS_LEVEL};
-use crate::frame::locations::RecordId;
-use crate::limits::LOCATION_RECORDS_MAX;
-use crate::runtime::environment::tls::TlsStream;
+use quorate_base::frame::levels::{LEVEL_5, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::locations::RecordId;
+use quorate_base::limits::LOCATION_RECORDS_MAX;
+use quorate_edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
+use quorate_host::environment::tls::TlsStream;
 
 /// The most unsent bytes: enough for all records of a location, and for other frames meanwhile.
 const WAITING_BYTES_MAX: usize = (LOCATION_RECORDS_MAX + 64) * EDGE_FRAME_BYTES_MAX;

@@ -9,11 +9,11 @@ use mio::{Interest, Poll, Token};
 use rustls::ClientConnection;
 
 use super::connection::{EdgeConnection, protocols};
-use crate::edge::{EdgeFrame, Instance, Rejected};
-use crate::runtime::environment::catch_up::dial;
-use crate::runtime::environment::tls::{TlsFault, TlsStream};
-use crate::runtime::security::certificates::Trust;
-use crate::types::NodeId;
+use quorate_base::types::NodeId;
+use quorate_edge::{EdgeFrame, Instance, Rejected};
+use quorate_host::environment::catch_up::dial;
+use quorate_host::environment::tls::{TlsFault, TlsStream};
+use quorate_host::security::certificates::Trust;
 
 /// The state of a connection attempt.
 pub(crate) enum Handshake {

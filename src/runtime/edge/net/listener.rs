@@ -19,19 +19,19 @@ use rustls::{ServerConfig, ServerConnection};
 
 use super::connection::{EdgeConnection, protocols};
 use super::secret::SignaturePurpose;
-use crate::edge::CallId;
-use crate::edge::{
+use crate::edge::api::fields::ledger_in;
+use crate::edge::api::views::Rejections;
+use quorate_base::frame::locations::{LedgerRecord, Record, RecordId};
+use quorate_base::link::Wake;
+use quorate_base::types::{Nanos, Position};
+use quorate_edge::CallId;
+use quorate_edge::{
     Ask, Change, ClientHello, EdgeFrame, EdgeFrameError, EdgeHello, HandoffMessage, Instance,
     LinkId, LogPiece, LogWant, ModuleCall, Pointed, Pointer, Rejected, Request, Response,
     SILENCE_NS, Task, TaskReport,
 };
-use crate::frame::locations::{LedgerRecord, Record, RecordId};
-use crate::io::clock::SystemClock;
-use crate::link::Wake;
-use crate::runtime::edge::api::fields::ledger_in;
-use crate::runtime::edge::api::views::Rejections;
-use crate::runtime::environment::tls::TlsStream;
-use crate::types::{Nanos, Position};
+use quorate_host::environment::tls::TlsStream;
+use quorate_io::clock::SystemClock;
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);
@@ -584,7 +584,7 @@ pub(crate) fn reject_revoked(link: LinkId, id: CallId) -> [ListenerCommand; 2] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::edge::net::secret::LocationSecret;
+    use crate::edge::net::secret::LocationSecret;
 
     #[test]
     fn a_client_is_let_in_whom_the_location_vouches_for_until_its_time_is_over() {

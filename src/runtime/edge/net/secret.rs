@@ -8,8 +8,8 @@ use std::path::Path;
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
-use crate::io::random::random_u64;
-use crate::runtime::security::key_file::read_secret;
+use quorate_host::security::key_file::read_secret;
+use quorate_io::random::random_u64;
 
 /// Generates a location secret and writes it to a new file with mode 0600. Returns its Ed25519
 /// public key in hexadecimal, for the location's `verifier` field.
@@ -116,7 +116,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_secret_stays_in_its_file_and_the_verifier_checks_what_it_signs() {

@@ -9,9 +9,9 @@ use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
-use crate::edge::Terms;
-use crate::io::net::peer::Peer;
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
+use quorate_edge::Terms;
+use quorate_io::net::peer::Peer;
 
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 /// The valid range of the times in a drivers file.
@@ -155,7 +155,7 @@ impl Drivers {
 
 /// Validates a drivers file. Root may be checking it for the user who owns it.
 #[cfg(feature = "main")]
-pub(crate) fn check_drivers(file: &Path) -> Result<(), String> {
+pub fn check_drivers(file: &Path) -> Result<(), String> {
     let user = match Peer::own().user {
         0 => fs::metadata(file).map_or(0, |found| found.uid()),
         user => user,
@@ -188,7 +188,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_driver_is_what_the_owner_of_the_host_wrote_and_nobody_else() {

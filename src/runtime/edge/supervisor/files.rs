@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::frame::crc::crc32c;
+use quorate_base::frame::crc::crc32c;
 
 /// The largest file that can be uploaded. Larger files belong in the repository.
 pub(crate) const FILE_BYTES_MAX: u64 = 256 * 1024;
@@ -94,7 +94,7 @@ pub(super) fn replace_files(folder: &Path, list: &str) -> Result<(), UploadError
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
     fn files_are_replaced_when_all_are_whole_and_not_before() {

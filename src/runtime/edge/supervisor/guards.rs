@@ -9,9 +9,9 @@ use crossbeam_channel::{Receiver, Sender, unbounded};
 use mio::Waker;
 
 use super::message::SupervisorEvent;
-use crate::edge::{Epoch, GuardAnswer, GuardQuestion};
-use crate::frame::locations::RecordId;
-use crate::runtime::edge::guard::{GuardKey, ask_guard};
+use crate::edge::guard::{GuardKey, ask_guard};
+use quorate_base::frame::locations::RecordId;
+use quorate_edge::{Epoch, GuardAnswer, GuardQuestion};
 
 /// How long a guard may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

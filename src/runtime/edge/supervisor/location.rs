@@ -12,10 +12,10 @@ use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
 use super::requests::UPDATE_NS;
 use super::schedule::Schedule;
-use crate::edge::SupervisorOutput;
-use crate::frame::locations::RecordId;
-use crate::io::process::end_group;
-use crate::types::Nanos;
+use quorate_base::frame::locations::RecordId;
+use quorate_base::types::Nanos;
+use quorate_edge::SupervisorOutput;
+use quorate_io::process::end_group;
 
 /// The shortest interval between two reports of a module's status line.
 const STATUS_NS: u64 = Nanos::SECOND;

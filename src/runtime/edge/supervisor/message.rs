@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::output_buffer::cut;
-use crate::edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
-use crate::edge::{CallId, End, Response, TaskReport, Token};
-use crate::frame::locations::{Body, Record};
-use crate::frame::locations::{ModuleRecord, RecordId};
-use crate::text::escape;
+use quorate_base::frame::locations::{Body, Record};
+use quorate_base::frame::locations::{ModuleRecord, RecordId};
+use quorate_base::text::escape;
+use quorate_edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
+use quorate_edge::{CallId, End, Response, TaskReport, Token};
 
 /// The error for a task that was cancelled before a module received it.
 pub(crate) const CANCELLED: &str = "cancelled before a module received it";

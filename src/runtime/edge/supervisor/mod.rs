@@ -30,7 +30,7 @@ use mio::unix::pipe;
 use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 
 #[cfg(feature = "main")]
-pub(crate) use self::drivers::check_drivers;
+pub use self::drivers::check_drivers;
 pub use self::embedded::{LocationModule, ModuleContext, OwnModules};
 pub(crate) use self::files::{FILE_BYTES_MAX, is_file_name};
 pub(crate) use self::message::{
@@ -39,10 +39,10 @@ pub(crate) use self::message::{
 };
 pub use self::process::{SupervisorOptions, run_crew};
 pub(crate) use self::runner::{SupervisorRunner, open_supervisor};
-use crate::io::clock::SystemClock;
-use crate::io::process::{end_group, running};
-use crate::link::Wake;
-use crate::types::Nanos;
+use quorate_base::link::Wake;
+use quorate_base::types::Nanos;
+use quorate_io::clock::SystemClock;
+use quorate_io::process::{end_group, running};
 
 const INPUT: PollToken = PollToken(0);
 const OUTPUT: PollToken = PollToken(1);
@@ -325,7 +325,7 @@ impl Process {
         // Both calls fail only if the process has already exited.
         let _ = self.child.kill();
         let _ = self.child.wait();
-        let left = |all: Vec<crate::io::process::Relative>| {
+        let left = |all: Vec<quorate_io::process::Relative>| {
             all.iter().any(|of| self.groups.contains(&of.group))
         };
         while running().is_ok_and(left) {

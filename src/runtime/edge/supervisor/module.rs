@@ -12,9 +12,9 @@ use mio::unix::pipe::{Receiver, Sender};
 use super::drivers::{Driver, DriversError};
 use super::message::{Answer, CallRequest, ModuleSpec};
 use super::output_buffer::{OutputBuffer, cut};
-use crate::edge::{TASK_TEXT_BYTES_MAX, Token};
-use crate::frame::locations::RecordId;
-use crate::io::process::contain;
+use quorate_base::frame::locations::RecordId;
+use quorate_edge::{TASK_TEXT_BYTES_MAX, Token};
+use quorate_io::process::contain;
 
 /// A longer line of a module's output is split.
 const LINE_BYTES_MAX: usize = 4096;
@@ -299,7 +299,7 @@ impl Log {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
     fn some_lines_are_for_who_runs_the_module() {

@@ -19,11 +19,11 @@ use super::message::{Answer, CallRequest, SupervisorCommand, SupervisorEvent};
 use super::module::Requester;
 use super::repository::Repository;
 use super::requests::ModuleRequest;
-use crate::edge::{Act, Epoch, Token};
-use crate::io::clock::SystemClock;
-use crate::io::process::{adopt_orphans, end_group, ended_child, kill, reap, running};
-use crate::runtime::edge::guard::GuardKey;
-use crate::types::Nanos;
+use crate::edge::guard::GuardKey;
+use quorate_base::types::Nanos;
+use quorate_edge::{Act, Epoch, Token};
+use quorate_io::clock::SystemClock;
+use quorate_io::process::{adopt_orphans, end_group, ended_child, kill, reap, running};
 
 const INPUT: PollToken = PollToken(0);
 const OUTPUT: PollToken = PollToken(1);

@@ -11,9 +11,9 @@ use super::message::Answer;
 use super::module::Requester;
 use super::output_buffer::cut;
 use super::process::SharedState;
-use crate::edge::Act;
-use crate::io::process::{contain, end_group};
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
+use quorate_edge::Act;
+use quorate_io::process::{contain, end_group};
 
 /// The most queued jobs.
 const WAITING_MAX: usize = 64;
@@ -197,7 +197,7 @@ fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::disk::test_directory::TestDirectory;
+    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
     fn a_host_without_git_is_told_so() {

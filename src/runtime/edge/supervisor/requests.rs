@@ -9,10 +9,10 @@ use super::message::Answer;
 use super::module::Requester;
 use super::output_buffer::cut;
 use super::process::SharedState;
-use crate::edge::{Act, ModuleState};
-use crate::frame::locations::RecordId;
-use crate::runtime::edge::api::views::{ModuleStatus, to_json};
-use crate::types::Nanos;
+use crate::edge::api::views::{ModuleStatus, to_json};
+use quorate_base::frame::locations::RecordId;
+use quorate_base::types::Nanos;
+use quorate_edge::{Act, ModuleState};
 
 /// The most bytes of the last output line, and of the other texts, in a status. Even when they are
 /// escaped, the status fits into an answer.

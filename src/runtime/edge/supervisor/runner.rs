@@ -9,7 +9,7 @@ use super::embedded::EmbeddedSupervisor;
 use super::{
     OwnModules, SupervisorHandle, SupervisorMonitor, SupervisorOptions, SupervisorProgram,
 };
-use crate::link::Wake;
+use quorate_base::link::Wake;
 
 /// The supervisor's loop. It needs its own thread, and returns when its parent has ended.
 pub(crate) type SupervisorRunner = Box<dyn FnOnce() + Send>;

@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 
 use super::guards::{GuardReply, Guards};
 use super::message::{DesiredState, ModuleSpec};
-use crate::edge::{
+use quorate_base::frame::locations::{RecordId, is_id};
+use quorate_base::types::Nanos;
+use quorate_edge::{
     Act, GuardAnswer, GuardQuestion, Job, ModuleCall, ModuleState, Supervisor, Token,
 };
-use crate::frame::locations::{RecordId, is_id};
-use crate::types::Nanos;
 
 /// How often the guards are shown the token. It is far below any location's timeout.
 const SHOW_NS: u64 = 2 * Nanos::SECOND;
@@ -200,7 +200,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::edge::{Refusal, SupervisorOutput};
+    use quorate_edge::{Refusal, SupervisorOutput};
 
     const TOKEN: &str = "4.granted.1";
 

@@ -9,8 +9,8 @@ use serde_json::Value;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
-use crate::control::event_code::EventCode;
-use crate::runtime::telemetry::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use crate::telemetry::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use quorate_control::event_code::EventCode;
 
 /// How much of the files is read.
 const TAIL_BYTES: u64 = 256 * 1024;

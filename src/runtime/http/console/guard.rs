@@ -2,9 +2,9 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::runtime::http::context::Context;
-use crate::runtime::http::message::Request;
-use crate::text::escape;
+use crate::http::context::Context;
+use crate::http::message::Request;
+use quorate_base::text::escape;
 
 /// The names in `http.hosts`, in the node's member address and in its certificates, and the host's own name.
 pub(super) fn own_names(context: &Context) -> Vec<String> {

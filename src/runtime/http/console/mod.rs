@@ -18,8 +18,8 @@ use super::admin::{authenticate, caller, refuse};
 use super::bridge::BridgeError;
 use super::context::Context;
 use super::message::{Request, Response, json, respond, text};
-use crate::runtime::admin::operators::Operator;
-use crate::runtime::admin::protocol::Refusal;
+use crate::admin::operators::Operator;
+use crate::admin::protocol::Refusal;
 
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; \

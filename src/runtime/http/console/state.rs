@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::events::RecentEvents;
-use crate::runtime::admin::authorization::Role;
-use crate::runtime::admin::protocol::{Request, Route, codec};
-use crate::runtime::http::bridge::{Bridge, BridgeError, Caller};
+use crate::admin::authorization::Role;
+use crate::admin::protocol::{Request, Route, codec};
+use crate::http::bridge::{Bridge, BridgeError, Caller};
 
 /// All browsers share an answer for this long, so their number does not load the group.
 const AGE_MAX: Duration = Duration::from_millis(400);

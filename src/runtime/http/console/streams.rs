@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::frame::output::StreamName;
-use crate::runtime::http::bridge::{Bridge, BridgeError};
-use crate::runtime::subscription::roster::Listed;
+use crate::http::bridge::{Bridge, BridgeError};
+use crate::subscription::roster::Listed;
+use quorate_base::frame::output::StreamName;
 
 /// The rows of each table: the streams with the most subscribers, and the subscribers with the most lag.
 const ROWS_MAX: usize = 100;

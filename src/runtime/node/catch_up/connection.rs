@@ -6,17 +6,17 @@ use std::net::IpAddr;
 use std::os::fd::{AsRawFd, RawFd};
 
 use super::stats::Refused;
-use crate::control::catch_up::wire::{
+use crate::catch_up_rate::Pace;
+use quorate_base::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::catch_up::wire::{
     CatchUpError, CatchUpMessage, CatchUpNodes, LANE_BODY_BYTES_MAX, LANE_HEADER_BYTES,
     LANE_REQUEST_BYTES_MAX, ReadingEnd, decode, encode,
 };
-use crate::control::catch_up::{RangeRequest, SnapshotRequest};
-use crate::io::process::background;
-use crate::limits::{LANE_ORDER_BYTES_MAX, LANE_PIECES_MAX};
-use crate::runtime::catch_up_rate::Pace;
-use crate::runtime::environment::catch_up::CatchUpStream;
-use crate::runtime::environment::tls::{TlsFault, is_tls};
-use crate::types::{Nanos, NodeId};
+use quorate_control::catch_up::{RangeRequest, SnapshotRequest};
+use quorate_host::environment::catch_up::CatchUpStream;
+use quorate_host::environment::tls::{TlsFault, is_tls};
+use quorate_io::process::background;
 
 /// A node that connects must send its first frame within this many nanoseconds.
 const FIRST_WORD_NS: u64 = 3 * Nanos::SECOND;

@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use self::transport::{Passed, TlsFault, TransferCommand, TransferLink};
 use super::maintenance::scrub::RepairHandler;
-use crate::control::catch_up::{CatchUpInput, CatchUpMachine, Progress};
-use crate::frame::members::MemberList;
-use crate::runtime::admin::forward::Forwarded;
-use crate::runtime::admin::status::{CatchUp, Transfer};
-use crate::runtime::security::certificates::Credentials;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, NodeId};
+use crate::admin::forward::Forwarded;
+use crate::admin::status::{CatchUp, Transfer};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::MemberList;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::catch_up::{CatchUpInput, CatchUpMachine, Progress};
+use quorate_host::security::certificates::Credentials;
 
 /// How long a command that must not be dropped waits for room in the queue.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(1);

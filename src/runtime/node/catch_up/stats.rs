@@ -2,10 +2,10 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::control::catch_up::wire::CatchUpError;
-use crate::runtime::admin::status::CatchUp;
-use crate::runtime::environment::tls::TlsFault;
-use crate::types::Position;
+use crate::admin::status::CatchUp;
+use quorate_base::types::Position;
+use quorate_control::catch_up::wire::CatchUpError;
+use quorate_host::environment::tls::TlsFault;
 
 macro_rules! refused {
     ($($(#[$doc:meta])* $name:ident = $text:literal),* $(,)?) => {

@@ -1,6 +1,6 @@
 //! The catch-up transport: a thread that owns the TCP connections between nodes and serves their requests.
 //!
-//! It makes no decisions. Requests come from the control thread, whose state machine ([`crate::control::catch_up`]) gets the
+//! It makes no decisions. Requests come from the control thread, whose state machine ([`quorate_control::catch_up`]) gets the
 //! answers. Other nodes' requests are served from the durable files, under a rate limit. It is a separate thread so that a slow
 //! disk or a full socket cannot delay an election or the core.
 //!
@@ -25,22 +25,22 @@ use self::output::OutputTransfer;
 use super::connection::{Connection, Ending, Wanted};
 use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
-use crate::control::catch_up::wire::{CatchUpMessage, CatchUpNodes, ReadingEnd};
-use crate::control::catch_up::{
+use crate::catch_up_rate::{Pace, read_range};
+use quorate_base::limits::{LANE_PIECE_BYTES, NODES_MAX};
+use quorate_base::link::{CoreRole, Purpose, Shared, Wake};
+use quorate_base::types::{Generation, GroupId, Nanos, NodeId, Position};
+use quorate_control::catch_up::wire::{CatchUpMessage, CatchUpNodes, ReadingEnd};
+use quorate_control::catch_up::{
     CatchUpAnswer, CatchUpInput, CatchUpRequest, Fetched, MatchAnswer, SnapshotRequest, Source,
 };
-use crate::io::clock::SystemClock;
-use crate::io::process::background;
-use crate::journal::Disk;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece};
-use crate::limits::{LANE_PIECE_BYTES, NODES_MAX};
-use crate::link::{CoreRole, Purpose, Shared, Wake};
-use crate::runtime::catch_up_rate::{Pace, read_range};
-use crate::runtime::environment::catch_up::CatchUpNet;
-pub(crate) use crate::runtime::environment::tls::TlsFault;
-use crate::runtime::security::certificates::Credentials;
-use crate::types::{Generation, GroupId, Nanos, NodeId, Position};
+use quorate_host::environment::catch_up::CatchUpNet;
+pub(crate) use quorate_host::environment::tls::TlsFault;
+use quorate_host::security::certificates::Credentials;
+use quorate_io::clock::SystemClock;
+use quorate_io::process::background;
+use quorate_journal::Disk;
+use quorate_journal::segment::files::LogFiles;
+use quorate_journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece};
 
 const LISTENER: Token = Token(0);
 const WAKER: Token = Token(1);

@@ -13,24 +13,24 @@ use super::security::identities;
 use super::security::rotation::OFFER_PREFIX;
 use super::storage::disk_health;
 use super::thread::ControlThread;
-use crate::control::catch_up::{CatchUpRequest, RangeRequest};
-use crate::control::election::CoreStatus;
-use crate::frame::controls::Who;
-use crate::frame::fix_operation::Action;
-use crate::frame::identities::Change;
-use crate::frame::levels::LEVEL_4;
-use crate::frame::skip::Resolution;
-use crate::limits::{FRAME_HEADER_BYTES, LOG_MAX};
-use crate::link::{Layout, Purpose, SharedWords};
-use crate::runtime::admin::authorization::{Condition, Role, short_name};
-use crate::runtime::admin::protocol::codec::{self, Forward};
-use crate::runtime::admin::protocol::response::Transferring;
-use crate::runtime::admin::protocol::{Answer, Form, Refusal, Request, Response, Route, Scope};
-use crate::runtime::admin::recovery::PlanRequest;
-use crate::runtime::node::catch_up::transport::{Passed, TransferCommand};
-use crate::runtime::security::directory::Contents;
-use crate::runtime::telemetry::stages;
-use crate::types::{Chain, Nanos, NodeId, Position, Sequence};
+use crate::admin::authorization::{Condition, Role, short_name};
+use crate::admin::protocol::codec::{self, Forward};
+use crate::admin::protocol::response::Transferring;
+use crate::admin::protocol::{Answer, Form, Refusal, Request, Response, Route, Scope};
+use crate::admin::recovery::PlanRequest;
+use crate::node::catch_up::transport::{Passed, TransferCommand};
+use crate::telemetry::stages;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::fix_operation::Action;
+use quorate_base::frame::identities::Change;
+use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::skip::Resolution;
+use quorate_base::limits::{FRAME_HEADER_BYTES, LOG_MAX};
+use quorate_base::link::{Layout, Purpose, SharedWords};
+use quorate_base::types::{Chain, Nanos, NodeId, Position, Sequence};
+use quorate_control::catch_up::{CatchUpRequest, RangeRequest};
+use quorate_control::election::CoreStatus;
+use quorate_host::security::directory::Contents;
 
 impl ControlThread {
     /// Answers one line from the admin socket or the HTTP server.
@@ -41,8 +41,8 @@ impl ControlThread {
     /// Runs at most one job of the HTTP thread.
     #[cfg(feature = "http")]
     pub(super) fn serve_http(&mut self, now: Nanos) {
-        use crate::frame::locations::RecordKind;
-        use crate::runtime::http::bridge::{Job, Sample};
+        use crate::http::bridge::{Job, Sample};
+        use quorate_base::frame::locations::RecordKind;
         match self
             .admin
             .http
@@ -61,7 +61,7 @@ impl ControlThread {
                     records.filter(|kept| kept.record.kind() == Some(RecordKind::Location));
                 let locations = records.map(|kept| kept.assigned).collect();
                 let rows = self.fix.iter().flat_map(|fix| fix.rows.iter());
-                let time = crate::io::clock::wall_time();
+                let time = quorate_io::clock::wall_time();
                 let fix_sessions = rows.map(|row| row.at(time)).collect();
                 let _ = reply.send(Sample { status, members, locations, fix_sessions });
             }

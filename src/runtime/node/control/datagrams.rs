@@ -4,13 +4,13 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
 use super::thread::ControlThread;
-use crate::control::controller::Admission;
-use crate::control::datagram::Datagram;
-use crate::control::message::ControlDatagram;
-use crate::runtime::doctor::NodeState;
-use crate::runtime::environment::ControlNetwork;
-use crate::runtime::erased::AnyControl;
-use crate::types::Nanos;
+use crate::doctor::NodeState;
+use crate::erased::AnyControl;
+use quorate_base::types::Nanos;
+use quorate_control::controller::Admission;
+use quorate_control::datagram::Datagram;
+use quorate_control::message::ControlDatagram;
+use quorate_host::environment::ControlNetwork;
 
 impl ControlThread {
     pub(super) fn receive_datagrams(&mut self, network: &mut AnyControl, now: Nanos) {

@@ -4,16 +4,18 @@ use std::sync::atomic::Ordering;
 
 use super::fix_sessions::FixHandler;
 use super::thread::ControlThread;
-use crate::frame::levels::LEVEL_5;
-use crate::io::clock::wall_time;
-use crate::link::ControlToCore;
-use crate::runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::service::IdentityName;
-use crate::service::fix_acceptor::{Action, Operation, Row, SEQUENCE_NUMBER_MAX, Ticket, Who};
-use crate::text::escape;
-use crate::text::spelling::distance;
-use crate::types::Nanos;
+use crate::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
+use crate::admin::protocol::{Answer, Refusal, Response};
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::link::ControlToCore;
+use quorate_base::text::escape;
+use quorate_base::text::spelling::distance;
+use quorate_base::types::Nanos;
+use quorate_io::clock::wall_time;
+use quorate_machine::service::IdentityName;
+use quorate_machine::service::fix_acceptor::{
+    Action, Operation, Row, SEQUENCE_NUMBER_MAX, Ticket, Who,
+};
 
 /// Sessions in one answer to `fix list`.
 const PAGE: usize = 256;

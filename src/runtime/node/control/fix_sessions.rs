@@ -2,11 +2,11 @@
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::replica::cluster::fix_sessions::FixLink;
-use crate::service::Service;
-use crate::service::fix_acceptor::{Operation, Row, Table};
-use crate::session::State;
-use crate::types::Sequence;
+use quorate_base::types::Sequence;
+use quorate_machine::service::Service;
+use quorate_machine::service::fix_acceptor::{Operation, Row, Table};
+use quorate_machine::session::State;
+use quorate_replica::cluster::fix_sessions::FixLink;
 
 /// Operations that may wait for the core.
 const OPERATIONS_MAX: usize = 64;

@@ -42,4 +42,4 @@ mod thread;
 pub use self::ended::Ended;
 pub(crate) use self::sources::{Bell, Sources};
 pub(crate) use self::thread::ControlThread;
-pub use crate::runtime::environment::error::SourceError;
+pub use quorate_host::environment::error::SourceError;

@@ -6,14 +6,14 @@ use std::sync::atomic::Ordering;
 use zerocopy::IntoBytes;
 
 use super::thread::ControlThread;
-use crate::control::controller::Input;
-use crate::control::event::Event;
-use crate::control::output::{Output, Record, Report, Stop};
-use crate::io::clock::{SystemClock, wall_time};
-use crate::runtime::environment::ControlNetwork;
-use crate::runtime::erased::AnyControl;
-use crate::runtime::node::catch_up::transport::TransferCommand;
-use crate::types::{Durable, Position};
+use crate::erased::AnyControl;
+use crate::node::catch_up::transport::TransferCommand;
+use quorate_base::types::{Durable, Position};
+use quorate_control::controller::Input;
+use quorate_control::event::Event;
+use quorate_control::output::{Output, Record, Report, Stop};
+use quorate_host::environment::ControlNetwork;
+use quorate_io::clock::{SystemClock, wall_time};
 
 impl ControlThread {
     /// Drains the controller. Returns why the node must end, if it must.

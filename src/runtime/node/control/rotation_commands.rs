@@ -1,15 +1,15 @@
 //! The admin commands `rotate show`, `rotate start` and `rotate finish`.
 
 use super::thread::ControlThread;
-use crate::frame::levels::LEVEL_5;
-use crate::replica::clients::key_census::{Census, NAMED_MAX};
-use crate::runtime::admin::protocol::codec::{self, Forward};
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::rotation::{MemberKeys, Named, OldKeySession, OldKeyUsers};
-use crate::runtime::security::key_file::draw_secret;
-use crate::stream::auth::keys::{KeyKind, Keyring};
-use crate::stream::auth::rotation::{self, Secrets};
-use crate::types::{Nanos, NodeId};
+use crate::admin::protocol::codec::{self, Forward};
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::rotation::{MemberKeys, Named, OldKeySession, OldKeyUsers};
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_host::security::key_file::draw_secret;
+use quorate_replica::clients::key_census::{Census, NAMED_MAX};
+use quorate_stream::auth::keys::{KeyKind, Keyring};
+use quorate_stream::auth::rotation::{self, Secrets};
 
 impl ControlThread {
     fn check_rotation(&self) -> Result<(), Refusal> {

@@ -9,12 +9,12 @@ use std::time::Duration;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token, Waker};
 
-use crate::io::net::peer::Peer;
-use crate::link::Wake;
-use crate::runtime::admin::socket::{AdminSocket, FIRST_TOKEN};
-use crate::runtime::environment::ControlNetwork;
-use crate::runtime::environment::error::SourceError;
-use crate::runtime::erased::AnyControl;
+use crate::admin::socket::{AdminSocket, FIRST_TOKEN};
+use crate::erased::AnyControl;
+use quorate_base::link::Wake;
+use quorate_host::environment::ControlNetwork;
+use quorate_host::environment::error::SourceError;
+use quorate_io::net::peer::Peer;
 
 const SOCKET: Token = Token(0);
 const ADMIN: Token = Token(1);

@@ -6,20 +6,21 @@ use super::cluster::{limits, service_version, sites};
 use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
-use crate::control::message;
-use crate::control::monitor::histories::Apart;
-use crate::frame::members::ListedMember;
-use crate::io::process::resident_bytes;
-use crate::link::{CoreRole, Layout, SharedWords};
-use crate::runtime::admin::status::{
+use crate::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
     VoterStatus,
 };
-use crate::runtime::line_writer::LineWriter;
-use crate::runtime::telemetry::counters;
-use crate::runtime::telemetry::event_sink::EventCode;
-use crate::subscription::currency::{Stale, Verdict};
-use crate::types::{Generation, Nanos};
+use crate::telemetry::counters;
+use crate::telemetry::event_sink::EventCode;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::link::{CoreRole, Layout, SharedWords};
+use quorate_base::types::{Generation, Nanos};
+use quorate_control::message;
+use quorate_control::monitor::histories::Apart;
+use quorate_host::line_writer::LineWriter;
+use quorate_io::process::resident_bytes;
+use quorate_node::staleness::staleness;
+use quorate_subscription::currency::Verdict;
 
 impl ControlThread {
     pub(super) fn status(&self, now: Nanos) -> Status {
@@ -106,7 +107,7 @@ impl ControlThread {
 
     /// Whether the node is current.
     pub(super) fn currency(&self, now: Nanos) -> Verdict {
-        self.monitor.health.lag.judge(now, Stale::of(&self.controller))
+        self.monitor.health.lag.judge(now, staleness(&self.controller))
     }
 
     /// Why the node cannot follow a leader until an operator acts.

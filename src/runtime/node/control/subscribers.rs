@@ -3,18 +3,18 @@
 use core::net::SocketAddr;
 
 use super::security::keys::KeyHandler;
-use crate::frame::members::MemberList;
-use crate::runtime::admin::status::{Mold, Subscribers};
-use crate::runtime::client::output_port::key_password;
-use crate::runtime::config::Settings;
-use crate::runtime::config::inherit::output_addresses;
-use crate::runtime::names::{Endpoint, data_endpoints};
-use crate::runtime::subscription::access::KeyPasswords;
-use crate::runtime::subscription::state::SharedState;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::stream::auth::keys::Key;
-use crate::subscription::currency::{Stale, Verdict};
-use crate::types::{Nanos, NodeId};
+use crate::admin::status::{Mold, Subscribers};
+use crate::subscription::access::KeyPasswords;
+use crate::subscription::state::SharedState;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::MemberList;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_host::client::output_port::key_password;
+use quorate_host::config::Settings;
+use quorate_host::config::inherit::output_addresses;
+use quorate_host::names::{Endpoint, data_endpoints};
+use quorate_stream::auth::keys::Key;
+use quorate_subscription::currency::{Stale, Verdict};
 
 const UPDATE_NS: u64 = 50 * Nanos::MILLISECOND;
 /// The shortest time between two events of one code.

@@ -11,14 +11,14 @@ use super::monitor::Monitor;
 use super::security::Security;
 use super::storage::NodeStorage;
 use super::subscribers::SubscriberHandler;
-use crate::control::controller::Controller;
-use crate::io::wake::Waker;
-use crate::link::Shared;
-use crate::runtime::edge::leader::LocationHandler;
-use crate::runtime::node::catch_up::CatchUpHandler;
-use crate::runtime::node::threads::panic_guard::PanicGuard;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::GroupId;
+use crate::edge::leader::LocationHandler;
+use crate::node::catch_up::CatchUpHandler;
+use crate::node::threads::panic_guard::PanicGuard;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::Shared;
+use quorate_base::types::GroupId;
+use quorate_control::controller::Controller;
+use quorate_io::wake::Waker;
 
 /// Everything that the control thread owns.
 pub(crate) struct ControlThread {

@@ -4,12 +4,12 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::control::monitor::backlog::{BacklogPolicy, ReplayProgress};
-use crate::io::clock::SystemClock;
-use crate::io::process::background;
-use crate::link::Shared;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, Position};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::Shared;
+use quorate_base::types::{Nanos, Position};
+use quorate_control::monitor::backlog::{BacklogPolicy, ReplayProgress};
+use quorate_io::clock::SystemClock;
+use quorate_io::process::background;
 
 /// A log that grows by this many bytes within [`SAMPLE_NS`] keeps the CPUs too busy for a thread that yields.
 const FAST_LOG_BYTES: u64 = 1024 * 1024;

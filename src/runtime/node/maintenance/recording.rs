@@ -4,15 +4,15 @@ use std::path::{Path, PathBuf};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::control::event::Event;
-use crate::journal::Disk;
-use crate::replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
-use crate::replica::snapshotter::Snapshotter;
-use crate::runtime::node::recovery::divergence;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::session::Checkpoint;
-use crate::types::Sequence;
+use crate::node::recovery::divergence;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::types::Sequence;
+use quorate_control::event::Event;
+use quorate_journal::Disk;
+use quorate_machine::service::Service;
+use quorate_machine::session::Checkpoint;
+use quorate_replica::maintenance::recorder::{HASHES_NAME, Recorder, Records};
+use quorate_replica::snapshotter::Snapshotter;
 
 /// Reads a node's records. Those that cannot be read are reported, and do not prevent a start.
 pub(crate) fn read_records(disk: &impl Disk, events: &mut EventSink) -> Records {

@@ -5,19 +5,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::control::message::Envelope;
-use crate::control::monitor::peer_progress::PeerProgress;
-use crate::io::disk::archive::{ArchiveFolder, Archiver};
-use crate::journal::Disk;
-use crate::journal::segment::retention::Pin;
-use crate::replica::maintenance::retainer::{
+use crate::admin::status::{MemberProgress, PinnedBy, Retention};
+use crate::node::threads::checked_time::CheckedTime;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::message::Envelope;
+use quorate_control::monitor::peer_progress::PeerProgress;
+use quorate_host::config::Settings;
+use quorate_io::disk::archive::{ArchiveFolder, Archiver};
+use quorate_journal::Disk;
+use quorate_journal::segment::retention::Pin;
+use quorate_replica::maintenance::retainer::{
     Archive, Paced, Released, Retainer, RetentionEvent, RetentionView,
 };
-use crate::runtime::admin::status::{MemberProgress, PinnedBy, Retention};
-use crate::runtime::config::Settings;
-use crate::runtime::node::threads::checked_time::CheckedTime;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, NodeId};
 
 /// The most events that are queued for the control thread.
 const EVENTS_MAX: usize = 16;
@@ -83,7 +83,7 @@ pub(crate) fn archive<D: Disk<File: Send + 'static>>(folder: ArchiveFolder) -> A
 
 impl<D: Disk> RetentionWork<D> {
     /// The first position of the log at the last step.
-    pub(crate) fn first(&self) -> crate::types::Position {
+    pub(crate) fn first(&self) -> quorate_base::types::Position {
         self.machine.view().first
     }
 

@@ -6,16 +6,16 @@
 
 use std::sync::atomic::Ordering;
 
-use crate::frame::Predecessor;
-use crate::frame::levels::{LEVEL_5, RUNS_LEVEL};
-use crate::journal::Disk;
-use crate::journal::segment::files::LogFiles;
-use crate::journal::segment::reader::FrameWalker;
-use crate::link::Shared;
-use crate::runtime::config::Settings;
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{GroupId, Position, Sequence};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::levels::{LEVEL_5, RUNS_LEVEL};
+use quorate_base::link::Shared;
+use quorate_base::types::{GroupId, Position, Sequence};
+use quorate_host::config::Settings;
+use quorate_journal::Disk;
+use quorate_journal::segment::files::LogFiles;
+use quorate_journal::segment::reader::FrameWalker;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// The approximate number of log bytes read in one step.
 const STEP_BYTES: u64 = 256 * 1024;

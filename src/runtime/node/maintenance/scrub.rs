@@ -6,19 +6,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::truncation_report::{TruncationCounter, TruncationReporter, losses};
-use crate::control::catch_up::{CatchUpInput, CatchUpRequest};
-use crate::control::repair::{RepairOutput, Repairs};
-use crate::journal::Disk;
-use crate::journal::recovery::RecoveryReport;
-use crate::journal::repair::scrub::{Flaw, Round, ScrubEvent, Wrong};
-use crate::journal::repair::worker::RepairWorker;
-use crate::link::{RepairCommand, RepairReport, Shared, Wake};
-use crate::runtime::admin::status::{Scrub, ScrubRound};
-use crate::runtime::config::Settings;
-use crate::runtime::node::catch_up::transport::TransferCommand;
-use crate::runtime::node::start::settings::{repair_worker, repairs_machine};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, NodeId, Position};
+use crate::admin::status::{Scrub, ScrubRound};
+use crate::node::catch_up::transport::TransferCommand;
+use crate::node::start::settings::{repair_worker, repairs_machine};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::{RepairCommand, RepairReport, Shared, Wake};
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_control::catch_up::{CatchUpInput, CatchUpRequest};
+use quorate_control::repair::{RepairOutput, Repairs};
+use quorate_host::config::Settings;
+use quorate_journal::Disk;
+use quorate_journal::recovery::RecoveryReport;
+use quorate_journal::repair::scrub::{Flaw, Round, ScrubEvent, Wrong};
+use quorate_journal::repair::worker::RepairWorker;
 
 /// The capacity of each channel. It is ample, because only one repair request is open at a time.
 const MAILBOX_DEPTH: usize = 64;

@@ -4,14 +4,14 @@ use std::io;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::control::event::Event;
-use crate::journal::Disk;
-use crate::journal::recovery::RecoveryReport;
-use crate::journal::sync::loss;
-use crate::journal::sync::loss::Uncounted;
-use crate::link::{CoreEvent, CoreToControl};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, Position};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::{CoreEvent, CoreToControl};
+use quorate_base::types::{Nanos, Position};
+use quorate_control::event::Event;
+use quorate_journal::Disk;
+use quorate_journal::recovery::RecoveryReport;
+use quorate_journal::sync::loss;
+use quorate_journal::sync::loss::Uncounted;
 
 /// The most truncations that wait to be counted. A node truncates at most once in a term.
 const LOSSES_MAX: usize = 16;
@@ -125,11 +125,11 @@ impl TruncationReporter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::Predecessor;
-    use crate::journal::DurableFile;
-    use crate::journal::segment::header::{Content, SegmentHeader};
-    use crate::journal::storage::memory_disk::MemoryDisk;
-    use crate::types::{CutEpoch, Generation, GroupId};
+    use quorate_base::frame::Predecessor;
+    use quorate_base::types::{CutEpoch, Generation, GroupId};
+    use quorate_journal::DurableFile;
+    use quorate_journal::segment::header::{Content, SegmentHeader};
+    use quorate_journal::storage::memory_disk::MemoryDisk;
 
     #[test]
     fn unreadable_entries_are_not_reported_as_unacknowledged() -> io::Result<()> {

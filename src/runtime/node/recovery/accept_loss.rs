@@ -1,15 +1,15 @@
 //! Lets an operator accept that a stopped sole voter has lost synced entries, so that it starts again.
 
 use super::force_new_cluster::ForcedRecoveryError;
-use crate::control::forced_recovery::precedence::may_be_forced_on;
-use crate::io::disk::files::FileDisk;
-use crate::journal::recovery::{AcceptedLoss, VoterHints, accept_loss};
-use crate::journal::state::node_state::{NodeState, NodeStateStore};
-use crate::runtime::config::Settings;
-use crate::runtime::environment::Storage;
-use crate::runtime::node::start::open::{boot, recovery};
-use crate::runtime::node::{NodeError, host};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::node::start::open::{boot, recovery};
+use crate::node::{NodeError, host};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::generations::may_be_forced_on;
+use quorate_host::config::Settings;
+use quorate_host::environment::Storage;
+use quorate_io::disk::files::FileDisk;
+use quorate_journal::recovery::{AcceptedLoss, VoterHints, accept_loss};
+use quorate_journal::state::node_state::{NodeState, NodeStateStore};
 
 pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> VoterHints {
     let own = settings.node.id;
@@ -25,13 +25,13 @@ pub(crate) fn voter_hints(settings: &Settings, state: Option<&NodeState>) -> Vot
 
 /// Returns what [`accept`] would give up. Changes no file.
 #[cfg(feature = "main")]
-pub(crate) fn plan(settings: &Settings) -> Result<Option<AcceptedLoss>, ForcedRecoveryError> {
+pub fn plan(settings: &Settings) -> Result<Option<AcceptedLoss>, ForcedRecoveryError> {
     let folder = FileDisk::open_unchanged(&settings.node.data_dir).map_err(NodeError::Disk)?;
     accept_on(&super::dry_run::DryRun, &folder, settings, |_| {})
 }
 
 /// Accepts the loss in the name of the operator `by`. Returns `None` if nothing is lost.
-pub(crate) fn accept(
+pub fn accept(
     storage: &impl Storage,
     settings: &Settings,
     by: &str,
@@ -44,7 +44,7 @@ pub(crate) fn accept(
 }
 
 fn record(loss: &AcceptedLoss, by: &str, events: &mut EventSink) {
-    let AcceptedLoss { evidence, last, end, truncated, kept_at, superseded_segments } = loss;
+    let AcceptedLoss { evidence, last, end, truncated, kept_at, superseded_segments, .. } = loss;
     let what = if *truncated {
         format!("the entries after entry {last}")
     } else {

@@ -5,27 +5,27 @@
 
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
-use crate::control::event::Event;
-use crate::control::rejoin::{OverrideRefusal, may_give_up};
-use crate::frame::Predecessor;
-use crate::frame::loss::Loss;
-use crate::journal::Disk;
-use crate::journal::recovery::{
+use crate::node::recovery::divergence;
+use crate::node::start::open::{Handles, Opened, boot, recovery};
+use crate::node::{NodeError, host};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::loss::Loss;
+use quorate_base::types::{Generation, NodeId, Position};
+use quorate_control::event::Event;
+use quorate_control::rejoin::{OverrideRefusal, may_give_up};
+use quorate_host::config::Settings;
+use quorate_host::environment::Host;
+use quorate_journal::Disk;
+use quorate_journal::recovery::{
     RecoverySettings, Taken, TruncationError, cut_and_report, give_up_all,
 };
-use crate::journal::segment::files::{LogFiles, Presence};
-use crate::journal::segment::reader::FrameWalker;
-use crate::journal::state::divergence::DivergencePoint;
-use crate::journal::state::node_state::NodeState;
-use crate::journal::sync::loss::Uncounted;
-use crate::runtime::config::Settings;
-use crate::runtime::environment::Host;
-use crate::runtime::node::recovery::divergence;
-use crate::runtime::node::start::open::{Handles, Opened, boot, recovery};
-use crate::runtime::node::{NodeError, host};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::types::{Generation, NodeId, Position};
+use quorate_journal::segment::files::{LogFiles, Presence};
+use quorate_journal::segment::reader::FrameWalker;
+use quorate_journal::state::divergence::DivergencePoint;
+use quorate_journal::state::node_state::NodeState;
+use quorate_journal::sync::loss::Uncounted;
+use quorate_machine::service::Service;
 
 #[doc(hidden)]
 pub use self::DiscardPlan as Surplus;
@@ -52,7 +52,8 @@ pub struct DiscardPlan {
 
 impl DiscardPlan {
     /// What `loss` leaves out of a whole log whose start retention has deleted.
-    pub(crate) fn uncounted(&self) -> Option<Uncounted> {
+    #[must_use]
+    pub fn uncounted(&self) -> Option<Uncounted> {
         let purged = self.at.sequence.0;
         (self.all && purged > 0).then_some(Uncounted::Purged(purged))
     }

@@ -4,10 +4,10 @@ use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use super::skip_files::skip_files;
-use crate::journal::Disk;
-use crate::journal::state::replay_hashes::HASHES_NAME;
-use crate::replica::maintenance::skip_files::TextFiles;
-use crate::types::Sequence;
+use quorate_base::types::Sequence;
+use quorate_journal::Disk;
+use quorate_journal::state::replay_hashes::HASHES_NAME;
+use quorate_replica::maintenance::skip_files::TextFiles;
 
 /// Holds the last entry at which the state agreed with the majority's. An empty file counts too,
 /// because a full disk may allow no more.
@@ -18,7 +18,7 @@ pub(crate) fn record(data_dir: &Path, agreed: Sequence) -> io::Result<()> {
 }
 
 /// Returns the last agreed entry, or 0 if it is unknown, of a node that is marked.
-pub(crate) fn recorded(data_dir: &Path) -> io::Result<Option<Sequence>> {
+pub fn recorded(data_dir: &Path) -> io::Result<Option<Sequence>> {
     if !data_dir.join(DIVERGED_MARKER).try_exists()? {
         return Ok(None);
     }

@@ -5,16 +5,16 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-use crate::io::disk::files::FileDisk;
-use crate::io::disk::read_only::BesideDisk;
-use crate::io::memory::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
-use crate::io::random::random_u64;
-use crate::journal::storage::overlay::Overlay;
-use crate::journal::{HeapHotTier, HotTier, SegmentMemory, segment_name};
-use crate::limits::SEGMENT_HEADER_BYTES;
-use crate::runtime::config::Settings;
-use crate::runtime::environment::Storage;
-use crate::runtime::node::{NodeError, host};
+use crate::node::{NodeError, host};
+use quorate_base::limits::SEGMENT_HEADER_BYTES;
+use quorate_host::config::Settings;
+use quorate_host::environment::Storage;
+use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::memory::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
+use quorate_io::random::random_u64;
+use quorate_journal::storage::overlay::Overlay;
+use quorate_journal::{HeapHotTier, HotTier, SegmentMemory, segment_name};
 
 /// A copy-on-write view of the data directory, and a copy of the hot tier on the heap.
 #[derive(Clone, Copy, Debug)]

@@ -5,37 +5,40 @@
 
 use super::dry_run::DryRun;
 use super::poll::ask_peers;
-use crate::control::disk::DiskState;
-use crate::control::forced_recovery::{former_voters, precedence};
-use crate::control::message::PreVoteReply;
-use crate::control::rejoin::{
+use crate::erased::{AnyEnvironment, AnyMemory};
+use crate::node::control::cluster::feature_level::level_markers;
+use crate::node::control::cluster::membership::configured;
+use crate::node::start::bring_up;
+use crate::node::start::open::{Handles, Opened, Opener, boot, recovery};
+use crate::node::start::settings::{node_settings, state_limits};
+use crate::node::{NodeError, NodeOptions, host};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::levels::LEVEL_4;
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::generations;
+use quorate_base::link::Recency;
+use quorate_base::types::{
+    Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp,
+};
+use quorate_control::disk::DiskState;
+use quorate_control::forced_recovery::former_voters;
+use quorate_control::message::PreVoteReply;
+use quorate_control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
 };
-use crate::frame::Predecessor;
-use crate::frame::levels::LEVEL_4;
-use crate::frame::members::{ListedMember, MemberList};
-use crate::io::clock::{Anchor, SystemClock, wall_time};
-use crate::io::random::random_u64;
-use crate::journal::hot::HotLog;
-use crate::journal::recovery::new_generation::Opening;
-use crate::journal::state::node_state::{CleanMark, NODE_STATE_NAME};
-use crate::link::Recency;
-use crate::node::settings::voter_status;
-use crate::replica::alone::agreed;
-use crate::replica::members::in_force;
-use crate::runtime::config::Settings;
-use crate::runtime::environment::Host;
-use crate::runtime::erased::{AnyEnvironment, AnyMemory};
-use crate::runtime::node::control::cluster::feature_level::level_markers;
-use crate::runtime::node::control::cluster::membership::configured;
-use crate::runtime::node::start::bring_up;
-use crate::runtime::node::start::open::{Handles, Opened, Opener, boot, recovery};
-use crate::runtime::node::start::settings::{node_settings, state_limits};
-use crate::runtime::node::{NodeError, NodeOptions, host};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::session::State;
-use crate::types::{Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp};
+use quorate_host::config::Settings;
+use quorate_host::environment::Host;
+use quorate_io::clock::{Anchor, SystemClock, wall_time};
+use quorate_io::random::random_u64;
+use quorate_journal::hot::HotLog;
+use quorate_journal::recovery::new_generation::Opening;
+use quorate_journal::state::node_state::{CleanMark, NODE_STATE_NAME};
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_node::settings::voter_status;
+use quorate_replica::alone::agreed;
+use quorate_replica::members::in_force;
 
 #[doc(hidden)]
 pub use self::ForcedRecoveryError as SurvivorError;
@@ -131,7 +134,7 @@ pub fn survey<S: Service>(
 }
 
 /// As [`survey`]. The operator states that the members in `down` are not running.
-pub(crate) fn survey_assuming<S: Service>(
+pub fn survey_assuming<S: Service>(
     settings: &Settings,
     service: S,
     overwrite: bool,
@@ -173,7 +176,7 @@ pub fn go_on_alone<S: Service>(
 
 /// As [`go_on_alone`]. With `overwrite`, the generation also supersedes one that the other members
 /// have forced without this node.
-pub(crate) fn force_stopped<S: Service>(
+pub fn force_stopped<S: Service>(
     settings: &Settings,
     service: S,
     survey: &Survey,
@@ -229,7 +232,7 @@ pub(crate) fn take_over<S: Service>(
         stopped.close()?;
         return Ok(false);
     };
-    let rank = precedence::automatic(settings.node.id, random_u64() as u32);
+    let rank = generations::automatic(settings.node.id, random_u64() as u32);
     let leadership = stopped.next_leadership(Generation::default(), rank);
     let behind = recovered.tail.sequence;
     stopped.append(settings, leadership, &alone)?;
@@ -346,7 +349,7 @@ impl StoppedNode {
         events: &mut EventSink,
     ) -> Result<Generation, NodeError> {
         let recovered = &self.opened.recovered;
-        let rank = precedence::chosen(settings.node.id, wall_time(), random_u64() as u32);
+        let rank = generations::chosen(settings.node.id, wall_time(), random_u64() as u32);
         let leadership = self.next_leadership(above, rank);
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
         let list = if self.level < LEVEL_4 { *list } else { former_voters::mark(&self.list, list) };

@@ -3,18 +3,18 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::control::forced_recovery::online::Order;
-use crate::control::forced_recovery::overwrite::Modes;
-use crate::runtime::admin::recovery::Progress;
+use crate::admin::recovery::Progress;
+use quorate_control::forced_recovery::online::Order;
+use quorate_control::forced_recovery::overwrite::Modes;
 
 /// The file that records a use of the start-up overwrite.
 pub(crate) const OVERWRITE_MARKER: &str = "startup-overwrite-used";
 
 #[derive(Debug, Default)]
-pub(crate) struct ForcedState {
-    pub(crate) modes: Modes,
+pub struct ForcedState {
+    pub modes: Modes,
     /// `DELTACONTROL_SLAVE_STARTUPOVERWRITE`.
-    pub(crate) overwrite_requested: bool,
+    pub overwrite_requested: bool,
     /// The first start has evaluated the environment variables.
     pub(crate) started: bool,
     pub(crate) order: Option<Order>,
@@ -24,10 +24,10 @@ pub(crate) struct ForcedState {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SharedForced(Arc<Mutex<ForcedState>>);
+pub struct SharedForced(Arc<Mutex<ForcedState>>);
 
 impl SharedForced {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, ForcedState> {
+    pub fn lock(&self) -> MutexGuard<'_, ForcedState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,9 @@
 //! Recovery of a node that is not serving: start-up repair, forced recovery, the other commands for
 //! a stopped node, and their marker files.
 
-pub(crate) mod accept_loss;
+pub mod accept_loss;
 pub mod discard;
-pub(crate) mod divergence;
+pub mod divergence;
 mod dry_run;
 pub mod force_new_cluster;
 pub(crate) mod forced_state;
@@ -11,8 +11,8 @@ pub(super) mod ordered;
 pub(super) mod poll;
 pub(crate) mod readdress;
 #[cfg(feature = "main")]
-pub(crate) mod rebuild;
+pub mod rebuild;
 pub(crate) mod skip_files;
 pub(crate) mod startup_repair;
 #[cfg(feature = "main")]
-pub(crate) mod stored_members;
+pub mod stored_members;

@@ -3,18 +3,18 @@
 use super::discard::{NeedsAll, discard, measure};
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
-use crate::control::forced_recovery::online::{
+use crate::admin::recovery::Progress;
+use crate::erased::{AnyEnvironment, AnyService};
+use crate::node::start::open::Handles;
+use crate::node::{NodeError, host};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::MemberList;
+use quorate_base::types::{Generation, NodeId, Position};
+use quorate_control::forced_recovery::online::{
     Conflict, Order, Refusal, Request, Survivor, overwrite_list, recovery_list,
 };
-use crate::frame::members::MemberList;
-use crate::runtime::admin::recovery::Progress;
-use crate::runtime::config::Settings;
-use crate::runtime::erased::{AnyEnvironment, AnyService};
-use crate::runtime::node::start::open::Handles;
-use crate::runtime::node::{NodeError, host};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::types::{Generation, NodeId, Position};
+use quorate_host::config::Settings;
+use quorate_machine::service::Service;
 
 const OVERWRITER: &str = "DELTACONTROL_SLAVE_STARTUPOVERWRITE";
 

@@ -1,13 +1,13 @@
 //! Moves a stopped node to the member addresses in its configuration file.
 
-use crate::frame::members::ListedMember;
-use crate::io::disk::files::FileDisk;
-use crate::journal::recovery::readable_members;
-use crate::runtime::config::Settings;
-use crate::runtime::node::control::cluster::address_book::{READDRESS_MARKER, write_marker};
-use crate::runtime::node::start::open::recovery;
-use crate::runtime::node::{NodeError, host};
-use crate::types::Position;
+use crate::node::control::cluster::address_book::{READDRESS_MARKER, write_marker};
+use crate::node::start::open::recovery;
+use crate::node::{NodeError, host};
+use quorate_base::frame::members::ListedMember;
+use quorate_base::types::Position;
+use quorate_host::config::Settings;
+use quorate_io::disk::files::FileDisk;
+use quorate_journal::recovery::readable_members;
 
 /// Makes the node use the configuration's member addresses instead of the logged ones from its
 /// next start. The first leader then logs them, which ends the override. No entry is changed.

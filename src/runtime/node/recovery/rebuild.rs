@@ -3,30 +3,26 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::io::disk::files::FileDisk;
-use crate::journal::output::{OutputSettings, OutputStore, QueueWakers};
-use crate::journal::segment::files::gone_below;
-use crate::journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
-use crate::link::NoWake;
-use crate::runtime::config::Settings;
-use crate::runtime::node::recovery::divergence;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Position, Sequence};
+use crate::node::recovery::divergence;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::NoWake;
+use quorate_base::types::{Position, Sequence};
+use quorate_host::config::Settings;
+use quorate_io::disk::files::FileDisk;
+use quorate_journal::output::{OutputSettings, OutputStore, QueueWakers};
+use quorate_journal::segment::files::gone_below;
+use quorate_journal::snapshot::{SnapshotError, SnapshotReader, set_aside, snapshots};
 
 /// The snapshot that the state is rebuilt from, or the start of the log.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Base {
-    pub(crate) entry: Sequence,
+pub struct Base {
+    pub entry: Sequence,
     position: Position,
 }
 
 impl Base {
     /// The newest base at or before `agreed` from which the log continues, or else the oldest.
-    pub(crate) fn choose(
-        settings: &Settings,
-        disk: &FileDisk,
-        agreed: Sequence,
-    ) -> io::Result<Self> {
+    pub fn choose(settings: &Settings, disk: &FileDisk, agreed: Sequence) -> io::Result<Self> {
         let first = gone_below(disk, Position(0))?;
         let mut base = first.is_none().then(Self::default);
         for position in snapshots(disk)?.into_iter().filter(|position| Some(*position) >= first) {
@@ -44,7 +40,7 @@ impl Base {
 
     /// Removes the snapshots and output messages after this base. The marker goes last, so that an
     /// interrupted call can be repeated.
-    pub(crate) fn reset(self, settings: &Settings, disk: &FileDisk, by: &str) -> io::Result<()> {
+    pub fn reset(self, settings: &Settings, disk: &FileDisk, by: &str) -> io::Result<()> {
         let (node, group, entry) = (&settings.node, &settings.group, self.entry);
         let mut events = EventSink::open(&node.data_dir, node.id, true)?;
         if divergence::recorded(&node.data_dir)?.is_none() {

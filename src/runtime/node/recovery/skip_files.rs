@@ -4,11 +4,11 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::path::{Path, PathBuf};
 
-use crate::frame::entry_id::EntryId;
-use crate::io::disk::files::FileDisk;
-use crate::io::disk::ownership::Owner;
-use crate::replica::maintenance::skip_files::{PAUSE_NAME, SkipFiles, TextFiles};
-use crate::runtime::environment::error::NodeError;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_host::environment::error::NodeError;
+use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::ownership::Owner;
+use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SkipFiles, TextFiles};
 
 /// No file is read beyond this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -90,8 +90,8 @@ pub fn pause_before(data_dir: &Path, entry: EntryId) -> Result<(), PauseError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::replica::maintenance::skip_files::{StoredPause, Unapplied};
-    use crate::types::Position;
+    use quorate_base::types::Position;
+    use quorate_replica::maintenance::skip_files::{StoredPause, Unapplied};
 
     fn entry(position: u64) -> EntryId {
         EntryId { position: Position(position), ..EntryId::default() }

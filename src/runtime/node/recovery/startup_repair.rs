@@ -11,27 +11,27 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use crate::control::catch_up::CatchUpRequest;
-use crate::control::repair::RepairOutput;
-use crate::control::repair::startup::{Progress, StartupRepair, peers};
-use crate::frame::Predecessor;
-use crate::frame::members::MemberList;
-use crate::io::clock::SystemClock;
-use crate::journal::Disk;
-use crate::journal::recovery::{DamagedRange, readable_members};
-use crate::journal::repair::worker::RepairWorker;
-use crate::link::{NoWake, Shared, SharedWords};
-use crate::runtime::config::Settings;
-use crate::runtime::erased::{AnyDisk, AnyEnvironment};
-use crate::runtime::node::catch_up::transport::{
+use crate::erased::{AnyDisk, AnyEnvironment};
+use crate::node::catch_up::transport::{
     CatchUpTransport, TransferCommand, TransferLink, TransferSettings,
 };
-use crate::runtime::node::control::cluster::address_book::reachable;
-use crate::runtime::node::start::open::recovery;
-use crate::runtime::node::start::settings::{carrier_settings, repair_worker, repairs_machine};
-use crate::runtime::node::{NodeError, NodeOptions, host};
-use crate::runtime::telemetry::event_sink::{EventSink, Outputs};
-use crate::types::{Generation, NodeId};
+use crate::node::control::cluster::address_book::reachable;
+use crate::node::start::open::recovery;
+use crate::node::start::settings::{carrier_settings, repair_worker, repairs_machine};
+use crate::node::{NodeError, NodeOptions, host};
+use crate::telemetry::event_sink::{EventSink, Outputs};
+use quorate_base::frame::Predecessor;
+use quorate_base::frame::members::MemberList;
+use quorate_base::link::{NoWake, Shared, SharedWords};
+use quorate_base::types::{Generation, NodeId};
+use quorate_control::catch_up::CatchUpRequest;
+use quorate_control::repair::RepairOutput;
+use quorate_control::repair::startup::{Progress, StartupRepair, peers};
+use quorate_host::config::Settings;
+use quorate_io::clock::SystemClock;
+use quorate_journal::Disk;
+use quorate_journal::recovery::{DamagedRange, readable_members};
+use quorate_journal::repair::worker::RepairWorker;
 
 /// Sleep when there is nothing to do.
 const IDLE_SLEEP: Duration = Duration::from_millis(1);

@@ -1,15 +1,15 @@
 //! Reads the member list in a data directory, without starting or locking the node.
 
-use crate::io::disk::read_only::BesideDisk;
-use crate::journal::recovery::{RecoveryError, readable_members};
-use crate::runtime::admin::members::Member;
-use crate::runtime::config::Settings;
-use crate::runtime::node::control::cluster::address_book::{READDRESS_MARKER, configured};
-use crate::runtime::node::start::open::recovery;
-use crate::types::Position;
+use crate::admin::members::Member;
+use crate::node::control::cluster::address_book::{READDRESS_MARKER, configured};
+use crate::node::start::open::recovery;
+use quorate_base::types::Position;
+use quorate_host::config::Settings;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_journal::recovery::{RecoveryError, readable_members};
 
 /// The current members according to the node's log. Empty if the configured ones still apply.
-pub(crate) fn stored_members(settings: &Settings) -> Result<Vec<Member>, RecoveryError> {
+pub fn stored_members(settings: &Settings) -> Result<Vec<Member>, RecoveryError> {
     let directory = &settings.node.data_dir;
     let mut list =
         readable_members(&BesideDisk::new(directory), &recovery(settings), Position(u64::MAX))?;

@@ -1,30 +1,30 @@
 //! The only part of a node that is compiled in each program: the core, for the program's service,
 //! network and segment memory, and the segment allocator that supplies that memory.
 
-use crate::io::clock::SystemClock;
-use crate::journal::SegmentMemory;
-use crate::journal::recovery::Recovered;
-use crate::journal::sync::Syncer;
-use crate::node::parts::{Connections, ControlStart, Parts, RecoveredLog, ReplayedState};
-use crate::node::settings::NodeSettings;
-use crate::runtime::config::Settings;
-use crate::runtime::environment::{Environment, LiveNetwork, MemoryOf};
-use crate::runtime::erased::{AnyDisk, AnyHotTier, AnyNetwork, AnyService, AnyView, downcast};
-use crate::runtime::node::threads::query_shield;
-use crate::runtime::node::threads::{CoreThread, SegmentAllocatorThread};
-use crate::service::Service;
+use crate::erased::{AnyDisk, AnyHotTier, AnyNetwork, AnyService, AnyView, downcast};
+use crate::node::threads::query_shield;
+use crate::node::threads::{CoreThread, SegmentAllocatorThread};
+use quorate_host::config::Settings;
+use quorate_host::environment::{Environment, LiveNetwork, MemoryOf};
+use quorate_io::clock::SystemClock;
+use quorate_journal::SegmentMemory;
+use quorate_journal::recovery::Recovered;
+use quorate_journal::sync::Syncer;
+use quorate_machine::service::Service;
+use quorate_node::parts::{Connections, ControlStart, Parts, RecoveredLog, ReplayedState};
+use quorate_node::settings::NodeSettings;
 
 /// A program's service, and the code that builds a core for it.
 #[derive(Clone)]
-pub(crate) struct Application {
+pub struct Application {
     /// In its initial state.
-    pub(crate) service: AnyService,
+    pub service: AnyService,
     pub(crate) assemble: Assemble,
 }
 
 impl Application {
     /// The node must be started in an environment of type `E`.
-    pub(crate) fn new<E: Environment, S: Service + Clone + 'static>(service: S) -> Self {
+    pub fn new<E: Environment, S: Service + Clone + 'static>(service: S) -> Self {
         Self { service: AnyService::new(service), assemble: assemble::<E::Network, MemoryOf<E>, S> }
     }
 }

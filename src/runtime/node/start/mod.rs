@@ -1,10 +1,10 @@
 //! Starts a node: opens its data directory and sockets, replays its log, assembles it
-//! ([`crate::node`]), and hands its parts to their threads.
+//! ([`quorate_node`]), and hands its parts to their threads.
 
-pub(crate) mod application;
+pub mod application;
 pub(crate) mod open;
 pub(crate) mod own_address;
-pub(crate) mod restart_loop;
+pub mod restart_loop;
 pub(crate) mod schema;
 pub(crate) mod settings;
 pub(crate) mod wiring;
@@ -16,33 +16,33 @@ use self::open::{Front, Handles, Opened, Opener};
 use self::settings::{description, output_settings, snapshot_settings, state_limits};
 use self::wiring::{Ready, Wakers, wire};
 use super::{Node, NodeError, NodeOptions, has_diverged, host};
-use crate::io::clock_sync::ClockSync;
-use crate::journal::output::QueueWakers;
-use crate::journal::snapshot::SnapshotError;
-use crate::journal::state::divergence::DivergencePoint;
-use crate::journal::state::service_name;
-use crate::node::parts::ReplayedState;
-use crate::node::replay::{OutputSetup, Progress, Replay, replay};
-use crate::replica::maintenance::recorder::Records;
-use crate::replica::maintenance::skip_files::{SkipFiles, Unapplied};
-use crate::replica::maintenance::skip_startup::ReplayFailure;
-use crate::replica::snapshotter::Snapshotter;
-use crate::replica::{ReplayLog, stop_in};
-use crate::runtime::admin::vitals::Phase;
-use crate::runtime::config::Settings;
-use crate::runtime::erased::{AnyDisk, AnyEnvironment};
-use crate::runtime::node::control::cluster::service_version::report_stop;
-use crate::runtime::node::control::cluster::skip::SkipHandler;
-use crate::runtime::node::maintenance::recording::read_records;
-use crate::runtime::node::maintenance::snapshots::unusable;
-use crate::runtime::node::recovery::skip_files::{DataDirectory, skip_files};
-use crate::runtime::node::threads::output::report_start;
-use crate::runtime::node::threads::panic_guard::{Activity, PanicGuard};
-use crate::runtime::node::threads::placement::Placement;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::session::State;
-use crate::types::Applied;
+use crate::admin::vitals::Phase;
+use crate::erased::{AnyDisk, AnyEnvironment};
+use crate::node::control::cluster::service_version::report_stop;
+use crate::node::control::cluster::skip::SkipHandler;
+use crate::node::maintenance::recording::read_records;
+use crate::node::maintenance::snapshots::unusable;
+use crate::node::recovery::skip_files::{DataDirectory, skip_files};
+use crate::node::threads::output::report_start;
+use crate::node::threads::panic_guard::{Activity, PanicGuard};
+use crate::node::threads::placement::Placement;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::types::Applied;
+use quorate_host::config::Settings;
+use quorate_io::clock_sync::ClockSync;
+use quorate_journal::output::QueueWakers;
+use quorate_journal::snapshot::SnapshotError;
+use quorate_journal::state::divergence::DivergencePoint;
+use quorate_journal::state::service_name;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
+use quorate_node::parts::ReplayedState;
+use quorate_node::replay::{OutputSetup, Progress, Replay, replay};
+use quorate_replica::maintenance::recorder::Records;
+use quorate_replica::maintenance::skip_files::{SkipFiles, Unapplied};
+use quorate_replica::maintenance::skip_startup::ReplayFailure;
+use quorate_replica::snapshotter::Snapshotter;
+use quorate_replica::{ReplayLog, stop_in};
 
 impl Node {
     pub(super) fn start_with(

@@ -5,39 +5,35 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use crossbeam_channel::Receiver;
 
-use crate::io::disk::archive::ArchiveFolder;
-use crate::io::disk::files::{FileDisk, LOCK_NAME, boot_id};
-use crate::io::disk::read_only::BesideDisk;
-use crate::io::memory::hot_tier::HOT_PATH_FILE;
-use crate::journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, Rollback};
-use crate::journal::snapshot::incoming::{INCOMING_FOLDER, IncomingSettings, install};
-use crate::journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
-use crate::journal::state::description::Description;
-use crate::journal::state::divergence::PARTING_NAME;
-use crate::journal::state::node_state::{NodeState, NodeStateStore};
-use crate::journal::state::service_name;
-use crate::journal::{Disk, HotTier, parse_segment_name};
-use crate::link::{Shared, Wake};
-use crate::node::replay::{Recovery, RecoveryStart, recover};
-use crate::runtime::config::Settings;
-use crate::runtime::environment::CatchUpNet;
-use crate::runtime::erased::{
-    AnyDisk, AnyEnvironment, AnyFile, AnyHotTier, AnyMemory, AnyNetwork, AnyView,
-};
-use crate::runtime::node::control::security::keys::KeyHandler;
-use crate::runtime::node::control::{Bell, Sources};
-use crate::runtime::node::recovery::accept_loss::voter_hints;
-use crate::runtime::node::recovery::forced_state::SharedForced;
-use crate::runtime::node::recovery::skip_files::skip_files;
-use crate::runtime::node::recovery::startup_repair::{Damaged, mend};
-use crate::runtime::node::threads::monitoring::Monitoring;
-use crate::runtime::node::{MARKER_NAMES, NodeError, NodeOptions, description, host};
-use crate::runtime::security::key_file::NUMBERS_NAME;
-use crate::runtime::telemetry::event_queue::EventQueue;
-use crate::runtime::telemetry::event_sink::{
-    EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs,
-};
-use crate::types::{CutEpoch, Generation, Incarnation, Position};
+use crate::erased::{AnyDisk, AnyEnvironment, AnyFile, AnyHotTier, AnyMemory, AnyNetwork, AnyView};
+use crate::node::control::security::keys::KeyHandler;
+use crate::node::control::{Bell, Sources};
+use crate::node::recovery::accept_loss::voter_hints;
+use crate::node::recovery::forced_state::SharedForced;
+use crate::node::recovery::skip_files::skip_files;
+use crate::node::recovery::startup_repair::{Damaged, mend};
+use crate::node::threads::monitoring::Monitoring;
+use crate::node::{MARKER_NAMES, NodeError, NodeOptions, description, host};
+use crate::telemetry::event_queue::EventQueue;
+use crate::telemetry::event_sink::{EVENTS_ASIDE_NAME, EVENTS_NAME, EventSink, NodeEvent, Outputs};
+use quorate_base::link::{Shared, Wake};
+use quorate_base::types::{CutEpoch, Generation, Incarnation, Position};
+use quorate_host::config::Settings;
+use quorate_host::environment::CatchUpNet;
+use quorate_host::security::key_file::NUMBERS_NAME;
+use quorate_io::disk::archive::ArchiveFolder;
+use quorate_io::disk::files::{FileDisk, LOCK_NAME, boot_id};
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::memory::hot_tier::HOT_PATH_FILE;
+use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, Rollback};
+use quorate_journal::snapshot::incoming::{INCOMING_FOLDER, IncomingSettings, install};
+use quorate_journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
+use quorate_journal::state::description::Description;
+use quorate_journal::state::divergence::PARTING_NAME;
+use quorate_journal::state::node_state::{NodeState, NodeStateStore};
+use quorate_journal::state::service_name;
+use quorate_journal::{Disk, HotTier, parse_segment_name};
+use quorate_node::replay::{Recovery, RecoveryStart, recover};
 
 /// The entries of a data directory other than the log and the node state. Directories end in `/`.
 pub const OWN_NAMES: [&str; 10] = [
@@ -56,12 +52,12 @@ pub const OWN_NAMES: [&str; 10] = [
 pub(crate) const MODULES_FOLDER: &str = "modules/";
 
 /// What outlives one start of a node, so that a program's handles survive a restart.
-pub(crate) struct Handles {
+pub struct Handles {
     queue: EventQueue,
     pub(crate) events: Receiver<NodeEvent>,
     /// The counters to use again, instead of new ones.
     pub(crate) shared: Option<Shared>,
-    pub(crate) forced: SharedForced,
+    pub forced: SharedForced,
     pub(crate) monitoring: Arc<Monitoring>,
 }
 
@@ -93,7 +89,7 @@ pub(crate) struct Opener<'a> {
 }
 
 /// Fails if `disk` holds the data of a service other than `service`, or a backup with other settings.
-pub(crate) fn check_service<D: Disk>(
+pub fn check_service<D: Disk>(
     disk: &D,
     settings: &Settings,
     service: &str,

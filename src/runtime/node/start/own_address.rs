@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::runtime::config::Settings;
-use crate::runtime::names::Names;
-use crate::runtime::node::{NodeError, NodeOptions};
-use crate::runtime::terminal::complain;
-use crate::types::NodeId;
+use crate::node::{NodeError, NodeOptions};
+use crate::terminal::complain;
+use quorate_base::types::NodeId;
+use quorate_host::config::Settings;
+use quorate_host::names::Names;
 
 /// How long a node waits for its own name. A restarted pod's record can be stale for a while.
 const PATIENCE: Duration = Duration::from_secs(120);

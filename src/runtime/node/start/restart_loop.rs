@@ -5,25 +5,26 @@ use std::sync::atomic::Ordering;
 
 use super::application::Application;
 use super::open::Handles;
-use crate::runtime::config::Settings;
-use crate::runtime::erased::AnyEnvironment;
-use crate::runtime::node::control::Ended;
-use crate::runtime::node::recovery::force_new_cluster::take_over;
-use crate::runtime::node::recovery::ordered::Stopped;
-use crate::runtime::node::{Node, NodeError, NodeOptions};
+use crate::erased::AnyEnvironment;
+use crate::node::control::Ended;
+use crate::node::recovery::force_new_cluster::take_over;
+use crate::node::recovery::ordered::Stopped;
+use crate::node::{Node, NodeError, NodeOptions};
+use quorate_host::config::Settings;
 
 /// Everything that starts a node, the first time and again.
-pub(crate) struct Launcher {
+pub struct Launcher {
     pub(crate) settings: Settings,
     application: Application,
     pub(crate) options: NodeOptions,
-    pub(crate) handles: Handles,
+    pub handles: Handles,
 }
 
 impl Launcher {
     /// `restarts` says that the caller will [`supervise`](Self::supervise) the node. The node must
     /// know this before it answers its first admin command.
-    pub(crate) fn new(
+    #[must_use]
+    pub fn new(
         settings: Settings,
         application: Application,
         options: NodeOptions,
@@ -34,14 +35,14 @@ impl Launcher {
         Self { settings, application, options, handles }
     }
 
-    pub(crate) fn start(&self, environment: &dyn AnyEnvironment) -> Result<Node, NodeError> {
+    pub fn start(&self, environment: &dyn AnyEnvironment) -> Result<Node, NodeError> {
         let (application, options) = (self.application.clone(), self.options.clone());
         Node::start_with(environment, &self.settings, application, options, &self.handles)
     }
 
     /// Waits for `node` and restarts it whenever it asks, until it is stopped or fails. Never
     /// returns [`Ended::Renewed`] or [`Ended::Alone`]. `watch` gets each node, and `None` when it has ended.
-    pub(crate) fn supervise(
+    pub fn supervise(
         &mut self,
         environment: &dyn AnyEnvironment,
         mut node: Node,

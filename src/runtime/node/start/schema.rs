@@ -1,13 +1,13 @@
 //! What a starting node says about the types of its service.
 
-use crate::frame::versions::ApplyStop;
-use crate::runtime::config::Settings;
-use crate::runtime::node::NodeError;
-use crate::runtime::node::control::cluster::service_version::report_stop;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::service::schema::unreadable_types;
-use crate::session::State;
+use crate::node::NodeError;
+use crate::node::control::cluster::service_version::report_stop;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::versions::ApplyStop;
+use quorate_host::config::Settings;
+use quorate_machine::service::Service;
+use quorate_machine::service::schema::unreadable_types;
+use quorate_machine::session::State;
 
 /// Reports the faults of the service's types, after the replay.
 ///

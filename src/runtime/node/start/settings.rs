@@ -1,30 +1,30 @@
 //! Derives the settings of each component from the node's configuration.
 
-use crate::control::constants::Constant;
-use crate::control::election::Mutants;
-use crate::control::repair::Repairs;
-use crate::frame::controls::GroupControl;
-use crate::frame::levels::NEWEST_LEVEL;
-use crate::io::clock::{SystemClock, wall_time};
-use crate::io::random::random_u64;
-use crate::journal::Disk;
-use crate::journal::output::OutputSettings;
-use crate::journal::repair::scrub::ScrubSettings;
-use crate::journal::repair::worker::RepairWorker;
-use crate::journal::segment::allocator::AllocatorSettings;
-use crate::journal::state::description::Description;
-use crate::limits::TERM_STARTS_MAX;
-use crate::link::Shared;
-use crate::node::settings::{NodeMember, NodeSettings, Seeds};
-use crate::replica::retainer::RetainerSettings;
-use crate::replica::snapshotter::SnapshotSettings;
-use crate::runtime::admin::status::Identity;
-use crate::runtime::config::{MemberSettings, Settings};
-use crate::runtime::node::catch_up::transport::TransferSettings;
-use crate::runtime::node::control::cluster::address_book::configured;
-use crate::service::ServiceKind;
-use crate::session::{SessionLimits, StateLimits};
-use crate::types::Nanos;
+use crate::admin::status::Identity;
+use crate::node::catch_up::transport::TransferSettings;
+use crate::node::control::cluster::address_book::configured;
+use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::limits::TERM_STARTS_MAX;
+use quorate_base::link::Shared;
+use quorate_base::types::Nanos;
+use quorate_control::constants::Constant;
+use quorate_control::election::Mutants;
+use quorate_control::repair::Repairs;
+use quorate_host::config::{MemberSettings, Settings};
+use quorate_io::clock::{SystemClock, wall_time};
+use quorate_io::random::random_u64;
+use quorate_journal::Disk;
+use quorate_journal::output::OutputSettings;
+use quorate_journal::repair::scrub::ScrubSettings;
+use quorate_journal::repair::worker::RepairWorker;
+use quorate_journal::segment::allocator::AllocatorSettings;
+use quorate_journal::state::description::Description;
+use quorate_machine::service::ServiceKind;
+use quorate_machine::session::{SessionLimits, StateLimits};
+use quorate_node::settings::{NodeMember, NodeSettings, Seeds};
+use quorate_replica::retainer::RetainerSettings;
+use quorate_replica::snapshotter::SnapshotSettings;
 
 /// The initial limits of the replicated state. A log must be replayed with the limits that it began with.
 #[must_use]
@@ -43,7 +43,8 @@ pub fn state_limits(settings: &Settings) -> StateLimits {
 
 /// The service, every setting that can change the result of a logged command, the log's sizes, and
 /// the room for raised limits.
-pub(crate) fn description(settings: &Settings, service: &str) -> Description {
+#[must_use]
+pub fn description(settings: &Settings, service: &str) -> Description {
     let (group, mut description) = (&settings.group, Description::default());
     description.set("service", service);
     description.set(Constant::SegmentBytes.key(), group.segment_bytes);

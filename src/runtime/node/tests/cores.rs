@@ -1,11 +1,11 @@
 //! Tests the core's settings, in clusters of cores on a simulated network.
 
 use super::{Pair, settings};
-use crate::link::{CoreEvent, CoreToControl, Identity};
-use crate::node::settings::NodeSettings;
-use crate::replica::tests::{Faults, STEP_NS, World, address};
-use crate::runtime::node::start::settings::node_settings;
-use crate::types::{Generation, Incarnation, Nanos, NodeId, Term};
+use crate::node::start::settings::node_settings;
+use quorate_base::link::{CoreEvent, CoreToControl, Identity};
+use quorate_base::types::{Generation, Incarnation, Nanos, NodeId, Term};
+use quorate_node::settings::NodeSettings;
+use quorate_replica::rig::{Faults, STEP_NS, World, address};
 
 /// A group of three, with a leader, and with all of its log applied everywhere.
 fn group(set: &[Pair<'_>]) -> World {
@@ -97,7 +97,7 @@ fn hashes(interval: &str) -> usize {
         let applied = world.now;
         assert!(world.run(50_000, |world| world.now.since(applied) > 20_000_000));
     }
-    let of = |node: &crate::replica::tests::Node| {
+    let of = |node: &quorate_replica::rig::Node| {
         let hashes =
             node.facts.iter().filter(|notice| matches!(notice, CoreToControl::StateHash { .. }));
         hashes.count()

@@ -10,14 +10,14 @@ use std::path::Path;
 
 use super::start::settings::node_settings;
 use super::threads::group_delay;
-use crate::control::constants::Constant;
-use crate::control::election::tests::rig;
-use crate::journal::rig::Rig;
-use crate::journal::state::node_state::NodeState;
-use crate::link::{CoreRole, SharedWords};
-use crate::replica::tests::{GROUP, leadership};
-use crate::runtime::config::{ConfigBuilder, KEYS, Settings};
-use crate::types::{Nanos, NodeId, Position};
+use quorate_base::link::{CoreRole, SharedWords};
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_control::constants::Constant;
+use quorate_control::election::rig;
+use quorate_host::config::{ConfigBuilder, KEYS, Settings};
+use quorate_journal::rig::Rig;
+use quorate_journal::state::node_state::NodeState;
+use quorate_replica::rig::{GROUP, leadership};
 
 /// A key and its value as text.
 type Pair<'a> = (&'a str, &'a str);

@@ -7,16 +7,16 @@ use std::time::{Duration, Instant};
 use socket2::SockRef;
 
 use super::{Pair, addresses, settings};
-use crate::io::net::error::NetworkError;
-use crate::io::net::udp::UdpNetwork;
-use crate::limits::DATAGRAM_HEADER_BYTES;
-use crate::link::NoWake;
-use crate::replica::tests::GROUP;
-use crate::runtime::environment::{Host, Transport};
-use crate::runtime::node::NodeError;
-use crate::stream::transport::datagram::{DatagramHeader, DatagramKind};
-use crate::stream::transport::network::{Destination, Network};
-use crate::types::{Leadership, NodeId};
+use crate::node::NodeError;
+use quorate_base::limits::DATAGRAM_HEADER_BYTES;
+use quorate_base::link::NoWake;
+use quorate_base::types::{Leadership, NodeId};
+use quorate_host::environment::{Host, Transport};
+use quorate_io::net::error::NetworkError;
+use quorate_io::net::udp::UdpNetwork;
+use quorate_replica::rig::GROUP;
+use quorate_stream::transport::datagram::{DatagramHeader, DatagramKind};
+use quorate_stream::transport::network::{Destination, Network};
 
 /// The network of one node, opened as a node opens it.
 fn open(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> Result<UdpNetwork, NetworkError> {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-use crate::types::Timestamp;
+use quorate_base::types::Timestamp;
 
 /// The control thread's last time that the voters' clocks confirm. Until then 0, so that nothing is old.
 #[derive(Clone, Debug, Default)]

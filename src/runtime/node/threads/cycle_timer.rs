@@ -2,9 +2,9 @@
 
 use core::sync::atomic::Ordering;
 
-use crate::io::process::cpu::{RunQueue, this_thread};
-use crate::link::{SharedWords, ThreadOf};
-use crate::types::Nanos;
+use quorate_base::link::{SharedWords, ThreadOf};
+use quorate_base::types::Nanos;
+use quorate_io::process::cpu::{RunQueue, this_thread};
 
 /// The thresholds for counting long duty cycles, in nanoseconds.
 const LONG_NS: [u64; 4] = [

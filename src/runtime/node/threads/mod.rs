@@ -7,7 +7,7 @@ pub(crate) mod disk_activity;
 pub(crate) mod monitoring;
 pub(crate) mod output;
 pub(crate) mod panic_guard;
-pub(crate) mod placement;
+pub mod placement;
 pub(crate) mod query_shield;
 pub(crate) mod run_queue;
 pub(crate) mod spawn;
@@ -19,21 +19,21 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use self::cycle_timer::{CpuWaits, Cycles};
 use self::disk_activity::DiskActivity;
-use crate::io::clock::{SystemClock, WallOffset};
-use crate::io::process::background;
-use crate::io::wake::{Parker, Waker, Woke};
-use crate::journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
-use crate::journal::sync::Syncer;
-use crate::journal::{HotTier, SegmentMemory};
-use crate::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
-use crate::replica::{Core, Now};
-use crate::runtime::config::{Settings, ThreadSettings};
-use crate::runtime::environment::LiveNetwork;
-use crate::runtime::erased::{AnyDisk, AnyView};
-use crate::runtime::idle::{Deadlines, IdleKind, Idler};
-use crate::runtime::telemetry::histogram::Histogram;
-use crate::service::Service;
-use crate::types::{Nanos, Position};
+use crate::erased::{AnyDisk, AnyView};
+use crate::telemetry::histogram::Histogram;
+use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
+use quorate_base::types::{Nanos, Position};
+use quorate_host::config::{Settings, ThreadSettings};
+use quorate_host::environment::LiveNetwork;
+use quorate_host::idle::{Deadlines, IdleKind, Idler};
+use quorate_io::clock::{SystemClock, WallOffset};
+use quorate_io::process::background;
+use quorate_io::wake::{Parker, Waker, Woke};
+use quorate_journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
+use quorate_journal::sync::Syncer;
+use quorate_journal::{HotTier, SegmentMemory};
+use quorate_machine::service::Service;
+use quorate_replica::{Core, Now};
 
 /// How often the core thread publishes its counters, in nanoseconds.
 const COUNTERS_NS: u64 = 5 * Nanos::MILLISECOND;
@@ -390,7 +390,7 @@ impl SegmentAllocatorThread {
 
 /// The core thread's idle strategy.
 pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
-    use crate::runtime::config::Idle;
+    use quorate_host::config::Idle;
     match settings.idle {
         Idle::Adaptive if settings.dedicated => IdleKind::Spin,
         Idle::Adaptive => IdleKind::Adaptive,
@@ -404,8 +404,8 @@ pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::wake::parking;
-    use crate::link::{CoreRole, Durability};
+    use quorate_base::link::{CoreRole, Durability};
+    use quorate_io::wake::parking;
 
     #[test]
     fn sync_gives_way_with_many_bytes_that_nobody_waits_for_as_long_as_it_keeps_up() {

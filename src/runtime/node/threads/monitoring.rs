@@ -3,13 +3,15 @@
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use crate::runtime::admin::health_socket::HealthSocket;
-use crate::runtime::admin::vitals::{Phase, Vitals};
-use crate::runtime::config::Settings;
+use crate::admin::health_socket::HealthSocket;
+use crate::admin::vitals::{Phase, Vitals};
 #[cfg(feature = "http")]
-use crate::runtime::http::{bridge::ControlEnd, server::HttpServer};
+use crate::http::bridge::ControlEnd;
 #[cfg(feature = "http")]
-use crate::runtime::node::NodeError;
+use crate::http::server::HttpServer;
+#[cfg(feature = "http")]
+use crate::node::NodeError;
+use quorate_host::config::Settings;
 
 /// The threads end when this is dropped.
 #[derive(Default)]
@@ -47,8 +49,7 @@ impl Monitoring {
         service: &'static str,
     ) -> Result<(), NodeError> {
         if let (Some(address), None) = (settings.http().listen, self.http.get()) {
-            let identity =
-                crate::runtime::node::start::settings::identity(settings, service, false);
+            let identity = crate::node::start::settings::identity(settings, service, false);
             let server = HttpServer::start(settings, address, identity, Arc::clone(&self.vitals))?;
             self.http.get_or_init(|| server);
         }

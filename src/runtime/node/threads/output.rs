@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::Receiver;
 
 use super::checked_time::CheckedTime;
-use crate::io::clock::SystemClock;
-use crate::io::wake::{Parker, Waker, parking};
-use crate::journal::Disk;
-use crate::journal::output::{
+use crate::admin::status::OutputHistory;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::Wake;
+use quorate_base::types::Nanos;
+use quorate_io::clock::SystemClock;
+use quorate_io::wake::{Parker, Waker, parking};
+use quorate_journal::Disk;
+use quorate_journal::output::{
     History, OutputEvent, OutputMaintainer, OutputStore, OutputWriter, StallWatch,
 };
-use crate::link::Wake;
-use crate::replica::maintenance::output_start::OutputReport;
-use crate::runtime::admin::status::OutputHistory;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Nanos;
+use quorate_replica::maintenance::output_start::OutputReport;
 
 /// The parkers and wakers of the store's threads.
 pub(crate) struct OutputBells {

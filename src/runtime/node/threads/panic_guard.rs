@@ -9,12 +9,12 @@ use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Once, PoisonError};
 
-use crate::io::process::panic_shield::{self, Panic};
-use crate::link::{CoreRole, Shared, SharedWords};
-use crate::replica::apply::current_entry;
-use crate::replica::maintenance::skip_files::Unapplied;
-use crate::runtime::node::recovery::skip_files::DataDirectory;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::node::recovery::skip_files::DataDirectory;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::{CoreRole, Shared, SharedWords};
+use quorate_io::process::panic_shield::{self, Panic};
+use quorate_replica::apply::current_entry;
+use quorate_replica::maintenance::skip_files::Unapplied;
 
 /// Where the service runs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -3,12 +3,12 @@
 //! A new thread inherits the CPUs of the thread that starts it. So the starting thread moves to the background CPUs while it
 //! builds the node, and every thread stays there unless it is placed elsewhere.
 
-use crate::io::process::background::Unthrottled;
-use crate::io::process::cpu::{self, Refused};
-use crate::runtime::config::ThreadSettings;
+use quorate_host::config::ThreadSettings;
+use quorate_io::process::background::Unthrottled;
+use quorate_io::process::cpu::{self, Refused};
 
 /// Keeps the calling thread on the background CPUs until it is dropped.
-pub(crate) struct Placement {
+pub struct Placement {
     /// The CPUs of the calling thread before it moved; empty if it did not move.
     before: Vec<usize>,
     background: Vec<usize>,
@@ -24,7 +24,7 @@ pub(crate) struct CorePlacement {
 }
 
 impl Placement {
-    pub(crate) fn enter(settings: &ThreadSettings) -> Self {
+    pub fn enter(settings: &ThreadSettings) -> Self {
         let allowed = cpu::allowed_cpus();
         let background = match settings.core_cpu {
             Some(core) if settings.dedicated && settings.background_cpus.is_empty() => {

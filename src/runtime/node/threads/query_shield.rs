@@ -4,7 +4,7 @@ use std::cell::RefCell;
 
 use crossbeam_channel::Sender;
 
-use crate::io::process::panic_shield::{Panic, Shield};
+use quorate_io::process::panic_shield::{Panic, Shield};
 
 thread_local! {
     static SHIELD: RefCell<Option<(Shield, Sender<Panic>)>> = const { RefCell::new(None) };

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
-use crate::io::process::cpu::{Contention, RunQueue, ThreadNumber};
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
+use quorate_io::process::cpu::{Contention, RunQueue, ThreadNumber};
 
 /// How often the core thread's run queue is sampled, in nanoseconds.
 const CONTENTION_NS: u64 = 100 * Nanos::MILLISECOND;

@@ -16,10 +16,10 @@
 use super::links::{Direction, Item};
 use super::sites::Gate;
 use super::world::EdgeWorld;
-use crate::edge::{Claim, ClusterRecord, Side, Token};
-use crate::frame::locations::Body;
-use crate::sim::Violation;
-use crate::types::Nanos;
+use crate::Violation;
+use quorate_base::frame::locations::Body;
+use quorate_base::types::Nanos;
+use quorate_edge::{Claim, ClusterRecord, Side, Token};
 
 /// The interval between the modules' device actions, ns.
 pub(super) const ACTS_NS: u64 = 200 * Nanos::MILLISECOND;

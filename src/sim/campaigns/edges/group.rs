@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use super::links::{Direction, Item};
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
-use crate::edge::{Claim, ClusterLocations, Epoch, LinkId, LocationsOutput, Token};
-use crate::frame::locations::{
+use crate::host::clock::Clock;
+use quorate_base::frame::locations::{
     AssignmentRecord, Body, Kept, Ordered, Record, RecordId, RecordKind,
 };
-use crate::session::Locations;
-use crate::sim::host::clock::Clock;
-use crate::types::{Generation, Leadership, Nanos, Sequence, Term, Timestamp};
+use quorate_base::types::{Generation, Leadership, Nanos, Sequence, Term, Timestamp};
+use quorate_edge::{Claim, ClusterLocations, Epoch, LinkId, LocationsOutput, Token};
+use quorate_machine::session::Locations;
 
 /// Modules of a location, on a node or at the edge.
 #[derive(Clone, Copy, Default, Debug)]

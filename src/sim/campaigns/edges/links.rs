@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use super::world::{EdgeWorld, Event};
-use crate::edge::{HandoffMessage, LinkId};
-use crate::types::Nanos;
+use quorate_base::types::Nanos;
+use quorate_edge::{HandoffMessage, LinkId};
 
 /// The retransmission delay of a lost packet, ns.
 const RESENT_NS: u64 = 200 * Nanos::MILLISECOND;

@@ -2,10 +2,10 @@
 
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
-use crate::edge::{Guard, LocationRequest, Side};
-use crate::frame::controls::Who;
-use crate::frame::locations::{Body, LocationRecord, Ordered, Record};
-use crate::types::Nanos;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::locations::{Body, LocationRecord, Ordered, Record};
+use quorate_base::types::Nanos;
+use quorate_edge::{Guard, LocationRequest, Side};
 
 /// The names under which a campaign counts the faults and operator actions.
 pub const EDGE_FAULTS: &[&str] = &[

@@ -1,6 +1,6 @@
 //! The parameters of an edge simulation run.
 
-use crate::stream::prng::Prng;
+use quorate_base::prng::Prng;
 
 /// A planted bug or broken assumption, which proves that the checkers detect it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,11 +4,11 @@ use super::nemesis::Fault;
 use super::plan::{EdgeFlaw, EdgePlan};
 use super::run_edges;
 use super::world::EdgeWorld;
-use crate::edge::{
+use quorate_base::types::Nanos;
+use quorate_edge::{
     Assignment, Claim, Epoch, LeaderReport, LocationRequest, Profile, Side, Site, SiteInput,
     SiteOutput, Situation, Token, next_life,
 };
-use crate::types::Nanos;
 
 const MS: u64 = Nanos::MILLISECOND;
 const UP: [bool; 2] = [true; 2];

@@ -4,10 +4,12 @@ use super::group::Modules;
 use super::links::{Direction, Item};
 use super::plan::EdgeFlaw;
 use super::world::{EdgeWorld, Event};
-use crate::edge::{Agent, AgentOutput, Claim, Epoch, Guard, LinkId, SILENCE_NS, SiteRecord, Token};
-use crate::frame::locations::RecordId;
-use crate::sim::host::clock::Clock;
-use crate::types::Nanos;
+use crate::host::clock::Clock;
+use quorate_base::frame::locations::RecordId;
+use quorate_base::types::Nanos;
+use quorate_edge::{
+    Agent, AgentOutput, Claim, Epoch, Guard, LinkId, SILENCE_NS, SiteRecord, Token,
+};
 
 /// A location.
 #[derive(Debug)]

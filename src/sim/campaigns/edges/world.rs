@@ -10,14 +10,14 @@ use super::links::{Direction, Item, Link};
 use super::nemesis::Fault;
 use super::plan::{EdgeFlaw, EdgePlan};
 use super::sites::Place;
-use crate::edge::{Epoch, LinkId, Token};
-use crate::frame::locations::{Body, LocationRecord, Ordered, Record, Text};
-use crate::sim::host::clock::Clock;
-use crate::sim::world::trace::Trace;
-use crate::sim::world::{Outcome, Pace};
-use crate::sim::{Coverage, Violation};
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, Timestamp};
+use crate::host::clock::Clock;
+use crate::world::trace::Trace;
+use crate::world::{Outcome, Pace};
+use crate::{Coverage, Violation};
+use quorate_base::frame::locations::{Body, LocationRecord, Ordered, Record, Text};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_edge::{Epoch, LinkId, Token};
 
 /// The number of cluster nodes.
 const NODES: usize = 3;

@@ -12,12 +12,12 @@ use core::sync::atomic::Ordering::Relaxed;
 use std::collections::BTreeSet;
 
 use super::Checked;
-use crate::replica::RoleState;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::Machine;
-use crate::sim::world::World;
-use crate::sim::world::plan::Plan;
-use crate::types::{Generation, Nanos, Position};
+use crate::check::Violation;
+use crate::host::machine::Machine;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::types::{Generation, Nanos, Position};
+use quorate_replica::RoleState;
 
 /// A core publishes its counters late, so this many reads may count after they were answered.
 const UNPUBLISHED_READS_MAX: u64 = 3;

@@ -9,18 +9,18 @@ mod stories;
 
 use self::checks::Watch;
 use self::stories::Story;
-use crate::control::controller::Surplus;
-use crate::link::{Durability, DurabilityLevel};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::faults::interruptions::Interrupt;
-use crate::sim::faults::nemesis::{AGREE_NS, Phase};
-use crate::sim::host::machine::Part;
-use crate::sim::world::paths::Traffic;
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Outcome, World, play_out};
-use crate::stream::prng::Prng;
-use crate::types::{Generation, Nanos};
+use crate::check::Violation;
+use crate::faults::interruptions::Interrupt;
+use crate::faults::nemesis::{AGREE_NS, Phase};
+use crate::host::machine::Part;
+use crate::world::paths::Traffic;
+use crate::world::plan::Plan;
+use crate::world::{Outcome, World, play_out};
+use quorate_base::link::{Durability, DurabilityLevel};
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Generation, Nanos};
+use quorate_control::controller::Surplus;
 
 /// The states that a history campaign must reach.
 #[doc(hidden)]

@@ -2,12 +2,12 @@
 //! and has told the checkers which history the operator chose last.
 
 use super::{Campaign, Checked, MS, checks};
-use crate::journal::backup::{Restoring, Taking, restore, take};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::sim::campaigns::sites;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::{Alone, GROUP, Part};
-use crate::types::{Generation, Nanos, NodeId, Timestamp};
+use crate::campaigns::sites;
+use crate::check::Violation;
+use crate::host::machine::{Alone, GROUP, Part};
+use quorate_base::types::{Generation, Nanos, NodeId, Timestamp};
+use quorate_journal::backup::{Restoring, Taking, restore, take};
+use quorate_journal::storage::memory_disk::MemoryDisk;
 
 /// How far ahead the clock of a node is that takes over and dies, ns.
 const CLOCK_ERROR_NS: i64 = 86_400 * Nanos::SECOND.cast_signed();

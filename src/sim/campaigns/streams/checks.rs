@@ -12,13 +12,13 @@
 use std::collections::VecDeque;
 
 use super::{Checked, MS};
-use crate::frame::output::StreamName;
-use crate::journal::output::Cursor;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::Machine;
-use crate::sim::workload::ledger::Ledger;
-use crate::sim::world::World;
-use crate::types::Nanos;
+use crate::check::Violation;
+use crate::host::machine::Machine;
+use crate::workload::ledger::Ledger;
+use crate::world::World;
+use quorate_base::frame::output::StreamName;
+use quorate_base::types::Nanos;
+use quorate_journal::output::Cursor;
 
 /// The documented 2 s, and the time in which a deposed leader notices, ns.
 const LAG_NS: u64 = 2300 * MS;

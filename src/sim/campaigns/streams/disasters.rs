@@ -1,13 +1,13 @@
 //! The disasters. Each waits until it would leave a copy of every message of the surviving history.
 
 use super::{Campaign, Checked, MS, RESERVE_BYTES};
-use crate::journal::backup::{Restoring, Taking, restore, take};
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::AGREE_NS;
-use crate::sim::faults::{Fault, Strike};
-use crate::sim::host::machine::{Alone, GROUP};
-use crate::sim::world::Event;
-use crate::types::{Nanos, NodeId, Timestamp};
+use crate::check::Violation;
+use crate::faults::nemesis::AGREE_NS;
+use crate::faults::{Fault, Strike};
+use crate::host::machine::{Alone, GROUP};
+use crate::world::Event;
+use quorate_base::types::{Nanos, NodeId, Timestamp};
+use quorate_journal::backup::{Restoring, Taking, restore, take};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Disaster {

@@ -10,7 +10,7 @@ mod operator;
 mod server;
 mod subscriber;
 #[cfg(test)]
-#[cfg(feature = "sim")]
+#[cfg(feature = "slow-tests")]
 mod tests;
 
 use self::checks::Truth;
@@ -18,15 +18,15 @@ use self::disasters::Disaster;
 use self::operator::Operator;
 use self::server::Server;
 use self::subscriber::Subscriber;
-use crate::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
-use crate::link::{Durability, DurabilityLevel};
-use crate::mutants::Mutant;
-use crate::sim::check::Violation;
-use crate::sim::faults::nemesis::{AGREE_NS, Phase};
-use crate::sim::world::plan::Plan;
-use crate::sim::world::{Outcome, World, play_out};
-use crate::stream::prng::Prng;
-use crate::types::Nanos;
+use crate::check::Violation;
+use crate::faults::nemesis::{AGREE_NS, Phase};
+use crate::world::plan::Plan;
+use crate::world::{Outcome, World, play_out};
+use quorate_base::limits::{SEGMENT_BYTES_MIN, TERM_STARTS_MAX};
+use quorate_base::link::{Durability, DurabilityLevel};
+use quorate_base::mutants::Mutant;
+use quorate_base::prng::Prng;
+use quorate_base::types::Nanos;
 
 /// The states that a stream campaign must reach.
 #[doc(hidden)]
@@ -48,7 +48,7 @@ pub const STREAM_STATES: &[&str] = &[
 ];
 
 /// The free space that the output store leaves to the log.
-pub(crate) const RESERVE_BYTES: u64 = 4 * crate::sim::host::machine::LOW_BYTES;
+pub(crate) const RESERVE_BYTES: u64 = 4 * crate::host::machine::LOW_BYTES;
 const MS: u64 = Nanos::MILLISECOND;
 /// The interval at which servers, subscribers and the operator act, ns.
 const TURN_NS: u64 = 10 * MS;

@@ -5,15 +5,15 @@ use core::sync::atomic::Ordering::Relaxed;
 use super::checks::has_diverged;
 use super::server::identity;
 use super::{Campaign, Checked};
-use crate::control::message::VoterStatus;
-use crate::frame::controls::Who;
-use crate::frame::identities::{Action, Change};
-use crate::journal::storage::memory_disk::MemoryDisk;
-use crate::link::ControlToCore;
-use crate::replica::RoleState;
-use crate::sim::check::Violation;
-use crate::sim::host::machine::{Machine, Part};
-use crate::types::Nanos;
+use crate::check::Violation;
+use crate::host::machine::{Machine, Part};
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::identities::{Action, Change};
+use quorate_base::link::ControlToCore;
+use quorate_base::types::Nanos;
+use quorate_control::message::VoterStatus;
+use quorate_journal::storage::memory_disk::MemoryDisk;
+use quorate_replica::RoleState;
 
 /// The mean number of turns until the log of a diverged node is discarded.
 const DISCARD_TURNS: u64 = 60;

@@ -6,23 +6,24 @@ use std::sync::Arc;
 use crossbeam_channel::{Sender, bounded, never};
 
 use super::checks::{ledger, reports_complete};
-use crate::frame::controls::Who;
-use crate::frame::identities::Change;
-use crate::frame::output::{IdentityName, StreamName};
-use crate::journal::output::OutputReader;
-use crate::replica::clients::identities::IdentityLink;
-use crate::service::identities::Registry;
-use crate::sim::host::machine::{Part, Process};
-use crate::sim::world::World;
-use crate::stream::prng::Prng;
-use crate::subscription::currency::{Currency, Lag, Stale};
-use crate::subscription::delivery::{self, LogFeed, Rights, Subscription};
-use crate::subscription::history::Claim;
-use crate::subscription::login::{Host, Logins};
-use crate::subscription::notice::{Reason, Refusal};
-use crate::subscription::server::{Connection, Phase, Request, Timeouts};
-use crate::subscription::sessions::{self, Reader};
-use crate::types::{Nanos, Sequence};
+use crate::host::machine::{Part, Process};
+use crate::world::World;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::identities::Change;
+use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Sequence};
+use quorate_journal::output::OutputReader;
+use quorate_machine::service::identities::Registry;
+use quorate_node::staleness::staleness;
+use quorate_replica::clients::identities::IdentityLink;
+use quorate_subscription::currency::{Currency, Lag};
+use quorate_subscription::delivery::{self, LogFeed, Rights, Subscription};
+use quorate_subscription::history::Claim;
+use quorate_subscription::login::{Host, Logins};
+use quorate_subscription::notice::{Reason, Refusal};
+use quorate_subscription::server::{Connection, Phase, Request, Timeouts};
+use quorate_subscription::sessions::{self, Reader};
 
 /// The mean number of turns by which the server's copy of the registry trails the core's.
 const COPY_TURNS: u64 = 5;
@@ -100,7 +101,7 @@ impl Server {
         let (leads, quorum) = (controller.election().leads(), controller.view().quorum());
         process.shared.words().core_clock.store(now.0, Relaxed); // as the core thread's loop does
         server.lag.look(leads, quorum, process.shared.words());
-        server.currency.update(server.lag.judge(now, Stale::of(controller)), now);
+        server.currency.update(server.lag.judge(now, staleness(controller)), now);
         if random.below(COPY_TURNS) == 0 {
             server.registry.copy_from(process.core.state().identities().registry());
         }

@@ -3,19 +3,19 @@
 use super::checks::{self, Truth};
 use super::server::{Link, Server, identity};
 use super::{Checked, MS};
-use crate::frame::output::StreamName;
-use crate::journal::output::OutputReader;
-use crate::sim::host::machine::Machine;
-use crate::sim::workload::ledger::Ledger;
-use crate::sim::world::World;
-use crate::stream::prng::Prng;
-use crate::subscription::client::{Follower, SubscribeError};
-use crate::subscription::history::{Claim, Start};
-use crate::subscription::notice::{Notice, Reason, Refusal};
-use crate::subscription::server::Phase;
-use crate::subscription::sessions;
-use crate::subscription::soup::{PAYLOAD_BYTES_MAX, Packet};
-use crate::types::{Generation, Nanos, NodeId};
+use crate::host::machine::Machine;
+use crate::workload::ledger::Ledger;
+use crate::world::World;
+use quorate_base::frame::output::StreamName;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Generation, Nanos, NodeId};
+use quorate_journal::output::OutputReader;
+use quorate_subscription::client::{Follower, SubscribeError};
+use quorate_subscription::history::{Claim, Start};
+use quorate_subscription::notice::{Notice, Reason, Refusal};
+use quorate_subscription::server::Phase;
+use quorate_subscription::sessions;
+use quorate_subscription::soup::{PAYLOAD_BYTES_MAX, Packet};
 
 /// The mean number of turns until the connection of a roaming subscriber breaks.
 const STAY_TURNS: u64 = 80;

@@ -1,8 +1,8 @@
 //! The stream campaign passes, and each of its checkers can fail.
 
 use super::Disaster;
-use crate::mutants::Mutant;
-use crate::sim::{Plan, run};
+use crate::{Plan, run};
+use quorate_base::mutants::Mutant;
 
 /// Runs with three nodes in which `disaster` strikes twice.
 fn plans(disaster: Disaster) -> impl Iterator<Item = Plan> {

@@ -1,7 +1,7 @@
 use super::*;
-use crate::link::{Durability, DurabilityLevel};
-use crate::sim::world::coverage::Coverage;
-use crate::sim::world::{play_out, run};
+use crate::world::coverage::Coverage;
+use crate::world::{play_out, run};
+use quorate_base::link::{Durability, DurabilityLevel};
 
 const MS: u64 = Nanos::MILLISECOND;
 

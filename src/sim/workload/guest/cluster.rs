@@ -2,17 +2,17 @@
 
 use super::requests::{Requests, unpadded_payload};
 use super::{CHAOS_NS, Guest};
-use crate::frame::run::Unpacker;
-use crate::frame::{FrameHeader, Kind};
-use crate::session::StateLimits;
-use crate::sim::check::Violation;
-use crate::sim::faults::identities::{FIRST_CREDENTIAL, first_credential};
-use crate::sim::faults::nemesis::Phase;
-use crate::sim::host::machine::limits;
-use crate::sim::world::World;
-use crate::sim::world::coverage::Coverage;
-use crate::stream::prng::Prng;
-use crate::types::{Nanos, Position, Sequence};
+use crate::check::Violation;
+use crate::faults::identities::{FIRST_CREDENTIAL, first_credential};
+use crate::faults::nemesis::Phase;
+use crate::host::machine::limits;
+use crate::world::World;
+use crate::world::coverage::Coverage;
+use quorate_base::frame::run::Unpacker;
+use quorate_base::frame::{FrameHeader, Kind};
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Position, Sequence};
+use quorate_machine::session::StateLimits;
 
 /// The pause between two attempts to issue a credential, ns.
 const ISSUE_NS: u64 = 5 * Nanos::MILLISECOND;
@@ -20,9 +20,9 @@ const ISSUE_NS: u64 = 5 * Nanos::MILLISECOND;
 const NEVER: Nanos = Nanos(3600 * Nanos::SECOND);
 
 /// A committed entry: its header and payload.
-pub(crate) type Frame = (FrameHeader, Vec<u8>);
+pub type Frame = (FrameHeader, Vec<u8>);
 
-pub(crate) struct Cluster {
+pub struct Cluster {
     world: World,
     random: Prng,
     /// The last entry that [`Cluster::next_entry`] has returned, and its end.
@@ -40,7 +40,8 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn new(seed: u64, guest: &Guest) -> Self {
+    #[must_use]
+    pub fn new(seed: u64, guest: &Guest) -> Self {
         let mut world = World::new(&guest.clone().plan(seed), false);
         for (client, identity) in world.clients.iter_mut().zip(&guest.clients) {
             client.requests = Some(Requests::default());
@@ -64,26 +65,29 @@ impl Cluster {
     }
 
     /// The limits of the state, which are the same for every seed.
-    pub(crate) fn limits(guest: &Guest) -> StateLimits {
+    #[must_use]
+    pub fn limits(guest: &Guest) -> StateLimits {
         limits(&guest.clone().plan(0))
     }
 
-    pub(crate) fn coverage(&self) -> &Coverage {
+    #[must_use]
+    pub fn coverage(&self) -> &Coverage {
         &self.world.coverage
     }
 
     /// A client that needs its next request before [`Cluster::step`].
-    pub(crate) fn idle_client(&self) -> Option<usize> {
+    #[must_use]
+    pub fn idle_client(&self) -> Option<usize> {
         let is_idle = |requests: &Requests| requests.sent == requests.all.len();
         self.world.clients.iter().position(|client| client.requests.as_ref().is_some_and(is_idle))
     }
 
-    pub(crate) fn submit(&mut self, client: usize, commands: Vec<Vec<u8>>) {
+    pub fn submit(&mut self, client: usize, commands: Vec<Vec<u8>>) {
         self.world.clients[client].requests.get_or_insert_default().all.push(commands);
     }
 
     /// Processes one event.
-    pub(crate) fn step(&mut self) -> Result<(), Violation> {
+    pub fn step(&mut self) -> Result<(), Violation> {
         self.world.play()?;
         if self.world.now >= self.issue_at {
             self.issue_credential();
@@ -106,13 +110,14 @@ impl Cluster {
         Ok(())
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    #[must_use]
+    pub fn is_over(&self) -> bool {
         let is_reached = |goal| self.reported.iter().all(|(_, applied)| *applied >= goal);
         self.world.is_over() || self.goal.is_some_and(is_reached)
     }
 
     /// The next entry that a node has applied, or has panicked on.
-    pub(crate) fn next_entry(&mut self) -> Option<Frame> {
+    pub fn next_entry(&mut self) -> Option<Frame> {
         let processes = self.world.machines.iter().filter_map(|machine| machine.process.as_ref());
         let mut cores = processes.map(|process| &process.core);
         let log = cores.find(|core| core.state().sequence() > self.read.0)?.log();
@@ -134,7 +139,7 @@ impl Cluster {
     }
 
     /// A node that has restarted or applied entries, with its last entry and its state hash.
-    pub(crate) fn next_state(&mut self) -> Option<(usize, Sequence, u64)> {
+    pub fn next_state(&mut self) -> Option<(usize, Sequence, u64)> {
         self.world.machines.iter().zip(&mut self.reported).find_map(|(machine, reported)| {
             let state = machine.process.as_ref()?.core.state();
             let now = (machine.life, state.sequence());

@@ -10,17 +10,15 @@ use core::fmt;
 use core::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
-#[cfg(feature = "sim")]
-pub(crate) use self::cluster::{Cluster, Frame};
-#[cfg(feature = "sim")]
-pub(crate) use self::requests::COMMAND_BYTES_MAX;
+pub use self::cluster::{Cluster, Frame};
+pub use self::requests::COMMAND_BYTES_MAX;
 pub(crate) use self::requests::{Requests, unpadded};
-use crate::limits::TERM_STARTS_MAX;
-use crate::service::{IdentityName, Service};
-use crate::sim::campaigns::upgrade::NEW_VERSION;
-use crate::sim::faults::Fault;
-use crate::sim::world::plan::Plan;
-use crate::types::Nanos;
+use crate::campaigns::upgrade::NEW_VERSION;
+use crate::faults::Fault;
+use crate::world::plan::Plan;
+use quorate_base::limits::TERM_STARTS_MAX;
+use quorate_base::types::Nanos;
+use quorate_machine::service::{IdentityName, Service};
 
 /// The duration of the fault phase, ns. It leaves time for sessions to expire.
 const CHAOS_NS: u64 = 3 * Nanos::SECOND;
@@ -42,7 +40,7 @@ const FAULTS: [Fault; 11] = [
 ];
 
 /// Creates a service in its initial state.
-pub(crate) type Build = Box<dyn Fn() -> Box<dyn Service> + Send + Sync>;
+pub type Build = Box<dyn Fn() -> Box<dyn Service> + Send + Sync>;
 
 /// A user's service and its clients.
 #[derive(Clone)]
@@ -56,7 +54,8 @@ pub struct Guest {
 }
 
 impl Guest {
-    pub(crate) fn new(new: Build, old: Option<Build>, clients: Vec<Option<IdentityName>>) -> Self {
+    #[must_use]
+    pub fn new(new: Build, old: Option<Build>, clients: Vec<Option<IdentityName>>) -> Self {
         Self { version: new().version(), builds: Arc::new(AssertUnwindSafe((new, old))), clients }
     }
 

@@ -3,15 +3,15 @@
 //! Each is padded, so that a few hundred fill several segments and retention deletes some. The guest
 //! never sees the padding.
 
-use crate::client::Refusal;
-use crate::frame::Kind;
-use crate::frame::payload::batch_items;
-use crate::limits::COMMAND_PREFIX_BYTES;
-use crate::sim::workload::library::Library;
-use crate::types::ClientSequence;
+use crate::workload::library::Library;
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::batch_items;
+use quorate_base::limits::COMMAND_PREFIX_BYTES;
+use quorate_base::types::ClientSequence;
+use quorate_client::Refusal;
 
 /// The most bytes of commands in one request. Simulated segments are small.
-pub(crate) const COMMAND_BYTES_MAX: usize = 8000;
+pub const COMMAND_BYTES_MAX: usize = 8000;
 pub(super) const PADDING_BYTES_MAX: usize = 1200;
 
 /// One client's requests, in order. A request of several commands is a batch.

@@ -13,8 +13,9 @@
 //!   first node never accepts the other one, so no node has begun to use those keys.
 
 // Only the runtime rotates keys.
-#![cfg_attr(not(feature = "io"), allow(dead_code))]
 
+#[cfg(feature = "serde")]
+mod serde_form;
 #[cfg(test)]
 mod tests;
 
@@ -24,7 +25,7 @@ use super::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
 
 /// How far a node is in a rotation. After the last phase, its key file records no rotation.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) enum Phase {
+pub enum Phase {
     /// The node accepts the new keys.
     Accepting,
     /// It signs with the new group key, and derives credentials from the new identity key.
@@ -38,12 +39,14 @@ pub(crate) enum Phase {
 }
 
 impl Phase {
-    pub(crate) fn of_name(name: &str) -> Option<Self> {
+    #[must_use]
+    pub fn of_name(name: &str) -> Option<Self> {
         let all = [Self::Accepting, Self::Using, Self::Waiting, Self::Finishing];
         all.into_iter().find(|phase| phase.name() == name)
     }
 
-    pub(crate) const fn name(self) -> &'static str {
+    #[must_use]
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Accepting => "accepting",
             Self::Using => "using",
@@ -55,14 +58,14 @@ impl Phase {
 
 /// The record of an unfinished rotation in a key file.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Rotation {
-    pub(crate) phase: Phase,
+pub struct Rotation {
+    pub phase: Phase,
     /// The fingerprint of the group key that it replaces.
     base: u64,
     /// The ids of the new keys.
     group: u8,
-    pub(crate) client: u8,
-    pub(crate) identity: Option<u8>,
+    pub client: u8,
+    pub identity: Option<u8>,
 }
 
 impl Rotation {
@@ -98,7 +101,7 @@ impl fmt::Display for Rotation {
 
 /// What a node tells the members about its keys. It holds no secret.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// The fingerprint of the node's group key, or of the one that its rotation replaces.
     base: u64,
     /// The fingerprint of the new group key, which identifies the rotation, and the phase.
@@ -106,7 +109,8 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    pub(crate) fn of(keys: &Keyring) -> Self {
+    #[must_use]
+    pub fn of(keys: &Keyring) -> Self {
         let idle = Self { base: fingerprint(keys.signer(KeyKind::Group)), rotation: None };
         keys.rotation().map_or(idle, |own| Self {
             base: own.base,
@@ -115,7 +119,8 @@ impl Progress {
     }
 
     /// Reads what `Display` writes.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    #[must_use]
+    pub fn parse(text: &str) -> Option<Self> {
         let number = |word| u64::from_str_radix(word, 16).ok();
         let (base, rotation) = match text.split(' ').collect::<Vec<_>>()[..] {
             [base] => (base, None),
@@ -126,7 +131,8 @@ impl Progress {
     }
 
     /// Whether this node is in a rotation, and `member` is not known to have come as far in it.
-    pub(crate) fn is_ahead_of(self, member: Option<Self>) -> bool {
+    #[must_use]
+    pub fn is_ahead_of(self, member: Option<Self>) -> bool {
         let Some((own, phase)) = self.rotation else { return false };
         member.is_none_or(|member| {
             let has_finished = member.base == own;
@@ -148,7 +154,7 @@ fn fingerprint(key: Option<&Key>) -> u64 {
 
 /// Why a node cannot take part in a rotation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-pub(crate) enum Obstacle {
+pub enum Obstacle {
     #[error(
         "the key file has several group or client keys; finish that manual rotation with \
          `quorate key use` and `quorate key remove`"
@@ -166,14 +172,14 @@ pub(crate) enum Obstacle {
 
 /// The secrets of the new keys.
 #[derive(Clone, Copy)]
-pub(crate) struct Secrets {
-    pub(crate) group: [u8; SECRET_BYTES],
-    pub(crate) client: [u8; SECRET_BYTES],
-    pub(crate) identity: Option<[u8; SECRET_BYTES]>,
+pub struct Secrets {
+    pub group: [u8; SECRET_BYTES],
+    pub client: [u8; SECRET_BYTES],
+    pub identity: Option<[u8; SECRET_BYTES]>,
 }
 
 /// The keys with which a rotation begins. `None` if one is in progress.
-pub(crate) fn begin(keys: &Keyring, secrets: &Secrets) -> Result<Option<Keyring>, Obstacle> {
+pub fn begin(keys: &Keyring, secrets: &Secrets) -> Result<Option<Keyring>, Obstacle> {
     if keys.rotation().is_some() {
         return Ok(None);
     }
@@ -193,12 +199,13 @@ pub(crate) fn begin(keys: &Keyring, secrets: &Secrets) -> Result<Option<Keyring>
 }
 
 /// The new keys and the phase, for a member that is behind. It is secret.
-pub(crate) fn offer(keys: &Keyring) -> Option<Keyring> {
+#[must_use]
+pub fn offer(keys: &Keyring) -> Option<Keyring> {
     with_new_keys(Keyring::default(), keys.rotation()?, &new_secrets(keys)?).ok()
 }
 
 /// The keys after a member's offer. `None` if it changes nothing.
-pub(crate) fn accept(keys: &Keyring, offer: &Keyring) -> Result<Option<Keyring>, Obstacle> {
+pub fn accept(keys: &Keyring, offer: &Keyring) -> Result<Option<Keyring>, Obstacle> {
     let (own, other) = (Progress::of(keys), Progress::of(offer));
     let (Some(offered), Some((id, phase)), Some(secrets)) =
         (offer.rotation(), other.rotation, new_secrets(offer))
@@ -228,7 +235,8 @@ pub(crate) fn accept(keys: &Keyring, offer: &Keyring) -> Result<Option<Keyring>,
 }
 
 /// The keys of the next phase, if it may begin. `members` has the last report of each other member.
-pub(crate) fn advance(keys: &Keyring, members: &[Option<Progress>]) -> Option<Keyring> {
+#[must_use]
+pub fn advance(keys: &Keyring, members: &[Option<Progress>]) -> Option<Keyring> {
     let (rotation, own) = (keys.rotation()?, Progress::of(keys));
     let is_due = if rotation.phase == Phase::Waiting {
         let finishing = own.rotation.map(|(id, _)| (id, Phase::Finishing));
@@ -241,7 +249,7 @@ pub(crate) fn advance(keys: &Keyring, members: &[Option<Progress>]) -> Option<Ke
 
 /// The keys after an operator has allowed the switch to the client key with this id. `None` if the
 /// node has already switched.
-pub(crate) fn finish(keys: &Keyring, client: u32) -> Result<Option<Keyring>, Obstacle> {
+pub fn finish(keys: &Keyring, client: u32) -> Result<Option<Keyring>, Obstacle> {
     let is_new = |id: u8| u32::from(id) == client;
     match keys.rotation() {
         _ if keys.signer(KeyKind::Client).is_some_and(|key| is_new(key.id)) => Ok(None),

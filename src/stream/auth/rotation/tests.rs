@@ -1,7 +1,7 @@
 //! Runs rotations among nodes that crash, over a network that loses, delays and repeats messages.
 
 use super::*;
-use crate::stream::prng::Prng;
+use quorate_base::prng::Prng;
 
 const NODES: usize = 4;
 

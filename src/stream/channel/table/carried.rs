@@ -1,4 +1,4 @@
-//! The channels of sessions that a [gateway](crate::stream::channel::gateway) carries.
+//! The channels of sessions that a [gateway](crate::channel::gateway) carries.
 //!
 //! Each such session has a channel of its own that sends no datagrams. Its requests are moved there
 //! in the duty cycle in which they arrive, unless the leader takes them at once. So one that must wait
@@ -9,29 +9,29 @@ use core::net::{Ipv4Addr, SocketAddr};
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::{ChannelIndex, ChannelTable, NodeChannel, OpenError, Opened};
-use crate::limits::{
-    LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
-};
-use crate::stream::channel::buffers::{ChannelOutput, Message};
-use crate::stream::channel::claimant::Claimant;
-use crate::stream::channel::gateway::{
+use crate::channel::buffers::{ChannelOutput, Message};
+use crate::channel::claimant::Claimant;
+use crate::channel::gateway::{
     ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE, REQUEST_ENVELOPE, REQUEST_HELLO,
 };
-use crate::stream::channel::lazy_buffer::Room;
-use crate::stream::channel::message::{
+use crate::channel::lazy_buffer::Room;
+use crate::channel::message::{
     AnswerHeader, RequestHeader, RequestKind, message_length, message_span,
 };
-use crate::stream::channel::pool::Parts;
-use crate::stream::transport::datagram::{DatagramHeader, FLAG_FENCED};
-use crate::stream::{ChannelEnd, ChannelRefusal};
-use crate::types::{Nanos, Position, SessionId};
+use crate::channel::pool::Parts;
+use crate::transport::datagram::{DatagramHeader, FLAG_FENCED};
+use crate::{ChannelEnd, ChannelRefusal};
+use quorate_base::limits::{
+    LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
+};
+use quorate_base::types::{Nanos, Position, SessionId};
 
 /// A gateway that leaves this many bytes unacknowledged loses its channel. Answers stop far below.
 const HELD_BYTES_MAX: u64 = 2 * LANE_MESSAGE_BYTES_MAX as u64;
 
 /// A gateway's channel, and the gateway's index of one of its sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Via {
+pub struct Via {
     channel: ChannelIndex,
     serial: u64,
     slot: u16,
@@ -64,7 +64,7 @@ impl Route {
 
 /// What became of a request that was offered straight from a gateway's channel.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Offer {
+pub enum Offer {
     Taken,
     /// It was taken, and the next one would not be.
     TakenLast,
@@ -81,7 +81,7 @@ enum Last {
 }
 
 /// The last message that was taken from a gateway's channel.
-pub(crate) enum Unpacked<'a> {
+pub enum Unpacked<'a> {
     Hello(Via, Claimant, &'a [u8]),
     /// A valid message of this session.
     Heard(SessionId),
@@ -90,7 +90,7 @@ pub(crate) enum Unpacked<'a> {
 
 impl ChannelTable {
     /// Marks a channel as a gateway's. Returns false if it is carried itself.
-    pub(crate) fn make_gateway(&mut self, channel: ChannelIndex) -> bool {
+    pub fn make_gateway(&mut self, channel: ChannelIndex) -> bool {
         let route = &mut self.channels[channel.0 as usize].route;
         if matches!(route, Route::Direct) {
             *route = Route::Gateway { envelope: None };
@@ -99,28 +99,32 @@ impl ChannelTable {
     }
 
     #[inline(always)]
-    pub(crate) fn is_gateway(&self, channel: ChannelIndex) -> bool {
+    #[must_use]
+    pub fn is_gateway(&self, channel: ChannelIndex) -> bool {
         matches!(self.channels[channel.0 as usize].route, Route::Gateway { .. })
     }
 
     /// Whether a channel neither is a gateway's nor is carried by one.
     #[inline(always)]
-    pub(crate) fn is_direct(&self, channel: ChannelIndex) -> bool {
+    #[must_use]
+    pub fn is_direct(&self, channel: ChannelIndex) -> bool {
         matches!(self.channels[channel.0 as usize].route, Route::Direct)
     }
 
     /// Whether an envelope has been taken from a gateway's channel, but not yet its message.
-    pub(crate) fn has_open_envelope(&self, channel: ChannelIndex) -> bool {
+    #[must_use]
+    pub fn has_open_envelope(&self, channel: ChannelIndex) -> bool {
         matches!(self.channels[channel.0 as usize].route, Route::Gateway { envelope: Some(_) })
     }
 
     #[inline(always)]
-    pub(crate) fn is_carried(&self, channel: ChannelIndex) -> bool {
+    #[must_use]
+    pub fn is_carried(&self, channel: ChannelIndex) -> bool {
         self.channels[channel.0 as usize].route.is_carried()
     }
 
     /// As [`ChannelTable::open`], for a hello that came through a gateway.
-    pub(crate) fn open_carried(
+    pub fn open_carried(
         &mut self,
         now: Nanos,
         session: SessionId,
@@ -143,7 +147,8 @@ impl ChannelTable {
 
     /// Whether the channel that became ready last is a carried one.
     #[inline]
-    pub(crate) fn last_ready_is_carried(&self) -> bool {
+    #[must_use]
+    pub fn last_ready_is_carried(&self) -> bool {
         self.ready.back().is_some_and(|&number| self.is_carried(ChannelIndex(number)))
     }
 
@@ -152,7 +157,7 @@ impl ChannelTable {
     /// Returns `None` if no message is complete, or the first is a request of the gateway's own
     /// session.
     #[inline]
-    pub(crate) fn unpack(
+    pub fn unpack(
         &mut self,
         now: Nanos,
         gateway: ChannelIndex,
@@ -250,7 +255,8 @@ impl ChannelTable {
 
     /// Whether an answer of `bytes` must wait for acknowledgements.
     #[inline]
-    pub(crate) fn is_backlogged(&self, index: ChannelIndex, bytes: u64) -> bool {
+    #[must_use]
+    pub fn is_backlogged(&self, index: ChannelIndex, bytes: u64) -> bool {
         let channel = &self.channels[index.0 as usize];
         match channel.route {
             Route::Carried { via, answered } if self.is_live(via) => {
@@ -261,13 +267,15 @@ impl ChannelTable {
     }
 
     /// The end that transmits a channel's answers.
-    pub(crate) fn sending_end(&self, channel: ChannelIndex) -> &ChannelEnd {
+    #[must_use]
+    pub fn sending_end(&self, channel: ChannelIndex) -> &ChannelEnd {
         self.end(self.via(channel).map_or(channel, |via| via.channel))
     }
 
     /// Reads the fields that an answer to a carried session needs. The result means nothing.
     #[inline(always)]
-    pub(crate) fn touch(&self, channel: ChannelIndex) -> u64 {
+    #[must_use]
+    pub fn touch(&self, channel: ChannelIndex) -> u64 {
         let NodeChannel { end, route, .. } = &self.channels[channel.0 as usize];
         end.session().0 ^ u64::from(route.is_carried() ^ end.mac().is_some())
     }
@@ -305,7 +313,7 @@ impl ChannelTable {
     }
 
     /// Passes a welcome or a refusal to a gateway.
-    pub(crate) fn answer_hello(&mut self, via: Via, datagram: &DatagramHeader, parts: &[&[u8]]) {
+    pub fn answer_hello(&mut self, via: Via, datagram: &DatagramHeader, parts: &[&[u8]]) {
         let mut header = notice(ANSWER_HANDSHAKE, via, datagram.stamp.get());
         header.flags = datagram.kind;
         header.client_sequence = u64::from(datagram.flags & FLAG_FENCED).into();

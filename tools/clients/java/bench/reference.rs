@@ -4,8 +4,11 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use quorate::client::ClientConfig;
-use quorate::{Client, Nanos, Outcome, UdpClient};
+use quorate_base::types::Nanos;
+use quorate_host::client::session::UdpClient;
+use quorate_client::Outcome;
+use quorate_host::client::file::ClientConfig;
+use quorate_host::client::shared::Client;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 

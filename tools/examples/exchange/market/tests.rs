@@ -1,4 +1,4 @@
-//! The exchange in a harness and in the simulator: `cargo test --features sim --example exchange`.
+//! The exchange in a harness and in the simulator: `cargo test --example exchange`.
 
 use std::time::Duration;
 

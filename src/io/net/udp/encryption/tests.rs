@@ -2,11 +2,11 @@ use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::io::net::faults::FaultSettings;
-use crate::io::net::udp::{UdpNetwork, UdpSettings};
-use crate::limits::DATAGRAM_BYTES_DEFAULT;
-use crate::stream::auth::keys::{Key, SECRET_BYTES};
-use crate::stream::transport::network::Network;
+use crate::net::faults::FaultSettings;
+use crate::net::udp::{UdpNetwork, UdpSettings};
+use quorate_base::limits::DATAGRAM_BYTES_DEFAULT;
+use quorate_stream::auth::keys::{Key, SECRET_BYTES};
+use quorate_stream::transport::network::Network;
 
 const GROUP: GroupId = GroupId(7);
 const PATIENCE: Duration = Duration::from_secs(20);

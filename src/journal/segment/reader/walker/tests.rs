@@ -3,9 +3,9 @@ use zerocopy::IntoBytes;
 use super::super::SliceBytes;
 use super::super::tests::{ALL, GROUP, SEGMENT, empty, image};
 use super::*;
-use crate::frame::Kind;
-use crate::journal::storage::heap::HeapMemory;
-use crate::types::{Term, Timestamp};
+use crate::storage::heap::HeapMemory;
+use quorate_base::frame::Kind;
+use quorate_base::types::{Term, Timestamp};
 
 /// The number of commands in each frame of the sample log.
 const FRAMES: [u64; 6] = [40, 1, 256, 2, 1, 3];

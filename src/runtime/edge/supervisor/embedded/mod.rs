@@ -23,13 +23,13 @@ use super::message::{Answer, DesiredState, ModuleSpec, SupervisorCommand, Superv
 use super::module::StartError;
 use super::schedule::Schedule;
 use super::{END_NS, QUEUE, SupervisorHandle, WAKER};
-use crate::edge::{Act, Epoch, SupervisorOutput, Terms};
-use crate::frame::locations::RecordId;
-use crate::io::clock::SystemClock;
-use crate::link::Wake;
-use crate::runtime::edge::api::views::{ModuleStatus, to_json};
-use crate::runtime::edge::guard::GuardKey;
-use crate::types::Nanos;
+use crate::edge::api::views::{ModuleStatus, to_json};
+use crate::edge::guard::GuardKey;
+use quorate_base::frame::locations::RecordId;
+use quorate_base::link::Wake;
+use quorate_base::types::Nanos;
+use quorate_edge::{Act, Epoch, SupervisorOutput, Terms};
+use quorate_io::clock::SystemClock;
 
 /// The longest sleep: normally, and while a module is ending.
 const SLEEP: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(2));

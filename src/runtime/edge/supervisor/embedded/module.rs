@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 
 use super::calls::CallChannel;
-use crate::edge::Token;
-use crate::runtime::edge::api::requests::RequestEnd;
-use crate::runtime::edge::supervisor::message::{CallRequest, ModuleSpec};
+use crate::edge::api::requests::RequestEnd;
+use crate::edge::supervisor::message::{CallRequest, ModuleSpec};
+use quorate_edge::Token;
 
 /// A module that runs on its own thread inside this process.
 ///
@@ -130,7 +130,7 @@ pub(super) type Make =
     dyn Fn(ModuleContext) -> Result<Box<dyn LocationModule>, String> + Send + Sync;
 
 /// Factories for embedded modules, by driver name. Pass it in
-/// [`EdgeOptions::modules`](crate::runtime::EdgeOptions::modules) or to `EngineBuilder::modules`.
+/// [`EdgeOptions::modules`](crate::EdgeOptions::modules) or to `EngineBuilder::modules`.
 #[derive(Clone, Default)]
 pub struct OwnModules(pub(super) BTreeMap<String, Arc<Make>>);
 

@@ -9,11 +9,11 @@ use std::thread::{self, JoinHandle};
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::module::{LocationModule, Make, ModuleContext};
-use crate::edge::{Act, CALLS_MAX};
-use crate::link::Wake;
-use crate::runtime::edge::supervisor::message::{Answer, CANCELLED, SupervisorEvent};
-use crate::runtime::edge::supervisor::requests::UPDATE_NS;
-use crate::types::Nanos;
+use crate::edge::supervisor::message::{Answer, CANCELLED, SupervisorEvent};
+use crate::edge::supervisor::requests::UPDATE_NS;
+use quorate_base::link::Wake;
+use quorate_base::types::Nanos;
+use quorate_edge::{Act, CALLS_MAX};
 
 /// Sends events and results to the supervisor's parent, from any thread.
 #[derive(Clone)]
@@ -220,7 +220,7 @@ impl Running {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::wake::parking;
+    use quorate_io::wake::parking;
 
     struct Counter(Vec<String>);
 

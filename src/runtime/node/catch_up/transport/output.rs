@@ -6,15 +6,15 @@
 use std::sync::atomic::Ordering;
 
 use super::CatchUpTransport;
-use crate::control::catch_up::wire::CatchUpMessage;
-use crate::frame::levels::OUTPUT_FETCH_LEVEL;
-use crate::journal::Disk;
-use crate::journal::output::History;
-use crate::journal::output::fetch::HistoryFetch;
-use crate::journal::output::source::HistorySource;
-use crate::journal::segment::files::LogFiles;
-use crate::link::SharedWords;
-use crate::types::{Nanos, NodeId, Position};
+use quorate_base::frame::levels::OUTPUT_FETCH_LEVEL;
+use quorate_base::link::SharedWords;
+use quorate_base::types::{Nanos, NodeId, Position};
+use quorate_control::catch_up::wire::CatchUpMessage;
+use quorate_journal::Disk;
+use quorate_journal::output::History;
+use quorate_journal::output::fetch::HistoryFetch;
+use quorate_journal::output::source::HistorySource;
+use quorate_journal::segment::files::LogFiles;
 
 pub(super) struct OutputTransfer {
     fetch: HistoryFetch,

@@ -8,11 +8,11 @@ use std::thread;
 use std::time::Instant;
 
 use super::*;
-use crate::io::disk::files::FileDisk;
-use crate::io::disk::test_directory::TestDirectory;
-use crate::limits::SEGMENT_BYTES_MIN;
-use crate::link::{NoWake, SharedWords};
-use crate::runtime::environment::catch_up::{CatchUpStream, TcpCatchUp};
+use quorate_base::limits::SEGMENT_BYTES_MIN;
+use quorate_base::link::{NoWake, SharedWords};
+use quorate_host::environment::catch_up::{CatchUpStream, TcpCatchUp};
+use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::test_directory::TestDirectory;
 
 const FOLLOWER: NodeId = NodeId(0);
 const LEADER: NodeId = NodeId(1);

@@ -2,13 +2,13 @@
 //!
 //! It answers from memory, so that the control thread does not wait for the disk.
 
-use crate::frame::locations::RecordId;
-use crate::runtime::admin::protocol::response::Exported;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::config::Settings;
-use crate::runtime::edge::guard::GuardKey;
-use crate::runtime::node::control::security::certificates::CertificateHandler;
-use crate::stream::auth::keys::Keyring;
+use crate::admin::protocol::response::Exported;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::edge::guard::GuardKey;
+use crate::node::control::security::certificates::CertificateHandler;
+use quorate_base::frame::locations::RecordId;
+use quorate_host::config::Settings;
+use quorate_stream::auth::keys::Keyring;
 
 #[derive(Debug)]
 pub(crate) struct Exports {

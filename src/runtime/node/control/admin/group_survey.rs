@@ -5,18 +5,18 @@
 
 use jiff::Timestamp;
 
-use crate::control::controller::Controller;
-use crate::frame::levels::NEWEST_LEVEL;
-use crate::io::random::random_u64;
-use crate::runtime::admin::group::{GroupStatus, Observation};
-use crate::runtime::admin::members::Member;
-use crate::runtime::admin::protocol::codec::{self, Forward};
-use crate::runtime::admin::protocol::{Request, Response};
-use crate::runtime::admin::status::Status;
-use crate::runtime::node::catch_up::CatchUpHandler;
-use crate::runtime::node::catch_up::transport::TransferCommand;
-use crate::runtime::node::control::cluster::membership::Membership;
-use crate::types::{Nanos, NodeId};
+use crate::admin::group::{GroupStatus, Observation};
+use crate::admin::members::Member;
+use crate::admin::protocol::codec::{self, Forward};
+use crate::admin::protocol::{Request, Response};
+use crate::admin::status::Status;
+use crate::node::catch_up::CatchUpHandler;
+use crate::node::catch_up::transport::TransferCommand;
+use crate::node::control::cluster::membership::Membership;
+use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::controller::Controller;
+use quorate_io::random::random_u64;
 
 /// How long a survey waits. A live member sends a control message within this time.
 const TIMEOUT_NS: u64 = 1500 * Nanos::MILLISECOND;

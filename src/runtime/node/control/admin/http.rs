@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::journal::output::OutputReader;
-use crate::link::Wake;
-use crate::runtime::http::bridge::{ControlEnd, Job};
-use crate::runtime::node::control::security::keys::KeyHandler;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Nanos;
+use crate::http::bridge::{ControlEnd, Job};
+use crate::node::control::security::keys::KeyHandler;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::Wake;
+use quorate_base::types::Nanos;
+use quorate_journal::output::OutputReader;
 
 /// The shortest time between two events about refusals.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

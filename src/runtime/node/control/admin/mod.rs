@@ -7,9 +7,9 @@ pub(crate) mod http;
 
 use self::exports::Exports;
 use self::group_survey::GroupSurvey;
-use crate::runtime::admin::authorization::Access;
-use crate::runtime::admin::forward::Forwarded;
-use crate::runtime::config::Settings;
+use crate::admin::authorization::Access;
+use crate::admin::forward::Forwarded;
+use quorate_host::config::Settings;
 
 pub(crate) struct Admin {
     pub(super) access: Access,

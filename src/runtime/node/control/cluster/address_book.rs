@@ -8,16 +8,16 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::control::changes::Changes;
-use crate::frame::levels::LEVEL_5_MARKER;
-use crate::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
-use crate::limits::NODES_MAX;
-use crate::link::{ControlToCore, Wake};
-use crate::replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
-use crate::runtime::config::{MemberSettings, Settings};
-use crate::runtime::names::{Endpoint, Names, Resolution};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, NodeId};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::{ControlToCore, Wake};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::changes::Changes;
+use quorate_host::config::{MemberSettings, Settings};
+use quorate_host::names::{Endpoint, Names, Resolution};
+use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 
 /// Written by `quorate readdress`: the configuration's addresses override the logged ones.
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
@@ -32,11 +32,11 @@ pub(crate) const LEVEL_MARKERS: [&str; 5] = [
 ];
 /// Written when an operator finalizes the upgrade, before the log gets the switch to level 5.
 pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-5";
-/// Marker files and folders that a data directory may hold, in addition to [`crate::runtime::node::OWN_NAMES`].
+/// Marker files and folders that a data directory may hold, in addition to [`crate::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
-    crate::journal::output::OUTPUT_FOLDER,
-    crate::runtime::node::recovery::divergence::DIVERGED_MARKER,
-    crate::runtime::node::recovery::forced_state::OVERWRITE_MARKER,
+    quorate_journal::output::OUTPUT_FOLDER,
+    crate::node::recovery::divergence::DIVERGED_MARKER,
+    crate::node::recovery::forced_state::OVERWRITE_MARKER,
     READDRESS_MARKER,
     LEVEL_MARKERS[0],
     LEVEL_MARKERS[1],

@@ -13,13 +13,13 @@ use std::time::Duration;
 
 use socket2::SockRef;
 
-use crate::control::controller::Controller;
-use crate::control::election::Election;
-use crate::frame::members::MemberList;
-use crate::runtime::config::Settings;
-use crate::runtime::environment::catch_up::dial;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Leadership, Nanos, NodeId};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::MemberList;
+use quorate_base::types::{Leadership, Nanos, NodeId};
+use quorate_control::controller::Controller;
+use quorate_control::election::Election;
+use quorate_host::config::Settings;
+use quorate_host::environment::catch_up::dial;
 
 /// Lifetime of one connection. The leader closes a connection that is silent for three seconds.
 const RENEW_NS: u64 = 2 * Nanos::SECOND;

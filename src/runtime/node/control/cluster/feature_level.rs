@@ -4,15 +4,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::address_book::{FINALIZING_MARKER, LEVEL_MARKERS, write_marker};
-use crate::control::controller::{Controller, Input};
-use crate::frame::levels::{NEWEST_LEVEL, SERVICE_LEVEL};
-use crate::node::settings::LevelMarkers;
-use crate::runtime::config::Settings;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Service;
-use crate::service::built_in::feature_gate::FeatureGate;
-use crate::session::State;
-use crate::types::Nanos;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::levels::{NEWEST_LEVEL, SERVICE_LEVEL};
+use quorate_base::types::Nanos;
+use quorate_control::controller::{Controller, Input};
+use quorate_host::config::Settings;
+use quorate_machine::service::Service;
+use quorate_machine::service::built_in::feature_gate::FeatureGate;
+use quorate_machine::session::State;
+use quorate_node::settings::LevelMarkers;
 
 const _: () = assert!(LEVEL_MARKERS.len() as u64 == NEWEST_LEVEL);
 

@@ -1,14 +1,14 @@
 //! The limits that can rise: the admin command that raises one, their part of the status, and their event.
 
-use crate::control::admission::Constant;
-use crate::control::cluster::limits::{Limit, LimitRefusal};
-use crate::control::controller::Controller;
-use crate::frame::controls::Who;
-use crate::link::CoreToControl;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::status::Capacity;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::text::escape;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::status::Capacity;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::controls::Who;
+use quorate_base::link::CoreToControl;
+use quorate_base::text::escape;
+use quorate_control::admission::Constant;
+use quorate_control::cluster::limits::{Limit, LimitRefusal};
+use quorate_control::controller::Controller;
 
 /// The admin command `raise-limit NAME VALUE`. The status shows when it takes effect.
 ///

@@ -3,18 +3,16 @@
 use std::net::SocketAddr;
 
 use super::sites::check_level;
-use crate::control::changes::MembershipChange;
-use crate::control::controller::Controller;
-use crate::control::sites::edit::SiteEdit;
-use crate::frame::levels::NAMES_LEVEL;
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::limits::NODES_MAX;
-use crate::runtime::admin::members::ChangeAccepted;
-use crate::runtime::admin::protocol::{
-    Addresses, Answer, MemberAction, MemberRequest, Refusal, Response,
-};
-use crate::runtime::names::Endpoint;
-use crate::types::{Nanos, NodeId};
+use crate::admin::members::ChangeAccepted;
+use crate::admin::protocol::{Addresses, Answer, MemberAction, MemberRequest, Refusal, Response};
+use quorate_base::frame::levels::NAMES_LEVEL;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::changes::MembershipChange;
+use quorate_control::controller::Controller;
+use quorate_control::sites::edit::SiteEdit;
+use quorate_host::names::Endpoint;
 
 /// The longest time for which the leader keeps a change open.
 const WAIT_MS_MAX: u64 = 600_000;

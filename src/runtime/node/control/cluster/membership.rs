@@ -8,17 +8,17 @@ use serde_json::Value;
 
 use super::address_book::AddressBook;
 pub(crate) use super::address_book::configured;
-use crate::control::changes::{ChangeProgress, Changes};
-use crate::control::controller::{Controller, Input};
-use crate::frame::levels::NAMES_LEVEL;
-use crate::frame::members::{ListedMember, MemberList, MemberRole};
-use crate::link::{CoreRole, ListInForce, SharedWords, Wake};
-use crate::runtime::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
-use crate::runtime::admin::protocol::codec::to_json;
-use crate::runtime::config::Settings;
-use crate::runtime::node::control::core_link::CoreLink;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Commit, Nanos, NodeId, Position};
+use crate::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
+use crate::admin::protocol::codec::to_json;
+use crate::node::control::core_link::CoreLink;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::levels::NAMES_LEVEL;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::link::{CoreRole, ListInForce, SharedWords, Wake};
+use quorate_base::types::{Commit, Nanos, NodeId, Position};
+use quorate_control::changes::{ChangeProgress, Changes};
+use quorate_control::controller::{Controller, Input};
+use quorate_host::config::Settings;
 
 /// The members' addresses.
 pub(crate) struct Membership {

@@ -25,8 +25,8 @@ use self::recovery::RecoveryHandler;
 use self::settings::ClusterSettings;
 use self::shutdown::GroupStop;
 use self::skip::SkipHandler;
-use crate::runtime::config::Settings;
-use crate::runtime::node::recovery::forced_state::SharedForced;
+use crate::node::recovery::forced_state::SharedForced;
+use quorate_host::config::Settings;
 
 pub(crate) struct Cluster {
     pub(super) members: Membership,

@@ -5,13 +5,13 @@ use std::fs::{self, File};
 use std::path::PathBuf;
 
 use super::address_book::write_marker;
-use crate::control::controller::Controller;
-use crate::control::forced_recovery::online::{Startup, startup};
-use crate::control::forced_recovery::overwrite::Modes;
-use crate::frame::members::MemberList;
-use crate::runtime::config::Settings;
-use crate::runtime::node::recovery::forced_state::{OVERWRITE_MARKER, SharedForced};
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::node::recovery::forced_state::{OVERWRITE_MARKER, SharedForced};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::MemberList;
+use quorate_control::controller::Controller;
+use quorate_control::forced_recovery::online::{Startup, startup};
+use quorate_control::forced_recovery::overwrite::Modes;
+use quorate_host::config::Settings;
 
 pub(crate) struct OverwriteHandler {
     state: SharedForced,

@@ -4,24 +4,22 @@
 use std::sync::atomic::Ordering;
 
 use super::address_book::AddressBook;
-use crate::control::controller::{Controller, Surplus};
-use crate::control::forced_recovery::online::{Conflict, Request};
-use crate::control::forced_recovery::survivor;
-use crate::control::monitor::disk::DiskState;
-use crate::frame::members::ListedMember;
-use crate::io::random::random_u64;
-use crate::limits::NODES_MAX;
-use crate::link::SharedWords;
-use crate::runtime::admin::protocol::response::OfferedPlan;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::recovery::{
-    Plan, PlanRequest, PlannedMember, Progress, SurplusState, time_text,
-};
-use crate::runtime::config::Settings;
-use crate::runtime::node::recovery::force_new_cluster::ForcedRecoveryError;
-use crate::runtime::node::recovery::forced_state::SharedForced;
-use crate::runtime::node::recovery::poll::{PortProbe, check_silent};
-use crate::types::{Nanos, NodeId, Timestamp};
+use crate::admin::protocol::response::OfferedPlan;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::recovery::{Plan, PlanRequest, PlannedMember, Progress, SurplusState, time_text};
+use crate::node::recovery::force_new_cluster::ForcedRecoveryError;
+use crate::node::recovery::forced_state::SharedForced;
+use crate::node::recovery::poll::{PortProbe, check_silent};
+use quorate_base::frame::members::ListedMember;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::SharedWords;
+use quorate_base::types::{Nanos, NodeId, Timestamp};
+use quorate_control::controller::{Controller, Surplus};
+use quorate_control::forced_recovery::online::{Conflict, Request};
+use quorate_control::forced_recovery::survivor;
+use quorate_control::monitor::disk::DiskState;
+use quorate_host::config::Settings;
+use quorate_io::random::random_u64;
 
 /// A plan that nobody has asked for during this time is dropped.
 const HELD_NS: u64 = 10 * Nanos::SECOND;

@@ -1,13 +1,13 @@
 //! The service version: the admin command that raises it, its part of the status, and its events.
 
-use crate::control::controller::Controller;
-use crate::frame::controls::Who;
-use crate::frame::versions::{ApplyStop, VersionRange};
-use crate::link::CoreToControl;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::status;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Sequence;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::status;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::versions::{ApplyStop, VersionRange};
+use quorate_base::link::CoreToControl;
+use quorate_base::types::Sequence;
+use quorate_control::controller::Controller;
 
 /// The admin command `set service-version N`. The status shows when it takes effect.
 pub(crate) fn request(controller: &mut Controller, version: u32, by: Who) -> Answer {

@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 
-use crate::control::controller::Controller;
-use crate::frame::controls::{GroupControl, InForce, Who};
-use crate::link::{CoreToControl, Durability};
-use crate::runtime::admin::protocol::{Answer, Refusal, Response, Setting};
-use crate::runtime::admin::status::{Control, Controls};
-use crate::service::Service;
-use crate::session::State;
+use crate::admin::protocol::{Answer, Refusal, Response, Setting};
+use crate::admin::status::{Control, Controls};
+use quorate_base::frame::controls::{GroupControl, InForce, Who};
+use quorate_base::link::{CoreToControl, Durability};
+use quorate_control::controller::Controller;
+use quorate_machine::service::Service;
+use quorate_machine::session::State;
 
 /// The current value of each setting, and who set it.
 #[derive(Debug)]

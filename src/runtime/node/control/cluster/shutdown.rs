@@ -4,13 +4,13 @@
 //! proof therefore polls `status stopping`. The leader then stays, and so do its followers, until
 //! the caller has read the result and sent `status stopped`.
 
-use crate::control::controller::{ClusterStopRefusal, Controller};
-use crate::control::output::Stop;
-use crate::frame::controls::Who;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::status;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, NodeId, Position, Sequence};
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::status;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::controls::Who;
+use quorate_base::types::{Nanos, NodeId, Position, Sequence};
+use quorate_control::controller::{ClusterStopRefusal, Controller};
+use quorate_control::output::Stop;
 
 /// How long the leader waits for a caller, after the last poll before the stop was complete.
 const CALLER_NS: u64 = 5 * Nanos::SECOND;

@@ -2,17 +2,17 @@
 
 use core::cmp::Ordering;
 
-use crate::control::changes::MembershipChange;
-use crate::control::controller::Controller;
-use crate::control::monitor::histories::Apart;
-use crate::control::sites::edit::SiteEdit;
-use crate::frame::levels::SITES_LEVEL;
-use crate::frame::members::MemberList;
-use crate::frame::members::sites::{SiteName, Sites};
-use crate::runtime::admin::members::ChangeAccepted;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::sites::{Site, SiteList};
-use crate::types::{Nanos, NodeId};
+use crate::admin::members::ChangeAccepted;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::sites::{Site, SiteList};
+use quorate_base::frame::levels::SITES_LEVEL;
+use quorate_base::frame::members::MemberList;
+use quorate_base::frame::members::sites::{SiteName, Sites};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::changes::MembershipChange;
+use quorate_control::controller::Controller;
+use quorate_control::monitor::histories::Apart;
+use quorate_control::sites::edit::SiteEdit;
 
 /// How long a change of the site record may take to commit.
 const EDIT_NS: u64 = 30 * Nanos::SECOND;
@@ -118,8 +118,8 @@ pub(super) fn check_level(controller: &Controller) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::frame::members::ListedMember;
-    use crate::frame::members::MemberRole::{Observer, Voter};
+    use quorate_base::frame::members::ListedMember;
+    use quorate_base::frame::members::MemberRole::{Observer, Voter};
 
     #[test]
     fn site_that_still_votes_is_not_a_standby() {

@@ -3,15 +3,15 @@
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::control::controller::{Controller, Resolved};
-use crate::frame::controls::Who;
-use crate::frame::entry_id::EntryId;
-use crate::frame::skip::{Resolution, Skipped};
-use crate::runtime::admin::protocol::response::Resolving;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::node::threads::panic_guard::PanicGuard;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Position;
+use crate::admin::protocol::response::Resolving;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::node::threads::panic_guard::PanicGuard;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::skip::{Resolution, Skipped};
+use quorate_base::types::Position;
+use quorate_control::controller::{Controller, Resolved};
 
 #[derive(Debug)]
 pub(crate) struct SkipHandler {

@@ -3,18 +3,16 @@
 use std::net::{Ipv6Addr, SocketAddr};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::control::cluster::feature_level::Obstacle;
-use crate::control::controller::Controller;
-use crate::frame::levels::{LEVEL_4, LEVEL_5, NEWEST_LEVEL, OUTPUT_LEVEL};
-use crate::link::{OldClientWords, SharedWords};
-use crate::runtime::admin::members::Member;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::status::Upgrade;
-use crate::runtime::admin::upgrade::{
-    EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus,
-};
-use crate::runtime::edge::leader::LocationHandler;
-use crate::types::{Nanos, NodeId};
+use crate::admin::members::Member;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::status::Upgrade;
+use crate::admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
+use crate::edge::leader::LocationHandler;
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, NEWEST_LEVEL, OUTPUT_LEVEL};
+use quorate_base::link::{OldClientWords, SharedWords};
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::cluster::feature_level::Obstacle;
+use quorate_control::controller::Controller;
 
 /// What level 5 enables in every cluster.
 const ENABLES: &[&str] = &[

@@ -2,14 +2,14 @@
 
 use std::io;
 
-use crate::control::election::Member;
-use crate::control::monitor::clock::{ClockGuard, TOLERANCE_NS};
-use crate::io::clock::{Anchor, Anchoring, STEP_NS, SystemClock, WallOffset};
-use crate::io::clock_sync::ClockSync;
-use crate::runtime::admin::status::Clock;
-use crate::runtime::node::threads::checked_time::CheckedTime;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{Nanos, NodeId, Timestamp};
+use crate::admin::status::Clock;
+use crate::node::threads::checked_time::CheckedTime;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::types::{Nanos, NodeId, Timestamp};
+use quorate_control::election::Member;
+use quorate_control::monitor::clock::{ClockGuard, TOLERANCE_NS};
+use quorate_io::clock::{Anchor, Anchoring, STEP_NS, SystemClock, WallOffset};
+use quorate_io::clock_sync::ClockSync;
 
 /// How long a problem must last before it is reported, ns. Delayed messages cause short ones.
 const REPORT_AFTER_NS: u64 = Nanos::SECOND;

@@ -1,10 +1,10 @@
 //! Counts and reports the datagrams at the control port that are not a member's message.
 
-use crate::control::message::{CONTROL_VERSION, ControlError};
-use crate::runtime::admin::protocol::codec::to_json;
-use crate::runtime::admin::status::ControlDropped;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Nanos;
+use crate::admin::protocol::codec::to_json;
+use crate::admin::status::ControlDropped;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::types::Nanos;
+use quorate_control::message::{CONTROL_VERSION, ControlError};
 
 /// Least time between two reports, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
@@ -69,7 +69,7 @@ impl DropStats {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::GroupId;
+    use quorate_base::types::GroupId;
 
     #[test]
     fn drops_are_counted_by_reason_and_reported_once_a_minute() {

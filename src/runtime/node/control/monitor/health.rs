@@ -1,10 +1,10 @@
 //! Decides whether a node is alive and ready, for `/readyz` and `quorate health`.
 
-use crate::link::SharedWords;
-use crate::runtime::admin::status::Health;
-use crate::runtime::telemetry::liveness::{core_age_ns, core_problem};
-use crate::subscription::currency::{Lag, Verdict};
-use crate::types::Nanos;
+use crate::admin::status::Health;
+use crate::telemetry::liveness::{core_age_ns, core_problem};
+use quorate_base::link::SharedWords;
+use quorate_base::types::Nanos;
+use quorate_subscription::currency::{Lag, Verdict};
 
 #[derive(Debug)]
 pub(crate) struct HealthHandler {

@@ -5,10 +5,10 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
-use crate::link::{SharedWords, StageWords};
-use crate::runtime::admin::status;
-use crate::runtime::telemetry::histogram::{BOUNDS_NS, Histogram};
-use crate::types::Nanos;
+use crate::admin::status;
+use crate::telemetry::histogram::{BOUNDS_NS, Histogram};
+use quorate_base::link::{SharedWords, StageWords};
+use quorate_base::types::Nanos;
 
 /// Bounds the control thread's work, and its reads of the core's cache lines.
 const SCAN_INTERVAL_NS: u64 = 50 * Nanos::MILLISECOND;

@@ -18,17 +18,17 @@ use self::network::NetworkMonitor;
 use self::service::ServiceMonitor;
 use self::view::ClusterView;
 use super::cluster::address_book::AddressBook;
-use crate::control::controller::Controller;
-use crate::io::clock::SystemClock;
-use crate::link::SharedWords;
-use crate::runtime::admin::status::Identity;
-use crate::runtime::config::Settings;
-use crate::runtime::doctor::Responder;
-use crate::runtime::node::threads::monitoring::Monitoring;
-use crate::runtime::node::threads::run_queue::RunQueueWatch;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::runtime::telemetry::histogram::Histogram;
-use crate::types::Nanos;
+use crate::admin::status::Identity;
+use crate::doctor::Responder;
+use crate::node::threads::monitoring::Monitoring;
+use crate::node::threads::run_queue::RunQueueWatch;
+use crate::telemetry::event_sink::EventSink;
+use crate::telemetry::histogram::Histogram;
+use quorate_base::link::SharedWords;
+use quorate_base::types::Nanos;
+use quorate_control::controller::Controller;
+use quorate_host::config::Settings;
+use quorate_io::clock::SystemClock;
 
 pub(crate) struct Monitor {
     pub(crate) identity: Identity,

@@ -3,20 +3,20 @@
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::os::fd::OwnedFd;
 
-use crate::control::changes::Changes;
-use crate::control::election::Election;
-use crate::frame::members::ListedMember;
-use crate::io::net::udp::kernel_drops;
-use crate::limits::NODES_MAX;
-use crate::link::{FollowerWords, SharedWords};
-use crate::runtime::admin::status::MemberTransport;
-use crate::runtime::config::{Settings, TransportKind};
-use crate::runtime::erased::AnyNetwork;
-use crate::runtime::node::control::cluster::address_book::AddressBook;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
-use crate::stream::transport::network::PathOptions;
-use crate::types::{Leadership, Nanos, NodeId};
+use crate::admin::status::MemberTransport;
+use crate::erased::AnyNetwork;
+use crate::node::control::cluster::address_book::AddressBook;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::link::{FollowerWords, SharedWords};
+use quorate_base::types::{Leadership, Nanos, NodeId};
+use quorate_control::changes::Changes;
+use quorate_control::election::Election;
+use quorate_host::config::{Settings, TransportKind};
+use quorate_io::net::udp::kernel_drops;
+use quorate_stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
+use quorate_stream::transport::network::PathOptions;
 
 /// How long a member must lack multicast, or the whole log, before that is reported.
 const PATIENCE_NS: u64 = 2 * Nanos::SECOND;

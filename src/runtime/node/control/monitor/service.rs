@@ -5,13 +5,13 @@ use std::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use crate::control::election::Election;
-use crate::control::monitor::lasting::Lasting;
-use crate::io::process::panic_shield::Panic;
-use crate::link::SharedWords;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::Rejection;
-use crate::types::Nanos;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::SharedWords;
+use quorate_base::types::Nanos;
+use quorate_control::election::Election;
+use quorate_control::monitor::lasting::Lasting;
+use quorate_io::process::panic_shield::Panic;
+use quorate_machine::service::Rejection;
 
 pub(crate) struct ServiceMonitor {
     panics: (Sender<Panic>, Receiver<Panic>),

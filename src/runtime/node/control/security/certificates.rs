@@ -8,22 +8,22 @@ use std::time::SystemTime;
 
 use rcgen::KeyPair;
 
-use crate::frame::members::MemberList;
-use crate::runtime::admin::peers;
-use crate::runtime::admin::peers::Peer;
-use crate::runtime::admin::protocol::response::Exported;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::config::Settings;
-use crate::runtime::edge::leader::LocationHandler;
-use crate::runtime::node::catch_up::CatchUpHandler;
-use crate::runtime::node::catch_up::transport::TlsFault;
-use crate::runtime::security::certificates::renewal::{self, Holdings};
-use crate::runtime::security::certificates::{
+use crate::admin::peers;
+use crate::admin::peers::Peer;
+use crate::admin::protocol::response::Exported;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::edge::leader::LocationHandler;
+use crate::node::catch_up::CatchUpHandler;
+use crate::node::catch_up::transport::TlsFault;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::MemberList;
+use quorate_base::types::{GroupId, Nanos, NodeId};
+use quorate_host::config::Settings;
+use quorate_host::security::certificates::renewal::{self, Holdings};
+use quorate_host::security::certificates::{
     CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
 };
-use crate::runtime::security::key_file::{behind_links, check_writable, read_secret, write_secret};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::{GroupId, Nanos, NodeId};
+use quorate_host::security::key_file::{behind_links, check_writable, read_secret, write_secret};
 
 /// Shortest time between two events about refusals of one kind, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

@@ -4,9 +4,9 @@
 //! A node whose key file turns encryption on encrypts to the members at once, and they follow. It
 //! starts to refuse plain datagrams when no running member sends any.
 
-use crate::limits::NODES_MAX;
-use crate::stream::auth::keys::Encryption;
-use crate::types::{Nanos, NodeId};
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_stream::auth::keys::Encryption;
 
 /// How long a member's last datagram counts, in nanoseconds. Members announce twice a second.
 const HEARD_NS: u64 = 3 * Nanos::SECOND;

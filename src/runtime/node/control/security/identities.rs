@@ -5,28 +5,28 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 use serde_json::{Value, json};
 
-use crate::frame::controls::Who;
-use crate::frame::identities::{Action, Change};
-use crate::frame::levels::IDENTITIES_LEVEL;
-use crate::frame::output::IdentityName;
-use crate::io::random::random_u64;
-use crate::limits::{GRANTS_MAX, IDENTITIES_MAX};
-use crate::link::ControlToCore;
-use crate::replica::clients::identities::IdentityLink;
-use crate::replica::clients::key_census::KeyCensus;
-use crate::runtime::admin::protocol::response::{
+use crate::admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
 };
-use crate::runtime::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
-use crate::runtime::node::control::core_link::CoreLink;
-use crate::runtime::security::credential::{Credential, hmac_sha256, soup_user};
-use crate::runtime::security::directory::{Contents, Directory};
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::service::identities::{Issued, Registry};
-use crate::stream::auth::identity_keys::IdentityKeys;
-use crate::stream::auth::keys::Keyring;
-use crate::stream::auth::proof::Issuers;
-use crate::types::GroupId;
+use crate::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
+use crate::node::control::core_link::CoreLink;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::identities::{Action, Change};
+use quorate_base::frame::levels::IDENTITIES_LEVEL;
+use quorate_base::frame::output::IdentityName;
+use quorate_base::limits::{GRANTS_MAX, IDENTITIES_MAX};
+use quorate_base::link::ControlToCore;
+use quorate_base::types::GroupId;
+use quorate_host::security::credential::{Credential, hmac_sha256, soup_user};
+use quorate_host::security::directory::{Contents, Directory};
+use quorate_io::random::random_u64;
+use quorate_machine::service::identities::{Issued, Registry};
+use quorate_replica::clients::identities::IdentityLink;
+use quorate_replica::clients::key_census::KeyCensus;
+use quorate_stream::auth::identity_keys::IdentityKeys;
+use quorate_stream::auth::keys::Keyring;
+use quorate_stream::auth::proof::Issuers;
 
 /// Changes that may wait for the core.
 const CHANGES_MAX: usize = 64;

@@ -11,23 +11,23 @@ use zerocopy::FromBytes;
 
 use super::certificates::CertificateHandler;
 use super::encryption::{EncryptionSwitch, PeerMode};
-use crate::control::message::is_ours;
-use crate::frame::levels::ENCRYPTION_LEVEL;
-use crate::io::net::cipher::{Cipher, Port, is_encrypted};
-use crate::link::SharedWords;
-use crate::runtime::admin::protocol::response::KeysInUse;
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::admin::status::{self, Counts};
-use crate::runtime::config::Settings;
-use crate::runtime::environment::error::NodeError;
-use crate::runtime::security::key_file::{
+use crate::admin::protocol::response::KeysInUse;
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::admin::status::{self, Counts};
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::levels::ENCRYPTION_LEVEL;
+use quorate_base::link::SharedWords;
+use quorate_base::types::{GroupId, Nanos, NodeId};
+use quorate_control::message::is_ours;
+use quorate_host::config::Settings;
+use quorate_host::environment::error::NodeError;
+use quorate_host::security::key_file::{
     behind_links, check_writable, first_number, first_probe_number, read_keys, write_keys,
 };
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
-use crate::stream::auth::keys::{Encryption, KeyKind, Keyring};
-use crate::stream::auth::rotation::Obstacle;
-use crate::types::{GroupId, Nanos, NodeId};
+use quorate_io::net::cipher::{Cipher, Port, is_encrypted};
+use quorate_stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
+use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
+use quorate_stream::auth::rotation::Obstacle;
 
 /// Shortest time between two events about refused datagrams, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;

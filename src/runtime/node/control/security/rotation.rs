@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use crossbeam_channel::{Receiver, bounded};
 
 use super::keys::{KeyHandler, KeyStep};
-use crate::control::controller::Controller;
-use crate::frame::members::ListedMember;
-use crate::replica::clients::key_census::{Census, KeyCensus};
-use crate::runtime::admin::protocol::{Answer, Refusal, Response};
-use crate::runtime::node::catch_up::CatchUpHandler;
-use crate::runtime::node::catch_up::transport::TransferCommand;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::stream::auth::keys::{KeyKind, Keyring};
-use crate::stream::auth::rotation::{self, Phase, Progress};
-use crate::types::{Nanos, NodeId};
+use crate::admin::protocol::{Answer, Refusal, Response};
+use crate::node::catch_up::CatchUpHandler;
+use crate::node::catch_up::transport::TransferCommand;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::types::{Nanos, NodeId};
+use quorate_control::controller::Controller;
+use quorate_replica::clients::key_census::{Census, KeyCensus};
+use quorate_stream::auth::keys::{KeyKind, Keyring};
+use quorate_stream::auth::rotation::{self, Phase, Progress};
 
 /// Begins a forwarded command that is an offer. No operator can send one, because a node forwards only
 /// lines that are admin requests. An offer is secret, so it is neither audited nor quoted.

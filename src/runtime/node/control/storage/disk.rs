@@ -3,13 +3,13 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::frame::loss::Loss;
-use crate::journal::snapshot::incoming::adopt;
-use crate::journal::state::divergence::DivergencePoint;
-use crate::journal::state::node_state::NodeStateStore;
-use crate::journal::sync::loss::count_log;
-use crate::runtime::erased::{AnyDisk, AnyFile};
-use crate::types::Position;
+use crate::erased::{AnyDisk, AnyFile};
+use quorate_base::frame::loss::Loss;
+use quorate_base::types::Position;
+use quorate_journal::snapshot::incoming::adopt;
+use quorate_journal::state::divergence::DivergencePoint;
+use quorate_journal::state::node_state::NodeStateStore;
+use quorate_journal::sync::loss::count_log;
 
 pub(crate) struct ControlDisk {
     pub(crate) disk: AnyDisk,

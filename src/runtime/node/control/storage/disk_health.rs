@@ -2,13 +2,13 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use crate::control::disk::{DiskSample, DiskWatch};
-use crate::journal::segment::allocator::{AllocatorEvent, AllocatorStep};
-use crate::link::SharedWords;
-use crate::runtime::admin::protocol::response::Queued;
-use crate::runtime::admin::status;
-use crate::runtime::node::threads::disk_activity::DiskActivity;
-use crate::runtime::telemetry::event_sink::EventSink;
+use crate::admin::protocol::response::Queued;
+use crate::admin::status;
+use crate::node::threads::disk_activity::DiskActivity;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::link::SharedWords;
+use quorate_control::disk::{DiskSample, DiskWatch};
+use quorate_journal::segment::allocator::{AllocatorEvent, AllocatorStep};
 
 pub(crate) fn status(
     watch: &DiskWatch,

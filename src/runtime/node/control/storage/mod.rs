@@ -10,14 +10,14 @@ use crossbeam_channel::{Receiver, Sender};
 
 use self::disk::ControlDisk;
 use self::restart::DivergenceRecord;
-use crate::journal::segment::allocator::AllocatorEvent;
-use crate::runtime::node::maintenance::recording::RecordingHandler;
-use crate::runtime::node::maintenance::retention::RetentionHandler;
-use crate::runtime::node::maintenance::snapshots::SnapshotHandler;
-use crate::runtime::node::threads::disk_activity::DiskActivity;
-use crate::runtime::node::threads::output::OutputHandler;
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Nanos;
+use crate::node::maintenance::recording::RecordingHandler;
+use crate::node::maintenance::retention::RetentionHandler;
+use crate::node::maintenance::snapshots::SnapshotHandler;
+use crate::node::threads::disk_activity::DiskActivity;
+use crate::node::threads::output::OutputHandler;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::types::Nanos;
+use quorate_journal::segment::allocator::AllocatorEvent;
 
 pub(crate) struct NodeStorage {
     pub(crate) disk: ControlDisk,

@@ -3,15 +3,15 @@
 use std::sync::atomic::Ordering;
 
 use super::disk::ControlDisk;
-use crate::control::event::Event;
-use crate::control::output::Restart;
-use crate::journal::state::divergence::DivergencePoint;
-use crate::journal::sync::loss::Uncounted;
-use crate::link::{CoreEvent, CoreToControl, SharedWords};
-use crate::runtime::node::control::ended::Ended;
+use crate::node::control::ended::Ended;
+use quorate_base::link::{CoreEvent, CoreToControl, SharedWords};
+use quorate_control::event::Event;
+use quorate_control::output::Restart;
+use quorate_journal::state::divergence::DivergencePoint;
+use quorate_journal::sync::loss::Uncounted;
 
-use crate::runtime::telemetry::event_sink::EventSink;
-use crate::types::Position;
+use crate::telemetry::event_sink::EventSink;
+use quorate_base::types::Position;
 
 /// Keeps the record of where this node's log diverges from the cluster's.
 #[derive(Default)]

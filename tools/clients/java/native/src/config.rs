@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::time::Duration;
 
-use quorate::client::ClientConfig;
+use quorate_host::client::file::ClientConfig;
 
 use crate::failure::{Failure, Kind};
 use crate::jvm::{Array, Class, Env};
@@ -66,7 +66,7 @@ extern "system" fn Java_io_quorate_Native_configFree(
 
 #[unsafe(no_mangle)]
 extern "system" fn Java_io_quorate_Native_requestBytesMax(_: Env<'_>, _: Class) -> usize {
-    quorate::limits::COMMAND_BYTES_MAX
+    quorate_base::limits::COMMAND_BYTES_MAX
 }
 
 /// Equals `Native.INTERFACE_VERSION`. The jar refuses an installed library with another number.

@@ -1,6 +1,6 @@
 //! Passes a session's events to Java's `SessionEvent`.
 
-use quorate::client::{ClientEvent, ClientEvents};
+use quorate_host::client::events::{ClientEvent, ClientEvents};
 
 use crate::delivery::Delivery;
 

@@ -2,8 +2,11 @@
 
 use std::fmt::Display;
 
-use quorate::client::{ClientError, ConnectError, Obstacle, StopCause};
-use quorate::subscribe::SubscribeError;
+use quorate_client::Obstacle;
+use quorate_host::client::session::ConnectError;
+use quorate_host::client::shared::ClientError;
+use quorate_host::client::stop::StopCause;
+use quorate_subscription::client::SubscribeError;
 
 /// The cases of `Native.raise`.
 #[derive(Clone, Copy)]

@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::Outcome;
-use quorate::client::{
-    ClientConfig, ClientState, ConnectError, PolledClient, Refusal, Request, StopCause,
-};
-use quorate::service::{Rejection, batch_items};
+use quorate_client::Outcome;
+use quorate_client::{ClientState, Refusal, Request};
+use quorate_host::client::file::ClientConfig;
+use quorate_host::client::polled::PolledClient;
+use quorate_host::client::session::ConnectError;
+use quorate_host::client::stop::StopCause;
+use quorate_machine::service::{Rejection, batch_items};
 
 use crate::delivery::{Delivery, NOTHING, Overflow};
 use crate::failure::{Failure, Kind};

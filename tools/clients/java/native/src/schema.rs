@@ -1,9 +1,10 @@
 //! The methods behind Java's `Schema`.
 
-use quorate::client::{ClientConfig, Operation};
-use quorate::text::escape;
-use quorate::typed::Schema;
-use quorate::typed::schema::Shape;
+use quorate_base::text::escape;
+use quorate_host::client::file::ClientConfig;
+use quorate_host::client::shared::Operation;
+use quorate_machine::typed::Schema;
+use quorate_machine::typed::schema::Shape;
 
 use crate::failure::{Failure, Kind, Result};
 use crate::jvm::{Array, Class, Env};
@@ -27,8 +28,9 @@ extern "system" fn Java_io_quorate_Native_schemaFetch(
     config: &ClientConfig,
 ) -> Array {
     env.call(class, || {
-        let client: quorate::Client = quorate::Client::unconnected(config.clone())
-            .map_err(|error| Failure::new(Kind::Other, error))?;
+        let client: quorate_host::client::shared::Client =
+            quorate_host::client::shared::Client::unconnected(config.clone())
+                .map_err(|error| Failure::new(Kind::Other, error))?;
         let answer = client.request(Operation::Schema).wait();
         Ok(env.array(answer.map_err(|error| Failure::new(Kind::Unavailable, error))?.bytes))
     })

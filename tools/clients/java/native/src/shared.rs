@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use quorate::client::{ClientConfig, Operation, ReadConsistency, SharedGateway};
-use quorate::service::batch_items;
-use quorate::typed::Schema;
-use quorate::types::{NodeId, Sequence};
+use quorate_base::types::{NodeId, Sequence};
+use quorate_client::ReadConsistency;
+use quorate_host::client::file::ClientConfig;
+use quorate_host::client::shared::{Operation, SharedGateway};
+use quorate_machine::service::batch_items;
+use quorate_machine::typed::Schema;
 
 use crate::delivery::Delivery;
 use crate::failure::{Failure, Kind};
@@ -28,7 +30,7 @@ const ROOM: i32 = 8;
 const TAKE_OVER: i32 = 9;
 
 struct Shared {
-    client: quorate::Client,
+    client: quorate_host::client::shared::Client,
     /// The timeout of `client`.
     timeout: Duration,
     inlet: Arc<Inlet>,
@@ -68,7 +70,7 @@ extern "system" fn Java_io_quorate_Native_sharedNew(
         config.check()?;
         let client = match gateway {
             Some(gateway) => gateway.unconnected(config.clone()),
-            None => quorate::Client::unconnected(config.clone())
+            None => quorate_host::client::shared::Client::unconnected(config.clone())
                 .map_err(|error| Failure::new(Kind::Other, error))?,
         };
         let inlet = Arc::clone(&results.inlet);

@@ -2,10 +2,13 @@
 
 use std::time::Duration;
 
-use quorate::client::ClientConfig;
-use quorate::subscribe::{Start, StreamName, StreamPosition, Subscriber};
-use quorate::text::escape;
-use quorate::types::Generation;
+use quorate_base::frame::output::StreamName;
+use quorate_base::text::escape;
+use quorate_base::types::Generation;
+use quorate_host::client::file::ClientConfig;
+use quorate_host::subscription::subscriber::Subscriber;
+use quorate_subscription::history::Start;
+use quorate_subscription::position::StreamPosition;
 
 use crate::delivery::{Delivery, NOTHING, Overflow};
 use crate::failure::{Failure, Result};

@@ -1,7 +1,7 @@
 //! Passes a ticket from Java, and the result of a takeover to Java's `Takeover`.
 
-use quorate::Outcome;
-use quorate::client::{SessionTicket, Takeover};
+use quorate_client::Outcome;
+use quorate_client::{SessionTicket, Takeover};
 
 use crate::failure::{Failure, Result};
 

@@ -1,0 +1,14 @@
+//! FIX acceptor sessions that are part of a service's replicated state.
+//!
+//! A typed service stores [`Sessions`], implements [`Application`], and calls [`apply`] and
+//! [`session_closed`]. Counterparties connect to any [`Gateway`]. The manual's page
+//! `docs/how-to/accept-fix.md` has a complete program.
+//!
+//! The gateway validates each message, and sends it with the verdict as an [`Input`]. Nodes
+//! therefore need no dictionary or time zone. The session layer answers on the counterparty's
+//! private stream, which holds FIX messages and instructions for the gateway.
+
+pub use quorate_machine::fix::*;
+#[cfg(feature = "main")]
+pub use quorate_runtime::fix::program::{GatewayArgs, gateway_main};
+pub use quorate_runtime::fix::{Counterparty, Gateway, GatewayConfig, GatewayError, GatewayHandle};

@@ -1,0 +1,104 @@
+//! The limits that a log entry can raise, and that entry. It needs feature level 5.
+//!
+//! A *limit* is replicated: it decides which commands and sessions are refused. A node's *room* is
+//! local: it is how much memory the node has allocated. A limit can rise as far as every member's room.
+
+use super::payload::GroupSetting;
+use crate::limits::{
+    COMMAND_BYTES_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX,
+};
+
+/// The [`GroupSetting::key`] of the entry that raises the first limit. The other limits follow.
+const SETTING_FIRST_LIMIT: u32 = 0x170;
+/// The number of the engine's own limits.
+const ENGINE_LIMITS: usize = 5;
+
+const NAMES: [&str; LimitId::COUNT] = [
+    "sessions_max",
+    "session_in_flight_max",
+    "reply_bytes_total",
+    "session_reply_bytes",
+    "command_bytes_max",
+    "service_limit_0",
+    "service_limit_1",
+    "service_limit_2",
+    "service_limit_3",
+    "service_limit_4",
+    "service_limit_5",
+    "service_limit_6",
+    "service_limit_7",
+];
+
+/// A value for each limit, by [`LimitId::index`].
+pub type PerLimit = [u64; LimitId::COUNT];
+
+/// Identifies a limit of the engine or of the service.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct LimitId(u8);
+
+impl LimitId {
+    pub const SESSIONS: Self = Self(0);
+    pub const IN_FLIGHT: Self = Self(1);
+    pub const REPLY_BYTES: Self = Self(2);
+    pub const SESSION_REPLY_BYTES: Self = Self(3);
+    pub const COMMAND_BYTES: Self = Self(4);
+    /// The engine's limits, and eight for the service.
+    pub const COUNT: usize = ENGINE_LIMITS + 8;
+
+    pub fn all() -> impl Iterator<Item = Self> {
+        (0..Self::COUNT as u8).map(Self)
+    }
+
+    /// The limit that an entry with this [`GroupSetting::key`] raises to its value.
+    #[must_use]
+    pub fn of_key(key: u32) -> Option<Self> {
+        let index = key.checked_sub(SETTING_FIRST_LIMIT)?;
+        (index < Self::COUNT as u32).then_some(Self(index as u8))
+    }
+
+    /// The name of an engine's limit. The log has only the number of a service's limit.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        NAMES[self.index()]
+    }
+
+    #[must_use]
+    pub const fn index(self) -> usize {
+        self.0 as usize
+    }
+
+    /// The argument of `Service::capacity`, if this is a limit of the service.
+    #[must_use]
+    pub const fn of_service(self) -> Option<usize> {
+        self.index().checked_sub(ENGINE_LIMITS)
+    }
+
+    /// The highest value that an entry or a snapshot may have.
+    #[must_use]
+    pub const fn maximum(self) -> u64 {
+        match self {
+            Self::SESSIONS => SESSIONS_MAX as u64,
+            Self::IN_FLIGHT => SESSION_IN_FLIGHT_MAX as u64,
+            Self::REPLY_BYTES | Self::SESSION_REPLY_BYTES => REPLY_SPACE_BYTES_MAX as u64,
+            Self::COMMAND_BYTES => COMMAND_BYTES_MAX as u64,
+            _ => u64::MAX,
+        }
+    }
+
+    /// The fixed part of the entry that raises this limit. The operator's name follows it.
+    #[must_use]
+    pub fn entry(self, value: u64) -> GroupSetting {
+        let key = SETTING_FIRST_LIMIT + u32::from(self.0);
+        GroupSetting { key: key.into(), reserved: 0.into(), value: value.into() }
+    }
+}
+
+/// Says how an operator gives a node room for `value` of the limit `name`.
+#[must_use]
+pub fn how_to_make_room(name: &str, value: u64) -> String {
+    if NAMES[..ENGINE_LIMITS].contains(&name) || name.starts_with("book.") {
+        format!("restart it with capacity.{name} = {value} or more")
+    } else {
+        format!("restart it with a service that has room for {value}")
+    }
+}

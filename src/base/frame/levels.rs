@@ -1,0 +1,96 @@
+//! The cluster feature levels: what each adds, and the log entries that switch to them.
+//!
+//! | Level | First release | Used once |
+//! |---|---|---|
+//! | 1 | 0.1.1 | a logged member list has a DNS name |
+//! | 2 | 0.1.1 | the service version is raised, or a new command of a built-in service is applied |
+//! | 3 | 0.1.1 | the leader has appended the switch |
+//! | 4 | 0.1.2 | the leader has appended the switch |
+//! | 5 | 0.1.3 | an operator has finalized the upgrade |
+//!
+//! `control::cluster::feature_level` decides when a cluster switches.
+
+use zerocopy::FromBytes;
+
+use super::output::SETTING_FEATURE_LEVEL;
+use super::payload::{GroupSetting, TermStart};
+use super::{FrameHeader, Kind};
+
+/// DNS names in the member list.
+pub const NAMES_LEVEL: u64 = 1;
+/// Service versions, skipped entries, and new commands of the built-in services.
+pub const SERVICE_LEVEL: u64 = 2;
+
+/// Output streams. This is the first level to which a log entry switches.
+pub const OUTPUT_LEVEL: u64 = 3;
+/// Client identities.
+pub const IDENTITIES_LEVEL: u64 = 3;
+/// Encrypted datagrams.
+pub const ENCRYPTION_LEVEL: u64 = 3;
+/// The settings of an edge's modules.
+pub const MODULE_SETTINGS_LEVEL: u64 = 3;
+/// The message with which a follower limits its snapshot backlog.
+pub const BACKLOG_LIMIT_LEVEL: u64 = 3;
+
+/// All log records and messages that release 0.1.1 lacks.
+pub const LEVEL_4: u64 = 4;
+/// Several commands in one frame.
+pub const RUNS_LEVEL: u64 = LEVEL_4;
+/// Many sessions on one client channel.
+pub const GATEWAY_LEVEL: u64 = LEVEL_4;
+/// Active and standby sites.
+pub const SITES_LEVEL: u64 = LEVEL_4;
+/// The schema of a typed service in the log.
+pub const SCHEMA_LEVEL: u64 = LEVEL_4;
+/// Recycled segment files.
+pub const RECYCLING_LEVEL: u64 = LEVEL_4;
+/// Filling holes in output streams from another member.
+pub const OUTPUT_FETCH_LEVEL: u64 = LEVEL_4;
+
+/// All log records and messages that release 0.1.2 lacks. A new cluster starts at this level.
+pub const LEVEL_5: u64 = 5;
+/// Commands of several sessions in one frame.
+pub const MIXED_RUNS_LEVEL: u64 = LEVEL_5;
+
+/// The highest level to which a leader switches without an operator.
+pub const AUTOMATIC_LEVEL: u64 = LEVEL_4;
+/// The highest level that this build understands.
+pub const NEWEST_LEVEL: u64 = LEVEL_5;
+
+/// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
+pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";
+
+/// The first bytes of a state image. Its version follows, as a little-endian `u32`.
+pub const IMAGE_MAGIC: [u8; 4] = *b"QSTA";
+/// The version of the state image at [`LEVEL_5`].
+pub const IMAGE_VERSION_AT_LEVEL_5: u32 = 9;
+
+/// Whether the state image that begins with these bytes is at [`LEVEL_5`] or above.
+pub fn image_needs_level_5(start: &[u8]) -> bool {
+    let version = start.strip_prefix(&IMAGE_MAGIC).and_then(<[u8]>::first_chunk::<4>);
+    version.is_some_and(|version| u32::from_le_bytes(*version) >= IMAGE_VERSION_AT_LEVEL_5)
+}
+
+/// The feature level that an entry puts in force, unless a higher one already is.
+#[must_use]
+pub fn level_in(header: &FrameHeader, payload: &[u8]) -> Option<u64> {
+    match header.kind()? {
+        Kind::TermStart => Some(TermStart::ref_from_prefix(payload).ok()?.0.reserved.get().into()),
+        Kind::GroupSetting => {
+            let (setting, _) = GroupSetting::ref_from_prefix(payload).ok()?;
+            (setting.key.get() == SETTING_FEATURE_LEVEL).then_some(setting.value.get())
+        }
+        _ => None,
+    }
+}
+
+/// The highest level up to `level` that the log can switch to, or 0. Levels 1 and 2 have no switch.
+#[must_use]
+pub const fn switched_level(level: u64) -> u64 {
+    match level {
+        ..OUTPUT_LEVEL => 0,
+        OUTPUT_LEVEL => OUTPUT_LEVEL,
+        LEVEL_4 => LEVEL_4,
+        LEVEL_5.. => LEVEL_5,
+    }
+}

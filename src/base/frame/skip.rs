@@ -1,0 +1,165 @@
+//! The entries that skip an earlier entry or end a pause, and the set of skipped entries.
+
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
+
+use super::controls::Who;
+use super::entry_id::EntryId;
+use super::fix_operation::Operation;
+use super::payload::GroupSetting;
+use super::{FrameHeader, Kind};
+use crate::limits::WHO_BYTES_MAX;
+use crate::types::{Chain, Position, Sequence};
+
+/// The [`GroupSetting::key`] of a skip record.
+const SETTING_SKIP: u32 = 0x102;
+/// The [`GroupSetting::key`] of a resume record.
+const SETTING_RESUME: u32 = 0x103;
+/// The most entries that a group can skip: control datagrams carry the count in seven bits.
+pub const SKIPPED_MAX: usize = 127;
+
+/// Ends the pause before an entry.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Resolution {
+    /// The earlier entry.
+    pub entry: EntryId,
+    /// Whether the service never sees the entry. Otherwise it is applied as usual.
+    pub skip: bool,
+}
+
+/// The payload of a [`Resolution`]. It begins like every other setting.
+#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
+#[repr(C)]
+struct Payload {
+    setting: GroupSetting,
+    by: [u8; WHO_BYTES_MAX],
+    sequence: U64,
+    checksum: U32,
+}
+
+impl Resolution {
+    /// The resolution in an entry, if it is one.
+    #[must_use]
+    pub fn read(header: &FrameHeader, payload: &[u8]) -> Option<Self> {
+        (header.kind() == Some(Kind::GroupSetting)).then(|| Self::of_setting(payload)).flatten()
+    }
+
+    /// The resolution in the payload of a [`Kind::GroupSetting`] entry, if it is one.
+    #[must_use]
+    pub fn of_setting(payload: &[u8]) -> Option<Self> {
+        let (Payload { setting, sequence, checksum, .. }, _) =
+            Payload::ref_from_prefix(payload).ok()?;
+        let entry = EntryId {
+            sequence: Sequence(sequence.get()),
+            position: Position(setting.value.get()),
+            checksum: Chain(checksum.get()),
+        };
+        let key = setting.key.get();
+        matches!(key, SETTING_SKIP | SETTING_RESUME)
+            .then_some(Self { entry, skip: key == SETTING_SKIP })
+    }
+
+    /// A copy of a resolution's payload, for a log in which the entry has another checksum.
+    #[must_use]
+    pub fn with_checksum(payload: &[u8], checksum: Chain) -> Vec<u8> {
+        let mut bytes = payload.to_vec();
+        if let Ok((payload, _)) = Payload::mut_from_prefix(&mut bytes) {
+            payload.checksum.set(checksum.0);
+        }
+        bytes
+    }
+
+    #[must_use]
+    pub fn payload(self, by: Who) -> [u8; size_of::<Payload>()] {
+        let mut payload = Payload::new_zeroed();
+        payload.setting.key.set(if self.skip { SETTING_SKIP } else { SETTING_RESUME });
+        payload.setting.value.set(self.entry.position.0);
+        payload.by[..by.bytes().len()].copy_from_slice(by.bytes());
+        payload.sequence.set(self.entry.sequence.0);
+        payload.checksum.set(self.entry.checksum.0);
+        zerocopy::transmute!(payload)
+    }
+}
+
+/// Whether an entry still makes sense without its call of the service.
+#[must_use]
+pub fn is_skippable(kind: Kind, payload: &[u8]) -> bool {
+    matches!(
+        kind,
+        Kind::Command | Kind::CommandBatch | Kind::Timer | Kind::SessionOpen | Kind::SessionClose
+    ) || kind == Kind::GroupSetting && Operation::read(payload).is_some()
+}
+
+/// The entries that committed skip records name. Only its creation allocates.
+#[derive(Clone, Debug)]
+pub struct Skipped {
+    entries: Box<[EntryId]>,
+    count: usize,
+    newest: Sequence,
+}
+
+impl Default for Skipped {
+    fn default() -> Self {
+        Self {
+            entries: vec![EntryId::default(); SKIPPED_MAX].into(),
+            count: 0,
+            newest: Sequence(0),
+        }
+    }
+}
+
+impl Skipped {
+    /// All of them.
+    #[must_use]
+    pub fn entries(&self) -> &[EntryId] {
+        &self.entries[..self.count]
+    }
+
+    /// Returns whether the entry was added: it is new, and there is room.
+    pub fn insert(&mut self, entry: EntryId) -> bool {
+        let added = self.count < SKIPPED_MAX && !self.entries().contains(&entry);
+        if added {
+            self.entries[self.count] = entry;
+            (self.count, self.newest) = (self.count + 1, self.newest.max(entry.sequence));
+        }
+        added
+    }
+
+    /// Adds the entry that this frame skips, if it is a skip record.
+    pub fn note(&mut self, header: &FrameHeader, payload: &[u8]) {
+        if let Some(Resolution { entry, skip: true }) = Resolution::read(header, payload) {
+            self.insert(entry);
+        }
+    }
+
+    /// Whether an entry of the frame with this checksum may be skipped.
+    #[inline]
+    #[must_use]
+    pub fn touches(&self, checksum: Chain) -> bool {
+        self.entries().iter().any(|entry| entry.checksum == checksum)
+    }
+
+    /// Whether the entry with this header is skipped. The checksum implies the position.
+    #[inline]
+    #[must_use]
+    pub fn covers(&self, header: &FrameHeader) -> bool {
+        header.sequence() <= self.newest
+            && self.entries().iter().any(|entry| *entry == EntryId::of(entry.position, header))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn resolution_round_trips_and_keeps_the_operator_where_settings_have_it() {
+        let entry = "7:640:0000beef".parse().unwrap();
+        for skip in [true, false] {
+            let payload = Resolution { entry, skip }.payload(Who::new(b"alice"));
+            assert_eq!(Resolution::of_setting(&payload), Some(Resolution { entry, skip }));
+            assert_eq!(Who::new(&payload[size_of::<GroupSetting>()..]).bytes(), b"alice");
+            assert_eq!(Resolution::of_setting(&payload[..payload.len() - 1]), None);
+        }
+    }
+}

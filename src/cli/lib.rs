@@ -1,0 +1,230 @@
+//! The `quorate` command line. Each subcommand has a file with its `Args` and its `run`.
+//! This crate is internal to `quorate`. Its interface is not part of the compatibility promise.
+
+#![forbid(unsafe_code)]
+
+mod admin;
+mod cluster;
+pub mod custom;
+mod data;
+mod demo;
+mod edge;
+pub mod failure;
+mod fix;
+mod flags;
+pub mod follow;
+pub mod launcher;
+mod program;
+mod security;
+
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use quorate_host::config::GroupSettings;
+use quorate_machine::service::Service;
+use quorate_runtime::terminal::help::{self, Completions, Groups, Manual};
+
+#[cfg(feature = "sim")]
+use quorate_sim::command as simulate;
+
+use self::cluster::service_events::NewHandler;
+use self::cluster::{
+    config, doctor, health, init, members, node, readdress, recover, set, site, skip, status, stop,
+    transfer, upgrade,
+};
+use self::data::codec::Codec;
+use self::data::{backup, events, query, replay, restore, schema, send, snapshot, subscribe, tail};
+use self::edge::{agent, client, guard, location, supervisor};
+use self::failure::Failure;
+use self::program::Program;
+use self::security::{cert, identity, key, operator, rotate};
+
+const GROUPS: Groups = &[
+    (
+        "Common commands",
+        &[
+            "demo",
+            "init",
+            "node",
+            "status",
+            "health",
+            "doctor",
+            "events",
+            "send",
+            "query",
+            "subscribe",
+            "backup",
+            "stop",
+        ],
+    ),
+    ("Configure", &["config", "set", "members", "member", "site", "readdress"]),
+    ("Maintain", &["transfer", "step-down", "upgrade", "snapshot", "fix"]),
+    ("Read the log", &["tail", "replay", "schema"]),
+    ("Recover", &["restore", "recover", "skip"]),
+    ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
+    ("Run edge locations", &["location", "edge", "client", "guard"]),
+    ("Set up the shell", &["completions", "man"]),
+];
+
+/// Run and operate a Quorate cluster, whose nodes replicate a state machine
+///
+/// Exit codes: 0 success, 1 refused or the answer is no, 2 usage or configuration error, 3 failure.
+#[derive(Parser)]
+#[command(name = program::name(), version, max_term_width = 100)]
+#[cfg_attr(
+    feature = "fix",
+    command(subcommands = quorate_runtime::fix::program::offered_subcommand())
+)]
+struct Cli {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Init(init::Args),
+    #[command(hide = program::is_custom())]
+    Demo(demo::Args),
+    Node(node::Args),
+    Send(send::Args),
+    Query(query::Args),
+    Snapshot(snapshot::Args),
+    Backup(backup::Args),
+    Restore(restore::Args),
+    Recover(recover::Args),
+    Status(status::Args),
+    Health(health::Args),
+    Doctor(doctor::Args),
+    Events(events::Args),
+    Stop(stop::Args),
+    Skip(skip::Args),
+    Subscribe(subscribe::Args),
+    Tail(tail::Args),
+    Replay(replay::Args),
+    Schema(schema::Args),
+    Transfer(transfer::TransferArgs),
+    StepDown(transfer::StepDownArgs),
+    Set(set::Args),
+    Members(members::Args),
+    Member(members::ChangeArgs),
+    Site(site::Args),
+    Readdress(readdress::Args),
+    Upgrade(upgrade::Args),
+    Fix(fix::Args),
+    Location(location::Args),
+    Edge(agent::Args),
+    #[command(subcommand)]
+    Client(client::Args),
+    #[command(subcommand)]
+    Guard(guard::Args),
+    #[command(hide = true)]
+    Crew(supervisor::Args),
+    Rotate(rotate::Args),
+    #[command(subcommand)]
+    Key(key::Args),
+    #[command(subcommand)]
+    Cert(cert::Args),
+    Identity(identity::Args),
+    Operator(operator::Args),
+    #[command(subcommand)]
+    Config(config::Args),
+    Completions(Completions),
+    Man(Manual),
+    #[cfg(feature = "sim")]
+    Simulate(simulate::Args),
+}
+
+/// Runs the whole `quorate` command line with your service, and returns the exit code.
+///
+/// `factory` creates the service in its initial state. The subcommand `node` runs it, handles
+/// signals, and restarts the node for a snapshot install or a solo takeover. `recover` and `replay`
+/// apply the log to it, and `send`, `query` and `tail` use its [`Service::text_form`]. The
+/// configuration key `group.service` is ignored. To handle service events, use
+/// [`Program`](crate::custom::Program).
+///
+/// ```no_run
+/// # use quorate::service::Echo as Ledger;
+/// fn main() -> std::process::ExitCode {
+///     quorate::main(Ledger::new)
+/// }
+/// ```
+#[must_use = "return it from `main`"]
+pub fn main<S: Service + Clone + 'static>(factory: impl Fn() -> S) -> ExitCode {
+    custom::Program::new(factory).main()
+}
+
+/// Like [`main`], for the service that `group.service` selects. It is generic so that only the
+/// `quorate` program compiles a node for the built-in services.
+#[must_use]
+pub fn built_in_main<S: Service + Clone + 'static>(
+    factory: impl Fn(&GroupSettings) -> S,
+) -> ExitCode {
+    run(&factory, None, &|| None)
+}
+
+/// Runs the subcommand that the command line names. `own_service` needs no configuration.
+fn run(
+    program: &dyn Program,
+    handler: Option<NewHandler>,
+    own_service: &dyn Fn() -> Option<Codec>,
+) -> ExitCode {
+    let outcome = match help::parse::<Cli>(GROUPS).command {
+        Command::Init(args) => init::run(&args),
+        Command::Demo(_) if program::is_custom() => {
+            Err(Failure::usage("`demo` needs the built-in services; run `quorate demo`"))
+        }
+        Command::Demo(args) => demo::run(&args),
+        Command::Node(args) => node::run(&args, program, handler),
+        Command::Send(args) => send::run(&args, program),
+        Command::Query(args) => query::run(args, program),
+        Command::Subscribe(args) => subscribe::run(&args, program),
+        Command::Tail(args) => tail::run(&args, program),
+        Command::Replay(args) => replay::run(&args, program),
+        Command::Schema(args) => schema::run(&args, own_service()),
+        Command::Snapshot(args) => snapshot::run(&args),
+        Command::Backup(args) => backup::run(&args, program),
+        Command::Restore(args) => restore::run(&args, program),
+        Command::Recover(args) => recover::run(&args, program),
+        Command::Status(args) => status::run(&args),
+        Command::Health(args) => health::run(&args),
+        Command::Doctor(args) => doctor::run(&args),
+        Command::Events(args) => events::run(&args),
+        Command::Skip(args) => skip::run(&args),
+        Command::Stop(args) => stop::run(&args),
+        Command::Transfer(args) => transfer::run_transfer(&args),
+        Command::StepDown(args) => transfer::run_step_down(&args),
+        Command::Set(args) => set::run(&args),
+        Command::Members(args) => members::run(&args),
+        Command::Member(args) => members::run_change(&args),
+        Command::Site(args) => site::run(&args),
+        Command::Readdress(args) => readdress::run(&args),
+        Command::Upgrade(args) => upgrade::run(&args),
+        Command::Fix(args) => fix::run(&args, own_service()),
+        Command::Location(args) => location::run(&args),
+        Command::Edge(args) => agent::run(&args),
+        Command::Client(args) => client::run(&args),
+        Command::Guard(args) => guard::run(&args),
+        Command::Crew(args) => supervisor::run(args),
+        Command::Rotate(args) => rotate::run(&args),
+        Command::Key(args) => key::run(&args),
+        Command::Identity(args) => identity::run(&args),
+        Command::Operator(args) => operator::run(&args),
+        Command::Cert(args) => cert::run(&args),
+        Command::Config(args) => config::run(&args),
+        Command::Completions(args) => Ok(args.run::<Cli>()),
+        Command::Man(args) => Ok(args.run::<Cli>(GROUPS)),
+        #[cfg(feature = "sim")]
+        Command::Simulate(args) => Ok(simulate::run_campaign(&args)),
+    };
+    ExitCode::from(outcome.unwrap_or_else(Failure::report))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+
+    #[test]
+    fn the_command_line_is_consistent() {
+        super::Cli::command().debug_assert();
+    }
+}

@@ -1,0 +1,83 @@
+//! Fetches a typed service's schema without a session, and so without a quorum.
+
+use std::time::Duration;
+
+use super::background::nanoseconds;
+use super::dialer::HEAD_START_NS;
+use super::file::ClientConfig;
+use super::output_port::from_outputs;
+use super::shared::Client;
+use quorate_base::types::Nanos;
+use quorate_client::raw::READS_MAX;
+use quorate_client::{ReadConsistency, ReadOutcome};
+use quorate_io::clock::SystemClock;
+use quorate_machine::service::Rejection;
+use quorate_machine::typed::Schema;
+
+/// The pause after every node has failed once.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Asks each node once for its answer to [`Schema::QUERY`], which is empty if the service has no
+/// schema. The data ports need the client key. The output ports also accept a credential.
+pub fn ask_once(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+    from_data_ports(config, deadline).or_else(|data| {
+        from_outputs(config, deadline)
+            .map_err(|output| format!("at the data ports, {data}; at the output ports, {output}"))
+    })
+}
+
+/// As [`ask_once`], and repeats that until `deadline`.
+pub(super) fn fetch(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+    let mut answer = ask_once(config, deadline);
+    while answer.is_err() && SystemClock.now().plus(nanoseconds(RETRY)) < deadline {
+        std::thread::sleep(RETRY);
+        // The deadline may cut the last attempt short, so the first one has the better reasons.
+        answer = ask_once(config, deadline).or(answer);
+    }
+    answer.map_err(|reasons| format!("no node sent the schema: {reasons}"))
+}
+
+/// Asks one node at a time, and several at once when that has taken too long.
+fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+    let (mut host, members) = config.reader().map_err(|error| error.to_string())?;
+    let (mut unasked, began) = (members.into_iter(), SystemClock.now());
+    let mut failure = "the time ran out".to_owned();
+    loop {
+        let now = SystemClock.now();
+        let in_flight_max = if now.since(began) < HEAD_START_NS { 1 } else { READS_MAX };
+        while now < deadline
+            && host.reader.unanswered() < in_flight_max
+            && let Some((_, address)) = unasked.next()
+        {
+            let asked = host.reader.ask(now, address, Schema::QUERY, ReadConsistency::default());
+            asked.map_err(|refusal| refusal.to_string())?;
+        }
+        if host.reader.unanswered() == 0 {
+            return Err(failure);
+        }
+        let mut results = Vec::new();
+        host.turn(|reading| results.push((reading.outcome, reading.reply.to_vec())));
+        for (outcome, reply) in results {
+            match outcome {
+                ReadOutcome::Answered => return Ok(reply),
+                ReadOutcome::Rejected { code } if code != Rejection::DIVERGED.0 => {
+                    // A service of an earlier release rejects the query, and has no schema.
+                    let is_large = code == Rejection::REPLY_TOO_LONG.0;
+                    return if is_large { large(config, deadline) } else { Ok(Vec::new()) };
+                }
+                _ => failure = host.diagnosis().unwrap_or_else(|| outcome.to_string()),
+            }
+        }
+    }
+}
+
+/// Fetches a schema that exceeds a local read. Without an output port, that needs a session.
+fn large(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+    from_outputs(config, deadline).or_else(|_| {
+        let mut config = config.clone();
+        config.timeout = Duration::from_nanos(deadline.since(SystemClock.now()));
+        (config.resume, config.take_over) = (None, None);
+        let client: Client = Client::unconnected(config).map_err(|error| error.to_string())?;
+        client.query(Schema::QUERY).wait().map_err(|error| error.to_string())
+    })
+}

@@ -1,0 +1,157 @@
+//! The channel under the sessions of a client thread.
+
+use crate::client::events::Status;
+use crate::client::file::ClientConfig;
+use crate::client::session::{ConnectError, UdpClient};
+use quorate_base::types::{ClientSequence, Nanos};
+use quorate_client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTicket, Takeover};
+use quorate_io::net::udp::UdpNetwork;
+
+/// Identifies a client on its thread. It stays the same when the client opens a new session.
+pub(super) type LineId = u64;
+
+pub(super) const SESSION_ENDED: &str = "the session ended";
+
+pub(super) enum Event<'a> {
+    Answer(Answer<'a>),
+    /// The session has opened on a channel that was open before.
+    Opened,
+    /// The session has closed or was refused. The carrier has forgotten it.
+    Ended(End),
+}
+
+/// Why a session has ended.
+pub(super) enum End {
+    Expired,
+    Replaced,
+    Other(String),
+}
+
+impl End {
+    pub(super) fn of(cause: CloseCause) -> Self {
+        match cause {
+            CloseCause::SessionLost => Self::Expired,
+            _ => Self::Other(SESSION_ENDED.to_owned()),
+        }
+    }
+}
+
+/// Carries at most one session for each line.
+pub(super) trait Carrier: Send {
+    fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError>;
+    /// `None` if the line has no session.
+    fn state(&self, line: LineId) -> Option<ClientState>;
+    /// [`Status::Quiet`] if the line has no session.
+    fn status(&self, line: LineId) -> Status;
+    fn send(&mut self, line: LineId, command: &[u8]) -> Result<ClientSequence, Refusal>;
+    fn send_batch(&mut self, line: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal>;
+    fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal>;
+    fn ticket(&self, line: LineId) -> Option<SessionTicket>;
+    fn takeover(&self, line: LineId) -> Option<&Takeover>;
+    /// Whether the log has recorded that the line took its session from an earlier client.
+    fn is_fenced(&self, line: LineId) -> bool;
+    /// Starts to close the session.
+    fn close(&mut self, line: LineId);
+    /// Forgets the session without closing it.
+    fn abandon(&mut self, line: LineId);
+    /// Returns the amount of work done.
+    fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize;
+    /// What to wait for, and when to poll at the latest.
+    fn awaited(&self) -> Option<(&UdpNetwork, Nanos)>;
+    /// The number of the open channel, if there is one. It changes with the leader.
+    fn channel(&self) -> Option<u64>;
+    fn diagnosis(&self, line: LineId) -> Option<String>;
+}
+
+/// One session with a socket of its own.
+#[derive(Default)]
+pub(super) struct Direct {
+    host: Option<UdpClient>,
+    line: LineId,
+}
+
+impl Direct {
+    fn host(&mut self) -> Result<&mut UdpClient, Refusal> {
+        self.host.as_mut().ok_or(Refusal::Closed)
+    }
+}
+
+impl Carrier for Direct {
+    fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError> {
+        *self = Self { host: Some(config.attended_client()?), line };
+        Ok(())
+    }
+
+    fn state(&self, _: LineId) -> Option<ClientState> {
+        Some(self.host.as_ref()?.client.state())
+    }
+
+    fn status(&self, _: LineId) -> Status {
+        self.host.as_ref().map_or(Status::Quiet, |host| Status::of(&host.client))
+    }
+
+    fn send(&mut self, _: LineId, command: &[u8]) -> Result<ClientSequence, Refusal> {
+        self.host()?.client.send(command)
+    }
+
+    fn send_batch(&mut self, _: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
+        self.host()?.client.send_batch(commands)
+    }
+
+    fn query(&mut self, _: LineId, query: &[u8]) -> Result<Request, Refusal> {
+        self.host()?.client.query(query)
+    }
+
+    fn ticket(&self, _: LineId) -> Option<SessionTicket> {
+        self.host.as_ref()?.client.ticket()
+    }
+
+    fn takeover(&self, _: LineId) -> Option<&Takeover> {
+        self.host.as_ref()?.client.takeover()
+    }
+
+    fn is_fenced(&self, _: LineId) -> bool {
+        self.host.as_ref().is_some_and(|host| host.client.is_fenced())
+    }
+
+    fn close(&mut self, _: LineId) {
+        if let Some(host) = &mut self.host {
+            host.client.close(host.now());
+        }
+    }
+
+    fn abandon(&mut self, _: LineId) {
+        self.host = None;
+    }
+
+    fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize {
+        let Some(host) = &mut self.host else { return 0 };
+        let work = host.poll(|answer| handler(self.line, Event::Answer(answer)));
+        let end = if host.client.is_replaced() {
+            End::Replaced
+        } else if host.client.counters().lanes == 0
+            && let Err(refusal) = host.check_credential()
+        {
+            End::Other(refusal.to_string())
+        } else if let ClientState::Closed(cause) = host.client.state() {
+            End::of(cause)
+        } else {
+            return work;
+        };
+        self.host = None;
+        handler(self.line, Event::Ended(end));
+        work + 1
+    }
+
+    fn awaited(&self) -> Option<(&UdpNetwork, Nanos)> {
+        self.host.as_ref().map(|host| (host.client.network(), host.client.deadline()))
+    }
+
+    fn channel(&self) -> Option<u64> {
+        Some(self.host.as_ref()?.client.channel()?.0)
+    }
+
+    fn diagnosis(&self, _: LineId) -> Option<String> {
+        self.host.as_ref()?.diagnosis()
+    }
+}

@@ -1,0 +1,201 @@
+//! Shared clients whose sessions travel over one channel.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::{fmt, io};
+
+use super::carrier::{Carrier, End, Event, LineId};
+use super::driver::Thread;
+use super::local_reads::LocalReads;
+use super::{Client, Pending};
+use crate::client::background::nanoseconds;
+use crate::client::events::Status;
+use crate::client::file::ClientConfig;
+use crate::client::gateway::UdpGateway;
+use crate::client::session::ConnectError;
+use quorate_base::types::{ClientSequence, Nanos};
+use quorate_client::{
+    ClientState, Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket,
+    Takeover,
+};
+use quorate_io::net::udp::UdpNetwork;
+
+/// Creates [`Client`]s that share one socket and one thread. It needs feature level 4.
+///
+/// Each has its own session, identity, queue and timeouts, and keeps working after the gateway is dropped.
+#[derive(Clone)]
+pub struct SharedGateway {
+    thread: Arc<Thread>,
+    reads: Arc<LocalReads>,
+}
+
+impl SharedGateway {
+    /// Creates a gateway, which connects when its first session does. Never blocks.
+    ///
+    /// # Errors
+    /// Its threads cannot be started.
+    pub fn new(config: &ClientConfig) -> io::Result<Self> {
+        let mut channel = config.clone();
+        (channel.credential_file, channel.resume) = (None, None);
+        let carrier = Multiplexed {
+            config: channel,
+            host: None,
+            keys: BTreeMap::new(),
+            lines: BTreeMap::new(),
+        };
+        let thread = Thread::start(config, Box::new(carrier))?;
+        Ok(Self { thread, reads: Arc::new(LocalReads::new(config.clone())) })
+    }
+
+    /// Opens a session with the name, credential, timeouts and ticket of `config`.
+    pub fn connect<M: 'static>(&self, config: ClientConfig) -> Pending<Client<M>> {
+        self.unconnected(config).open()
+    }
+
+    /// Takes over a session, as [`Client::take_over`] does.
+    pub fn take_over<M: 'static>(
+        &self,
+        config: ClientConfig,
+        ticket: SessionTicket,
+    ) -> Pending<(Client<M>, Takeover)> {
+        self.unconnected(config).claim(ticket)
+    }
+
+    /// As [`connect`](Self::connect), but the client's first request opens the session.
+    #[must_use]
+    pub fn unconnected<M>(&self, config: ClientConfig) -> Client<M> {
+        Client::on(Arc::clone(&self.thread), Arc::clone(&self.reads), config)
+    }
+}
+
+impl fmt::Debug for SharedGateway {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SharedGateway").finish_non_exhaustive()
+    }
+}
+
+struct Multiplexed {
+    config: ClientConfig,
+    host: Option<UdpGateway>,
+    keys: BTreeMap<LineId, SessionKey>,
+    lines: BTreeMap<SessionKey, LineId>,
+}
+
+impl Multiplexed {
+    fn session(&mut self, line: LineId) -> Result<(&mut UdpGateway, SessionKey), Refusal> {
+        self.host.as_mut().zip(self.keys.get(&line).copied()).ok_or(Refusal::Closed)
+    }
+}
+
+impl Carrier for Multiplexed {
+    fn open(&mut self, line: LineId, config: &ClientConfig) -> Result<(), ConnectError> {
+        if config.group != self.config.group {
+            return Err(ConnectError::Environment("the gateway belongs to another cluster".into()));
+        }
+        let host = match &mut self.host {
+            Some(host) => host,
+            absent => absent.insert(self.config.attended_client()?.into_gateway()),
+        };
+        let mut options = SessionOptions::named(&config.name);
+        options.timeout_ns = nanoseconds(config.session_timeout);
+        (options.resume, options.take_over) = (config.resume, config.take_over);
+        let key = match config.credential()? {
+            Some(credential) => host.open_as(options, &credential)?,
+            None => host.gateway.open(options).map_err(ConnectError::Settings)?,
+        };
+        self.keys.insert(line, key);
+        self.lines.insert(key, line);
+        Ok(())
+    }
+
+    fn state(&self, line: LineId) -> Option<ClientState> {
+        self.host.as_ref()?.gateway.state(*self.keys.get(&line)?)
+    }
+
+    fn status(&self, line: LineId) -> Status {
+        let status = || {
+            let (gateway, key) = (&self.host.as_ref()?.gateway, *self.keys.get(&line)?);
+            Some(Status::new(gateway.state(key)?, gateway.session(key), gateway.channel.channel()))
+        };
+        status().unwrap_or(Status::Quiet)
+    }
+
+    fn send(&mut self, line: LineId, command: &[u8]) -> Result<ClientSequence, Refusal> {
+        self.session(line).and_then(|(host, key)| host.gateway.send(key, command))
+    }
+
+    fn send_batch(&mut self, line: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
+        self.session(line).and_then(|(host, key)| host.gateway.send_batch(key, commands))
+    }
+
+    fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal> {
+        self.session(line).and_then(|(host, key)| host.gateway.query(key, query))
+    }
+
+    fn ticket(&self, line: LineId) -> Option<SessionTicket> {
+        self.host.as_ref()?.gateway.ticket(*self.keys.get(&line)?)
+    }
+
+    fn takeover(&self, line: LineId) -> Option<&Takeover> {
+        self.host.as_ref()?.gateway.takeover(*self.keys.get(&line)?)
+    }
+
+    fn is_fenced(&self, line: LineId) -> bool {
+        let session = self.host.as_ref().zip(self.keys.get(&line));
+        session.is_some_and(|(host, key)| host.gateway.is_fenced(*key))
+    }
+
+    fn close(&mut self, line: LineId) {
+        if let Ok((host, key)) = self.session(line) {
+            host.gateway.close(key);
+        }
+    }
+
+    fn abandon(&mut self, line: LineId) {
+        if let Some((host, key)) = self.host.as_mut().zip(self.keys.remove(&line)) {
+            host.gateway.abandon(key);
+            self.lines.remove(&key);
+        }
+    }
+
+    fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize {
+        let Some(host) = &mut self.host else { return 0 };
+        host.poll(|key, event| {
+            let Some(&line) = self.lines.get(&key) else { return };
+            #[deny(clippy::wildcard_enum_match_arm)]
+            let end = match event {
+                SessionEvent::Opened(_) => return handler(line, Event::Opened),
+                SessionEvent::Answer(answer) => return handler(line, Event::Answer(answer)),
+                SessionEvent::Replaced => End::Replaced,
+                SessionEvent::Refused(obstacle) => End::Other(obstacle.to_string()),
+                SessionEvent::Closed(cause) => End::of(cause),
+                _ => unreachable!("the lint above rejects a missing variant"),
+            };
+            self.lines.remove(&key);
+            self.keys.remove(&line);
+            handler(line, Event::Ended(end));
+        })
+    }
+
+    fn awaited(&self) -> Option<(&UdpNetwork, Nanos)> {
+        self.host.as_ref().map(|host| (host.gateway.network(), host.gateway.deadline()))
+    }
+
+    fn channel(&self) -> Option<u64> {
+        Some(self.host.as_ref()?.gateway.channel.channel()?.0)
+    }
+
+    fn diagnosis(&self, line: LineId) -> Option<String> {
+        let host = self.host.as_ref()?;
+        let obstacle = || Some(host.gateway.obstacle(*self.keys.get(&line)?)?.to_string());
+        host.diagnosis().or_else(obstacle)
+    }
+}
+
+impl Drop for Multiplexed {
+    fn drop(&mut self) {
+        if let Some(host) = &mut self.host {
+            host.close(Nanos::SECOND);
+        }
+    }
+}

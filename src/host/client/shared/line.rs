@@ -1,0 +1,469 @@
+//! One client's requests, in order: those that wait and those in flight.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+use super::backlog::Backlog;
+use super::carrier::{Carrier, End, LineId, SESSION_ENDED};
+use super::json::Decoder;
+use super::operation::{Operation, Responder, Response};
+use super::pending::ClientError;
+use super::schema_gate::SchemaGate;
+use crate::client::events::{ClientEvent, EventSender, Observer, Status};
+use crate::client::exit;
+use crate::client::file::ClientConfig;
+use crate::client::stop::StopCause;
+use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_client::{Answer, ClientState, Outcome, Refusal, Request};
+
+/// How long closing a session waits for the group.
+const CLOSE_NS: u64 = Nanos::SECOND;
+/// The most senders that may wait for room.
+const WAITERS_MAX: usize = 1 << 20;
+const NEVER: Nanos = Nanos(u64::MAX);
+
+pub(super) struct Job {
+    pub(super) operation: Operation,
+    pub(super) is_json: bool,
+    /// The only number under which a command may be sent.
+    pub(super) number: Option<ClientSequence>,
+    pub(super) deadline: Nanos,
+    pub(super) responder: Responder,
+}
+
+struct Flight {
+    request: Request,
+    deadline: Nanos,
+    decoder: Option<Decoder>,
+    responder: Responder,
+}
+
+enum Step {
+    Sent(Request, Option<Decoder>),
+    Done(Response),
+}
+
+/// What is forgotten when a session ends.
+#[derive(Default)]
+struct Session {
+    /// Known once the session is open, or from the ticket that resumes it.
+    id: Option<SessionId>,
+    observer: Observer,
+    gate: SchemaGate,
+    /// Each is sorted by request.
+    commands: VecDeque<Flight>,
+    queries: VecDeque<Flight>,
+    /// The first command after the last one whose reply was delivered.
+    resume_at: Option<ClientSequence>,
+    /// The number of the last command that was sent, and whether that is unanswered.
+    last_sent: Option<ClientSequence>,
+    is_in_doubt: bool,
+    /// The program has a ticket, so only an explicit request closes the session.
+    is_resumable: bool,
+    closed_by: Option<Nanos>,
+}
+
+impl Session {
+    fn flights(&mut self, request: Request) -> &mut VecDeque<Flight> {
+        match request {
+            Request::Command(_) => &mut self.commands,
+            Request::Query(_) => &mut self.queries,
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.commands.is_empty() && self.queries.is_empty()
+    }
+}
+
+pub(super) struct Line {
+    id: LineId,
+    config: ClientConfig,
+    backlog: Arc<Backlog>,
+    events: EventSender,
+    queue: VecDeque<Job>,
+    /// The senders that wait for room.
+    waiters: VecDeque<Job>,
+    /// Why jobs that were on their way to the thread are refused. A stop that a handle has caused is
+    /// not noted here, because those jobs precede it.
+    stop: Option<StopCause>,
+    session: Session,
+    /// No request times out before this.
+    next_deadline: Nanos,
+    /// The program has dropped its last handle.
+    pub(super) is_abandoned: bool,
+}
+
+impl Line {
+    pub(super) fn new(
+        id: LineId,
+        config: ClientConfig,
+        backlog: Arc<Backlog>,
+        events: EventSender,
+    ) -> Self {
+        Self {
+            id,
+            config,
+            backlog,
+            events,
+            queue: VecDeque::new(),
+            waiters: VecDeque::new(),
+            stop: None,
+            session: Session::default(),
+            next_deadline: NEVER,
+            is_abandoned: false,
+        }
+    }
+
+    pub(super) fn push(&mut self, job: Job) {
+        self.next_deadline = self.next_deadline.min(job.deadline);
+        if let Operation::TakeOver(ticket) = job.operation {
+            (self.config.take_over, self.config.stop_on_expiry) = (Some(ticket), true);
+        }
+        if !matches!(job.operation, Operation::Room) {
+            self.keep_unless_stopped(job);
+        } else if self.waiters.len() < WAITERS_MAX {
+            self.waiters.push_back(job);
+        } else {
+            job.responder.not_sent(format_args!("{WAITERS_MAX} senders already wait for room"));
+        }
+    }
+
+    fn keep_unless_stopped(&mut self, job: Job) {
+        match self.stop.filter(|cause| job.operation.is_stopped_by(*cause)) {
+            Some(cause) => {
+                self.backlog.release(&job.operation);
+                job.responder.end(Err(ClientError::Stopped(cause)));
+            }
+            None => self.queue.push_back(job),
+        }
+    }
+
+    /// Refuses jobs from now on. Those in the queue are not affected.
+    fn refuse_jobs(&mut self, cause: StopCause) {
+        self.backlog.stop.raise(cause);
+        self.stop = self.backlog.stop.get();
+    }
+
+    /// Refuses the queued jobs, and all later ones.
+    fn stop(&mut self, cause: StopCause) {
+        self.refuse_jobs(cause);
+        for job in std::mem::take(&mut self.queue) {
+            self.keep_unless_stopped(job);
+        }
+    }
+
+    /// Whether [`Line::send`] or [`Line::wind_up`] has work left.
+    pub(super) fn is_waiting(&self) -> bool {
+        !self.queue.is_empty() || !self.waiters.is_empty() || self.is_abandoned
+    }
+
+    /// Passes jobs to the session, in order, until it takes no more. Returns how many. The commands
+    /// of one call travel as packed runs.
+    pub(super) fn send(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> usize {
+        let waiting = self.queue.len();
+        while let Poll::Ready(step) = self.start_first(carrier, now) {
+            let Job { operation, deadline, mut responder, .. } = self.pop();
+            match step {
+                Ok(Step::Sent(request, decoder)) => {
+                    if let Request::Command(number) = request {
+                        self.session.resume_at.get_or_insert(number);
+                        (self.session.last_sent, self.session.is_in_doubt) = (Some(number), true);
+                        responder.number = Some(number);
+                    }
+                    let flight = Flight { request, deadline, decoder, responder };
+                    self.session.flights(request).push_back(flight);
+                }
+                Ok(Step::Done(response)) => responder.end(Ok(response)),
+                Err(error) => {
+                    if let Some(cause) = self.note_failure(&operation, carrier) {
+                        self.stop(cause);
+                    }
+                    responder.end(Err(error));
+                }
+            }
+        }
+        if !self.waiters.is_empty() && self.backlog.has_drained() {
+            self.waiters.drain(..).for_each(|job| job.responder.end(Ok(Response::default())));
+        }
+        waiting - self.queue.len()
+    }
+
+    /// Notes that an operation was not sent. Returns why the later ones must be refused, if they must.
+    fn note_failure(
+        &mut self,
+        operation: &Operation,
+        carrier: &mut dyn Carrier,
+    ) -> Option<StopCause> {
+        if matches!(operation, Operation::TakeOver(_)) {
+            // The session stays open, for another attempt.
+            carrier.abandon(self.id);
+            self.session = Session::default();
+            return Some(StopCause::TakeoverFailed);
+        }
+        (operation.is_command() && self.backlog.note_unsent()).then_some(StopCause::CommandNotSent)
+    }
+
+    fn start_first(
+        &mut self,
+        carrier: &mut dyn Carrier,
+        now: Nanos,
+    ) -> Poll<Result<Step, ClientError>> {
+        match self.queue.front().map(|job| &job.operation) {
+            None => return Poll::Pending,
+            Some(Operation::Close | Operation::Ticket) if !self.session.is_idle() => {
+                return Poll::Pending;
+            }
+            Some(Operation::Close) => {
+                self.queue[0].deadline = NEVER; // `CLOSE_NS` applies from here
+                return self.close(carrier, now).map(|()| Ok(Step::Done(Response::default())));
+            }
+            Some(Operation::Ticket) => return Poll::Ready(self.ticket(carrier)),
+            Some(_) => ready!(self.open(carrier)),
+        }
+        self.check_number(carrier)?;
+        let (id, job, gate) = (self.id, &self.queue[0], &mut self.session.gate);
+        if let Some(own) = self.backlog.schema.get() {
+            ready!(gate.compare(carrier, id, own))?;
+        }
+        let (mut encoded, mut decoder) = (None, None);
+        if job.is_json && !matches!(job.operation, Operation::Open | Operation::TakeOver(_)) {
+            (encoded, decoder) = Some(ready!(gate.encode(carrier, id, &job.operation))?).unzip();
+        }
+        let sent = match encoded.as_ref().unwrap_or(&job.operation) {
+            Operation::Command(bytes) => carrier.send(id, bytes).map(Request::Command),
+            Operation::Batch(commands) => {
+                let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();
+                carrier.send_batch(id, &commands).map(Request::Command)
+            }
+            Operation::Query(bytes) => carrier.query(id, bytes),
+            Operation::TakeOver(_) => {
+                (self.config.take_over, self.session.is_resumable) = (None, true);
+                let takeover = carrier.takeover(id).cloned().map(Box::new);
+                return Poll::Ready(Ok(Step::Done(Response { takeover, ..Response::default() })));
+            }
+            _ => return Poll::Ready(Ok(Step::Done(Response::default()))),
+        };
+        match sent {
+            Ok(request) => Poll::Ready(Ok(Step::Sent(request, decoder))),
+            Err(refusal @ Refusal::TooLong { .. }) => {
+                Poll::Ready(Err(ClientError::NotSent(refusal.to_string())))
+            }
+            Err(_) => Poll::Pending,
+        }
+    }
+
+    /// Fails if the first job is a command that must have another number than the next one.
+    fn check_number(&self, carrier: &dyn Carrier) -> Result<(), ClientError> {
+        let job = &self.queue[0];
+        let Some(wanted) = job.number.filter(|_| job.operation.is_command()) else { return Ok(()) };
+        let next = match self.session.last_sent {
+            Some(last) => last.0 + 1,
+            None => carrier.ticket(self.id).map_or(1, |ticket| ticket.next().0),
+        };
+        if wanted.0 == next {
+            return Ok(());
+        }
+        let wanted = wanted.0;
+        Err(ClientError::NotSent(format!("it is numbered {wanted}, but the next number is {next}")))
+    }
+
+    fn open(&mut self, carrier: &mut dyn Carrier) -> Poll<()> {
+        match carrier.state(self.id) {
+            Some(ClientState::Open) => {
+                // Only now, so that commands are never resent in a new session.
+                if self.config.resume.take().is_some() && !carrier.is_fenced(self.id) {
+                    exit::warn_of_unfenced_resume();
+                }
+                return Poll::Ready(());
+            }
+            Some(_) => {}
+            None => {
+                let ticket = self.config.take_over.or(self.config.resume);
+                self.session.id = ticket.map(|ticket| ticket.session());
+                if let Err(error) = carrier.open(self.id, &self.config) {
+                    self.end_session(&End::Other(error.to_string()));
+                }
+            }
+        }
+        Poll::Pending
+    }
+
+    fn ticket(&mut self, carrier: &dyn Carrier) -> Result<Step, ClientError> {
+        let ticket = carrier.ticket(self.id);
+        let ticket = ticket.ok_or_else(|| ClientError::NotSent("no session is open".to_owned()))?;
+        self.session.is_resumable = true;
+        let ticket =
+            self.session.resume_at.map_or(ticket, |next| ticket.with_next(next.min(ticket.next())));
+        Ok(Step::Done(Response { bytes: ticket.to_string().into_bytes(), ..Response::default() }))
+    }
+
+    fn close(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> Poll<()> {
+        let deadline = *self.session.closed_by.get_or_insert_with(|| {
+            carrier.close(self.id);
+            now.plus(CLOSE_NS)
+        });
+        if carrier.state(self.id).is_some() && now < deadline {
+            return Poll::Pending;
+        }
+        carrier.abandon(self.id);
+        self.session = Session::default();
+        Poll::Ready(())
+    }
+
+    /// Ends the session of an abandoned client after its requests. Returns whether that is done.
+    pub(super) fn wind_up(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> bool {
+        if !self.is_abandoned || !self.queue.is_empty() || !self.session.is_idle() {
+            return false;
+        }
+        if self.session.is_resumable || self.config.resume.is_some() {
+            carrier.abandon(self.id);
+        }
+        self.close(carrier, now).is_ready()
+    }
+
+    /// Reports the session's events. Returns whether it has yet to attach to the carrier's channel.
+    pub(super) fn observe(&mut self, carrier: &dyn Carrier) -> bool {
+        let status = carrier.status(self.id);
+        self.report(status);
+        if let Status::Attached(session, _) = status {
+            self.session.id = Some(session);
+            return false;
+        }
+        carrier.state(self.id).is_some()
+    }
+
+    fn report(&mut self, status: Status) {
+        while let Some(event) = self.session.observer.next(status) {
+            self.events.send(event);
+        }
+    }
+
+    /// Completes the job that `answer` belongs to, unless that has timed out.
+    pub(super) fn hear(&mut self, answer: &Answer<'_>) {
+        self.session.gate.hear(answer);
+        if answer.outcome == Outcome::Unknown {
+            return; // the session is ending, and `end_session` knows why
+        }
+        if let Request::Command(number) = answer.request {
+            self.session.is_in_doubt = self.session.last_sent != Some(number);
+            if answer.outcome == Outcome::TooLong && self.backlog.note_unsent() {
+                self.stop(StopCause::CommandNotSent);
+            }
+        }
+        let result = Response::of(answer.outcome, answer.sequence, answer.reply.to_vec());
+        if matches!(result, Err(ClientError::NumberReused)) {
+            self.stop(StopCause::NumberReused);
+        }
+        let flights = self.session.flights(answer.request);
+        let index = match flights.front() {
+            Some(first) if first.request == answer.request => Ok(0),
+            _ => flights.binary_search_by_key(&answer.request, |flight| flight.request),
+        };
+        let Some(flight) = index.ok().and_then(|index| flights.remove(index)) else { return };
+        if let (Request::Command(number), Outcome::Applied | Outcome::Rejected { .. }) =
+            (answer.request, answer.outcome)
+        {
+            self.session.resume_at = Some(ClientSequence(number.0 + 1));
+        }
+        flight.responder.end(match &flight.decoder {
+            Some(decoder) => decoder.decode(result),
+            None => result,
+        });
+    }
+
+    /// Unless the client asked for the end, fails the queue too: its commands may depend on those
+    /// whose outcome is now unknown.
+    pub(super) fn end_session(&mut self, end: &End) {
+        let is_replaced = matches!(end, End::Replaced);
+        if self.session.closed_by.is_some() && !is_replaced {
+            return;
+        }
+        let loses_commands =
+            self.session.is_in_doubt || self.queue.iter().any(|job| job.operation.is_command());
+        let breaks_order = loses_commands && self.backlog.note_unsent();
+        let (event, cause, reason) = match end {
+            End::Expired => {
+                let stops = self.config.stop_on_expiry || breaks_order;
+                let event = self.session.id.map(ClientEvent::SessionExpired);
+                (event, stops.then_some(StopCause::SessionExpired), SESSION_ENDED)
+            }
+            End::Replaced => (
+                self.session.id.map(ClientEvent::Replaced),
+                Some(StopCause::Replaced),
+                SESSION_ENDED,
+            ),
+            End::Other(reason) => (None, None, reason.as_str()),
+        };
+        // Whoever sees the event or a failed request must also see that the client has stopped.
+        if let Some(cause) = cause {
+            self.refuse_jobs(cause);
+        }
+        if let Some(event) = event {
+            self.report(Status::Lost(event));
+        }
+        let Session { commands, queries, .. } = std::mem::take(&mut self.session);
+        for flight in commands.into_iter().chain(queries) {
+            let error = if is_replaced { ClientError::Replaced } else { ClientError::Unknown };
+            flight.responder.end(Err(error));
+        }
+        if let Some(cause) = cause {
+            return self.stop(cause);
+        }
+        if self.config.take_over.is_some() {
+            self.refuse_jobs(StopCause::TakeoverFailed);
+        } else if breaks_order {
+            self.refuse_jobs(StopCause::CommandNotSent);
+        }
+        while !self.queue.is_empty() {
+            self.pop().responder.not_sent(reason);
+        }
+    }
+
+    /// Ends the requests that have timed out. Returns a time before which no other does.
+    pub(super) fn expire(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> Nanos {
+        if now < self.next_deadline {
+            return self.next_deadline;
+        }
+        self.session.commands.retain(|flight| now < flight.deadline);
+        self.session.queries.retain(|flight| now < flight.deadline);
+        let diagnosis = carrier.diagnosis(self.id);
+        let cause = diagnosis.as_deref().unwrap_or(match carrier.state(self.id) {
+            Some(ClientState::Open) => "earlier requests are unanswered",
+            _ => "no leader answered; check that the nodes are running",
+        });
+        // A stop applies only to the jobs after the one that causes it.
+        let earlier_stop = self.stop.take();
+        for job in std::mem::take(&mut self.queue) {
+            if now < job.deadline {
+                self.keep_unless_stopped(job);
+                continue;
+            }
+            self.backlog.release(&job.operation);
+            if let Some(cause) = self.note_failure(&job.operation, carrier) {
+                self.refuse_jobs(cause);
+            }
+            job.responder.not_sent(format_args!("timed out: {cause}"));
+        }
+        self.stop = self.stop.or(earlier_stop);
+        for job in std::mem::take(&mut self.waiters) {
+            if now < job.deadline {
+                self.waiters.push_back(job);
+            } else {
+                job.responder.not_sent(format_args!("timed out waiting for room: {cause}"));
+            }
+        }
+        let flights = self.session.commands.iter().chain(&self.session.queries);
+        let deadlines = self.queue.iter().chain(&self.waiters).map(|job| job.deadline);
+        self.next_deadline =
+            deadlines.chain(flights.map(|flight| flight.deadline)).min().unwrap_or(NEVER);
+        self.next_deadline
+    }
+
+    fn pop(&mut self) -> Job {
+        let job = self.queue.pop_front().expect("the caller has seen the job");
+        self.backlog.release(&job.operation);
+        job
+    }
+}

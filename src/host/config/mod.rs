@@ -1,0 +1,63 @@
+//! Loads and validates a node's configuration.
+//!
+//! [`ConfigBuilder`] collects values from files, the environment and the program; a later value overrides
+//! an earlier one. [`ConfigBuilder::check`] validates them and returns read-only [`Settings`], or every
+//! error with its file, line and key. [`KEYS`] describes all keys.
+//!
+//! ```no_run
+//! use quorate::config::ConfigBuilder;
+//!
+//! let settings = ConfigBuilder::new()
+//!     .file("node-0.toml".as_ref())
+//!     .environment(std::env::vars_os())
+//!     .set("timing.heartbeat_ms", "5")
+//!     .check()?;
+//! println!("node {} stores its log in {}", settings.node.id, settings.node.data_dir.display());
+//! # Ok::<(), quorate::config::ConfigErrors>(())
+//! ```
+
+mod addresses;
+mod bootstrap;
+mod capacity;
+mod check;
+mod cpu_list;
+mod enums;
+mod error;
+pub mod http;
+pub mod inherit;
+mod keys;
+mod layers;
+mod members;
+pub mod paths;
+pub mod priority;
+mod settings;
+mod show;
+mod sites;
+pub mod subscription;
+#[doc(hidden)]
+pub mod units;
+mod value;
+
+pub use self::bootstrap::{Bootstrap, BootstrapMember, certificate_name, joining_file};
+pub use self::enums::{Idle, RungName, Scheduling, TransportKind};
+pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
+pub use keys::{Default, KEYS, Key, SERVICES, VARIABLE_PREFIX, ValueKind, nearest, variable};
+pub use layers::{Assigned, ConfigBuilder, default_file};
+#[cfg(feature = "main")]
+pub use members::read_members_and_sites;
+pub use members::{
+    MemberLine, MemberLineError, line_error, read_members, read_members_with_notes, write_members,
+};
+pub use settings::{
+    AccessSettings, CatchUpSettings, EdgeSettings, GroupSettings, KeySettings, MemberSettings,
+    NodeSettings, RetentionSettings, ScrubbingSettings, Settings, SnapshotSettings, SyncSettings,
+    ThreadSettings, TimingSettings, TransportSettings, Values,
+};
+pub use show::{reference_json, reference_markdown, settings_json, settings_toml};
+pub use value::Value;
+
+#[doc(hidden)]
+pub use self::{
+    Bootstrap as Founding, BootstrapMember as FoundingMember, ConfigBuilder as Layers,
+    ValueKind as Takes,
+};

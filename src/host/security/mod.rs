@@ -1,0 +1,6 @@
+//! Key files, certificates and client credentials.
+
+pub mod certificates;
+pub mod credential;
+pub mod directory;
+pub mod key_file;

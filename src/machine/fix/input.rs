@@ -1,0 +1,202 @@
+//! The commands that a gateway sends to the session layer. Logs store them, so variants may only be
+//! appended.
+
+use serde::{Deserialize, Serialize};
+
+use super::dictionary::Dictionary;
+use super::message::{Fields, Message};
+use super::schedule::Schedule;
+use super::terms::Terms;
+use super::{Version, tag};
+use quorate_base::types::{Nanos, Timestamp};
+
+/// How far `SendingTime` may be from the gateway's clock.
+const CLOCK_DIFFERENCE_NS_MAX: u64 = 120 * Nanos::SECOND;
+
+pub(super) const THROTTLED: &str = "Throttle limit exceeded";
+
+/// A command from a gateway. Give it a variant in the service's command type, and pass it to
+/// [`apply`](super::apply).
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Input {
+    #[doc(hidden)]
+    pub request: Request,
+    /// The last record of the counterparty's stream that the gateway has passed to its socket.
+    #[doc(hidden)]
+    pub transmitted: u64,
+}
+
+impl Input {
+    /// Makes the command for a message, for a test without a gateway. `body` has the fields from
+    /// `MsgType` up to the checksum. Returns `None` if it is garbled. The values of `SendingTime`
+    /// and the `CompID` fields are not compared, and a Logon enables cancel on disconnect.
+    #[must_use]
+    pub fn from_body(dictionary: &Dictionary, body: &[u8]) -> Option<Self> {
+        let received = dictionary.validate(body)?.0;
+        let policy = Policy { cancel_on_disconnect: true, ..Policy::default() };
+        let version = dictionary.version().unwrap_or_default();
+        let request = match received.message().kind() {
+            "A" if version != Version::Fix44 => {
+                Request::Open(received, Terms { policy, version, ..Terms::default() })
+            }
+            "A" => Request::Logon(received, policy),
+            _ => Request::Message(received),
+        };
+        Some(Self { request, transmitted: u64::MAX })
+    }
+
+    /// Makes a Logon of [`Input::from_body`] start a connection under the rules of feature level 5,
+    /// as a gateway does in a new or finalized cluster. Those rules carry unconfirmed messages across
+    /// a reset, and wait for the answer to a Logout. Other messages stay as they are.
+    #[must_use]
+    pub fn at_level_5(self) -> Self {
+        let request = match self.request {
+            Request::Logon(logon, policy) => {
+                Request::Open(logon, Terms { policy, ..Terms::default() })
+            }
+            other => other,
+        };
+        Self { request, ..self }
+    }
+
+    /// Makes a command of [`Input::from_body`] come from a gateway that has transmitted nothing.
+    /// Otherwise all earlier messages count as transmitted.
+    #[must_use]
+    pub fn without_transmission(self) -> Self {
+        Self { transmitted: 0, ..self }
+    }
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[allow(clippy::enum_variant_names)] // TestRequest is the message's name
+pub enum Request {
+    /// The first message of a connection.
+    Logon(Received, Policy),
+    Message(Received),
+    /// The command with this application message was rolled back.
+    Failed(Received),
+    Heartbeat,
+    TestRequest,
+    /// The daily reset is due by the gateway's clock.
+    CheckSchedule,
+    Logout(String),
+    Disconnect,
+    /// The first message of a connection, under the rules of feature level 5.
+    Open(Received, Terms),
+    /// Ask the counterparty to confirm the messages so far.
+    Confirm,
+    /// Like `Logout`, but the gateway cannot wait for the counterparty's answer.
+    Abort(String),
+    /// Changes these parts of the terms during a connection.
+    Amend(Policy, Schedule),
+    /// Publish a record, whose arrival shows that the output of all earlier commands has arrived.
+    Mark,
+}
+
+/// The settings of a counterparty that the session layer needs.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Policy {
+    #[doc(hidden)]
+    pub cancel_on_disconnect: bool,
+    pub reset_on_logon: bool,
+    /// Consecutive daily resets around the gateway's time. Cluster time selects the next one.
+    #[doc(hidden)]
+    pub resets: [Option<Timestamp>; 4],
+}
+
+/// A message with the gateway's verdict.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Received {
+    pub(super) fields: Fields,
+    pub(super) fault: Option<Fault>,
+}
+
+impl Received {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn message(&self) -> Message<'_> {
+        self.fields.message()
+    }
+
+    /// Has the message answered by a BusinessMessageReject, which needs feature level 5.
+    #[doc(hidden)]
+    pub fn mark_throttled(&mut self) {
+        self.fault.get_or_insert(Fault { reason: Reason::Throttled, tag: None });
+    }
+
+    /// Compares the header with the connection. These faults outrank the dictionary's.
+    #[doc(hidden)]
+    pub fn check_header(&mut self, sender: &str, target: &str, now: Timestamp) {
+        let message = self.fields.message();
+        let differs = |tag, id: &str| {
+            message.get(tag).is_some_and(|found| !found.is_empty() && found != id.as_bytes())
+        };
+        let sent = message.time(tag::SENDING_TIME);
+        if differs(tag::SENDER_COMP_ID, sender) || differs(tag::TARGET_COMP_ID, target) {
+            self.fault = Some(Fault { reason: Reason::CompId, tag: None });
+        } else if sent.is_some_and(|sent| sent.0.abs_diff(now.0) > CLOCK_DIFFERENCE_NS_MAX) {
+            self.fault = Some(Reason::SendingTime.at(tag::SENDING_TIME));
+        }
+    }
+}
+
+/// The cause of a Reject.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) struct Fault {
+    pub(super) reason: Reason,
+    pub(super) tag: Option<i64>,
+}
+
+/// The discriminants are the values of `SessionRejectReason`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(super) enum Reason {
+    UnknownTag = 0,
+    Missing = 1,
+    NotInMessage = 2,
+    Empty = 4,
+    Value = 5,
+    Format = 6,
+    CompId = 9,
+    SendingTime = 10,
+    MessageType = 11,
+    Repeated = 13,
+    Order = 14,
+    GroupOrder = 15,
+    GroupCount = 16,
+    /// This one is answered by a BusinessMessageReject.
+    Throttled = 99,
+}
+
+impl Reason {
+    pub(super) fn at(self, tag: impl Into<i64>) -> Fault {
+        Fault { reason: self, tag: Some(tag.into()) }
+    }
+}
+
+impl Fault {
+    pub(super) fn text(self) -> impl super::FieldValue + Copy {
+        let text = match self.reason {
+            Reason::UnknownTag => "Unknown tag",
+            Reason::Missing => "A required field is missing",
+            Reason::NotInMessage => "The field does not belong to this message type",
+            Reason::Empty => "The field has no value",
+            Reason::Value => "The value is not allowed",
+            Reason::Format => "The value has the wrong format",
+            Reason::CompId => "SenderCompID or TargetCompID differs from the Logon",
+            Reason::SendingTime => "The sending time is inaccurate",
+            Reason::MessageType => "Unknown message type",
+            Reason::Repeated => "The field is repeated",
+            Reason::Order => "The field is out of order",
+            Reason::GroupOrder => "The field is out of order in its repeating group",
+            Reason::GroupCount => "The repeating group has another number of entries",
+            Reason::Throttled => THROTTLED,
+        };
+        (text, self.tag.map(|tag| (": tag ", tag)))
+    }
+}
+
+/// Whether the session layer handles this `MsgType` itself.
+#[must_use]
+pub fn is_session_message(kind: &[u8]) -> bool {
+    matches!(kind, [b'0'..=b'5' | b'A'])
+}

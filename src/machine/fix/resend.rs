@@ -1,0 +1,66 @@
+//! Answers a ResendRequest from the stored messages.
+
+use core::ops::RangeInclusive;
+
+use super::input::is_session_message;
+use super::record::{Route, Stored};
+use super::value::to_buffer;
+use quorate_base::types::Timestamp;
+
+/// A gap fill covers only numbers that were read back and found to be session messages.
+pub struct Resend<'a> {
+    route: Route<'a>,
+    /// The first number that was neither resent nor covered.
+    unsent: u64,
+    next: u64,
+    last: u64,
+}
+
+impl<'a> Resend<'a> {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(route: Route<'a>, first: u64, last: u64) -> Self {
+        Self { route, unsent: first, next: first, last }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn remaining(&self) -> RangeInclusive<u64> {
+        self.next..=self.last
+    }
+
+    /// Takes the stream's next message. Fails with the numbers that are missing before it.
+    #[doc(hidden)]
+    pub fn take(
+        &mut self,
+        message: Stored<'_>,
+        now: Timestamp,
+        out: &mut Vec<u8>,
+    ) -> Result<(), RangeInclusive<u64>> {
+        if message.number < self.next {
+            return Ok(());
+        }
+        if message.number > self.next {
+            return Err(self.next..=message.number - 1);
+        }
+        // A Reject may be the only answer to an order.
+        if !is_session_message(message.kind) || message.kind == b"3" {
+            self.fill_gap(now, out);
+            message.write(self.route, now, true, out);
+            self.unsent = self.next + 1;
+        }
+        self.next += 1;
+        if self.next > self.last {
+            self.fill_gap(now, out);
+        }
+        Ok(())
+    }
+
+    fn fill_gap(&self, now: Timestamp, out: &mut Vec<u8>) {
+        if self.unsent < self.next {
+            let (time, fields) = (to_buffer(now), to_buffer((("36=", self.next), "\x01123=Y\x01")));
+            let fill = Stored { kind: b"4", number: self.unsent, time: &time, fields: &fields };
+            fill.write(self.route, now, true, out);
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! The Logout protocol. Below feature level 5, every Logout ends the connection at once.
+
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::turn::Turn;
+use super::unconfirmed::never_arrived;
+use super::{Application, Party, PlantedBug, is_planted, publish};
+use crate::fix::record::Instruction;
+use crate::fix::value::to_buffer;
+use crate::fix::{FieldValue, Message, Outgoing, tag};
+use quorate_base::types::Timestamp;
+
+/// A gateway gives up earlier. This deadline also holds for one that has stalled.
+const TIMEOUT: Duration = Duration::from_secs(15);
+
+#[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+pub(super) enum Phase {
+    /// No Logon is accepted.
+    #[default]
+    Closed,
+    Open,
+    Ending(Ending),
+}
+
+/// At least one side has sent its Logout.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Ending {
+    since: Timestamp,
+    has_sent: bool,
+    /// The number of the counterparty's Logout, while messages before it are missing.
+    theirs: Option<u64>,
+}
+
+impl Phase {
+    pub(super) fn is_overdue(self, now: Timestamp) -> bool {
+        matches!(self, Self::Ending(ending) if ending.since + TIMEOUT <= now)
+    }
+
+    pub(super) fn has_sent_logout(self) -> bool {
+        matches!(self, Self::Ending(Ending { has_sent: true, .. }))
+    }
+}
+
+impl<A: Application> Turn<'_, '_, A> {
+    /// Returns `None` below the rules of feature level 5.
+    pub(super) fn phase(&mut self) -> Option<Phase> {
+        self.service.sessions().unconfirmed.ledger(self.name).map(|ledger| ledger.phase)
+    }
+
+    fn set_phase(&mut self, phase: Phase) {
+        self.service.sessions().unconfirmed.update(self.name, |ledger| ledger.phase = phase);
+    }
+
+    /// Sends a Logout, and keeps handling messages until the counterparty confirms it. It does
+    /// nothing if the connection is already ending.
+    pub(super) fn log_out(&mut self, text: impl FieldValue) {
+        match self.phase() {
+            Some(Phase::Open) => {
+                // The Logout that follows proves nothing. It may be the counterparty's own, which has
+                // crossed ours, and engines also confirm a Logout that arrives after a gap.
+                self.service.sessions().ask_for_confirmation(self.cx, self.name);
+                self.send_logout(Some(&text));
+                self.begin_ending(
+                    Ending { since: self.cx.time, has_sent: true, theirs: None },
+                    text,
+                );
+            }
+            Some(Phase::Ending(_)) => {}
+            Some(Phase::Closed) | None => self.abort(text),
+        }
+    }
+
+    /// Sends a Logout and ends the connection, because its messages can no longer be handled.
+    pub(super) fn abort(&mut self, text: impl FieldValue) {
+        if !self.phase().is_some_and(Phase::has_sent_logout) {
+            self.send_logout(Some(&text));
+        }
+        self.close(text);
+    }
+
+    /// Sends a Logout, and records that the counterparty may count it as a missing message.
+    pub(super) fn send_logout(&mut self, text: Option<impl FieldValue>) {
+        self.send(Outgoing::new("5").field(tag::TEXT, text));
+        if !is_planted::<A>(PlantedBug::ForgetLogout) {
+            let number = Some(self.party().sent);
+            self.service.sessions().unconfirmed.update(self.name, |ledger| ledger.logout = number);
+        }
+    }
+
+    /// Ends the connection without further waiting. A Logout of the counterparty is still answered.
+    pub(super) fn disconnect(&mut self, reason: impl FieldValue) {
+        if matches!(self.phase(), Some(Phase::Ending(Ending { has_sent: false, .. }))) {
+            self.send_logout(None::<&str>);
+        }
+        self.close(reason);
+    }
+
+    pub(super) fn receive_logout(&mut self, number: u64, message: Message<'_>, party: &Party) {
+        let (phase, expected) = (self.phase(), party.received + 1);
+        self.consume(number);
+        self.update(|party| party.delivery.flushed());
+        self.note_gap(number, false);
+        if number == expected {
+            self.take_evidence(message);
+        }
+        if is_planted::<A>(PlantedBug::TrustLogout) {
+            self.service.sessions().unconfirmed.confirm(self.name, party.sent + 1);
+        }
+        let text = message.get(tag::TEXT).map(|text| (": ", &text[..text.len().min(200)]));
+        let reason = ("The counterparty logged out", text);
+        if let Some(phase) = phase.filter(|_| number > expected) {
+            if party.connection.is_some_and(|connection| connection.resets_on_logon) {
+                // Such a counterparty expects its confirmation at once, and no recovery.
+                let lost = to_buffer((never_arrived(expected, number - 1), " before the Logout"));
+                self.instruct(Instruction::Lost(&lost));
+            } else {
+                let theirs = Some(number);
+                if let Phase::Ending(ending) = phase {
+                    self.set_phase(Phase::Ending(Ending { theirs, ..ending }));
+                } else {
+                    self.begin_ending(
+                        Ending { since: self.cx.time, has_sent: false, theirs },
+                        reason,
+                    );
+                }
+                return self.hold(number, None);
+            }
+        }
+        if !phase.is_some_and(Phase::has_sent_logout) {
+            self.send_logout(None::<&str>);
+        }
+        self.close(reason);
+    }
+
+    /// Completes the counterparty's Logout, if the gap before it has been filled.
+    pub(super) fn finish_logout(&mut self) {
+        if let Some(Phase::Ending(Ending { theirs: Some(number), .. })) = self.phase()
+            && self.party().received + 1 >= number
+        {
+            self.consume(number);
+            self.disconnect("The counterparty logged out");
+        }
+    }
+
+    fn begin_ending(&mut self, ending: Ending, reason: impl FieldValue) {
+        self.set_phase(Phase::Ending(ending));
+        // The command may be an operator's, so the session is not the context's.
+        if let Some(connection) = self.party().connection {
+            let record = Instruction::Ending(&to_buffer(reason)).encode(connection.session);
+            publish(self.cx, self.name, &record);
+        }
+    }
+}

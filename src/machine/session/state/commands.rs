@@ -1,0 +1,358 @@
+//! Applies clients' commands: alone, in a batch, or in a run.
+
+mod mixed;
+
+use core::ops::ControlFlow::{Break, Continue};
+
+use zerocopy::FromBytes;
+
+use super::{Applied, Outcome, State};
+use crate::service::level_scope::LevelScope;
+use crate::service::output::COLLECTED_BYTES_MAX;
+use crate::service::{Context, Rejection, Reply, Service};
+use crate::session::{Answer, Verdict, command_digest};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::payload::{CommandPrefix, batch_items};
+use quorate_base::frame::run::Items;
+use quorate_base::frame::{FrameHeader, Kind};
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{ClientSequence, Sequence, SessionId};
+
+/// The fields of [`Outcome::Replied`].
+type Replied = (SessionId, ClientSequence, Answer);
+
+/// How far one call may apply a frame's commands. It always applies one.
+#[derive(Clone, Copy, Debug)]
+pub struct Reach {
+    /// The last entry to apply.
+    through: Sequence,
+    /// No further command starts once the collected messages exceed this many bytes.
+    output_bytes: usize,
+}
+
+impl Reach {
+    /// With `output_bytes` of 0, the call ends after each command that publishes.
+    #[inline(always)]
+    #[must_use]
+    pub fn new(through: Sequence, output_bytes: usize) -> Self {
+        Self { through, output_bytes: output_bytes.min(COLLECTED_BYTES_MAX) }
+    }
+}
+
+impl<S: Service> State<S> {
+    #[inline(always)]
+    pub(super) fn command(
+        &mut self,
+        kind: Kind,
+        payload: &[u8],
+        skip: bool,
+        other: &mut Outcome,
+    ) -> Option<Replied> {
+        let Ok((prefix, bytes)) = CommandPrefix::ref_from_prefix(payload) else {
+            *other = Outcome::Malformed;
+            return None;
+        };
+        if skip || kind != Kind::Command {
+            return self.unusual_command(prefix, kind, bytes, skip, other);
+        }
+        let reach = Reach::new(self.sequence, 0);
+        self.commands(prefix, Kind::Command, bytes, false, reach, other, |_| None)
+    }
+
+    #[inline(never)]
+    pub(super) fn apply_whole_run(&mut self, header: &FrameHeader, payload: &[u8]) -> Applied {
+        let (mut outcome, reach) = (Outcome::None, Reach::new(header.sequence(), usize::MAX));
+        loop {
+            if let Some((session, client_sequence, answer)) =
+                self.apply_run(header, payload, reach, &mut outcome, |_| {})
+            {
+                outcome = Outcome::Replied { session, client_sequence, answer };
+            }
+            if self.sequence == header.sequence() || self.stopped.is_some() {
+                return Applied { sequence: self.sequence, time: self.time, outcome };
+            }
+        }
+    }
+
+    /// Applies the next command of a run, and more as far as `reach` allows. It stops after a command
+    /// that has another outcome than a reply. The result is the last command's, as for
+    /// [`State::apply_entry`], but the messages of all are collected. `entering` is called before
+    /// each command.
+    #[inline(never)]
+    pub fn apply_run(
+        &mut self,
+        header: &FrameHeader,
+        payload: &[u8],
+        mut reach: Reach,
+        other: &mut Outcome,
+        mut entering: impl FnMut(Sequence),
+    ) -> Option<Replied> {
+        if header.is_mixed_run() {
+            let ignore = &mut |_: &Self, _, _, _| {};
+            return self.apply_mixed_run(header, payload, reach, other, &mut entering, ignore);
+        }
+        let sequence = self.sequence.next();
+        let index = sequence.0.wrapping_sub(header.first_sequence().0);
+        assert!(index < header.entries(), "entries are applied in order, each once");
+        self.allows_runs = true;
+        let has_skip = self.skipped.touches(header.chain());
+        let skip = self
+            .start_entry(Kind::Command, &FrameHeader { sequence: sequence.0.into(), ..*header })
+            || has_skip && self.mutants.has(Mutant::SkipWholeRun);
+        let Ok((mut prefix, body)) = CommandPrefix::read_from_prefix(payload) else {
+            *other = Outcome::Malformed;
+            return None;
+        };
+        prefix.client_sequence += index;
+        let mut items = self.items_from(body, index);
+        // A client that confirms replies in advance makes each command drop the previous reply.
+        let singly = has_skip || prefix.received_through >= prefix.client_sequence;
+        reach.through = if singly { sequence } else { reach.through.min(header.sequence()) };
+        entering(sequence);
+        let first = items.next().unwrap_or_default();
+        if skip {
+            return self.unusual_command(&prefix, Kind::Command, first, true, other);
+        }
+        let replied = self.commands(
+            &prefix,
+            Kind::Command,
+            first,
+            false,
+            reach,
+            other,
+            #[inline(always)]
+            |next| {
+                entering(next);
+                items.next()
+            },
+        );
+        self.run_next = (self.sequence.next(), body.len() - items.0.len());
+        replied
+    }
+
+    /// The items of a run from that of the current entry on, which is number `index`.
+    #[inline(always)]
+    fn items_from<'a>(&self, body: &'a [u8], index: u64) -> Items<'a> {
+        let mut items = Items(body);
+        if let Some(applied) = index.checked_sub(1) {
+            match self.run_next {
+                (next, offset) if next == self.sequence => items.0 = &body[offset..],
+                _ => _ = items.nth(applied as usize),
+            }
+        }
+        items
+    }
+
+    /// Applies a batch or a skipped command. Without them, the other paths need not keep the context
+    /// and the reply in memory.
+    #[inline(never)]
+    fn unusual_command(
+        &mut self,
+        prefix: &CommandPrefix,
+        kind: Kind,
+        bytes: &[u8],
+        skip: bool,
+        other: &mut Outcome,
+    ) -> Option<Replied> {
+        let reach = Reach::new(self.sequence, 0);
+        self.commands(prefix, kind, bytes, skip, reach, other, |_| None)
+    }
+
+    /// Applies the current entry, and then those within reach, whose commands `fetch` returns.
+    #[inline(always)]
+    #[allow(clippy::too_many_arguments)] // it is always inlined
+    fn commands<'a>(
+        &mut self,
+        prefix: &CommandPrefix,
+        kind: Kind,
+        mut bytes: &'a [u8],
+        skip: bool,
+        Reach { through, output_bytes }: Reach,
+        other: &mut Outcome,
+        mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
+    ) -> Option<Replied> {
+        let _scope = LevelScope::enter(self.feature_level >= LEVEL_5);
+        let session = SessionId(prefix.session.get());
+        let first = ClientSequence(prefix.client_sequence.get());
+        let received = prefix.received_through.get();
+        let entry = self.context(session, first);
+        let (mut sequence, mut client_sequence, time) = (self.sequence, first, self.time);
+        let Some(mut open) = self.sessions.edit(session).filter(|open| open.expects(first)) else {
+            *other = self.out_of_order(session, first, received, bytes);
+            return None;
+        };
+        open.forget_through(ClientSequence(received));
+        // Borrowed once, so that the loop does not load and check its length for each command.
+        let scratch = &mut *self.scratch;
+        loop {
+            let most = open.make_room().min(through.0.saturating_sub(sequence.0) + 1);
+            let flow = open.record(
+                most,
+                time,
+                #[inline(always)]
+                |replies| loop {
+                    self.effects.get_mut().begin();
+                    let context = Context::alone(sequence, time, session, client_sequence)
+                        .with_version(entry.version());
+                    let context = context
+                        .with(&self.effects)
+                        .publishing(&self.output)
+                        .identifying(&self.identities);
+                    let mut reply = Reply::new(scratch);
+                    let result = if skip {
+                        Err(Rejection::SKIPPED)
+                    } else {
+                        let fits = |length| replies.fits(length);
+                        transaction(&mut self.service, kind, bytes, &context, &mut reply, fits)
+                    };
+                    let answer = match result {
+                        Ok(()) => {
+                            let (buffer, length) = reply.parts();
+                            replies.push(
+                                client_sequence,
+                                sequence,
+                                command_digest(kind, bytes),
+                                Answer::Applied,
+                                buffer,
+                                length,
+                            );
+                            Answer::Applied
+                        }
+                        Err(rejection) => {
+                            rarely();
+                            self.effects.get_mut().roll_back();
+                            if !self.mutants.has(Mutant::PublishRolledBack) {
+                                self.output.get_mut().roll_back();
+                            }
+                            if self.mutants.has(Mutant::RollBackRunOutput)
+                                && self.output.get_mut().new_streams().is_empty()
+                            {
+                                self.output.get_mut().start_entry();
+                            }
+                            if self.feature_level >= LEVEL_4 {
+                                reply.add_details(rejection);
+                            }
+                            if self.schema.lacks(kind, bytes, self.version, rejection) {
+                                self.stopped = self.schema.blame_command(sequence);
+                                *other = Outcome::None;
+                                return Break(None);
+                            }
+                            let digest = command_digest(kind, bytes);
+                            // The payload is optional: without room for it, the code alone is stored.
+                            let bytes = reply.rejection_bytes();
+                            reply.truncate(if replies.fits(bytes) { bytes } else { 0 });
+                            let (answer, (buffer, length)) =
+                                (Answer::Rejected(rejection), reply.parts());
+                            replies.push(client_sequence, sequence, digest, answer, buffer, length);
+                            answer
+                        }
+                    };
+                    let (output, next) =
+                        (self.output.get_mut(), Sequence(sequence.0.wrapping_add(1)));
+                    let stops = sequence >= through || output.exceeds(output_bytes);
+                    let Some(command) = (if stops { None } else { fetch(next) }) else {
+                        // For the commands before the last, the next `begin` has done this.
+                        self.effects.get_mut().keep();
+                        self.reply_bytes = reply.parts().1;
+                        return Break(Some((session, client_sequence, answer)));
+                    };
+                    output.next_entry();
+                    client_sequence.0 = client_sequence.0.wrapping_add(1);
+                    (self.sequence, sequence, bytes) = (next, next, command);
+                    if replies.is_full() {
+                        return Continue(());
+                    }
+                },
+            );
+            if let Break(replied) = flow {
+                if self.mutants.asserts_hot_path() && replied.is_some() {
+                    let last = self.sessions.info(session).map(|info| info.last);
+                    assert_eq!(last, Some(client_sequence), "each command advances its session");
+                }
+                return replied;
+            }
+        }
+    }
+
+    /// A command that is not the next one of an open session.
+    #[cold]
+    fn out_of_order(
+        &mut self,
+        session: SessionId,
+        client_sequence: ClientSequence,
+        received: u64,
+        bytes: &[u8],
+    ) -> Outcome {
+        match self.sessions.judge(session, client_sequence) {
+            Verdict::Stored => {
+                // The client cannot have the reply to a command that it is sending.
+                let received = ClientSequence(received.min(client_sequence.0 - 1));
+                self.sessions.received_through(session, received);
+                self.sessions.active(session, self.time);
+                self.apply_again(session, client_sequence, bytes);
+                let reply = self.sessions.reply(session, client_sequence);
+                let answer = reply.expect("judged as stored, and not yet received").answer;
+                Outcome::Repeated { session, client_sequence, answer }
+            }
+            why => {
+                self.sessions.active(session, self.time);
+                Outcome::Refused { session, client_sequence, why }
+            }
+        }
+    }
+    /// Nothing, but in tests and in the simulator, where a planted bug lets a command take effect again.
+    fn apply_again(&mut self, session: SessionId, number: ClientSequence, bytes: &[u8]) {
+        if !self.mutants.has(Mutant::ApplyTwice) {
+            return;
+        }
+        let context = self.context(session, number);
+        self.service.begin();
+        match self.service.apply(&context, bytes, &mut Reply::new(&mut self.scratch)) {
+            Ok(()) => self.service.keep(),
+            Err(_) => self.service.roll_back(),
+        }
+    }
+}
+
+/// Has the service apply a command or batch, and keeps its changes if the reply `fits`.
+#[inline(always)]
+fn transaction<S: Service>(
+    service: &mut S,
+    kind: Kind,
+    bytes: &[u8],
+    context: &Context<'_>,
+    reply: &mut Reply<'_>,
+    fits: impl FnOnce(usize) -> bool,
+) -> Result<(), Rejection> {
+    service.begin();
+    let result = match kind {
+        Kind::CommandBatch => apply_batch(service, context, bytes, reply),
+        _ => service.apply(context, bytes, reply),
+    };
+    let result =
+        result.and_then(|()| fits(reply.parts().1).then_some(()).ok_or(Rejection::REPLY_SPACE));
+    match result {
+        Ok(()) => service.keep(),
+        Err(_) => service.roll_back(),
+    }
+    result
+}
+
+/// Applies the commands of a batch. The reply is built as the batch is: each command's reply behind its length, `u32`.
+#[inline(never)]
+fn apply_batch<S: Service>(
+    service: &mut S,
+    context: &Context<'_>,
+    bytes: &[u8],
+    reply: &mut Reply<'_>,
+) -> Result<(), Rejection> {
+    for command in batch_items(bytes) {
+        let command = command.map_err(|_| Rejection::MALFORMED_BATCH)?;
+        reply.nested(|inner| service.apply(context, command, inner))?;
+    }
+    Ok(())
+}
+
+/// Makes the compiler lay out the calling branch as the unlikely one.
+#[cold]
+fn rarely() {}

@@ -1,0 +1,30 @@
+//! Passes operators' entries for FIX sessions to the service, and copies its sessions.
+
+use super::State;
+use crate::service::Service;
+use crate::service::fix_acceptor::{Operation, Table};
+use quorate_base::types::{ClientSequence, SessionId};
+
+impl<S: Service> State<S> {
+    #[cold]
+    pub(super) fn operate_fix_session(&mut self, operation: &Operation) {
+        let context = self.context(SessionId(0), ClientSequence(0));
+        let Some(acceptor) = self.service.as_fix_acceptor() else {
+            // An older build must not go on without the changes that the other nodes make.
+            let symptom = ", and a command for a FIX session needs it";
+            self.stopped = self.stopped.or_else(|| self.schema.blame(self.sequence, symptom));
+            return;
+        };
+        self.effects.get_mut().begin();
+        acceptor.operate(&context.with(&self.effects).publishing(&self.output), operation);
+        self.effects.get_mut().keep();
+        self.stop_if_undecided();
+    }
+
+    /// Replaces the contents of `table`, if the service accepts FIX sessions.
+    pub fn list_fix_sessions(&mut self, table: &mut Table) {
+        if let Some(acceptor) = self.service.as_fix_acceptor() {
+            table.fill(acceptor, self.version, self.sequence);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The limits that log entries raise, and the room that a state has for them.
+//!
+//! # Invariants
+//!
+//! * Results depend on the limits in force, and never on the room.
+//! * A state whose room is [fixed](State::fix_room) does not allocate for a higher limit. It stops
+//!   at the entry instead. Any other state grows, so tools can replay a log without knowing the room.
+//! * Until a limit is raised, the image and the state hash have no trace of this module.
+
+use std::io::{self, Read, Write};
+
+use super::{Outcome, State, refusal};
+use crate::service::hash::Fingerprint;
+use crate::service::image::{read_words, require, write_words};
+use crate::service::{Capacity, Service};
+use crate::session::SessionLimits;
+use quorate_base::frame::capacity::{LimitId, PerLimit};
+use quorate_base::frame::versions::ApplyStop;
+
+#[derive(Clone, Debug)]
+pub(super) struct Limits {
+    /// The limits before the first entry. Only a node knows that of the command size.
+    initial: PerLimit,
+    /// The highest value that an entry has given each limit, or 0.
+    raised: PerLimit,
+    /// The hash of `raised`, or 0 if no limit was raised.
+    pub(super) hash: u64,
+    command_room: u64,
+    is_room_fixed: bool,
+}
+
+/// The field of the session table's limits that `id` names.
+fn field(limits: &mut SessionLimits, id: LimitId) -> Option<&mut usize> {
+    match id {
+        LimitId::SESSIONS => Some(&mut limits.sessions_max),
+        LimitId::IN_FLIGHT => Some(&mut limits.in_flight_max),
+        LimitId::REPLY_BYTES => Some(&mut limits.reply_bytes_total),
+        LimitId::SESSION_REPLY_BYTES => Some(&mut limits.session_reply_bytes),
+        _ => None,
+    }
+}
+
+impl Limits {
+    pub(super) fn new(mut sessions: SessionLimits, service: &impl Service) -> Self {
+        let mut initial = PerLimit::default();
+        for id in LimitId::all() {
+            initial[id.index()] = match id.of_service() {
+                Some(index) => service.capacity(index).map_or(0, |capacity| capacity.limit),
+                None => field(&mut sessions, id).map_or(0, |limit| *limit as u64),
+            };
+        }
+        let command_room = LimitId::COMMAND_BYTES.maximum();
+        Self { initial, raised: PerLimit::default(), hash: 0, command_room, is_room_fixed: false }
+    }
+
+    fn in_force(&self, id: LimitId) -> u64 {
+        self.initial[id.index()].max(self.raised[id.index()])
+    }
+
+    fn set_raised(&mut self, raised: PerLimit) {
+        let hash = raised.into_iter().fold(Fingerprint::new(0x11A1), Fingerprint::word).finish();
+        self.hash = if raised == PerLimit::default() { 0 } else { hash | 1 };
+        self.raised = raised;
+    }
+
+    pub(super) fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        write_words(writer, &self.raised)
+    }
+
+    /// Reads what [`Limits::snapshot`] wrote.
+    pub(super) fn read(reader: &mut dyn Read) -> io::Result<PerLimit> {
+        let raised: PerLimit = read_words(reader)?;
+        require(raised != PerLimit::default(), "number of raised limits", 0)?;
+        for (id, value) in LimitId::all().zip(raised) {
+            require(value <= id.maximum(), id.name(), value)?;
+        }
+        Ok(raised)
+    }
+}
+
+impl<S: Service> State<S> {
+    /// The highest value that an applied entry has given each limit, or 0.
+    pub fn raised_limits(&self) -> &PerLimit {
+        &self.limits.raised
+    }
+
+    /// The limit, its room and its use. `None` if the service has no such limit.
+    pub fn capacity(&self, id: LimitId) -> Option<Capacity> {
+        if let Some(index) = id.of_service() {
+            return self.service.capacity(index);
+        }
+        let mut room = self.sessions.room();
+        let room = field(&mut room, id).map_or(self.limits.command_room, |room| *room as u64);
+        let used = match id {
+            LimitId::SESSIONS => Some(self.sessions.count()),
+            LimitId::REPLY_BYTES => Some(self.sessions.reply_bytes()),
+            LimitId::SESSION_REPLY_BYTES => Some(self.sessions.most_reply_bytes()),
+            _ => None,
+        };
+        let used = used.map(|used| used as u64);
+        Some(Capacity { name: id.name(), limit: self.limits.in_force(id), room, used })
+    }
+
+    /// Allocates the room that `configured` returns for each limit's name. The state does not grow
+    /// after this, so a core can apply entries to it. `command_bytes_max` is that limit's initial value.
+    pub fn fix_room(&mut self, command_bytes_max: usize, configured: impl Fn(&str) -> Option<u64>) {
+        self.limits.initial[LimitId::COMMAND_BYTES.index()] = command_bytes_max as u64;
+        self.limits.command_room = command_bytes_max as u64;
+        for id in LimitId::all() {
+            let Some(Capacity { name, limit, room, .. }) = self.capacity(id) else { continue };
+            let room = configured(name).unwrap_or(0).max(room);
+            self.reserve(id, room);
+            if self.mutants.has(quorate_base::mutants::Mutant::RoomAsLimit) && room > limit {
+                self.limits.initial[id.index()] = room;
+                self.enforce(id);
+            }
+        }
+        self.limits.is_room_fixed = true;
+    }
+
+    /// Applies the entry that raises a limit. A value that is not higher changes nothing.
+    #[cold]
+    pub(super) fn raise_limit(&mut self, id: LimitId, value: u64) -> Outcome {
+        let mut raised = self.limits.raised;
+        if value > id.maximum() {
+            return Outcome::Malformed;
+        }
+        if value <= raised[id.index()] {
+            return Outcome::None;
+        }
+        if let Err(why) = self.require_room(id, value) {
+            self.stopped.get_or_insert(why);
+            return Outcome::None;
+        }
+        raised[id.index()] = value;
+        self.limits.set_raised(raised);
+        self.enforce(id);
+        Outcome::None
+    }
+
+    /// Puts the limits of a snapshot in force. The session table must be empty, and the service
+    /// must be restored next, unless `with_service` is false.
+    pub(super) fn restore_limits(
+        &mut self,
+        raised: PerLimit,
+        with_service: bool,
+    ) -> io::Result<()> {
+        self.limits.set_raised(raised);
+        for id in LimitId::all().filter(|id| with_service || id.of_service().is_none()) {
+            if raised[id.index()] > 0 {
+                self.require_room(id, raised[id.index()]).map_err(refusal)?;
+            }
+            self.enforce(id);
+        }
+        Ok(())
+    }
+
+    fn require_room(&mut self, id: LimitId, limit: u64) -> Result<(), ApplyStop> {
+        if !self.limits.is_room_fixed {
+            self.reserve(id, limit);
+        }
+        let (name, room) = self.capacity(id).map_or((id.name(), 0), |it| (it.name, it.room));
+        let entry = self.sequence;
+        if limit <= room { Ok(()) } else { Err(ApplyStop::Room { name, limit, room, entry }) }
+    }
+
+    fn reserve(&mut self, id: LimitId, value: u64) {
+        let mut sessions = self.sessions.room();
+        if let Some(index) = id.of_service() {
+            self.service.reserve(index, value);
+        } else if let Some(room) = field(&mut sessions, id) {
+            *room = (*room).max(value as usize);
+            self.sessions.grow(sessions);
+        } else {
+            self.limits.command_room = self.limits.command_room.max(value);
+        }
+    }
+
+    /// Passes the limit in force to the part that it bounds. The core bounds the command size.
+    fn enforce(&mut self, id: LimitId) {
+        let (value, mut sessions) = (self.limits.in_force(id), *self.sessions.limits());
+        if let Some(index) = id.of_service() {
+            if self.service.capacity(index).is_some_and(|capacity| capacity.limit != value) {
+                self.service.set_limit(index, value);
+            }
+        } else if let Some(limit) = field(&mut sessions, id) {
+            *limit = value as usize;
+            self.sessions.set_limits(sessions);
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! The table's memory, which may exceed its limits, and how much of the limits is in use.
+
+use super::{SessionLimits, Sessions};
+use quorate_base::limits::REPLY_CHUNK_BYTES;
+
+/// The slots that one call of [`Sessions::measure`] looks at.
+const MEASURED_SLOTS: usize = 64;
+
+/// A search for the session that stores the most replies. It is local, not replicated.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Fullest {
+    next_slot: usize,
+    /// The most chunks of one session, in this pass over the slots and in the last complete one.
+    chunks: usize,
+    last_chunks: usize,
+}
+
+impl Sessions {
+    /// The highest limits for which the table has memory.
+    pub(in crate::session) fn room(&self) -> SessionLimits {
+        self.room
+    }
+
+    /// Moves the sessions into a table with this room, unless the table has it already. That
+    /// allocates, so the core thread never calls it.
+    pub(in crate::session) fn grow(&mut self, room: SessionLimits) {
+        if room == self.room {
+            return;
+        }
+        let mut larger = Self::with_room(room);
+        larger.use_level_4(self.store.arena.level_4, &mut []);
+        larger.set_limits(self.limits);
+        let mut image = Vec::new();
+        let copied = self.snapshot(&mut image).and_then(|()| {
+            self.snapshot_takeovers(&mut image)?;
+            let mut reader = image.as_slice();
+            larger.restore(&mut reader)?;
+            larger.restore_takeovers(&mut reader)
+        });
+        copied.expect("a table restores what it has written");
+        larger.store.all_digests = self.store.all_digests;
+        *self = larger;
+    }
+
+    /// Changes the limits within the room. Only an empty table may get lower ones.
+    pub(in crate::session) fn set_limits(&mut self, limits: SessionLimits) {
+        self.limits = limits;
+        self.store.set_limits(&limits);
+    }
+
+    /// The bytes that count against `reply_bytes_total`.
+    pub(in crate::session) fn reply_bytes(&self) -> usize {
+        self.store.arena.charged() * REPLY_CHUNK_BYTES
+    }
+
+    /// The most bytes that [`Sessions::measure`] has lately seen count against one session's
+    /// `session_reply_bytes`.
+    pub(in crate::session) fn most_reply_bytes(&self) -> usize {
+        self.fullest.chunks.max(self.fullest.last_chunks) * REPLY_CHUNK_BYTES
+    }
+
+    /// Looks at the next few slots. A pass over all of them at once would delay commands.
+    pub fn measure(&mut self) {
+        let Fullest { next_slot, chunks, last_chunks } = self.fullest;
+        let slots = self.slots.iter().skip(next_slot).take(MEASURED_SLOTS);
+        let chunks = slots.fold(chunks, |most, slot| most.max(slot.chunks));
+        let next_slot = next_slot + MEASURED_SLOTS;
+        self.fullest = if next_slot < self.limits.sessions_max {
+            Fullest { next_slot, chunks, last_chunks }
+        } else {
+            Fullest { last_chunks: chunks, ..Fullest::default() }
+        };
+    }
+}

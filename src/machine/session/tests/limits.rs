@@ -1,0 +1,175 @@
+//! Limits that rise: at their entry, in snapshots, and with too little room.
+
+use super::*;
+use crate::service::built_in::book::command::{LEVELS_FULL, ORDERS_FULL, UNIT_TOO_LARGE};
+use crate::service::{Book, BookLimits, ServiceKind};
+use quorate_base::frame::capacity::LimitId;
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::payload::TermStart;
+use quorate_base::frame::versions::ApplyStop;
+
+const BOOK: BookLimits =
+    BookLimits { orders_max: 2, levels_max: 1, changes_max: 1, session_orders_max: 100 };
+
+fn at_level<S: Service>(level: u64, service: S, sessions: SessionLimits) -> Log<S> {
+    let mut log = Log::new(service, sessions);
+    let start = TermStart { reserved: (level as u16).into(), ..zerocopy::FromZeros::new_zeroed() };
+    log.entry(Kind::TermStart, start.as_bytes());
+    log
+}
+
+/// Three states with the same limits: one that grows, and two with different room.
+fn replicas<S: Service + Clone>(service: &S, sessions: SessionLimits) -> [Log<S>; 3] {
+    let mut logs = [(); 3].map(|()| at_level(LEVEL_5, service.clone(), sessions));
+    for (log, room) in logs[1..].iter_mut().zip([256, 9000]) {
+        log.state.fix_room(64, |name| match name {
+            "session_in_flight_max" => Some(256),
+            name if name.contains("reply_bytes") => Some(1024 * room),
+            _ => Some(room),
+        });
+    }
+    logs
+}
+
+fn raise<S: Service>(log: &mut Log<S>, name: &str, value: u64) -> Outcome {
+    let is_named = |id: &LimitId| log.state.capacity(*id).is_some_and(|it| it.name == name);
+    let entry = LimitId::all().find(is_named).expect(name).entry(value);
+    log.entry(Kind::GroupSetting, entry.as_bytes())
+}
+
+fn answer<S: Service>(log: &mut Log<S>, who: SessionId, command: &[u8]) -> Answer {
+    let next = log.state.sessions().info(who).unwrap().last.0 + 1;
+    match log.command(who, next, 0, command) {
+        Outcome::Replied { answer, .. } => answer,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn assert_same<S: Service>(logs: &[Log<S>]) {
+    for log in logs {
+        assert_eq!(log.state.stopped(), None);
+        assert_eq!(log.state.state_hash(), logs[0].state.state_hash());
+        assert!(log.snapshot() == logs[0].snapshot());
+    }
+}
+
+#[test]
+fn session_limits_rise_at_their_entry_whatever_the_room() {
+    let full = Answer::Rejected(Rejection::REPLY_SPACE);
+    let mut logs = replicas(&Echo::new(), SMALL);
+    for log in &mut logs {
+        let [first, second, ..] = [1, 2, 3, 4].map(|nonce| opened(log.open(nonce)));
+        assert_eq!(log.open(5), Outcome::SessionsFull { nonce: 5 });
+        assert_eq!(answer(log, first, &[1; 6 * 64]), Answer::Applied);
+        raise(log, "sessions_max", 5);
+        opened(log.open(5));
+        assert_eq!(log.open(6), Outcome::SessionsFull { nonce: 6 });
+
+        assert_eq!(answer(log, second, &[2; 5 * 64]), full);
+        raise(log, "reply_bytes_total", 1000 * 64);
+        assert_eq!(answer(log, second, &[2; 5 * 64]), Answer::Applied);
+
+        assert_eq!(answer(log, first, &[3; 64]), full);
+        raise(log, "session_reply_bytes", 500 * 64);
+        assert_eq!(answer(log, first, &[3; 64]), Answer::Applied);
+        assert_eq!(log.reply(first, 1), Some(vec![1; 6 * 64]));
+        assert_eq!(answer(log, first, &[4]), Answer::Applied);
+        assert_eq!(log.reply(first, 1), None, "three replies are kept");
+
+        raise(log, "session_in_flight_max", 256);
+        (0..400).for_each(|_| assert_eq!(answer(log, first, &[5]), Answer::Applied));
+        assert_eq!(log.reply(first, 3), Some(vec![3; 64]), "256 allows a deep pipeline");
+
+        log.state.sessions_mut().measure();
+        let used = |id| log.state.capacity(id).unwrap().used;
+        let ids = [LimitId::SESSIONS, LimitId::REPLY_BYTES, LimitId::SESSION_REPLY_BYTES];
+        assert_eq!(ids.map(used), [5, 407 * 64, 402 * 64].map(Some));
+    }
+    assert_same(&logs);
+}
+
+#[test]
+fn book_limits_rise_at_their_entry_whatever_the_room() {
+    let mut logs = replicas(&Book::new(BOOK), SessionLimits::default());
+    for log in &mut logs {
+        let who = opened(log.open(1));
+        let order = |log: &mut Log<Book>, line: &str| {
+            let mut command = Vec::new();
+            ServiceKind::Book.encode(1, line.as_bytes(), &mut command).unwrap();
+            answer(log, who, &command)
+        };
+        for line in ["new buy 1 @ 5 id 1", "new buy 1 @ 5 id 2"] {
+            assert_eq!(order(log, line), Answer::Applied);
+        }
+        for (line, why, name) in [
+            ("new buy 1 @ 5 id 3", ORDERS_FULL, "book.orders_max"),
+            ("new buy 1 @ 4 id 4", LEVELS_FULL, "book.levels_max"),
+            ("new sell 2 @ 5 id 5", UNIT_TOO_LARGE, "book.changes_max"),
+        ] {
+            assert_eq!(order(log, line), Answer::Rejected(why));
+            raise(log, name, 4);
+            assert_eq!(order(log, line), Answer::Applied);
+        }
+        for line in ["new buy 1 @ 3 id 6", "new buy 1 @ 2 id 7"] {
+            assert_eq!(order(log, line), Answer::Applied);
+        }
+        assert_eq!(order(log, "new buy 1 @ 2 id 8"), Answer::Rejected(ORDERS_FULL));
+        assert_eq!(log.state.service().capacity(0).unwrap().used, Some(4));
+    }
+    assert_same(&logs);
+}
+
+#[test]
+fn snapshots_from_before_and_after_restore_their_own_limits() {
+    let mut log = at_level(LEVEL_5, Book::new(BOOK), SMALL);
+    let before = log.snapshot();
+    raise(&mut log, "sessions_max", 6);
+    raise(&mut log, "book.orders_max", 8);
+    for nonce in 1..=6 {
+        opened(log.open(nonce));
+    }
+    let after = log.snapshot();
+    assert_eq!([&before[..8], &after[..8]], [b"QSTA\x09\0\0\0", b"QSTA\x0a\0\0\0"]);
+    assert!(read_locations(&mut after.as_slice()).is_ok());
+    for mut copy in replicas(&Book::new(BOOK), SMALL) {
+        for (image, limits) in [(&after, (6, 8)), (&before, (4, 2)), (&after, (6, 8))] {
+            copy.state.restore(&mut image.as_slice()).unwrap();
+            let orders = copy.state.service().capacity(0).unwrap().limit;
+            assert_eq!((copy.state.sessions().limits().sessions_max, orders), limits);
+            assert!(copy.snapshot() == *image);
+        }
+    }
+}
+
+#[test]
+fn state_with_too_little_room_stops_at_the_entry_and_refuses_the_snapshot() {
+    let [mut large, mut small] = [8, 5].map(|room| {
+        let mut log = at_level(LEVEL_5, Echo::new(), SMALL);
+        log.state.fix_room(64, |name| (name == "sessions_max").then_some(room));
+        log
+    });
+    raise(&mut large, "sessions_max", 6);
+    raise(&mut small, "sessions_max", 6);
+    let why = ApplyStop::Room { name: "sessions_max", limit: 6, room: 5, entry: Sequence(2) };
+    assert_eq!((large.state.stopped(), small.state.stopped()), (None, Some(why)));
+    assert!(why.to_string().ends_with("restart it with capacity.sessions_max = 6 or more"));
+    let refused = small.state.restore(&mut large.snapshot().as_slice()).unwrap_err();
+    assert_eq!(refused.get_ref().unwrap().downcast_ref(), Some(&why));
+}
+
+#[test]
+fn lower_impossible_and_premature_entries_change_no_limit() {
+    let sessions_max = |log: &Log<Echo>| log.state.sessions().limits().sessions_max;
+    let mut log = at_level(LEVEL_4, Echo::new(), SMALL);
+    raise(&mut log, "sessions_max", 6);
+    assert_eq!(sessions_max(&log), 4);
+    let mut log = at_level(LEVEL_5, Echo::new(), SMALL);
+    for (value, limit) in [(2, 4), (6, 6), (5, 6)] {
+        assert_eq!(raise(&mut log, "sessions_max", value), Outcome::None);
+        assert_eq!(sessions_max(&log), limit);
+    }
+    assert_eq!(raise(&mut log, "sessions_max", u64::MAX), Outcome::Malformed);
+    let of_service = LimitId::all().last().unwrap();
+    log.entry(Kind::GroupSetting, of_service.entry(9).as_bytes());
+    assert!(matches!(log.state.stopped(), Some(ApplyStop::Room { room: 0, .. })));
+}

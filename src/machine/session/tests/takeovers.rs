@@ -1,0 +1,89 @@
+//! Session holders and command digests in the replicated state.
+
+use super::*;
+use quorate_base::frame::holder::{Holder, HolderRecord};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::payload::TermStart;
+
+const SESSION: SessionId = SessionId(1);
+const HOLDER: Holder = Holder { client: 7, epoch: 9 };
+
+fn switch_to(log: &mut Log<Echo>, level: u64) {
+    let start = TermStart { reserved: (level as u16).into(), ..zerocopy::FromZeros::new_zeroed() };
+    log.entry(Kind::TermStart, start.as_bytes());
+}
+
+fn with_session(level: u64) -> Log<Echo> {
+    let mut log = Log::new(Echo::new(), SMALL);
+    log.open(5);
+    switch_to(&mut log, level);
+    log
+}
+
+fn restored(log: &Log<Echo>) -> Log<Echo> {
+    let mut copy = Log::new(Echo::new(), SMALL);
+    copy.state.restore(&mut log.snapshot().as_slice()).expect("its own snapshot");
+    copy
+}
+
+fn take_over(log: &mut Log<Echo>) -> Outcome {
+    log.entry(Kind::GroupSetting, HolderRecord::new(SESSION, HOLDER).as_bytes())
+}
+
+#[test]
+fn holder_is_in_the_state_hash_and_in_snapshots_until_its_session_closes() {
+    let [mut log, mut other] = [LEVEL_5; 2].map(with_session);
+    assert_eq!(take_over(&mut log), Outcome::SessionOpened { id: SESSION, nonce: 5 });
+    other.entry(Kind::SnapshotMark, &[]);
+    assert_ne!(log.state.state_hash(), other.state.state_hash());
+    let mut log = restored(&log);
+    assert_eq!(log.state.sessions().holder(SESSION), Some(HOLDER));
+    log.close(SESSION);
+    other.close(SESSION);
+    assert_eq!(log.state.state_hash(), other.state.state_hash());
+    assert_eq!(take_over(&mut log), Outcome::None);
+}
+
+#[test]
+fn holder_record_has_no_effect_below_level_5() {
+    let mut log = with_session(LEVEL_4);
+    assert_eq!(take_over(&mut log), Outcome::None);
+    assert_eq!(log.state.sessions().holder(SESSION), None);
+}
+
+#[test]
+fn digests_outlive_replies_and_do_not_depend_on_when_a_node_restarted() {
+    const SWITCH: u64 = 40;
+    // The longest replies do not fit, so some commands are rejected.
+    let command = |number: u64| number.to_le_bytes().repeat(1 + number as usize % 50);
+    let [mut steady, mut restarting] = [LEVEL_4; 2].map(with_session);
+    for last in 1..=1222_u64 {
+        for log in [&mut steady, &mut restarting] {
+            log.command(SESSION, last, last.saturating_sub(2), &command(last));
+            if last == SWITCH {
+                switch_to(log, LEVEL_5);
+            }
+        }
+        if last % 149 != 30 {
+            continue;
+        }
+        assert_eq!(restarting.snapshot(), steady.snapshot());
+        restarting = restored(&restarting);
+        let known = (SWITCH + 1).max((last - 1).saturating_sub(1024))..=last;
+        for number in (0..=last + 1).filter(|_| last > SWITCH) {
+            let digest = command_digest(Kind::Command, &command(number));
+            let found = restarting.state.sessions().digest_of(SESSION, ClientSequence(number));
+            assert_eq!(found, known.contains(&number).then_some(digest), "{number} of {last}");
+        }
+    }
+}
+
+#[test]
+fn snapshot_with_a_changed_digest_is_refused() {
+    let mut log = with_session(LEVEL_5);
+    log.command(SESSION, 1, 0, b"buy");
+    let (mut image, digest) = (log.snapshot(), command_digest(Kind::Command, b"buy"));
+    let at = image.windows(4).position(|bytes| bytes == digest.to_le_bytes()).expect("stored");
+    image[at] ^= 1;
+    assert!(log.state.restore(&mut image.as_slice()).is_err());
+}

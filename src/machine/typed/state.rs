@@ -1,0 +1,284 @@
+//! Replicated state: the trait of the collections, and structs made of them.
+//!
+//! A struct's snapshot is `count u64`, then for each field that is not empty its name and its
+//! contents. Empty fields are left out of the snapshot and the
+//! hash, so a build that adds a field agrees with the older build until it uses the field.
+
+use std::io::{self, ErrorKind, Read, Write};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use super::review::{Review, Unstorable};
+use super::schema::{Member, Shape, Types, short};
+use super::since::in_layout;
+use crate::service::{Fingerprint, read_words, write_words};
+
+/// In the length of a value: its layout follows. See [`super::since`].
+const HAS_LAYOUT: u64 = 1 << 63;
+
+/// What a collection can store. It is implemented for every type with these bounds.
+pub trait Value: Clone + Serialize + DeserializeOwned + Send + 'static {}
+
+impl<T: Clone + Serialize + DeserializeOwned + Send + 'static> Value for T {}
+
+/// State that rolls back, keeps a running hash and snapshots itself. The collections implement it,
+/// and [`state!`](crate::state) implements it for a struct of them.
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` is not replicated state",
+    label = "this type does not roll back, hash or snapshot itself",
+    note = "a field of `state!` is a `Cell`, `Map`, `OrderedMap`, `Queue` or another `state!` struct; \
+            for a single value, write `Cell<{Self}>`"
+)]
+pub trait Replicated: Send + 'static {
+    /// Commits the changes since the last `keep` or `roll_back`.
+    fn keep(&mut self);
+    /// Undoes the changes since the last `keep` or `roll_back`.
+    fn roll_back(&mut self);
+    /// Returns whether this is the initial state.
+    fn is_empty(&self) -> bool;
+    /// Returns the hash of the contents in constant time. It is 0 for the initial state.
+    fn state_hash(&self) -> u64;
+    /// Writes the contents.
+    ///
+    /// # Errors
+    /// The writer's errors, and those of serializing a value.
+    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()>;
+    /// Replaces the contents with what `snapshot` wrote, or with the initial state for `None`.
+    ///
+    /// # Errors
+    /// The reader's errors, and `InvalidData` if the bytes do not match the type.
+    fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()>;
+    // `state!` uses each field only as `<Field as Replicated>::…`. For a field of a wrong type, all
+    // the errors are then equal, and the compiler prints one.
+    #[doc(hidden)]
+    #[inline]
+    fn as_field(this: &Self) -> &dyn Replicated
+    where
+        Self: Sized,
+    {
+        this
+    }
+    #[doc(hidden)]
+    #[inline]
+    fn as_field_mut(this: &mut Self) -> &mut dyn Replicated
+    where
+        Self: Sized,
+    {
+        this
+    }
+    #[doc(hidden)]
+    fn field_shape(types: &mut Types, name: &str, used: Option<&Self>) -> Member
+    where
+        Self: Sized,
+    {
+        types.field(name, used)
+    }
+    /// Returns the layout of the snapshot, without the collections that are empty in `used`. By
+    /// default it is unknown, and changes are not detected.
+    fn state_shape(types: &mut Types, _used: Option<&Self>) -> Shape
+    where
+        Self: Sized,
+    {
+        types.opaque::<Self>(Shape::Unknown)
+    }
+    /// Checks the values that the service has just stored, before they are committed.
+    #[doc(hidden)]
+    #[allow(clippy::missing_errors_doc)]
+    fn review_changes(&mut self, _review: Review<'_>) -> Result<(), Unstorable> {
+        Ok(())
+    }
+}
+
+/// Declares a struct of replicated collections, and implements `Clone`, `Default` and
+/// [`Replicated`](crate::typed::Replicated) for it. A field may be another such struct.
+///
+/// Fields are identified by name in snapshots and in the state hash. A newer build may add or
+/// reorder fields. It may not rename one or change its type: add a field instead, and move the data
+/// in [`Machine::upgrade`](crate::typed::Machine::upgrade). A stored type gains a field with
+/// [`Since`](crate::typed::Since).
+///
+/// A plain value is not a collection, so put it into a [`Cell`](crate::typed::Cell):
+///
+/// ```compile_fail,E0277
+/// quorate::state! {
+///     struct Counter {
+///         total: u64,
+///     }
+/// }
+/// ```
+#[macro_export]
+macro_rules! state {
+    (
+        $(#[$attribute:meta])*
+        $visibility:vis struct $name:ident {
+            $($(#[$field_attribute:meta])* $field_visibility:vis $field:ident: $type:ty),+ $(,)?
+        }
+    ) => {
+        $(#[$attribute])*
+        #[derive(Clone, Default)]
+        $visibility struct $name {
+            $($(#[$field_attribute])* $field_visibility $field: $type),+
+        }
+
+        impl $crate::typed::Replicated for $name {
+            #[inline]
+            fn keep(&mut self) {
+                $(<$type as $crate::typed::Replicated>::keep(&mut self.$field);)+
+            }
+            fn roll_back(&mut self) {
+                $(<$type as $crate::typed::Replicated>::roll_back(&mut self.$field);)+
+            }
+            #[inline]
+            fn review_changes(
+                &mut self,
+                review: $crate::typed::state::Review<'_>,
+            ) -> ::core::result::Result<(), $crate::typed::state::Unstorable> {
+                $(<$type as $crate::typed::Replicated>::review_changes(&mut self.$field, review)
+                    .map_err(|value| value.within(stringify!($field)))?;)+
+                ::core::result::Result::Ok(())
+            }
+            fn is_empty(&self) -> bool {
+                $(<$type as $crate::typed::Replicated>::is_empty(&self.$field))&&+
+            }
+            fn state_hash(&self) -> u64 {
+                $crate::typed::state::hash_fields(&[$((
+                    stringify!($field),
+                    <$type as $crate::typed::Replicated>::as_field(&self.$field),
+                )),+])
+            }
+            fn snapshot(&self, writer: &mut dyn ::std::io::Write) -> ::std::io::Result<()> {
+                $crate::typed::state::write_fields(writer, &[$((
+                    stringify!($field),
+                    <$type as $crate::typed::Replicated>::as_field(&self.$field),
+                )),+])
+            }
+            fn restore(
+                &mut self,
+                reader: ::core::option::Option<&mut dyn ::std::io::Read>,
+            ) -> ::std::io::Result<()> {
+                $crate::typed::state::read_fields(reader, &mut [$((
+                    stringify!($field),
+                    <$type as $crate::typed::Replicated>::as_field_mut(&mut self.$field),
+                )),+])
+            }
+            fn state_shape(
+                types: &mut $crate::typed::Types,
+                used: ::core::option::Option<&Self>,
+            ) -> $crate::typed::schema::Shape {
+                $crate::typed::schema::Shape::State(::std::vec![
+                    $(<$type as $crate::typed::Replicated>::field_shape(
+                        types,
+                        stringify!($field),
+                        used.map(|state| &state.$field),
+                    )),+
+                ])
+            }
+        }
+
+        $crate::typed::schema::registry::submit! {
+            $crate::typed::schema::registry::Entry {
+                id: ::core::any::TypeId::of::<$name>,
+                schema: || {
+                    #[allow(unused_imports)]
+                    use $crate::typed::schema::registry::{MachineSchema as _, NoSchema as _};
+                    (&::core::marker::PhantomData::<$name>).schema()
+                },
+            }
+        }
+
+        $crate::typed::schema::registry::submit! {
+            $crate::typed::schema::registry::AcceptorEntry {
+                id: ::core::any::TypeId::of::<$name>,
+                cast: |state| {
+                    #[allow(unused_imports)]
+                    use $crate::typed::schema::registry::{Acceptor as _, NoAcceptor as _};
+                    (&::core::marker::PhantomData::<$name>).cast_acceptor(state)
+                },
+            }
+        }
+    };
+}
+
+#[must_use]
+pub fn hash_fields(fields: &[(&str, &dyn Replicated)]) -> u64 {
+    let used = fields.iter().filter(|(_, field)| !field.is_empty());
+    used.map(|(name, field)| Fingerprint::new(field.state_hash()).bytes(name.as_bytes()).finish())
+        .fold(0, u64::wrapping_add)
+}
+
+pub fn write_fields(writer: &mut dyn Write, fields: &[(&str, &dyn Replicated)]) -> io::Result<()> {
+    let mut used: Vec<_> = fields.iter().filter(|(_, field)| !field.is_empty()).collect();
+    used.sort_by_key(|(name, _)| *name);
+    write_words(writer, &[used.len() as u64])?;
+    used.into_iter().try_for_each(|(name, field)| {
+        write_value(writer, name)?;
+        field.snapshot(writer)
+    })
+}
+
+pub fn read_fields(
+    reader: Option<&mut dyn Read>,
+    fields: &mut [(&str, &mut dyn Replicated)],
+) -> io::Result<()> {
+    fields.iter_mut().try_for_each(|(_, field)| field.restore(None))?;
+    let Some(reader) = reader else { return Ok(()) };
+    let [count] = read_words(reader)?;
+    for _ in 0..count {
+        let name: String = read_value(reader)?;
+        let place =
+            || format!("field {} of the snapshot", quorate_base::text::escape::quoted(&name));
+        let Some((_, field)) = fields.iter_mut().find(|(known, _)| *known == name) else {
+            return Err(invalid(format!("{} does not exist in this build", place())));
+        };
+        let restored = field.restore(Some(reader));
+        restored.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", place())))?;
+    }
+    Ok(())
+}
+
+/// Writes the length of the encoded value as a `u64`, its layout unless that is 0, then the value.
+pub(crate) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
+    let mut layout = 0;
+    let bytes = loop {
+        match in_layout(layout, || postcard::to_stdvec(value)) {
+            (bytes, needed) if needed == layout => break bytes.map_err(invalid)?,
+            (_, needed) => layout = needed,
+        }
+    };
+    match layout {
+        0 => write_words(writer, &[bytes.len() as u64])?,
+        _ => write_words(writer, &[bytes.len() as u64 | HAS_LAYOUT, layout.into()])?,
+    }
+    writer.write_all(&bytes)
+}
+
+/// Reads what [`write_value`] wrote: the encoded value, and its layout.
+pub fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> {
+    let [length] = read_words(reader)?;
+    let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };
+    let (length, layout) = (length & !HAS_LAYOUT, u32::try_from(layout).map_err(invalid)?);
+    // The buffer grows with the bytes that are really there, whatever the length claims.
+    let mut bytes = Vec::new();
+    if reader.take(length).read_to_end(&mut bytes)? as u64 != length {
+        return Err(ErrorKind::UnexpectedEof.into());
+    }
+    Ok((bytes, layout))
+}
+
+pub(crate) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
+    let (bytes, layout) = read_encoded(reader)?;
+    let why = match in_layout(layout, || postcard::take_from_bytes(&bytes)).0 {
+        Ok((value, [])) => return Ok(value),
+        Ok(_) => "the data is longer than its type".to_owned(),
+        Err(postcard::Error::WontImplement) => {
+            "it needs a self-describing format, as #[serde(tag)] does".to_owned()
+        }
+        Err(error) => error.to_string(),
+    };
+    Err(invalid(format!("cannot decode {}: {why}", short(core::any::type_name::<T>()))))
+}
+
+fn invalid(error: impl Into<Box<dyn core::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error)
+}

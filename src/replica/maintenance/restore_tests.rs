@@ -1,0 +1,601 @@
+//! Restores of generated logs, compared with the state that each log had at every entry.
+
+use zerocopy::{FromZeros, IntoBytes};
+
+use crate::{Place, ReplayLog};
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5_MARKER};
+use quorate_base::frame::output::LevelRecord;
+use quorate_base::frame::payload::{SessionOpen, TermStart};
+use quorate_base::frame::run::Unpacker;
+use quorate_base::frame::skip::Resolution;
+use quorate_base::frame::{FrameHeader, crc, span};
+use quorate_base::frame::{Kind, Predecessor};
+use quorate_base::limits::SEGMENT_BYTES_MIN;
+use quorate_base::types::{CutEpoch, GroupId, Incarnation, NodeId, Term, split_mix};
+use quorate_base::types::{Generation, Position, Sequence, Timestamp};
+use quorate_journal::HeapHotTier;
+use quorate_journal::backup::BackupError;
+use quorate_journal::backup::point::*;
+use quorate_journal::backup::restore::Restoring;
+use quorate_journal::backup::{RESTORE_MARK, Taking, take};
+use quorate_journal::recovery::{Boot, RecoverySettings, recover};
+use quorate_journal::segment::file::{file_bytes, file_offset, seal_base, write_seal};
+use quorate_journal::segment::header::{Content, SegmentHeader};
+use quorate_journal::snapshot::Stamp;
+use quorate_journal::snapshot::{SnapshotWriter, snapshots};
+use quorate_journal::state::node_state::{BootId, NodeStateStore};
+use quorate_journal::storage::DurableFile;
+use quorate_journal::storage::memory_disk::MemoryDisk;
+use quorate_journal::storage::{Disk, segment_name};
+use quorate_machine::service::Echo;
+use quorate_machine::session::{SessionLimits, State, StateLimits};
+
+const SEGMENT: u64 = SEGMENT_BYTES_MIN;
+const GROUP: GroupId = GroupId(0xFEED);
+const GENERATION: Generation = Generation { counter: 1, random: 0xABCD };
+const NEW_GROUP: GroupId = GroupId(0xBEEF);
+const LATER: Generation = Generation { counter: 2, random: 7 };
+/// The entry that opens the only session.
+const SESSION: u64 = 2;
+
+fn new_state() -> State<Echo> {
+    let sessions = SessionLimits {
+        sessions_max: 2,
+        in_flight_max: 8,
+        reply_bytes_total: 65_536,
+        session_reply_bytes: 32_768,
+    };
+    State::new(
+        Echo::new(),
+        StateLimits { sessions, reply_bytes_max: 4096, ..StateLimits::default() },
+    )
+}
+
+/// A node's log, and its state hash and time after each entry.
+struct History {
+    disk: MemoryDisk,
+    state: State<Echo>,
+    end: Predecessor,
+    generation: Generation,
+    time: u64,
+    random: u64,
+    commands: u64,
+    /// By sequence number.
+    hashes: Vec<u64>,
+    times: Vec<u64>,
+    /// The last entry of each full segment.
+    boundaries: Vec<u64>,
+}
+
+impl History {
+    fn new(seed: u64) -> Self {
+        let mut history = Self {
+            disk: MemoryDisk::new(),
+            state: new_state(),
+            end: Predecessor::genesis(GROUP),
+            generation: Generation::default(),
+            time: 1000,
+            random: seed,
+            commands: 0,
+            hashes: vec![0],
+            times: vec![0],
+            boundaries: Vec::new(),
+        };
+        history.start_term(GENERATION);
+        let open = SessionOpen { nonce: 1.into(), timeout: 1_000_000.into() };
+        history.append(Kind::SessionOpen, 1, open.as_bytes(), None);
+        history
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        split_mix(&mut self.random) % bound
+    }
+
+    fn last(&self) -> u64 {
+        self.end.sequence.0
+    }
+
+    fn start_term(&mut self, generation: Generation) {
+        let start = TermStart {
+            generation: generation.to_u64().into(),
+            base: self.end.position.0.into(),
+            reserved: (if self.last() == 0 { LEVEL_4 as u16 } else { 0 }).into(),
+            ..TermStart::new_zeroed()
+        };
+        self.append(Kind::TermStart, 1, start.as_bytes(), None);
+        self.generation = generation;
+    }
+
+    fn write(&mut self, mut header: FrameHeader, payload: &[u8]) -> FrameHeader {
+        let (position, base) = (self.end.position, self.end.position.segment_base(SEGMENT));
+        if position == base {
+            let page = SegmentHeader {
+                content: Content::Segment,
+                group: GROUP,
+                generation: self.generation,
+                segment_bytes: SEGMENT,
+                before: self.end,
+                cut_epoch: CutEpoch(0),
+            };
+            let mut file = self.disk.create(&segment_name(base)).unwrap();
+            file.write_at(&page.encode(), 0).unwrap();
+            file.set_length(file_bytes(SEGMENT)).unwrap();
+        }
+        header.crc = crc::chain(self.end.chain, &header, position, payload).0.into();
+        let mut file = self.disk.open(&segment_name(base)).unwrap();
+        file.write_at(&[header.as_bytes(), payload].concat(), file_offset(base, position)).unwrap();
+        self.end = self.end.after(&header);
+        if self.end.position == base.plus(SEGMENT) {
+            self.boundaries.push(self.last());
+            self.commit();
+        }
+        header
+    }
+
+    fn pad(&mut self) {
+        let Predecessor { position, term, sequence, .. } = self.end;
+        let room = (SEGMENT - position.0 % SEGMENT) as u32;
+        self.write(
+            FrameHeader::new(room, Kind::Padding, term, sequence, Timestamp(self.time)),
+            &[],
+        );
+    }
+
+    /// Appends and applies a frame. Returns the id of its entry number `skipped`, which is skipped.
+    fn append(
+        &mut self,
+        kind: Kind,
+        entries: u64,
+        payload: &[u8],
+        skipped: Option<u64>,
+    ) -> Option<EntryId> {
+        let length = 32 + payload.len() as u32;
+        if SEGMENT - self.end.position.0 % SEGMENT < span(length) {
+            self.pad();
+        }
+        self.time += 10;
+        let term = Term(self.end.term.0 + u32::from(kind == Kind::TermStart));
+        let (position, sequence) = (self.end.position, Sequence(self.last() + entries));
+        let header = FrameHeader::new(length, kind, term, sequence, Timestamp(self.time));
+        let header = self.write(FrameHeader { flags: entries as u8 - 1, ..header }, payload);
+        let (mut run, mut id) = (Unpacker::default(), None);
+        run.load(position, &header, payload);
+        for index in 0..entries {
+            let (position, header, payload) =
+                if entries > 1 { run.next_entry().unwrap() } else { (position, header, payload) };
+            if skipped == Some(index) {
+                self.state.skipped_mut().insert(*id.insert(EntryId::of(position, &header)));
+            }
+            self.state.apply_frame(kind, &header, payload);
+            self.hashes.push(self.state.state_hash());
+            self.times.push(self.time);
+        }
+        id
+    }
+
+    /// Appends one frame with commands of these sizes.
+    fn send(&mut self, sizes: &[u64], skipped: Option<u64>) -> Option<EntryId> {
+        let mut payload = [SESSION, self.commands + 1, self.commands].as_bytes().to_vec();
+        for &size in sizes {
+            if sizes.len() > 1 {
+                payload.extend((size as u32).to_le_bytes());
+            }
+            payload.extend(vec![self.below(256) as u8; size as usize]);
+        }
+        self.commands += sizes.len() as u64;
+        self.append(Kind::Command, sizes.len() as u64, &payload, skipped)
+    }
+
+    /// Appends single commands and runs until the log reaches `position`.
+    fn fill_to(&mut self, position: u64) {
+        while self.end.position.0 < position {
+            let sizes: Vec<_> = (0..=self.below(5))
+                .map(|_| if self.below(3) == 0 { self.below(4) } else { self.below(2500) })
+                .collect();
+            self.send(&sizes, None);
+        }
+    }
+
+    fn commit(&self) {
+        let name = segment_name(seal_base(self.end.position, Position(0), SEGMENT));
+        let seal = quorate_journal::backup::seal_at(self.end, CutEpoch(0));
+        write_seal(&mut self.disk.open(&name).unwrap(), &seal, GROUP).unwrap();
+    }
+
+    /// Returns the snapshot's last entry.
+    fn snapshot(&self) -> u64 {
+        let mut pace = |_| Ok(());
+        let mut writer = SnapshotWriter::create(&self.disk, self.end, &mut pace).unwrap();
+        self.state.snapshot(&mut writer).unwrap();
+        let stamp = Stamp {
+            group: GROUP,
+            generation: self.generation,
+            before: self.end,
+            time: self.state.time(),
+            state_hash: self.state.state_hash(),
+            service: "echo".to_owned(),
+            service_version: 1,
+            state_bytes: 0,
+            blocks_crc: 0,
+        };
+        writer.finish(stamp).unwrap();
+        self.last()
+    }
+
+    fn backup(&self) -> MemoryDisk {
+        let (to, limit) = (MemoryDisk::new(), self.end.position);
+        let taking = Taking {
+            group: GROUP,
+            segment_bytes: SEGMENT,
+            node: NodeId(0),
+            limit,
+            taken: Timestamp(1),
+        };
+        take(&self.disk, &to, &taking, &mut || None, &mut |_| Ok(())).unwrap();
+        to
+    }
+
+    /// A directory with copies of the segments that have these numbers.
+    fn source(&self, name: &str, segments: impl IntoIterator<Item = u64>) -> Source<MemoryDisk> {
+        let disk = MemoryDisk::new();
+        for name in segments.into_iter().map(segment) {
+            disk.put(&name, &self.disk.bytes(&name).unwrap());
+        }
+        Source { name: name.to_owned(), disk }
+    }
+}
+
+fn segment(number: u64) -> String {
+    segment_name(Position(number * SEGMENT))
+}
+
+fn entry(sequence: u64) -> Target {
+    Target::Entry(Sequence(sequence))
+}
+
+fn plan<'a>(
+    backup: &'a MemoryDisk,
+    sources: &'a [Source<MemoryDisk>],
+    target: Target,
+    group: GroupId,
+) -> Result<Plan<'a, MemoryDisk>, PlanError> {
+    let restoring = Restoring { group, segment_bytes: SEGMENT, as_new_group: group != GROUP };
+    Plan::make(backup, sources, target, restoring)
+}
+
+fn write(plan: &Plan<'_, MemoryDisk>, to: &MemoryDisk) -> Result<Predecessor, BackupError> {
+    let restored = plan.restore(to, &|_| Ok((GENERATION, Vec::new())), &mut |_| Ok(()))?;
+    Ok(restored.end)
+}
+
+/// Recovers a restored directory as a node does, and returns its state hash after entry `last`.
+fn hash_of(disk: &MemoryDisk, group: GroupId, end: Predecessor, last: u64) -> u64 {
+    let mut settings = RecoverySettings::new(group, NodeId(0), SEGMENT);
+    settings.known_names = vec!["snapshots/".to_owned(), LEVEL_5_MARKER.to_owned()];
+    settings.hot_bytes = SEGMENT;
+    let store = NodeStateStore::open(disk, group, NodeId(0)).unwrap();
+    let boot = Boot { boot_id: BootId([9; 16]), first_incarnation: Incarnation(5000) };
+    let node = recover(disk, &mut HeapHotTier::new(SEGMENT, 1), &settings, &store, boot).unwrap();
+    assert_eq!((node.tail, node.known_commit.position()), (end, end.position));
+    assert!(node.report.rewritten.is_empty() && node.report.cut.is_none(), "{}", node.report);
+    assert!(snapshots(disk).unwrap().iter().all(|&at| at <= end.position));
+    let (log, mut state) = (ReplayLog { disk, group, segment_bytes: SEGMENT }, new_state());
+    let (snapshot, refused) = log.restore(end.position, &mut state);
+    assert!(refused.is_empty(), "{refused:?}");
+    let mut at = snapshot.as_ref().map_or_else(|| Place::genesis(group), Place::of);
+    log.find_skipped(at, end.position, state.skipped_mut()).unwrap();
+    while state.sequence().0 < last {
+        assert!(at.before.position < end.position, "the log ends before entry {last}");
+        at = log.apply(at, end.position, 1, &mut state).unwrap();
+    }
+    assert_eq!(state.sequence().0, last);
+    state.state_hash()
+}
+
+/// Restores a plan, and checks that the result is `history` up to entry `last`.
+#[track_caller]
+fn assert_restores(plan: &Plan<'_, MemoryDisk>, history: &History, last: u64) -> MemoryDisk {
+    let to = MemoryDisk::new();
+    let end = write(plan, &to).unwrap();
+    assert_eq!(end.sequence.0, last + plan.contents.skips.len() as u64);
+    let hash = hash_of(&to, plan.restoring.group, end, last);
+    assert_eq!(hash, history.hashes[last as usize], "entry {last}");
+    to
+}
+
+/// A log of three segments, and a backup that ends in the first.
+fn three_segments() -> (History, MemoryDisk) {
+    let mut history = History::new(1);
+    history.fill_to(SEGMENT / 2);
+    let backup = history.backup();
+    history.fill_to(2 * SEGMENT + 9000);
+    history.commit();
+    (history, backup)
+}
+
+#[test]
+fn restore_to_an_entry_has_the_state_hash_that_the_cluster_had_there() {
+    for seed in 0..2 {
+        let mut history = History::new(seed);
+        history.fill_to(SEGMENT + 9000);
+        let oldest = history.snapshot();
+        history.fill_to(2 * SEGMENT - 20_000);
+        history.pad();
+        let newest = history.snapshot();
+        history.fill_to(2 * SEGMENT + 9000);
+        let (backup, backup_end) = (history.backup(), history.last());
+        history.start_term(GENERATION);
+        history.fill_to(4 * SEGMENT + 9000);
+        history.commit();
+        assert_eq!(history.state.service().seen().count, history.commands);
+        let sources = [history.source("archive", 0..4), history.source("node", 3..5)];
+
+        let marks = [oldest, newest, backup_end, history.last()];
+        let marks = marks.into_iter().chain(history.boundaries.clone());
+        let mut points: Vec<_> = marks.flat_map(|mark| mark - 1..=mark + 1).collect();
+        let entries = history.last() - oldest;
+        points.extend((0..12).map(|_| oldest + history.below(entries)));
+        let mut inside_runs = 0;
+        for (point, round) in points.into_iter().zip(seed..) {
+            let group = if round % 2 == 0 { GROUP } else { NEW_GROUP };
+            match plan(&backup, &sources, entry(point), group) {
+                Ok(plan) => {
+                    assert_eq!((plan.log.flaws.as_slice(), &plan.log.gap), (&[][..], &None));
+                    inside_runs += u32::from(plan.contents.end.sequence.0 > point);
+                    assert_restores(&plan, &history, point);
+                }
+                Err(PlanError::TooEarly { earliest }) => {
+                    assert!(point < oldest && earliest.0 == oldest, "{point}");
+                }
+                Err(PlanError::TooLate { last, .. }) => {
+                    assert!(point > history.last() && last.sequence.0 == history.last(), "{point}");
+                }
+                Err(error) => panic!("{point}: {error:?}"),
+            }
+        }
+        assert!(inside_runs >= 5, "{inside_runs}");
+    }
+}
+
+#[test]
+fn backup_from_the_first_entry_restores_to_every_entry_before_its_snapshot() {
+    let mut history = History::new(0);
+    history.send(&[1, 0, 2, 40, 1], None);
+    history.snapshot();
+    let backup = history.backup();
+    for point in 1..=history.last() {
+        assert_restores(&plan(&backup, &[], entry(point), GROUP).unwrap(), &history, point);
+    }
+}
+
+#[test]
+fn restore_to_a_time_stops_before_the_first_later_entry() {
+    let (mut history, backup) = three_segments();
+    let (before_step, time) = (history.last(), history.time);
+    history.send(&[5, 5], None);
+    history.time -= 500;
+    history.send(&[5], None);
+    history.commit();
+    let sources = [history.source("archive", 0..3)];
+    let to_time = |time| plan(&backup, &sources, Target::Time(Timestamp(time)), GROUP);
+    for time in [time, time + 9] {
+        assert_restores(&to_time(time).unwrap(), &history, before_step);
+    }
+    let earlier = history.times.iter().position(|&it| it == time).unwrap() as u64 - 1;
+    assert_restores(&to_time(time - 1).unwrap(), &history, earlier);
+    assert!(matches!(to_time(time + 10), Err(PlanError::TooLate { .. })));
+    assert!(matches!(to_time(1), Err(PlanError::TooEarly { earliest: Sequence(1) })));
+}
+
+#[test]
+fn entry_that_a_record_after_the_point_skips_stays_skipped() {
+    // The room that the run leaves in its segment: plenty, too little for the record, and none.
+    for room in [4096, 32, 0] {
+        let mut history = History::new(0);
+        let backup = history.backup();
+        history.fill_to(SEGMENT - 24_000);
+        let start = SEGMENT - room - 96;
+        while history.end.position.0 < start {
+            let bytes = (start - history.end.position.0).min(2048);
+            // The header and the prefix take 56 bytes, and no frame is shorter than 64.
+            let is_rest_too_short = start - history.end.position.0 - bytes == 32;
+            history.send(&[bytes - 56 - if is_rest_too_short { 32 } else { 0 }], None);
+        }
+        let skipped = history.send(&[4, 4, 4, 4], Some(1)).unwrap();
+        assert_eq!(history.end.position.0, SEGMENT - room);
+        history.start_term(GENERATION);
+        let record = Resolution { entry: skipped, skip: true }.payload(Who::new(b"alice"));
+        history.append(Kind::GroupSetting, 1, &record, None);
+        history.commit();
+        assert_eq!(history.state.service().seen().count, history.commands - 1);
+        let sources = [history.source("node", 0..=history.end.position.0 / SEGMENT)];
+        for point in skipped.sequence.0 - 1..=history.last() {
+            let group = if point % 2 == 0 { GROUP } else { NEW_GROUP };
+            let plan = plan(&backup, &sources, entry(point), group).unwrap();
+            let is_between = (skipped.sequence.0..history.last()).contains(&point);
+            assert_eq!(plan.contents.skips.len(), usize::from(is_between));
+            assert_restores(&plan, &history, point);
+        }
+    }
+}
+
+#[test]
+fn gap_is_named_and_only_the_entries_before_it_are_restored() {
+    let (history, backup) = three_segments();
+    let sources = [history.source("archive", [0, 2])];
+    let (after, later) = (history.boundaries[0], history.boundaries[1] + 1);
+    for target in [Target::End, entry(after + 1), entry(later)] {
+        let Err(PlanError::TooLate { gap: Some(gap), .. }) = plan(&backup, &sources, target, GROUP)
+        else {
+            panic!("{target:?} is beyond the gap");
+        };
+        let expected = format!(
+            "entries {} to {} are missing: no copy of {} continues the log after entry {after}, \
+             but archive/{} begins at entry {later}",
+            after + 1,
+            later - 1,
+            segment(1),
+            segment(2)
+        );
+        assert_eq!(gap.to_string(), expected);
+    }
+    assert_restores(&plan(&backup, &sources, entry(after), GROUP).unwrap(), &history, after);
+}
+
+#[test]
+fn plan_warns_if_the_restored_node_would_overwrite_its_archive() {
+    let (history, backup) = three_segments();
+    let sources = [history.source("old", [0, 1, 2])];
+    for (group, archived, overwritten) in
+        [(GROUP, 0..1, None), (GROUP, 0..3, Some(1)), (NEW_GROUP, 0..1, Some(0))]
+    {
+        let mut plan = plan(&backup, &sources, entry(history.boundaries[0] + 1), group).unwrap();
+        plan.check_own_archive(&history.source("own", archived));
+        let warning = plan.log.flaws.iter().find(|flaw| flaw.file == "own");
+        assert_eq!(warning.is_some(), overwritten.is_some(), "{warning:?}");
+        if let Some((warning, number)) = warning.zip(overwritten) {
+            assert!(warning.what.contains(&segment(number)), "{warning}");
+        }
+    }
+}
+
+#[test]
+fn half_copied_segment_is_used_as_far_as_it_goes_or_replaced_by_another_copy() {
+    let (history, backup) = three_segments();
+    let whole = history.disk.bytes(&segment(1)).unwrap();
+    // A copy tool either appends to the file, or allocates it first.
+    let all = whole.len();
+    for (copied, length) in [(0, 0), (100, 100), (30_000, 30_000), (0, all), (30_000, all)] {
+        let mut bytes = whole[..copied].to_vec();
+        bytes.resize(length, 0);
+        let sources = [history.source("archive", 0..3), history.source("other", [1])];
+        sources[0].disk.put(&segment(1), &bytes);
+        sources[0].disk.put(&format!("{}.part", segment(3)), &bytes);
+        let Err(PlanError::TooLate { last, gap: Some(gap), flaws, .. }) =
+            plan(&backup, &sources[..1], Target::End, GROUP)
+        else {
+            panic!("{copied} bytes are no whole segment");
+        };
+        assert_eq!((gap.needed, flaws.len()), (Position(SEGMENT), 1), "{flaws:?}");
+        assert_eq!(flaws[0].file, format!("archive/{}", segment(1)));
+        let last = last.sequence.0;
+        assert_eq!(last > history.boundaries[0], copied == 30_000);
+        assert_restores(&plan(&backup, &sources[..1], entry(last), GROUP).unwrap(), &history, last);
+        let both = plan(&backup, &sources, Target::End, GROUP).unwrap();
+        assert_restores(&both, &history, history.last());
+    }
+}
+
+#[test]
+fn entries_that_no_file_records_as_committed_are_not_restored() {
+    let (mut history, backup) = three_segments();
+    let committed = history.last();
+    history.send(&[5, 5, 5], None);
+    let sources = [history.source("node", 0..3)];
+    assert_restores(&plan(&backup, &sources, Target::End, GROUP).unwrap(), &history, committed);
+    let beyond = plan(&backup, &sources, entry(committed + 1), GROUP);
+    assert!(matches!(beyond, Err(PlanError::TooLate { uncommitted: 3, gap: None, .. })));
+}
+
+#[test]
+fn replaced_entries_and_a_discarded_history_lose_in_any_order_of_the_sources() {
+    for generation in [GENERATION, LATER] {
+        let ((mut old, backup), (mut new, _)) = (three_segments(), three_segments());
+        old.fill_to(2 * SEGMENT + 40_000);
+        if generation == LATER {
+            old.commit();
+        }
+        new.start_term(generation);
+        new.send(&[7, 7], None);
+        new.commit();
+        let mut sources = [old.source("old", 0..3), new.source("new", 0..3)];
+        for _ in 0..2 {
+            let plan = plan(&backup, &sources, Target::End, GROUP).unwrap();
+            let files: Vec<_> = plan.log.flaws.iter().map(|flaw| flaw.file.clone()).collect();
+            let discarded = (generation == LATER).then(|| format!("old/{}", segment(2)));
+            assert_eq!(files, discarded.as_slice());
+            assert_restores(&plan, &new, new.last());
+            sources.reverse();
+        }
+        // A backup of the old history chooses that history.
+        let backup = old.backup();
+        assert_restores(&plan(&backup, &sources, Target::End, GROUP).unwrap(), &old, old.last());
+    }
+}
+
+#[test]
+fn segment_of_another_history_in_the_same_folder_ends_the_log() {
+    let ((history, backup), mut other) = (three_segments(), History::new(2));
+    other.fill_to(2 * SEGMENT);
+    let sources = [history.source("archive", 0..3)];
+    sources[0].disk.put(&segment(1), &other.disk.bytes(&segment(1)).unwrap());
+    let Err(PlanError::TooLate { last, flaws, .. }) = plan(&backup, &sources, Target::End, GROUP)
+    else {
+        panic!("the histories were mixed");
+    };
+    assert_eq!(last.sequence.0, history.boundaries[0]);
+    assert!(flaws[0].what.contains("another history"), "{flaws:?}");
+}
+
+#[test]
+fn older_releases_are_kept_out_exactly_if_the_restored_log_is_at_level_5() {
+    let (mut history, earlier) = three_segments();
+    history.append(Kind::GroupSetting, 1, LevelRecord::new(LEVEL_5, GENERATION).as_bytes(), None);
+    let switch = history.last();
+    history.snapshot();
+    history.commit();
+    let sources = [history.source("archive", 0..3)];
+    for backup in [earlier, history.backup()] {
+        for point in [switch - 1, switch] {
+            let plan = plan(&backup, &sources, entry(point), GROUP).unwrap();
+            let disk = assert_restores(&plan, &history, point);
+            assert_eq!(disk.open(LEVEL_5_MARKER).is_ok(), point == switch);
+        }
+    }
+}
+
+#[test]
+fn source_that_changes_after_the_plan_fails_the_restore() {
+    let ((history, backup), mut other) = (three_segments(), History::new(2));
+    other.fill_to(3 * SEGMENT);
+    for number in [1, 2] {
+        let sources = [history.source("archive", 0..3)];
+        let (plan, to) = (plan(&backup, &sources, Target::End, GROUP).unwrap(), MemoryDisk::new());
+        sources[0].disk.put(&segment(number), &other.disk.bytes(&segment(number)).unwrap());
+        assert!(matches!(write(&plan, &to), Err(BackupError::Damaged(_))));
+        assert!(to.open(RESTORE_MARK).is_ok());
+    }
+}
+
+#[test]
+fn power_loss_at_every_step_leaves_the_whole_restore_or_one_that_can_be_repeated() {
+    let mut history = History::new(0);
+    history.snapshot();
+    let backup = history.backup();
+    history.fill_to(SEGMENT);
+    let skipped = history.send(&[4, 4, 4], Some(1)).unwrap();
+    let record = Resolution { entry: skipped, skip: true }.payload(Who::new(b"alice"));
+    history.append(Kind::GroupSetting, 1, &record, None);
+    history.commit();
+    let (sources, point) = ([history.source("archive", 0..2)], skipped.sequence.0);
+    let plan = plan(&backup, &sources, entry(point), GROUP).unwrap();
+    let end = write(&plan, &MemoryDisk::new()).unwrap();
+    for changes in 0.. {
+        let to = MemoryDisk::new();
+        to.stop_after(changes);
+        let is_done = write(&plan, &to).is_ok();
+        to.crash(changes);
+        to.stop_after(u64::MAX);
+        if to.list().unwrap().is_empty() || to.open(RESTORE_MARK).is_ok() {
+            assert!(!is_done);
+            write(&plan, &to).unwrap();
+        }
+        assert_eq!(hash_of(&to, GROUP, end, point), history.hashes[point as usize], "{changes}");
+        if is_done {
+            break;
+        }
+    }
+}

@@ -1,6 +1,0 @@
-//! Key files, certificates and client credentials.
-
-pub(crate) mod certificates;
-pub(crate) mod credential;
-pub(crate) mod directory;
-pub(crate) mod key_file;

@@ -1,1 +1,0 @@
-//! This crate is empty. Its manifest selects the features that `cargo test` enables.
