@@ -27,7 +27,7 @@
 //! | Poll the voters without changing the term | candidate | `pre_vote.rs` | `start_pre_vote`, `evaluate_pre_vote` |
 //! | Fence the core, persist the own vote and request the others | candidate | `vote.rs` | `start_campaign`, `become_candidate` |
 //! | Check the term and the earlier vote | voter | `rules.rs` | `screen` |
-//! | Fence the core, and compare the logs | voter | `vote.rs`, `rules.rs` | `fence_for_vote`, `is_up_to_date` |
+//! | Fence the core, and compare the logs | voter | `vote.rs`, `rules.rs` | `on_vote_request`, `is_up_to_date` |
 //! | Grant the vote once it is durable | voter | `vote.rs` | `on_vote_persisted` |
 //! | Count the votes | candidate | `vote.rs`, `rules.rs` | `on_vote`, `outcome` |
 //! | Become leader | candidate | `leader.rs` | `become_leader` |

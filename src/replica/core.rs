@@ -582,6 +582,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         (known && node != self.settings.identity.node).then_some(index)
     }
 
+    /// Planted bug: a status message of an older term is accepted.
     fn counts_old_acks(&self, kind: DatagramKind) -> bool {
         kind == DatagramKind::Status && self.planted(Mutant::CountOldAcks)
     }

@@ -50,6 +50,7 @@ mod members;
 #[cfg(any(test, feature = "sim"))]
 mod model_check;
 mod outsiders;
+mod planted;
 mod pre_vote;
 mod rules;
 mod transfer;
@@ -628,12 +629,9 @@ impl Election {
             }
             Intent::Leave { .. } | Intent::SyncLog { .. } => {}
         }
-        if self.has(Mutant::AckMemoryUnrecorded) {
-            promise.may_ack_memory = false;
-        }
+        promise.may_ack_memory &= !self.has(Mutant::AckMemoryUnrecorded);
         self.transition(Phase::Persisting { intent, promise, recency }, Reason::WriteNeeded);
-        let forgets = matches!(intent, Intent::Leave { .. }) && self.has(Mutant::ForgetSuccessor);
-        if self.is_durable(&promise) || forgets {
+        if self.is_durable(&promise) || self.forgets_successor(intent) {
             return self.on_persisted(now);
         }
         if self.has(Mutant::AnswerBeforeDurable) {
@@ -871,12 +869,6 @@ impl Election {
 
     fn event(&mut self, event: Event) {
         self.outputs.push_back(Output::Event(event));
-    }
-
-    /// Planted bug: while a vote waits for its fence, keep the log position from before the fence.
-    fn keeps_old_positions(&self) -> bool {
-        self.has(Mutant::VoteOnOldPositions)
-            && matches!(self.phase, Phase::Fencing(Intent::Vote { .. }))
     }
 
     fn has(&self, mutant: Mutant) -> bool {

@@ -78,13 +78,8 @@ pub(super) fn advise(
 ) -> Advice {
     let priority_first = mutants.has(Mutant::PriorityBeatsRecency);
     let willing = |index: usize| {
-        let mut pre_vote = responses[index].filter(|pre_vote| !pre_vote.hears)?;
-        if pre_vote.standing == VoterStatus::Provisional
-            && mutants.has(Mutant::ProvisionalVotesCount)
-        {
-            pre_vote.standing = VoterStatus::Clean;
-        }
-        Some(pre_vote)
+        let pre_vote = responses[index].filter(|pre_vote| !pre_vote.hears)?;
+        Some(falsify_response(pre_vote, mutants))
     };
     let voters = || (0..members.len()).filter(|&index| members[index].voter);
     let is = |index: usize, standing| {
@@ -142,6 +137,14 @@ pub(super) fn advise(
         Some((recency, from)) if place == 0 && !priority_first => Advice::SyncLog { from, recency },
         _ => Advice::Campaign { place },
     }
+}
+
+/// Planted bug: a provisional voter counts as clean.
+fn falsify_response(mut response: PreVoteReply, mutants: Mutants) -> PreVoteReply {
+    if response.standing == VoterStatus::Provisional && mutants.has(Mutant::ProvisionalVotesCount) {
+        response.standing = VoterStatus::Clean;
+    }
+    response
 }
 
 /// While no clean voter has an entry of `generation`, a candidate needs every vote. Counting the
@@ -293,7 +296,6 @@ impl Election {
             return;
         }
         let mutants = self.settings.mutants;
-        let no_sync = mutants.has(Mutant::NoLeaderSync);
         let responses =
             discount_founders(members, &pre_candidate.responses, self.current_term.generation);
         let advice = advise(members, self.own, &responses, mutants);
@@ -304,10 +306,8 @@ impl Election {
                 let group = others.any(is_of_group) || observer_is_ahead(members, &responses);
                 return self.report_cannot_campaign(group);
             }
-            Advice::SyncLog { from, recency } if !no_sync => {
-                return self.start_log_sync(now, from, recency);
-            }
-            Advice::SyncLog { .. } => 0,
+            Advice::SyncLog { .. } if mutants.has(Mutant::NoLeaderSync) => 0,
+            Advice::SyncLog { from, recency } => return self.start_log_sync(now, from, recency),
             Advice::Campaign { place } => place,
         };
         let turn_ns = election_ns / 4 * place as u64;

@@ -119,9 +119,7 @@ impl Election {
             Intent::Campaign { .. } => true,
             _ => self.decided && same,
         };
-        // The planted bug grants a reserved vote to another node and does not record that.
-        let kept = same && !self.decided && self.vote.is_some();
-        if !(kept && self.has(Mutant::ReservedVoteTwice)) {
+        if !self.forgets_reserved_vote(same) {
             (self.vote, self.decided) = (promise.vote, decided);
         }
     }

@@ -133,11 +133,6 @@ impl Election {
         let Phase::Candidate(candidacy) = &mut self.phase else {
             return self.announce_leader_to_voter(from, leadership);
         };
-        let (leadership, instance, least) = if count_old_votes {
-            (candidacy.leadership, self.settings.instance, candidacy.recency)
-        } else {
-            (leadership, instance, least)
-        };
         // A vote counts only in its own term, for the process instance that requested it, and for a
         // log at least as up to date as the one that the voter compared.
         let for_this = leadership == candidacy.leadership
@@ -146,7 +141,7 @@ impl Election {
         // Votes expire. While this process was paused, a voter that it has counted may have lost its
         // disk, been readmitted, and voted again in this term.
         let in_time = now < candidacy.until;
-        if ballot.is_some() && for_this && in_time {
+        if ballot.is_some() && (for_this || count_old_votes) && in_time {
             candidacy.ballots[from] = ballot;
             self.count(now);
         }
@@ -179,7 +174,7 @@ impl Election {
         }
     }
 
-    /// The input of `Tally::outcome`. Planted bugs falsify it here.
+    /// The input of `Tally::outcome`.
     fn tally(&self, candidacy: &Candidacy) -> Tally {
         let with = |standing| {
             let ballots = self.settings.members.iter().zip(&candidacy.ballots);
@@ -198,21 +193,7 @@ impl Election {
             stateless,
             has_generation: candidacy.recency.last.generation >= candidacy.leadership.generation,
         };
-
-        let bootstrap = stateless == tally.voters;
-        if self.has(Mutant::ProvisionalVotesCount) {
-            (tally.own, tally.clean) = (VoterStatus::Clean, tally.clean + provisional);
-        }
-        if self.has(Mutant::StatelessVotesCount) {
-            (tally.own, tally.clean) = (VoterStatus::Clean, tally.clean + stateless);
-            tally.has_generation = true;
-        }
-        if self.has(Mutant::StatelessIsWitness) && !bootstrap {
-            tally.stateless = 0;
-        }
-        if self.has(Mutant::NoElectionByAll) && !bootstrap {
-            tally.granted = 0;
-        }
+        self.falsify_tally(&mut tally, provisional);
         tally
     }
 
@@ -226,12 +207,15 @@ impl Election {
         match self.vote_request(now, candidate, leadership, transfer).screen() {
             Screening::Refuse => self.answer(candidate, false, instance),
             Screening::GrantAgain => self.answer(candidate, true, instance),
+            Screening::CompareLogs if self.has(Mutant::VoteBeforeFence) => {
+                self.vote_unfenced(now, intent)
+            }
             // Continues in `on_fenced`, `persist` (which compares the logs) and `on_vote_persisted`.
-            Screening::CompareLogs => self.fence_for_vote(now, intent),
+            Screening::CompareLogs => self.fence(intent),
         }
     }
 
-    /// The input of `Request::screen`. Planted bugs falsify it here.
+    /// The input of `Request::screen`.
     fn vote_request(
         &self,
         now: Nanos,
@@ -250,39 +234,8 @@ impl Election {
             protects_leader: self.backs_leader(now) && !leader_consents,
             outlived: self.is_outlived(),
         };
-
-        if self.has(Mutant::VoteTwice) || (self.has(Mutant::ReservedVoteTwice) && !self.decided) {
-            request.vote = self.vote.filter(|&node| node == candidate);
-        }
-        if self.has(Mutant::ReservedVoteUndecided) {
-            request.decided = true;
-        }
-        if self.has(Mutant::IgnoreLeader) {
-            request.protects_leader = false;
-        }
+        self.falsify_request(&mut request);
         request
-    }
-
-    /// The voter's input of `is_up_to_date`: its log after the fence, unless a bug is planted.
-    pub(super) fn own_log_for_vote(&self, fenced: Recency, candidate: Recency) -> Recency {
-        if self.has(Mutant::VoteForOlderLog) {
-            candidate
-        } else if self.has(Mutant::VoteOnOldPositions) {
-            self.core_status.recency
-        } else {
-            fenced
-        }
-    }
-
-    /// Fences the core before the logs are compared. A planted bug reverses that order.
-    fn fence_for_vote(&mut self, now: Nanos, intent: Intent) {
-        if self.has(Mutant::VoteBeforeFence) {
-            self.persist(now, intent, self.core_status.recency);
-            let fence = ControlToCore::Fence(intent.leadership());
-            self.outputs.push_back(super::Output::ToCore(fence));
-        } else {
-            self.fence(intent);
-        }
     }
 
     fn answer(&mut self, candidate: NodeId, granted: bool, instance: u64) {

@@ -248,12 +248,18 @@ impl Membership {
             return Err(Refusal::NotOpened);
         }
         let at = self.lists.last().map_or(Position(0), |list| list.end);
-        // Always true, unless `ChangeBeforeOwnCommit` is planted: that bug waits only for this leader's changes.
-        let own = opened || at >= leader.term_opened;
-        if at > leader.commit.0 && own && !self.mutants.has(Mutant::ManyChanges) {
+        if at > leader.commit.0 && !self.overlooks_change(at, leader) {
             return Err(Refusal::Unsettled { at });
         }
         Ok(())
+    }
+
+    /// Planted bugs: a leader overlooks the uncommitted change that ends at `at`. With
+    /// `ChangeBeforeOwnCommit`, it waits only for its own changes.
+    fn overlooks_change(&self, at: Position, leader: Leader) -> bool {
+        let is_inherited = leader.commit.0 < leader.term_opened && at < leader.term_opened;
+        self.mutants.has(Mutant::ManyChanges)
+            || (is_inherited && self.mutants.has(Mutant::ChangeBeforeOwnCommit))
     }
 
     fn is_ready(&self, node: NodeId, held: Held, commit: Commit) -> Result<(), Refusal> {

@@ -361,10 +361,10 @@ impl<F: DurableFile> Open<F> {
         };
         let snapshot = stamp.file_bytes();
         if at < snapshot {
-            let good = self.blocks.next(bytes) || settings.mutants.has(Mutant::TakeUnverified);
+            let good = self.blocks.next(bytes);
             let last = at + bytes.len() as u64 == snapshot;
             let ends = !last || self.blocks.is_whole(stamp);
-            if !good || !(ends || settings.mutants.has(Mutant::TakeUnverified)) {
+            if !((good && ends) || settings.mutants.has(Mutant::TakeUnverified)) {
                 return Err(Wrong::Damaged);
             }
             self.snapshot.write_at(bytes, at)?;
@@ -411,8 +411,7 @@ impl<F: DurableFile> Open<F> {
             header.generation,
             self.position,
         );
-        let unverified = settings.mutants.has(Mutant::TakeUnverified);
-        if end.tail != stamp.before && !unverified {
+        if end.tail != stamp.before && !settings.mutants.has(Mutant::TakeUnverified) {
             return Err(Wrong::Damaged);
         }
         // Drop the sender's seals, which describe the sender's disk.

@@ -219,21 +219,28 @@ impl NodeState {
             && input.hot_whole;
         let memory_lost = !hot_intact && previous.may_ack_memory && previous.clean_mark.is_none();
         let lost = memory_lost || input.promise_lost;
-        let has = |mutant| previous.mutants.has(mutant);
-        let cleared = has(Mutant::ForgetProvisional)
-            || (has(Mutant::CleanMarkClears) && previous.clean_mark.is_some());
-        let kept_mark = previous.clean_mark.filter(|_| has(Mutant::CleanMarkStays));
         let sure = previous.clean_mark.is_some();
         let state = Self {
             boot_id: input.boot_id,
             hot_tier_id: input.hot_tier_id,
             incarnation: Incarnation(previous.incarnation.0 + u32::from(lost)),
-            provisional: (previous.provisional && !cleared) || lost,
-            clean_mark: kept_mark,
+            provisional: (previous.provisional && !previous.forgets_provisional()) || lost,
+            clean_mark: previous.stale_clean_mark(),
             unsure_to: if sure { previous.unsure_to.min(input.tail) } else { input.tail },
             ..previous.clone()
         };
         StartDecision { state, hot_intact, stateless: !previous.founded }
+    }
+
+    /// Planted bugs: a start clears the provisional status.
+    fn forgets_provisional(&self) -> bool {
+        self.mutants.has(Mutant::ForgetProvisional)
+            || (self.mutants.has(Mutant::CleanMarkClears) && self.clean_mark.is_some())
+    }
+
+    /// Planted bug: the clean-shutdown mark survives a start. Without the bug, this is `None`.
+    fn stale_clean_mark(&self) -> Option<CleanMark> {
+        self.clean_mark.filter(|_| self.mutants.has(Mutant::CleanMarkStays))
     }
 
     /// Once the log of an abandoned history is gone, the node starts as if its disk were new. Its term

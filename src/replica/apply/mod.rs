@@ -85,11 +85,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if applied + (header.sequence().0 - before.0) as usize > APPLY_ENTRIES_MAX {
                     break;
                 }
-                let mut through =
-                    if header.timestamp() > hash_after { before.next() } else { hash_at };
-                if self.planted(Mutant::HashAfterRun) {
-                    through = header.sequence();
-                }
+                let stop = if header.timestamp() > hash_after { before.next() } else { hash_at };
+                let through =
+                    if self.planted(Mutant::HashAfterRun) { header.sequence() } else { stop };
                 let reach = Reach::new(through, self.applier.output.room());
                 let (state, other) = (&mut self.state, &mut outcome);
                 let replied = if leads && header.is_mixed_run() {

@@ -471,6 +471,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         wants && matches!(self.serving.locals.asking, Asking::Leader(_))
     }
 
+    /// Planted bug: takes the leader's last message as proof that the state is fresh.
     fn adopt_leader_commit(&mut self, now: Now) {
         let Work::Follower(following) = &self.work else { return };
         let Some(heard_ns) = following.leader_silence_ns(now.at) else { return };

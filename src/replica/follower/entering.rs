@@ -162,8 +162,7 @@ impl Entering {
         mutants: Mutants,
     ) -> Step {
         if mutants.has(Mutant::CutCommitted) {
-            *self = Self::Cutting;
-            return Step::Cut(log.predecessor_at(log.hot_base()).unwrap_or(at));
+            return self.cut_whole_hot_log(log, at);
         }
         let own = log.last_leadership().generation;
         let meeting = LogComparison { own, tail: log.tail().position, theirs, common: at.position };
@@ -186,6 +185,12 @@ impl Entering {
                 Step::Diverged { position: at.position, own, leaders: at.chain }
             }
         }
+    }
+
+    /// Planted bug: truncates all entries that are in memory, even committed ones.
+    fn cut_whole_hot_log<M: SegmentMemory>(&mut self, log: &HotLog<M>, at: Predecessor) -> Step {
+        *self = Self::Cutting;
+        Step::Cut(log.predecessor_at(log.hot_base()).unwrap_or(at))
     }
 
     /// Starts to accept the leader's stream. The log must end at the match point.

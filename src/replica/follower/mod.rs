@@ -282,8 +282,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.state.role_changed(Role::Follower);
         self.publish_role();
         self.publish_leader_contact(now.at);
-        if self.planted(Mutant::ForgetAtEntering)
-            && self.commit.0 < self.log.tail().position
+        if self.planted(Mutant::ForgetAtEntering) {
+            self.truncate_to_commit();
+        }
+    }
+
+    /// Planted bug: truncates every entry that this node does not know to be committed.
+    fn truncate_to_commit(&mut self) {
+        if self.commit.0 < self.log.tail().position
             && let Some(at) = self.log.predecessor_at(self.commit.0)
         {
             self.start_truncation(at);

@@ -132,15 +132,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let time = self.cluster_time(now);
         let Some(first) = self.state.effects().timers.first() else { return 0 };
-        let forgotten =
-            self.planted(Mutant::ForgetTimers) && first.due <= self.state.term_started();
-        let early = self.planted(Mutant::FireEarly);
-        if forgotten || (first.due > time && !early) {
-            let wait = first.due.0.saturating_sub(time.0).max(NO_ROOM_NS * u64::from(forgotten));
+        let first_due = first.due;
+        if self.planted(Mutant::ForgetTimers) && self.postpone_inherited_timer(now, first_due) {
+            return 0;
+        }
+        let through = if self.planted(Mutant::FireEarly) { Timestamp(u64::MAX) } else { time };
+        if first_due > through {
+            let wait = first_due.0.saturating_sub(time.0);
             self.as_leader.outgoing.due.sharp = Some(now.at.plus(wait));
             return 0;
         }
-        let through = if early { Timestamp(u64::MAX) } else { time };
         let mut due = [Timer::default(); DUE_MAX];
         let count = self.state.effects().timers.due(through, &mut due);
         for (index, timer) in due[..count].iter().enumerate() {
@@ -152,6 +153,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.as_leader.outgoing.timers_end = self.log.tail().position;
         }
         count
+    }
+
+    /// Planted bug: a timer that was due before this term never fires. Returns whether it was.
+    fn postpone_inherited_timer(&mut self, now: Now, due: Timestamp) -> bool {
+        let is_inherited = due <= self.state.term_started();
+        if is_inherited {
+            let wait = due.0.saturating_sub(self.cluster_time(now).0).max(NO_ROOM_NS);
+            self.as_leader.outgoing.due.sharp = Some(now.at.plus(wait));
+        }
+        is_inherited
     }
 
     fn deliver_events(&mut self) -> usize {
@@ -182,10 +193,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return 0;
         }
         // Record only what the consumer has acknowledged. Events in the channel are lost in a crash.
-        let mut through = outlet.taken().min(last);
-        if self.planted(Mutant::CursorAhead) {
-            through = last;
-        }
+        let taken = outlet.taken().min(last);
+        let through = if self.planted(Mutant::CursorAhead) { last } else { taken };
         let recorded = self.applied.0 >= self.as_leader.outgoing.cursor_end;
         let check_at = self.as_leader.outgoing.cursor_at.max(now.at.plus(CURSOR_CHECK_NS));
         self.as_leader.outgoing.due.soft = Some(check_at);

@@ -297,10 +297,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     pub(super) fn cluster_time(&self, now: Now) -> Timestamp {
-        if self.settings.mutants.has(Mutant::ClockGoesBack) {
-            return now.time;
-        }
-        self.state.time().max(now.time)
+        if self.planted(Mutant::ClockGoesBack) { now.time } else { self.state.time().max(now.time) }
     }
 
     /// Appends an entry that is not a client command. Returns false if the log has no room.
@@ -462,6 +459,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Work::Leader(leading) = &mut self.work else { return };
         let tail = self.log.tail().position;
         let flags = status.flags.get();
+        let (echo, mutants) = (Nanos(status.echo.get()), self.settings.mutants);
         let progress = Progress {
             voter: leading.others[peer].voter,
             incarnation: header.incarnation(),
@@ -470,11 +468,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             promised: Position(status.promised.get()),
             provisional: flags & STATUS_PROVISIONAL != 0,
             stateless: flags & STATUS_STATELESS != 0,
-            echo: if self.settings.mutants.has(Mutant::EchoOnArrival) {
-                now.at
-            } else {
-                Nanos(status.echo.get())
-            },
+            echo: if mutants.has(Mutant::EchoOnArrival) { now.at } else { echo },
         };
         if leading.over {
             return;
@@ -549,14 +543,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Applies the commit rule, and schedules sending the new commit position. Returns 1 if it rose.
     fn advance_commit(&mut self, now: Now) -> usize {
         let durability = self.counted_durability();
-        let mut promised = self.acked_position(durability.leader);
-        if self.planted(Mutant::CommitBeforeDisk) {
-            promised = self.log.tail().position;
-        }
+        let acked = self.acked_position(durability.leader);
+        let promised =
+            if self.planted(Mutant::CommitBeforeDisk) { self.log.tail().position } else { acked };
         let Work::Leader(leading) = &mut self.work else { return 0 };
         let mutants = self.settings.mutants;
-        let counts_old = mutants.has(Mutant::CommitOldTerm);
-        let term_opened = if counts_old { Position(0) } else { leading.term_opened };
+        let opened = leading.term_opened;
+        let term_opened = if mutants.has(Mutant::CommitOldTerm) { Position(0) } else { opened };
         let side = LeaderSide { promised, term_opened, followers: durability.follower };
         let others = &leading.others[..self.settings.peers.len()];
         let voters = if mutants.has(Mutant::CommitAlone) { 1 } else { leading.voters };

@@ -57,9 +57,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let length = (size_of::<RequestHeader>() as u32).into();
         let next = RequestHeader { length, client_sequence: start.into(), ..*request };
         let appended = self.admit(now, channel, &next).and_then(|room| {
-            if self.planted(Mutant::RepeatRunPrefix) {
-                start = first;
-            }
+            start = if self.planted(Mutant::RepeatRunPrefix) { first } else { start };
             let room = room.min(self.event_room());
             if self.packs() {
                 self.append_packed(now, channel, request, bytes, start, room)

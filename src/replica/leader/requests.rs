@@ -19,7 +19,7 @@ use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::limits::COMMAND_PREFIX_BYTES;
-use quorate_base::mutants::Mutant;
+use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::{CloseReason, Service};
@@ -161,11 +161,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return Err(NotAppended::Refused(AnswerKind::UnknownSession));
         };
         let appended = ingress.appended.max(info.last);
-        let mutants = self.settings.mutants;
-        let again = command <= appended
-            && (mutants.has(Mutant::ApplyTwice) || mutants.has(Mutant::LogTwice));
+        let is_resent = command <= appended;
         ingress.answered.get_or_insert(ClientSequence(command.0.saturating_sub(1)));
-        if command <= appended && !again {
+        if is_resent && !appends_resent(self.settings.mutants) {
             // An applied command gets its stored reply now. Otherwise the reply follows when it is applied.
             if command <= info.last {
                 self.clients.settle(channel, &self.state);
@@ -175,7 +173,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if ingress.closing {
             return Err(NotAppended::Closing);
         }
-        if command.0 != appended.0 + 1 && !again {
+        if !is_resent && command.0 != appended.0 + 1 {
             self.counters.gaps_refused += 1;
             return Err(NotAppended::Refused(AnswerKind::Gap));
         }
@@ -278,4 +276,10 @@ pub(super) enum NotAppended {
 /// The payload size of a request whose length has been validated.
 fn payload_bytes(request: &RequestHeader) -> usize {
     request.length.get() as usize - size_of::<RequestHeader>()
+}
+
+/// Planted bugs: the leader appends a command that is already in the log.
+#[inline(always)]
+fn appends_resent(mutants: Mutants) -> bool {
+    mutants.has(Mutant::ApplyTwice) || mutants.has(Mutant::LogTwice)
 }

@@ -230,9 +230,7 @@ impl<D: Disk> Retainer<D> {
             if let Some(Pin::Member(member)) = pin { self.release(member) } else { None };
         let pin = pin.filter(|_| released.is_none());
         self.view.pin = pin.or(unsynced.then_some(Pin::Snapshots));
-        let uncovered = mutants.has(Mutant::TrimUncovered)
-            && matches!(self.view.pin, Some(Pin::Snapshots | Pin::Member(_)));
-        if self.view.pin.is_some() && !uncovered {
+        if self.view.pin.is_some_and(|pin| !ignores_pin(mutants, pin)) {
             reviewed?;
             self.view.failure = None;
             return Ok(false);
@@ -320,4 +318,9 @@ impl<D: Disk> Retainer<D> {
             self.events.push_back(RetentionEvent::Left { segments, first });
         }
     }
+}
+
+/// Planted bug: retention deletes a segment that no snapshot covers, or that a member still needs.
+fn ignores_pin(mutants: Mutants, pin: Pin) -> bool {
+    mutants.has(Mutant::TrimUncovered) && matches!(pin, Pin::Snapshots | Pin::Member(_))
 }

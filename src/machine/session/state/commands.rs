@@ -8,14 +8,14 @@ use zerocopy::FromBytes;
 
 use super::{Applied, Outcome, State};
 use crate::service::level_scope::LevelScope;
-use crate::service::output::COLLECTED_BYTES_MAX;
+use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
 use crate::session::{Answer, Verdict, command_digest};
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
 use quorate_base::frame::payload::{CommandPrefix, batch_items};
 use quorate_base::frame::run::Items;
 use quorate_base::frame::{FrameHeader, Kind};
-use quorate_base::mutants::Mutant;
+use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{ClientSequence, Sequence, SessionId};
 
 /// The fields of [`Outcome::Replied`].
@@ -221,14 +221,7 @@ impl<S: Service> State<S> {
                         Err(rejection) => {
                             rarely();
                             self.effects.get_mut().roll_back();
-                            if !self.mutants.has(Mutant::PublishRolledBack) {
-                                self.output.get_mut().roll_back();
-                            }
-                            if self.mutants.has(Mutant::RollBackRunOutput)
-                                && self.output.get_mut().new_streams().is_empty()
-                            {
-                                self.output.get_mut().start_entry();
-                            }
+                            roll_back_output(self.output.get_mut(), self.mutants);
                             if self.feature_level >= LEVEL_4 {
                                 reply.add_details(rejection);
                             }
@@ -311,6 +304,17 @@ impl<S: Service> State<S> {
             Ok(()) => self.service.keep(),
             Err(_) => self.service.roll_back(),
         }
+    }
+}
+
+/// Discards the messages of a rejected command. Planted bugs discard too few or too many.
+#[inline(always)]
+fn roll_back_output(output: &mut Output, mutants: Mutants) {
+    if !mutants.has(Mutant::PublishRolledBack) {
+        output.roll_back();
+    }
+    if mutants.has(Mutant::RollBackRunOutput) && output.new_streams().is_empty() {
+        output.start_entry();
     }
 }
 

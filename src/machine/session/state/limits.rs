@@ -16,6 +16,7 @@ use crate::service::{Capacity, Service};
 use crate::session::SessionLimits;
 use quorate_base::frame::capacity::{LimitId, PerLimit};
 use quorate_base::frame::versions::ApplyStop;
+use quorate_base::mutants::Mutant;
 
 #[derive(Clone, Debug)]
 pub(super) struct Limits {
@@ -110,12 +111,17 @@ impl<S: Service> State<S> {
             let Some(Capacity { name, limit, room, .. }) = self.capacity(id) else { continue };
             let room = configured(name).unwrap_or(0).max(room);
             self.reserve(id, room);
-            if self.mutants.has(quorate_base::mutants::Mutant::RoomAsLimit) && room > limit {
-                self.limits.initial[id.index()] = room;
-                self.enforce(id);
+            if self.mutants.has(Mutant::RoomAsLimit) && room > limit {
+                self.use_room_as_limit(id, room);
             }
         }
         self.limits.is_room_fixed = true;
+    }
+
+    /// Planted bug: raises a limit without a log entry.
+    fn use_room_as_limit(&mut self, id: LimitId, room: u64) {
+        self.limits.initial[id.index()] = room;
+        self.enforce(id);
     }
 
     /// Applies the entry that raises a limit. A value that is not higher changes nothing.
