@@ -114,7 +114,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 for (digest, command) in digests.iter_mut().zip(Items(&self.clients.run[..bytes])) {
                     *digest = command_digest(Kind::Command, command);
                 }
-                return Some(usize::from(request.flags) + 1);
+                return Some(request.run_commands() as usize);
             }
             _ => return None,
         };

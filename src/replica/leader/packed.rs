@@ -44,7 +44,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.close_session(now, channel, CloseReason::GivenUp).then_some(1);
         }
         let first = request.client_sequence.get();
-        let last = first + u64::from(request.flags);
+        let last = first + request.further_commands();
         let ingress = &mut self.clients.ingress[channel.0 as usize];
         ingress.packs = true;
         ingress.answered.get_or_insert(ClientSequence(first - 1));
@@ -91,10 +91,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> Option<usize> {
         let payload = self.clients.channels.messages(channel).next()?.payload;
         let items = self.clients.run.get_mut(..LENGTH_BYTES + payload.len())?;
-        items[..LENGTH_BYTES].copy_from_slice(&u32::from(request.reserved.get()).to_le_bytes());
+        items[..LENGTH_BYTES].copy_from_slice(&request.first_command_bytes().to_le_bytes());
         payload.copy_to(&mut items[LENGTH_BYTES..]);
         let valid = (1..LOG_MAX).contains(&request.client_sequence.get())
-            && holds_commands(items, u64::from(request.flags) + 1, self.settings.command_bytes_max);
+            && holds_commands(items, request.run_commands(), self.settings.command_bytes_max);
         valid.then_some(items.len())
     }
 
@@ -111,7 +111,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let known = start - request.client_sequence.get();
         let mut items = Items(&self.clients.run[..bytes]);
         items.by_ref().take(known as usize).for_each(drop);
-        let (mut count, mut body) = (u64::from(request.flags) + 1 - known, items.0);
+        let (mut count, mut body) = (request.run_commands() - known, items.0);
         // The replication window must hold several frames.
         let bytes_max = self.settings.window_bytes as usize / 4;
         if count > room || body.len() > bytes_max {

@@ -132,9 +132,10 @@ pub struct RequestHeader {
     pub length: U32,
     /// [`RequestKind`].
     pub kind: u8,
-    /// Reserved, 0.
+    /// In a run, the number of commands after the first. Otherwise 0.
     pub flags: u8,
-    /// Reserved, 0.
+    /// In a run, the length of the first command. In a gateway's hello, the session's slot.
+    /// Otherwise 0.
     pub reserved: U16,
     /// The client's sequence number for this request.
     pub client_sequence: U64,
@@ -181,6 +182,11 @@ impl RequestHeader {
             client_sequence: U64::new(client_sequence.0),
             received_through: U64::new(received_through.0),
         }
+    }
+    /// The slot of the session for which a gateway sends this hello.
+    #[inline]
+    pub(crate) fn gateway_slot(&self) -> u16 {
+        self.reserved.get()
     }
     /// `None` if the kind is unknown.
     #[must_use]

@@ -24,6 +24,32 @@ pub const REQUEST_BYTES_MAX: usize = RUN_BYTES_MAX - LENGTH_BYTES;
 const LENGTH_SHIFT: u32 = 17;
 const REJECTED: u32 = 1 << 16;
 
+impl RequestHeader {
+    /// The number of commands in a run, from 1 to 256.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn run_commands(&self) -> u64 {
+        self.further_commands() + 1
+    }
+
+    /// The number of commands that follow the first one of a run.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn further_commands(&self) -> u64 {
+        u64::from(self.flags)
+    }
+
+    /// The length of a run's first command, in bytes.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn first_command_bytes(&self) -> u32 {
+        u32::from(self.reserved.get())
+    }
+}
+
 /// Turns the header of a command into that of a run, with `further` commands in `more` bytes.
 #[inline]
 pub fn extend(header: &mut RequestHeader, further: u8, more: usize) {

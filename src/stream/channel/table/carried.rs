@@ -226,7 +226,7 @@ impl ChannelTable {
             }
             Last::Request(index, header) => self.deliver(now, index, &header),
             Last::Hello(header) => Unpacked::Hello(
-                Via { channel: gateway, serial, slot: header.reserved.get() },
+                Via { channel: gateway, serial, slot: header.gateway_slot() },
                 Claimant::from_words([header.client_sequence.get(), header.received_through.get()]),
                 &self.in_transit[HEADER_BYTES..header.length.get() as usize],
             ),
