@@ -58,9 +58,9 @@ impl GroupControl {
         let value = match self {
             Self::Durability => {
                 let (leader, follower) = text.split_once('/').unwrap_or((text, text));
-                let rungs =
+                let levels =
                     DurabilityLevel::of_name(leader).zip(DurabilityLevel::of_name(follower));
-                rungs.map(|(leader, follower)| Durability { leader, follower }.value())
+                levels.map(|(leader, follower)| Durability { leader, follower }.value())
             }
             Self::Takeover => TAKEOVER.iter().position(|word| *word == text).map(|n| n as u64),
             Self::StartWait => milliseconds(text).filter(|ms| *ms <= START_WAIT_MS_MAX),

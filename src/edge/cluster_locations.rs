@@ -85,12 +85,12 @@ pub struct ClusterLocations {
     running: BTreeMap<usize, Token>,
     /// Places with a record for the log, which takes one at a time.
     waiting: VecDeque<usize>,
-    logging: Option<Logging>,
+    logging: Option<PendingRecord>,
     out: VecDeque<LocationsOutput>,
 }
 
 #[derive(Debug)]
-struct Logging {
+struct PendingRecord {
     place: usize,
     record: Box<Record>,
     again: Nanos,
@@ -588,7 +588,8 @@ impl ClusterLocations {
             let record = record.expect("a master never offers less than what is in force");
             let record = Box::new(record);
             self.out.push_back(LocationsOutput::Log(record.clone()));
-            self.logging = Some(Logging { place: number, record, again: now.plus(LOG_AGAIN_NS) });
+            self.logging =
+                Some(PendingRecord { place: number, record, again: now.plus(LOG_AGAIN_NS) });
         }
     }
 

@@ -73,13 +73,13 @@ fn match_up(
     end: u64,
 ) -> (u64, NodeId) {
     let orders = outputs(catch_up);
-    let Some(CatchUpOutput::ToCore(ControlToCore::TakeOver { number, purpose: reported, .. })) =
+    let Some(CatchUpOutput::ToCore(ControlToCore::TakeOver { number, purpose: emitted, .. })) =
         orders.first()
     else {
         panic!("the core is told first: {orders:?}")
     };
     let number = *number;
-    assert_eq!(*reported, purpose);
+    assert_eq!(*emitted, purpose);
     let (leadership, position) = (leadership(2), Position(tail));
     let question = MatchQuestion { number, purpose, leadership, end: position, next: None };
     let asks = core(catch_up, now, TransferNotice::Asks(question));
@@ -91,8 +91,8 @@ fn match_up(
         catch_up.handle(now, CatchUpInput::Answered { from, answer: CatchUpAnswer::Match(answer) });
     }
     let end = Position(end);
-    let reported = CatchUpOutput::ToCore(ControlToCore::MatchReply { number, reply, end });
-    assert_eq!(outputs(catch_up), [reported], "once, and only of the source");
+    let emitted = CatchUpOutput::ToCore(ControlToCore::MatchReply { number, reply, end });
+    assert_eq!(outputs(catch_up), [emitted], "once, and only of the source");
     (number, source)
 }
 
@@ -130,13 +130,13 @@ fn a_leader_sync_takes_piece_after_piece_and_nothing_beyond_the_goal() {
     let mut tail = 320;
     while tail < goal {
         let count = PIECE.min(goal - tail);
-        let reported = bytes(&mut catch_up, now, number, tail, PIECE, goal + 9999);
-        assert_eq!(given(&reported), [(tail, count)]);
+        let emitted = bytes(&mut catch_up, now, number, tail, PIECE, goal + 9999);
+        assert_eq!(given(&emitted), [(tail, count)]);
         tail += count;
-        let reported = stands(&mut catch_up, now, number, tail);
-        assert!(asked(&reported).iter().all(|(_, to)| *to <= goal));
+        let emitted = stands(&mut catch_up, now, number, tail);
+        assert!(asked(&emitted).iter().all(|(_, to)| *to <= goal));
         if tail == goal {
-            assert_eq!(reported, [CatchUpOutput::Ended(true)]);
+            assert_eq!(emitted, [CatchUpOutput::Ended(true)]);
         }
     }
     assert_eq!(catch_up.deadline(), Nanos(u64::MAX));
@@ -149,8 +149,8 @@ fn pieces_wait_for_the_core_in_order_and_never_more_than_were_asked_for() {
     stands(&mut catch_up, now, number, 0);
     let depth = LANE_MAILBOX_DEPTH as u64;
     for n in 0..depth + 2 * LANE_PIECES_MAX as u64 {
-        let reported = given(&bytes(&mut catch_up, now, number, n * PIECE, PIECE, 0));
-        assert_eq!(reported, if n < depth { vec![(n * PIECE, PIECE)] } else { vec![] });
+        let emitted = given(&bytes(&mut catch_up, now, number, n * PIECE, PIECE, 0));
+        assert_eq!(emitted, if n < depth { vec![(n * PIECE, PIECE)] } else { vec![] });
     }
     let Some(Transfer { step: Step::Receiving(receiving), .. }) = &catch_up.pull else {
         panic!("it takes")
@@ -176,8 +176,8 @@ fn missing_bytes_are_requested_again_from_the_gap() {
     let now = Nanos(MS);
     stands(&mut catch_up, now, number, 0);
     // Only half a piece is synced. The rest is requested later, and the requests after it are dropped.
-    let reported = bytes(&mut catch_up, now, number, 0, PIECE / 2, 0);
-    assert_eq!((given(&reported), asked(&reported)), (vec![(0, PIECE / 2)], vec![]));
+    let emitted = bytes(&mut catch_up, now, number, 0, PIECE / 2, 0);
+    assert_eq!((given(&emitted), asked(&emitted)), (vec![(0, PIECE / 2)], vec![]));
     assert_eq!(bytes(&mut catch_up, now, number, PIECE, PIECE, 0), []);
     let later = now.plus(RESEND_NS);
     catch_up.handle(later, CatchUpInput::Tick);
@@ -204,12 +204,12 @@ fn lagging_node_copies_from_a_follower_then_rejoins_the_stream() {
     let (number, source) = match_up(&mut catch_up, now, CATCH_UP(), 0, 2 * PIECE);
     assert_eq!(source, NodeId(2), "not the leader, node 1");
     assert_eq!(asked(&stands(&mut catch_up, now, number, 0)).len(), 2, "so much it has");
-    let reported = bytes(&mut catch_up, now, number, 0, PIECE, 4 * PIECE);
+    let emitted = bytes(&mut catch_up, now, number, 0, PIECE, 4 * PIECE);
     assert!(
-        matches!(reported[0], CatchUpOutput::Event(Event::CatchUpStarted { .. })),
-        "{reported:?}"
+        matches!(emitted[0], CatchUpOutput::Event(Event::CatchUpStarted { .. })),
+        "{emitted:?}"
     );
-    assert_eq!(asked(&reported).len(), 2, "it has more by now");
+    assert_eq!(asked(&emitted).len(), 2, "it has more by now");
     for n in 1..4 {
         bytes(&mut catch_up, now, number, n * PIECE, PIECE, 4 * PIECE);
         stands(&mut catch_up, now, number, n * PIECE);
@@ -217,9 +217,9 @@ fn lagging_node_copies_from_a_follower_then_rejoins_the_stream() {
     let progress = catch_up.progress(now.plus(1000 * MS)).unwrap();
     assert_eq!((progress.position.0, progress.goal.0), (3 * PIECE, 4 * PIECE));
     assert_eq!(progress.bytes_per_second, 3 * PIECE);
-    let reported = stands(&mut catch_up, now, number, 4 * PIECE);
-    assert!(matches!(reported[0], CatchUpOutput::Event(Event::CaughtUp { .. })), "{reported:?}");
-    assert_eq!(reported[1..], [CatchUpOutput::ToCore(ControlToCore::Rejoin { number })]);
+    let emitted = stands(&mut catch_up, now, number, 4 * PIECE);
+    assert!(matches!(emitted[0], CatchUpOutput::Event(Event::CaughtUp { .. })), "{emitted:?}");
+    assert_eq!(emitted[1..], [CatchUpOutput::ToCore(ControlToCore::Rejoin { number })]);
     assert!(!catch_up.is_behind() && catch_up.deadline() == Nanos(u64::MAX));
 }
 
@@ -232,8 +232,8 @@ fn who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {
     for _ in 0..3 {
         behind(&mut catch_up, now, PIECE);
         let (number, source) = match_up(&mut catch_up, now, CATCH_UP(), PIECE, PIECE);
-        let reported = stands(&mut catch_up, now, number, PIECE);
-        assert_eq!(reported.last(), Some(&CatchUpOutput::ToCore(ControlToCore::Rejoin { number })));
+        let emitted = stands(&mut catch_up, now, number, PIECE);
+        assert_eq!(emitted.last(), Some(&CatchUpOutput::ToCore(ControlToCore::Rejoin { number })));
         sources.push(source.0);
     }
     assert_eq!(sources, [2, 3, 1], "node 1 leads");
@@ -249,7 +249,7 @@ fn exhausted_silent_or_incompatible_source_is_replaced() {
         let end = if why == CatchUpFailure::NothingMore { 0 } else { 9 * PIECE };
         let (number, source) = match_up(&mut catch_up, now, CATCH_UP(), 0, end);
         seen.push(source.0);
-        let reported = match why {
+        let emitted = match why {
             CatchUpFailure::Refused => core(
                 &mut catch_up,
                 now,
@@ -270,7 +270,7 @@ fn exhausted_silent_or_incompatible_source_is_replaced() {
             }
         };
         let failed = CatchUpOutput::Event(Event::CatchUpFailed { from: source, why });
-        assert!(reported.contains(&failed), "{reported:?}");
+        assert!(emitted.contains(&failed), "{emitted:?}");
         now = now.max(catch_up.deadline());
         catch_up.handle(now, CatchUpInput::Tick);
     }
@@ -327,9 +327,9 @@ fn log_sync_fetches_a_snapshot_if_the_log_is_purged() {
     assert!(whole.contains(&CatchUpOutput::Install(Position(6000))), "{whole:?}");
     // The node's own log turns out to go further, so the log sync ends.
     catch_up.handle(Nanos(3 * MS), CatchUpInput::NotInstalled);
-    let reported = outputs(&mut catch_up);
-    assert!(reported.contains(&CatchUpOutput::Ended(false)));
-    assert_eq!(reported[0], CatchUpOutput::Discard, "a newer one may come next time");
+    let emitted = outputs(&mut catch_up);
+    assert!(emitted.contains(&CatchUpOutput::Ended(false)));
+    assert_eq!(emitted[0], CatchUpOutput::Discard, "a newer one may come next time");
 }
 
 #[test]
@@ -338,8 +338,8 @@ fn snapshot_deleted_during_a_fetch_is_replaced_by_the_newest() {
     let part = Fetched::Part { position: Position(6000), total: 9 * PIECE, end: 200 };
     let asks = fetched(&mut catch_up, Nanos(0), number, part);
     assert_eq!(asked_at_most(&asks), Some(Position(6000)), "that one");
-    let reported = fetched(&mut catch_up, Nanos(MS), number, Fetched::Nothing);
-    assert_eq!(reported, [CatchUpOutput::Discard, CatchUpOutput::Resume(number + 1)]);
+    let emitted = fetched(&mut catch_up, Nanos(MS), number, Fetched::Nothing);
+    assert_eq!(emitted, [CatchUpOutput::Discard, CatchUpOutput::Resume(number + 1)]);
     assert_eq!(
         fetched(&mut catch_up, Nanos(MS), number, Fetched::Nothing),
         [],
@@ -351,8 +351,8 @@ fn snapshot_deleted_during_a_fetch_is_replaced_by_the_newest() {
     for here in [NOTHING, part] {
         let mut catch_up = catch_up.clone();
         fetched(&mut catch_up, Nanos(MS), number + 1, here);
-        let reported = fetched(&mut catch_up, Nanos(2 * MS), number + 1, Fetched::Nothing);
-        assert!(reported.contains(&CatchUpOutput::Ended(false)), "{reported:?}");
+        let emitted = fetched(&mut catch_up, Nanos(2 * MS), number + 1, Fetched::Nothing);
+        assert!(emitted.contains(&CatchUpOutput::Ended(false)), "{emitted:?}");
     }
 }
 
@@ -366,9 +366,9 @@ fn unfit_leftover_snapshot_is_discarded_without_failing_the_source() {
             panic!()
         };
         fetch.lower(Position(6999));
-        let reported = fetched(&mut catch_up, Nanos(0), number, here);
-        assert_eq!(reported[0], CatchUpOutput::Discard, "{here:?}");
-        assert_eq!(asked_at_most(&reported), Some(Position(6999)), "{here:?}");
+        let emitted = fetched(&mut catch_up, Nanos(0), number, here);
+        assert_eq!(emitted[0], CatchUpOutput::Discard, "{here:?}");
+        assert_eq!(asked_at_most(&emitted), Some(Position(6999)), "{here:?}");
         assert_eq!(
             catch_up.gone.of(SOURCE).map(snapshot::Ceiling::at_most),
             Some(Position(u64::MAX))
@@ -377,8 +377,8 @@ fn unfit_leftover_snapshot_is_discarded_without_failing_the_source() {
     // An unfit snapshot that the source itself sent does count against it.
     let (mut catch_up, number) = syncing_from_a_short_log();
     fetched(&mut catch_up, Nanos(0), number, NOTHING);
-    let reported = fetched(&mut catch_up, Nanos(MS), number, Fetched::Whole(below));
-    assert!(reported.starts_with(&[CatchUpOutput::Discard]), "{reported:?}");
+    let emitted = fetched(&mut catch_up, Nanos(MS), number, Fetched::Whole(below));
+    assert!(emitted.starts_with(&[CatchUpOutput::Discard]), "{emitted:?}");
     assert_eq!(catch_up.gone.of(SOURCE).map(snapshot::Ceiling::at_most), Some(Position(4998)));
 }
 
@@ -411,11 +411,11 @@ fn all_gone(own: Leadership, end: u64) -> Vec<CatchUpOutput> {
     let mut catch_up = new();
     let mut now = Nanos(MS);
     behind(&mut catch_up, now, 3 * PIECE);
-    let mut reported = Vec::new();
+    let mut emitted = Vec::new();
     for _ in 0..4 {
         let number = catch_up.number;
-        reported.extend(outputs(&mut catch_up));
-        if reported.contains(&CatchUpOutput::Resume(number)) {
+        emitted.extend(outputs(&mut catch_up));
+        if emitted.contains(&CatchUpOutput::Resume(number)) {
             break; // the core takes no part
         }
         let end = Position(end);
@@ -427,32 +427,32 @@ fn all_gone(own: Leadership, end: u64) -> Vec<CatchUpOutput> {
         let reply = MatchReply::Gone(Position(5000));
         let answer = CatchUpAnswer::Match(MatchAnswer { number, reply, end: Position(9000) });
         catch_up.handle(now, CatchUpInput::Answered { from, answer });
-        reported.extend(outputs(&mut catch_up));
+        emitted.extend(outputs(&mut catch_up));
         now = now.max(catch_up.deadline());
         catch_up.handle(now, CatchUpInput::Tick);
     }
-    reported
+    emitted
 }
 
 #[test]
 fn no_snapshot_takes_the_place_of_a_log_of_another_generation() {
     let older = Leadership { generation: Generation { counter: 0, random: 5 }, term: Term(3) };
     let resumed =
-        |reported: &[CatchUpOutput]| reported.iter().any(|o| matches!(o, CatchUpOutput::Resume(_)));
+        |emitted: &[CatchUpOutput]| emitted.iter().any(|o| matches!(o, CatchUpOutput::Resume(_)));
     let why = CatchUpFailure::OtherGeneration;
-    let named = |reported: &[CatchUpOutput]| {
+    let named = |emitted: &[CatchUpOutput]| {
         let of = |output: &CatchUpOutput| match output {
             CatchUpOutput::Event(Event::CatchUpFailed { why: said, .. }) => *said == why,
             _ => false,
         };
-        reported.iter().filter(|o| of(o)).count()
+        emitted.iter().filter(|o| of(o)).count()
     };
-    let reported = all_gone(older, 100);
-    assert!(!resumed(&reported) && named(&reported) == 3, "once of each: {reported:?}");
+    let emitted = all_gone(older, 100);
+    assert!(!resumed(&emitted) && named(&emitted) == 3, "once of each: {emitted:?}");
     // A log of the same generation, or an empty one, may be replaced.
     for (own, end) in [(leadership(2), 100), (older, 0)] {
-        let reported = all_gone(own, end);
-        assert!(resumed(&reported) && named(&reported) == 0, "{reported:?}");
+        let emitted = all_gone(own, end);
+        assert!(resumed(&emitted) && named(&emitted) == 0, "{emitted:?}");
     }
     // The same holds for a log sync.
     let mut catch_up = new();
@@ -541,11 +541,11 @@ fn late_answers_after_a_break_cause_no_third_request() {
     catch_up.handle(Nanos(0), CatchUpInput::Broken(SOURCE));
     let mut now = Nanos(0);
     let mut then_asked = |piece: u64| {
-        let mut reported = bytes(&mut catch_up, now, number, piece * PIECE, PIECE, 0);
+        let mut emitted = bytes(&mut catch_up, now, number, piece * PIECE, PIECE, 0);
         now = now.plus(RESEND_NS);
         catch_up.handle(now, CatchUpInput::Tick);
-        reported.extend(outputs(&mut catch_up));
-        asked(&reported).len()
+        emitted.extend(outputs(&mut catch_up));
+        asked(&emitted).len()
     };
     assert_eq!([5, 6, 7, 0].map(&mut then_asked), [LANE_PIECES_MAX, 0, 0, 0]);
     assert_eq!(then_asked(2), LANE_PIECES_MAX - 1, "a new gap");

@@ -11,7 +11,7 @@ const STAYS_PARTS: u64 = 3;
 
 /// The entry that stops the cluster.
 #[derive(Clone, Copy, Debug)]
-struct Last {
+struct StopEntry {
     end: Position,
     sequence: Sequence,
     /// This node leads, and all other nodes have the entry.
@@ -47,7 +47,7 @@ pub enum Ending {
 pub struct Closing {
     /// When the stop that this leader started times out.
     until: Option<Nanos>,
-    last: Option<Last>,
+    last: Option<StopEntry>,
 }
 
 impl Closing {
@@ -65,7 +65,8 @@ impl Closing {
     /// Records the stop entry if the core reports one.
     pub const fn on_core(&mut self, notice: &CoreToControl) {
         if let CoreToControl::GroupStops { position, sequence, leads } = *notice {
-            self.last = Some(Last { end: position, sequence, all_have_it: leads, since: None });
+            self.last =
+                Some(StopEntry { end: position, sequence, all_have_it: leads, since: None });
         }
     }
 
@@ -74,7 +75,7 @@ impl Closing {
     pub fn decide(&mut self, now: Nanos, around: Surroundings) -> Option<Ending> {
         let Surroundings { tail, leads, hears, leader_timeout_ns } = around;
         self.last = self.last.filter(|last| last.end == tail); // a later entry cancels the stop
-        if let Some(Last { end, sequence, all_have_it, since }) = &mut self.last {
+        if let Some(StopEntry { end, sequence, all_have_it, since }) = &mut self.last {
             let stayed = now.since(*since.get_or_insert(now)) >= leader_timeout_ns / STAYS_PARTS;
             if *all_have_it || (stayed && !leads && !hears) {
                 return Some(Ending::Ends(*end, *sequence));

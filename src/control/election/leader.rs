@@ -244,10 +244,10 @@ impl Election {
         if self.voter_status == VoterStatus::Clean {
             return self.announce_to(by.leader); // the leader resends until it sees the new status
         }
-        let this_life = incarnation == self.settings.incarnation;
+        let is_this_incarnation = incarnation == self.settings.incarnation;
         let any = self.has(Mutant::ReadmitAnyLife);
         match self.phase {
-            Phase::Following { target, since } if any || (target == by && this_life) => {
+            Phase::Following { target, since } if any || (target == by && is_this_incarnation) => {
                 let intent = Intent::Readmit { target, since, needed };
                 self.persist(now, intent, self.core_status.recency);
             }

@@ -512,22 +512,22 @@ mod tests {
     #[test]
     fn priorities_1_1_0_elect_somebody() {
         let group = members(&[1, 1, 0]);
-        let reported = all(&group, &[Some(pre_vote(1, 64)); 3]);
-        assert_eq!(reported, [start_campaign(0), start_campaign(1), Advice::Wait], "0 never leads");
+        let advice = all(&group, &[Some(pre_vote(1, 64)); 3]);
+        assert_eq!(advice, [start_campaign(0), start_campaign(1), Advice::Wait], "0 never leads");
     }
 
     #[test]
     fn the_log_of_a_node_that_never_leads_is_pulled_by_the_best_of_the_others() {
         let group = members(&[1, 2, 0]);
         let ahead = pre_vote(2, 96);
-        let reported = all(&group, &[Some(pre_vote(2, 64)), Some(pre_vote(2, 64)), Some(ahead)]);
+        let advice = all(&group, &[Some(pre_vote(2, 64)), Some(pre_vote(2, 64)), Some(ahead)]);
         let pull = Advice::SyncLog { from: 2, recency: ahead.recency };
-        assert_eq!(reported, [start_campaign(1), pull, Advice::Wait]);
+        assert_eq!(advice, [start_campaign(1), pull, Advice::Wait]);
         // An observer's log is copied too, although it has no vote.
         let mut group = members(&[1, 1, 1]);
         group[2].voter = false;
-        let reported = all(&group, &[Some(pre_vote(2, 64)), Some(pre_vote(2, 64)), Some(ahead)]);
-        assert_eq!(reported, [pull, start_campaign(1), Advice::Wait]);
+        let advice = all(&group, &[Some(pre_vote(2, 64)), Some(pre_vote(2, 64)), Some(ahead)]);
+        assert_eq!(advice, [pull, start_campaign(1), Advice::Wait]);
     }
 
     #[test]
@@ -544,16 +544,16 @@ mod tests {
         let blank = Some(PreVoteReply { standing: VoterStatus::Stateless, ..pre_vote(0, 0) });
         let group = members(&[1; 3]);
         assert_eq!(all(&group, &[None, Some(pre_vote(1, 32)), blank]), [Advice::Wait; 3]);
-        let reported = all(&group, &[Some(pre_vote(1, 64)), Some(pre_vote(1, 32)), blank]);
+        let advice = all(&group, &[Some(pre_vote(1, 64)), Some(pre_vote(1, 32)), blank]);
         assert_eq!(
-            reported,
+            advice,
             [start_campaign(0), start_campaign(1), Advice::Wait],
             "a clean quorum needs no witness"
         );
         let provisional =
             Some(PreVoteReply { standing: VoterStatus::Provisional, ..pre_vote(1, 64) });
-        let reported = all(&group, &[provisional, Some(pre_vote(1, 32)), blank]);
-        assert_eq!(reported, [Advice::Wait; 3], "one without state is no witness");
+        let advice = all(&group, &[provisional, Some(pre_vote(1, 32)), blank]);
+        assert_eq!(advice, [Advice::Wait; 3], "one without state is no witness");
     }
 
     #[test]
@@ -572,9 +572,9 @@ mod tests {
         let group = members(&[0, 2, 0]);
         let lost = Some(PreVoteReply { standing: VoterStatus::Provisional, ..pre_vote(1, 64) });
         let ahead = pre_vote(1, 96);
-        let reported = all(&group, &[Some(ahead), lost, Some(ahead)]);
+        let advice = all(&group, &[Some(ahead), lost, Some(ahead)]);
         let pull = Advice::SyncLog { from: 0, recency: ahead.recency };
-        assert_eq!(reported, [Advice::Wait, pull, Advice::Wait]);
+        assert_eq!(advice, [Advice::Wait, pull, Advice::Wait]);
         let level = Some(PreVoteReply { standing: VoterStatus::Provisional, ..ahead });
         assert_eq!(all(&group, &[Some(ahead), level, Some(ahead)])[1], start_campaign(0));
         assert_eq!(all(&group, &[Some(ahead), level, None]), [Advice::Wait; 3], "not by a quorum");

@@ -68,12 +68,12 @@ impl BacklogPolicy {
 
 /// A moving average of the time that a byte takes.
 #[derive(Clone, Copy, Debug, Default)]
-struct Cost {
+struct TimePerByte {
     bytes: u64,
     ns: u64,
 }
 
-impl Cost {
+impl TimePerByte {
     fn add(&mut self, bytes: u64, ns: u64) {
         self.bytes = self.bytes - self.bytes / 16 + bytes;
         self.ns = self.ns - self.ns / 16 + ns;
@@ -87,8 +87,8 @@ impl Cost {
 /// How fast a node works off its log: every byte is replayed once and purged once.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Speed {
-    replay: Cost,
-    purge: Cost,
+    replay: TimePerByte,
+    purge: TimePerByte,
     valid_until: Nanos,
 }
 

@@ -83,7 +83,7 @@ pub struct Lag {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct ReceivedReport {
     at: Nanos,
     report: ProgressReport,
     /// When the report arrived.
@@ -102,7 +102,7 @@ struct Period {
 pub struct Progress {
     own: ProgressReport,
     /// By node id, including this node.
-    heard: [Option<Heard>; NODES_MAX],
+    heard: [Option<ReceivedReport>; NODES_MAX],
     /// Oldest first.
     history: Vec<Period>,
     sent_at: Nanos,
@@ -126,7 +126,7 @@ impl Progress {
         }
         let lag = self.lag_after(now, report.applied);
         if let Some(heard) = self.heard.get_mut(usize::from(from.0)) {
-            *heard = Some(Heard { at: now, report, lag });
+            *heard = Some(ReceivedReport { at: now, report, lag });
         }
     }
 
@@ -164,11 +164,11 @@ impl Progress {
         Lag { entries: self.newest().saturating_sub(applied), ns }
     }
 
-    fn last(&self, node: NodeId) -> Option<&Heard> {
+    fn last(&self, node: NodeId) -> Option<&ReceivedReport> {
         self.heard.get(usize::from(node.0))?.as_ref()
     }
 
-    fn fresh(&self, now: Nanos, node: NodeId) -> Option<&Heard> {
+    fn fresh(&self, now: Nanos, node: NodeId) -> Option<&ReceivedReport> {
         self.last(node).filter(|heard| now.since(heard.at) <= LAG_NS_MAX)
     }
 

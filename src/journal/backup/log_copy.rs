@@ -71,19 +71,19 @@ impl fmt::Display for CopyError {
 pub struct LogCopy<D: Disk> {
     disk: D,
     keep_bytes: u64,
-    last: Option<Last<D::File>>,
+    last: Option<LastSegment<D::File>>,
 }
 
 /// The segment in which the copy ends.
 #[derive(Debug)]
-struct Last<F> {
+struct LastSegment<F> {
     file: F,
     /// The file's header, but with the generation of the last frame.
     header: SegmentHeader,
     /// The end of the last complete frame.
     end: Predecessor,
     /// The end of the received bytes.
-    come: Position,
+    received: Position,
     /// The number of the newest seal in any file.
     seal: u64,
     sealed: Position,
@@ -106,7 +106,7 @@ impl<D: Disk> LogCopy<D> {
                 Ok(header) if header.before.position == base => {
                     let newest = Seal::newest(&page, header.group);
                     seal = seal.max(newest.map_or(0, |seal| seal.number));
-                    copy.last = Some(Last::new(file, header, seal));
+                    copy.last = Some(LastSegment::new(file, header, seal));
                 }
                 // A torn or corrupt header: this segment and all later ones must be fetched again.
                 _ => {
@@ -116,7 +116,7 @@ impl<D: Disk> LogCopy<D> {
             }
         }
         if let Some(last) = &mut copy.last {
-            last.come = last.segment_end();
+            last.received = last.segment_end();
             // The bytes after the last valid frame are arbitrary, so a chain error is expected.
             if let Err(CopyError::Host(error)) = last.follow() {
                 return Err(error);
@@ -145,7 +145,7 @@ impl<D: Disk> LogCopy<D> {
     /// The end of the received bytes.
     #[must_use]
     pub fn come(&self) -> Position {
-        self.last.as_ref().map_or(Position(0), |last| last.come)
+        self.last.as_ref().map_or(Position(0), |last| last.received)
     }
 
     /// Restarts the copy at the segment with this header page. The existing segments move to `old/`
@@ -185,7 +185,7 @@ impl<D: Disk> LogCopy<D> {
         write_header(&mut file, &header)?;
         file.sync()?;
         self.disk.sync_directory()?;
-        self.last = Some(Last::new(file, header, seal));
+        self.last = Some(LastSegment::new(file, header, seal));
         Ok(())
     }
 
@@ -202,7 +202,7 @@ impl<D: Disk> LogCopy<D> {
         while !rest.is_empty()
             && let Some(last) = &mut self.last
         {
-            let room = last.segment_end().since(last.come) as usize;
+            let room = last.segment_end().since(last.received) as usize;
             let (here, more) = rest.split_at(rest.len().min(room));
             if let Err(error) = last.take(here) {
                 last.truncate()?;
@@ -223,11 +223,11 @@ impl<D: Disk> LogCopy<D> {
         last.sync()?;
         let (header, seal) = (SegmentHeader { before: last.end, ..last.header }, last.seal);
         self.enter(header, seal)?;
-        self.let_go(header.segment_bytes)
+        self.purge_oldest(header.segment_bytes)
     }
 
     /// Deletes the oldest segments that are not needed to retain `keep_bytes`.
-    fn let_go(&self, segment_bytes: u64) -> io::Result<()> {
+    fn purge_oldest(&self, segment_bytes: u64) -> io::Result<()> {
         let segments = self.segments()?;
         let kept = (self.keep_bytes / segment_bytes).max(1) as usize;
         let leave = segments.len().saturating_sub(kept + 1);
@@ -239,14 +239,14 @@ impl<D: Disk> LogCopy<D> {
     /// # Errors
     /// Any I/O error.
     pub fn sync(&mut self) -> io::Result<()> {
-        self.last.as_mut().map_or(Ok(()), Last::sync)
+        self.last.as_mut().map_or(Ok(()), LastSegment::sync)
     }
 }
 
-impl<F: DurableFile> Last<F> {
+impl<F: DurableFile> LastSegment<F> {
     const fn new(file: F, header: SegmentHeader, seal: u64) -> Self {
         let end = header.before;
-        Self { file, header, end, come: end.position, seal, sealed: end.position }
+        Self { file, header, end, received: end.position, seal, sealed: end.position }
     }
 
     const fn base(&self) -> Position {
@@ -258,10 +258,10 @@ impl<F: DurableFile> Last<F> {
     }
 
     fn take(&mut self, bytes: &[u8]) -> Result<(), CopyError> {
-        self.file.write_at(bytes, file_offset(self.base(), self.come))?;
-        self.come = self.come.plus(bytes.len() as u64);
+        self.file.write_at(bytes, file_offset(self.base(), self.received))?;
+        self.received = self.received.plus(bytes.len() as u64);
         self.follow()?;
-        if self.come == self.segment_end() && self.end.position < self.come {
+        if self.received == self.segment_end() && self.end.position < self.received {
             // Frames always fill a segment exactly, so a remainder is an error.
             let cause = Cause::Frame(FrameError::Unpublished);
             return Err(ReadFailure { position: self.end.position, cause }.into());
@@ -273,7 +273,7 @@ impl<F: DurableFile> Last<F> {
     fn follow(&mut self) -> Result<(), CopyError> {
         let bytes = FileBytes { base: self.header.before.position, file: &self.file };
         let mut walker = FrameWalker::new(bytes, self.header.segment_bytes, self.end);
-        while let Some(found) = walker.next_frame(self.come)? {
+        while let Some(found) = walker.next_frame(self.received)? {
             if let Some(opened) = found.leadership(self.header.generation) {
                 self.header.generation = opened.generation;
             }
@@ -284,11 +284,11 @@ impl<F: DurableFile> Last<F> {
 
     /// Discards the bytes after the last complete frame.
     fn truncate(&mut self) -> io::Result<()> {
-        if self.come == self.end.position {
+        if self.received == self.end.position {
             return Ok(());
         }
-        self.come = self.end.position;
-        self.file.set_length(file_offset(self.base(), self.come))?;
+        self.received = self.end.position;
+        self.file.set_length(file_offset(self.base(), self.received))?;
         self.file.set_length(file_bytes(self.header.segment_bytes))
     }
 

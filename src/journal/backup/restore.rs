@@ -320,7 +320,7 @@ impl<S: Disk, T: Disk> Work<'_, '_, S, T> {
         };
         note(before);
         let mut at = before;
-        let mut out = Out { file: &mut file, base, bytes: Vec::new(), from: base };
+        let mut out = FrameBuffer { file: &mut file, base, bytes: Vec::new(), from: base };
         let (limit, is_new_group) = (self.manifest.end.position, self.is_new_group());
         let pace = &mut *self.pace;
         let followed = follow(source, old, limit, |found, _| {
@@ -456,7 +456,7 @@ fn beginning(group: GroupId, old: Predecessor) -> Predecessor {
 }
 
 /// Buffers frames for a segment file.
-struct Out<'a, F> {
+struct FrameBuffer<'a, F> {
     file: &'a mut F,
     base: Position,
     bytes: Vec<u8>,
@@ -464,7 +464,7 @@ struct Out<'a, F> {
     from: Position,
 }
 
-impl<F: DurableFile> Out<'_, F> {
+impl<F: DurableFile> FrameBuffer<'_, F> {
     fn frame(&mut self, position: Position, header: &[u8], payload: &[u8]) {
         // Fill the alignment gap after the previous payload with zeros.
         self.bytes.resize(position.since(self.from) as usize, 0);

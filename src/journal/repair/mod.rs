@@ -220,7 +220,7 @@ impl Repair {
         };
         self.at = at;
         if failure {
-            return Ok(self.wanting(disk));
+            return Ok(self.on_invalid_frame(disk));
         }
         if at.position < end {
             return Ok(RepairStep::Going);
@@ -229,7 +229,7 @@ impl Repair {
     }
 
     /// Handles an invalid frame at `at`: rejects the peer that supplied it, or requests more bytes.
-    fn wanting<D: Disk>(&mut self, disk: &D) -> RepairStep {
+    fn on_invalid_frame<D: Disk>(&mut self, disk: &D) -> RepairStep {
         let at = self.at.position;
         let covered = self.covered(at);
         let whole = covered >= self.end() || {
@@ -238,8 +238,8 @@ impl Repair {
                 && self.bytes(disk).read(at, &mut header).is_ok();
             there && covered.since(at) >= judged_bytes(&header)
         };
-        let giver = self.giver(at).filter(|_| whole && covered > at);
-        if let Some(node) = giver {
+        let supplier = self.supplier(at).filter(|_| whole && covered > at);
+        if let Some(node) = supplier {
             return self.refuse(node);
         }
         let to = covered.plus(LANE_PIECE_BYTES).min(self.end());
@@ -253,7 +253,7 @@ impl Repair {
     }
 
     /// The peer that supplied the byte at `position`.
-    fn giver(&self, position: Position) -> Option<NodeId> {
+    fn supplier(&self, position: Position) -> Option<NodeId> {
         let (start, patch) = self.patches.range(..=position).next_back()?;
         (start.plus(patch.bytes.len() as u64) > position).then_some(patch.from)
     }
@@ -286,8 +286,8 @@ impl Repair {
                 written && self.own_header(disk).map_err(RepairError::Host)?.is_some();
             return Ok(if lacks_nothing { RepairStep::Nothing } else { RepairStep::Whole });
         }
-        let giver = self.patches.values().next_back().map(|patch| patch.from);
-        giver.map_or(Err(RepairError::Contradiction), |node| Ok(self.refuse(node)))
+        let supplier = self.patches.values().next_back().map(|patch| patch.from);
+        supplier.map_or(Err(RepairError::Contradiction), |node| Ok(self.refuse(node)))
     }
 
     /// Adds the next file to this repair, because it is corrupt at its start and cannot supply the

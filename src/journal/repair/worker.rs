@@ -104,7 +104,7 @@ impl<D: Disk + Clone> RepairWorker<D> {
 
     /// Whether retention has deleted the file meanwhile. Retention runs on this thread, so it cannot
     /// come between this check and a swap. Before the node starts, a missing first file is damage.
-    fn let_go(&mut self, base: Position) -> bool {
+    fn is_purged(&mut self, base: Position) -> bool {
         let left = self.certain.is_none() && self.scrub.has_left(base);
         if left {
             self.leave();
@@ -129,7 +129,7 @@ impl<D: Disk + Clone> RepairWorker<D> {
 
     fn cover(&mut self, base: Position) {
         self.repair = None;
-        if self.let_go(base) {
+        if self.is_purged(base) {
             return;
         }
         match self.log().cover(base) {
@@ -147,7 +147,7 @@ impl<D: Disk + Clone> RepairWorker<D> {
     }
 
     fn take(&mut self, base: Position, node: NodeId, piece: &SnapshotPiece) {
-        if self.let_go(base) {
+        if self.is_purged(base) {
             return;
         }
         let goes_on = |given: &Given<D::File>| given.position() == piece.position && piece.from > 0;
@@ -179,7 +179,7 @@ impl<D: Disk + Clone> RepairWorker<D> {
     }
 
     fn examine(&mut self, base: Position) {
-        if self.let_go(base) {
+        if self.is_purged(base) {
             return;
         }
         let ScrubSettings { group, segment_bytes, .. } = self.settings;
@@ -221,7 +221,7 @@ impl<D: Disk + Clone> RepairWorker<D> {
         let Some(repair) = self.repair.take().filter(|repair| repair.base() == base) else {
             return;
         };
-        if self.let_go(base) {
+        if self.is_purged(base) {
             return;
         }
         match repair.swap(&self.disk) {
@@ -270,7 +270,7 @@ impl<D: Disk + Clone> RepairWorker<D> {
         let Some(base) = self.repair.as_ref().filter(|_| self.goes_on).map(Repair::base) else {
             return 0;
         };
-        if self.let_go(base) {
+        if self.is_purged(base) {
             return 1;
         }
         let Some(repair) = self.repair.as_mut() else { return 0 };

@@ -91,7 +91,7 @@ pub struct Sessions {
     limits: SessionLimits,
     /// The highest limits for which there is memory.
     room: SessionLimits,
-    fullest: room::Fullest,
+    fullest: room::FullestSearch,
     slots: Box<[Slot]>,
     /// A page table of `table_length` entries for each slot.
     tables: Box<[u32]>,
@@ -163,7 +163,7 @@ impl Sessions {
         Self {
             limits,
             room: limits,
-            fullest: room::Fullest::default(),
+            fullest: room::FullestSearch::default(),
             slots: vec![Slot::VACANT; limits.sessions_max].into_boxed_slice(),
             tables: vec![0; limits.sessions_max * table_length].into(),
             table_length,

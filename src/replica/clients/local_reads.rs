@@ -350,11 +350,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             // The node may be about to join the new generation.
             return (now.at >= waiting.until).then_some(LocalOutcome::Rejected);
         }
-        let there = self.state.sequence() >= waiting.at_least || self.planted(Mutant::IgnoreDemand);
-        if there && waiting.is_satisfied(since, self.serving.locals.known) {
+        let is_applied =
+            self.state.sequence() >= waiting.at_least || self.planted(Mutant::IgnoreDemand);
+        if is_applied && waiting.is_satisfied(since, self.serving.locals.known) {
             return Some(LocalOutcome::Answered);
         }
-        let why = if there { LocalOutcome::TooStale } else { LocalOutcome::Behind };
+        let why = if is_applied { LocalOutcome::TooStale } else { LocalOutcome::Behind };
         (now.at >= waiting.until).then_some(why)
     }
 
@@ -521,7 +522,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if leading.over || leading.term_opened == Position(u64::MAX) {
             return false; // the requester retries
         }
-        let commit = leading.vouches_for(self.commit);
+        let commit = leading.read_index(self.commit);
         if self.serving.locals.asked_in != self.fence {
             // A read index from an earlier leadership is not valid in this one.
             self.serving.locals.askers = [None; PEERS_MAX];

@@ -741,7 +741,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let session = ingress.session;
         let commit = match &self.work {
-            Work::Leader(leading) => leading.vouches_for(self.commit),
+            Work::Leader(leading) => leading.read_index(self.commit),
             _ => self.commit.0,
         };
         self.clients.queries.push_back(PendingQuery { channel, session, since: now.at, commit });

@@ -165,8 +165,9 @@ impl Entering {
             return self.cut_whole_hot_log(log, at);
         }
         let own = log.last_leadership().generation;
-        let meeting = LogComparison { own, tail: log.tail().position, theirs, common: at.position };
-        match truncation_rule::judge(meeting, possibly_committed, mutants) {
+        let comparison =
+            LogComparison { own, tail: log.tail().position, theirs, common: at.position };
+        match truncation_rule::judge(comparison, possibly_committed, mutants) {
             truncation_rule::Verdict::Follow => Step::Stream,
             truncation_rule::Verdict::Cut => {
                 *self = Self::Cutting;

@@ -91,16 +91,16 @@ pub fn answer<M: SegmentMemory>(log: &HotLog<M>, question: &MatchRequest) -> Mat
     let span = span_below(log, asked);
     let same = span.leadership == asked;
     let position = if same { span.end.min(Position(question.end.get())) } else { span.end };
-    let reported = match log.predecessor_at(position) {
+    let finding = match log.predecessor_at(position) {
         Some(at) => (if same { AGREED } else { ASK_LOWER }, position, at.chain),
         // The position has left the hot log, or is not a frame boundary. The hot log cannot decide.
         None => (GONE, log.hot_base(), Chain(0)),
     };
-    answered(question, span, reported)
+    answered(question, span, finding)
 }
 
-fn answered(question: &MatchRequest, span: Span, reported: (u8, Position, Chain)) -> MatchAnswer {
-    let (agreed, position, chain) = reported;
+fn answered(question: &MatchRequest, span: Span, finding: (u8, Position, Chain)) -> MatchAnswer {
+    let (agreed, position, chain) = finding;
     MatchAnswer {
         request: question.request,
         position: U64::new(position.0),

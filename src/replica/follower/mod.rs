@@ -510,8 +510,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Adopts the leader's commit position, as far as this node has verified the leader's log.
     fn advance_follower_commit(&mut self) {
         let Work::Follower(following) = &self.work else { return };
-        let (reported, end) = (following.leader_commit, self.log.named_end());
-        let known = following.entering.commits(reported, end, self.settings.mutants);
+        let (leader_commit, end) = (following.leader_commit, self.log.named_end());
+        let known = following.entering.commits(leader_commit, end, self.settings.mutants);
         if known > self.commit.0 {
             self.set_commit(Commit(known));
         }

@@ -75,11 +75,11 @@ pub enum Verdict {
 /// Applies the truncation rule.
 #[must_use]
 pub fn judge(
-    meeting: LogComparison,
+    comparison: LogComparison,
     possibly_committed: PossiblyCommitted,
     mutants: Mutants,
 ) -> Verdict {
-    let LogComparison { own, tail, theirs, common } = meeting;
+    let LogComparison { own, tail, theirs, common } = comparison;
     if theirs < own {
         return Verdict::Older;
     }
@@ -101,7 +101,7 @@ mod tests {
     const OLD: Generation = Generation { counter: 1, random: 1 };
     const NEW: Generation = Generation { counter: 2, random: 9 };
 
-    fn meeting(theirs: Generation, common: u64) -> LogComparison {
+    fn comparison(theirs: Generation, common: u64) -> LogComparison {
         LogComparison { own: OLD, tail: Position(128), theirs, common: Position(common) }
     }
 
@@ -111,29 +111,29 @@ mod tests {
 
     #[test]
     fn log_that_is_a_prefix_follows_without_truncation() {
-        let reported = judge(meeting(NEW, 128), possibly_committed(128, 112), Mutants::NONE);
-        assert_eq!(reported, Verdict::Follow);
+        let verdict = judge(comparison(NEW, 128), possibly_committed(128, 112), Mutants::NONE);
+        assert_eq!(verdict, Verdict::Follow);
     }
 
     #[test]
     fn suffix_above_the_protected_bound_is_truncated() {
-        let reported = judge(meeting(NEW, 96), possibly_committed(96, 0), Mutants::NONE);
-        assert_eq!(reported, Verdict::Cut);
+        let verdict = judge(comparison(NEW, 96), possibly_committed(96, 0), Mutants::NONE);
+        assert_eq!(verdict, Verdict::Cut);
     }
 
     #[test]
     fn truncation_below_the_protected_bound_is_refused() {
-        let reported = judge(meeting(NEW, 64), possibly_committed(96, 0), Mutants::NONE);
-        assert_eq!(reported, Verdict::Refuse(Position(96)));
-        let reported = judge(meeting(NEW, 96), possibly_committed(64, 112), Mutants::NONE);
-        assert_eq!(reported, Verdict::Refuse(Position(112)), "it does not know what was committed");
-        let reported = judge(meeting(OLD, 96), possibly_committed(64, 112), Mutants::NONE);
-        assert_eq!(reported, Verdict::Cut, "its own generation's leader knows");
+        let verdict = judge(comparison(NEW, 64), possibly_committed(96, 0), Mutants::NONE);
+        assert_eq!(verdict, Verdict::Refuse(Position(96)));
+        let verdict = judge(comparison(NEW, 96), possibly_committed(64, 112), Mutants::NONE);
+        assert_eq!(verdict, Verdict::Refuse(Position(112)), "it does not know what was committed");
+        let verdict = judge(comparison(OLD, 96), possibly_committed(64, 112), Mutants::NONE);
+        assert_eq!(verdict, Verdict::Cut, "its own generation's leader knows");
     }
 
     #[test]
     fn an_older_generation_is_not_followed() {
-        let older = LogComparison { own: NEW, theirs: OLD, ..meeting(NEW, 128) };
+        let older = LogComparison { own: NEW, theirs: OLD, ..comparison(NEW, 128) };
         assert_eq!(judge(older, possibly_committed(0, 0), Mutants::NONE), Verdict::Older);
     }
 }

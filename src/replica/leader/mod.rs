@@ -170,7 +170,7 @@ impl Leading {
     /// Until the term is open, the commits of earlier leaders are unknown, so the end of the term
     /// start is the lower bound. `commit` can be higher even then: it may be far ahead of the applied
     /// position, and followers learn it at once.
-    pub(super) fn vouches_for(&self, commit: Commit) -> Position {
+    pub(super) fn read_index(&self, commit: Commit) -> Position {
         if self.opened { commit.0 } else { commit.0.max(self.term_opened) }
     }
 }

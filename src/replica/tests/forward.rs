@@ -260,9 +260,9 @@ fn clients_beyond_the_route_limit_are_redirected() {
     let mut world = World::new(3, Faults::default(), 6);
     world.lead(1);
     world.run(1000, |world| world.all_applied());
-    let mut stranger = network(&world, 0);
+    let mut outsider = network(&world, 0);
     let mut shown = |world: &mut World, nonce, flags, to| {
-        hello(world, &mut stranger, nonce, flags, to) == Some(DatagramKind::Redirect)
+        hello(world, &mut outsider, nonce, flags, to) == Some(DatagramKind::Redirect)
     };
     assert!(shown(&mut world, 1, 0, 2), "who does not ask for it is shown to the leader");
     assert_eq!(forwarded(&world, 2), 0);

@@ -338,8 +338,8 @@ fn read_index_covers_commits_beyond_an_unapplied_term_start() {
     assert!(world.run(5000, |world| {
         let Work::Leader(leading) = &mut world.nodes[0].core.work else { unreachable!() };
         (leading.opened, leading.term_opened) = (false, opened);
-        assert_eq!(leading.vouches_for(Commit(Position(0))), opened);
-        assert_eq!(leading.vouches_for(Commit(Position(128))), Position(128));
+        assert_eq!(leading.read_index(Commit(Position(0))), opened);
+        assert_eq!(leading.read_index(Commit(Position(128))), Position(128));
         reader.poll(world.now, |_| {});
         said = answers(world);
         !said.is_empty()
@@ -461,7 +461,7 @@ fn read_index_is_discarded_in_a_new_generation() {
 #[test]
 fn resending_a_query_does_not_extend_its_wait_forever() {
     let mut world = whole(15);
-    let mut stranger = network(&world, 1000);
+    let mut outsider = network(&world, 1000);
     let begun = world.now;
     let mut heard = 0;
     while heard == 0 && world.now.since(begun) < 30 * Nanos::SECOND {
@@ -474,9 +474,9 @@ fn resending_a_query_does_not_extend_its_wait_forever() {
             at_least: u64::MAX.into(),
             wait: u64::MAX.into(),
         };
-        stranger.send(Destination::Address(address(1)), &header, body.as_bytes(), &[]);
+        outsider.send(Destination::Address(address(1)), &header, body.as_bytes(), &[]);
         world.run(4, |_| {
-            heard += stranger.poll();
+            heard += outsider.poll();
             false
         });
         world.now = world.now.plus(Nanos::SECOND);
@@ -488,8 +488,8 @@ fn resending_a_query_does_not_extend_its_wait_forever() {
 #[test]
 fn pending_queries_are_bounded_and_deduplicated() {
     let mut world = whole(10);
-    let mut stranger = network(&world, 1000);
-    let say = |stranger: &mut TestNetwork, number: u64, bytes: usize| {
+    let mut outsider = network(&world, 1000);
+    let say = |outsider: &mut TestNetwork, number: u64, bytes: usize| {
         let kind = DatagramKind::LocalQuery;
         let header = DatagramHeader::new(kind, GROUP, None, Leadership::default());
         let body = LocalQueryBody {
@@ -500,13 +500,13 @@ fn pending_queries_are_bounded_and_deduplicated() {
             wait: (30 * MS).into(),
         };
         let to = Destination::Address(address(1));
-        stranger.send(to, &header, body.as_bytes(), &vec![0; bytes]);
+        outsider.send(to, &header, body.as_bytes(), &vec![0; bytes]);
     };
-    let hear = |world: &mut World, stranger: &mut TestNetwork, steps: usize| {
+    let hear = |world: &mut World, outsider: &mut TestNetwork, steps: usize| {
         let mut heard = Vec::new();
         world.run(steps, |_| {
-            for index in 0..stranger.poll() {
-                let (_, bytes) = stranger.datagram(index);
+            for index in 0..outsider.poll() {
+                let (_, bytes) = outsider.datagram(index);
                 let (_, _, body) = parse(bytes, GROUP).expect("a node's");
                 let (answer, _) = LocalAnswerBody::read_from_prefix(body).expect("an answer");
                 heard.push((answer.number.get(), LocalOutcome::from_u8(answer.outcome)));
@@ -517,15 +517,15 @@ fn pending_queries_are_bounded_and_deduplicated() {
     };
     for number in 1..=LOCAL_QUERIES_MAX as u64 {
         for _ in 0..2 {
-            say(&mut stranger, number, 900);
+            say(&mut outsider, number, 900);
         }
         world.run(1, |_| false);
     }
-    assert_eq!(hear(&mut world, &mut stranger, 5), []);
-    say(&mut stranger, 1 << 20, 0);
+    assert_eq!(hear(&mut world, &mut outsider, 5), []);
+    say(&mut outsider, 1 << 20, 0);
     let full = Some(LocalOutcome::BackPressure);
-    assert_eq!(hear(&mut world, &mut stranger, 5), [(1 << 20, full)]);
-    let heard = hear(&mut world, &mut stranger, (40 * MS / STEP_NS) as usize);
+    assert_eq!(hear(&mut world, &mut outsider, 5), [(1 << 20, full)]);
+    let heard = hear(&mut world, &mut outsider, (40 * MS / STEP_NS) as usize);
     let numbers: Vec<u64> = heard.iter().map(|(number, _)| *number).collect();
     assert_eq!(numbers, (1..=LOCAL_QUERIES_MAX as u64).collect::<Vec<_>>(), "once, in order");
     assert!(heard.iter().all(|(_, outcome)| *outcome == Some(LocalOutcome::Behind)));

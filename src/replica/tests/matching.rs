@@ -54,10 +54,10 @@ fn follower_neither_searches_nor_truncates_below_its_term_index() {
     // If the segment files have the term, the next question uses them, unless the index has it too.
     let own = world.nodes[2].core.log.tail();
     let filed = |limit| MatchReply::AskFiled { limit, last: leadership(1), own };
-    let reported = matching::judge_reply(log, filed(leadership(2)));
-    assert_eq!(reported, Verdict::AskFiled(leadership(1), own));
-    let reported = matching::judge_reply(log, filed(leadership(6)));
-    assert_eq!(reported, Verdict::AskBelow(leadership(6)));
+    let verdict = matching::judge_reply(log, filed(leadership(2)));
+    assert_eq!(verdict, Verdict::AskFiled(leadership(1), own));
+    let verdict = matching::judge_reply(log, filed(leadership(6)));
+    assert_eq!(verdict, Verdict::AskBelow(leadership(6)));
     // The other node has entries of only the first term.
     let limit = world.nodes[2].core.log.last_leadership();
     let question = matching::question(log, 8, leadership(6));

@@ -94,7 +94,7 @@ struct Truncations {
 }
 
 /// The weaker of two durability levels, for each role.
-fn looser(one: Durability, other: Durability) -> Durability {
+fn weaker(one: Durability, other: Durability) -> Durability {
     let follower = one.follower.min(other.follower);
     Durability { leader: one.leader.min(other.leader), follower }
 }
@@ -303,8 +303,8 @@ impl Logs {
         let index = self.committed.len() - 1;
         let end = self.committed[index];
         // An entry that changes the durability may be committed and applied in one step.
-        let rungs = looser(self.nodes[node].durability, observed.durability);
-        let holds = |other: &usize| self.holds(*other, node, index, rungs);
+        let weakest = weaker(self.nodes[node].durability, observed.durability);
+        let holds = |other: &usize| self.holds(*other, node, index, weakest);
         let held = (0..self.nodes.len()).filter(|&n| voters.has(n)).filter(holds).count();
         if held < voters.majority() {
             let text = format!("node {node} committed {end:?}, which {held} voters hold");

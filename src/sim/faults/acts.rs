@@ -109,7 +109,7 @@ impl World {
     }
 
     /// Records that a crash or power loss of `node` is scheduled for `at`.
-    pub(crate) fn doom(&mut self, node: usize, at: Nanos) {
+    pub(crate) fn record_planned_crash(&mut self, node: usize, at: Nanos) {
         self.nemesis.doomed_until[node] = self.nemesis.doomed_until[node].max(at);
     }
 

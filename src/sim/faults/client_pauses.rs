@@ -52,7 +52,7 @@ impl World {
             lasts_ns: LASTS_NS + random.below(LASTS_NS),
         };
         if at.0 < self.plan.chaos_ns {
-            self.schedule(at, Event::Nap(strike));
+            self.schedule(at, Event::PauseClient(strike));
         }
     }
 

@@ -13,7 +13,7 @@ const START_NS: u64 = 5 * Nanos::MILLISECOND;
 impl World {
     /// Gives the fault's node a disk from another bootstrap. Its leadership differs from the current
     /// one only in the random part of the generation: the terms are equal.
-    pub(crate) fn estrange(&mut self, strike: &Strike) {
+    pub(crate) fn give_foreign_disk(&mut self, strike: &Strike) {
         let (node, draw) = (strike.node, strike.sides);
         let leader = self.leader();
         let process = leader.and_then(|leader| self.machines[leader].process.as_ref());
@@ -26,7 +26,7 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: a disk of {generation:?}"));
         let at = self.now.plus(1 + draw % START_NS);
         self.schedule(at, Event::Start(node));
-        self.schedule(self.now.plus(strike.lasts_ns), Event::Relent(*strike));
+        self.schedule(self.now.plus(strike.lasts_ns), Event::EndFault(*strike));
     }
 
     /// Acts as the operator, and gives such a node an empty disk.

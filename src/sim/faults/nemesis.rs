@@ -172,7 +172,7 @@ impl World {
             Fault::Replay => self.replay(node, sides),
             Fault::OldWords => self.replay_old_acknowledgements(node),
             Fault::PullStall => self.stall_next_log_sync(lasts_ns),
-            Fault::OtherFounding => self.estrange(strike),
+            Fault::OtherFounding => self.give_foreign_disk(strike),
             Fault::Wipe => {
                 self.wipe(node);
                 self.install_old_release(node, until);
@@ -214,7 +214,7 @@ impl World {
             }
             Fault::DiskFull => {
                 self.machines[node].disk.set_space(Some(0));
-                self.schedule(until, Event::Relent(*strike));
+                self.schedule(until, Event::EndFault(*strike));
             }
             Fault::ClientDies => self.end_client(node % self.plan.clients, sides & 1 == 1),
             Fault::HandOver => self.hand_over(strike.other),
@@ -226,7 +226,7 @@ impl World {
             Fault::Members => self.change_member(node, sides),
             _ => {
                 self.cut(strike, true);
-                self.schedule(until, Event::Relent(*strike));
+                self.schedule(until, Event::EndFault(*strike));
             }
         }
     }
@@ -328,7 +328,7 @@ impl World {
         // The disk stops within a few operations, possibly in the middle of a batch of writes.
         self.machines[node].disk.stop_after(seed % 16);
         let at = self.now.plus(seed % (2 * Nanos::MILLISECOND));
-        self.doom(node, at);
+        self.record_planned_crash(node, at);
         self.schedule(at, Event::PowerOff { node, seed });
         self.schedule(until.max(at.plus(1)), Event::Start(node));
     }
@@ -340,7 +340,7 @@ impl World {
     }
 
     /// A fault ends.
-    pub(crate) fn relent(&mut self, strike: &Strike) {
+    pub(crate) fn end_fault(&mut self, strike: &Strike) {
         if self.phase != Phase::Chaos {
             return; // everything is healed already
         }
@@ -396,7 +396,7 @@ impl World {
                     }
                 }
             }
-            Fault::OneDoor => self.shut(sides as usize, other, cut),
+            Fault::OneDoor => self.restrict_client(sides as usize, other, cut),
             _ => unreachable!("{fault:?} cuts no way"),
         }
     }
@@ -518,15 +518,16 @@ impl World {
         };
         let electable = |node: &usize| self.plan.is_electable(*node);
         let mut order: Vec<usize> = self.plan.voters().filter(|&node| whole(node)).collect();
-        let reported = self.plan.stories.contains(&super::stories::Story::NeverLeads);
+        let has_never_leads_story = self.plan.stories.contains(&super::stories::Story::NeverLeads);
         if self.plan.members_change {
             return; // the set of voters may still change
         }
-        if (sides.is_multiple_of(2) && !reported) || order.len() < self.plan.majority() {
+        if (sides.is_multiple_of(2) && !has_never_leads_story) || order.len() < self.plan.majority()
+        {
             return;
         }
         // In half of those runs, exclude the current leader.
-        let leader = self.leader().filter(|_| sides & 2 != 0 || reported);
+        let leader = self.leader().filter(|_| sides & 2 != 0 || has_never_leads_story);
         if order.len() > self.plan.majority() {
             order.retain(|node| Some(*node) != leader);
         }

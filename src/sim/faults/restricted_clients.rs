@@ -14,7 +14,7 @@ const GAP_NS: u64 = Nanos::SECOND;
 /// The longest duration of a restriction, ns.
 const LASTS_NS: u64 = 2 * Nanos::SECOND;
 /// Replies that a restricted client must get in the convergence phase.
-const THROUGH: u64 = 3;
+const REPLIES_MIN: u64 = 3;
 
 pub(crate) struct Restrictions {
     random: Prng,
@@ -53,13 +53,13 @@ impl World {
             lasts_ns: random.below(LASTS_NS) + 1,
         };
         if at.0 < self.plan.chaos_ns {
-            self.schedule(at, Event::Door(strike));
+            self.schedule(at, Event::RestrictClient(strike));
         }
     }
 
-    /// Restricts a client to the node `validator`, or lifts the restriction if `cut` is false.
-    pub(crate) fn shut(&mut self, client: usize, validator: usize, cut: bool) {
-        for node in (0..self.plan.nodes).filter(|&node| node != validator) {
+    /// Lets a client reach no node but `reachable`, or lifts the restriction if `cut` is false.
+    pub(crate) fn restrict_client(&mut self, client: usize, reachable: usize, cut: bool) {
+        for node in (0..self.plan.nodes).filter(|&node| node != reachable) {
             self.paths.cut_client(client, node, cut);
         }
     }
@@ -70,12 +70,12 @@ impl World {
             return;
         }
         let client = self.faults.restrictions.random.below(self.plan.clients as u64) as usize;
-        let validator = self.faults.restrictions.random.below(self.plan.nodes as u64) as usize;
-        self.trace.line(self.now, || format!("client {client} reaches node {validator} alone"));
-        self.shut(client, validator, true);
-        let behind = &mut self.clients[client];
-        behind.budget += 2 * THROUGH;
-        self.faults.restrictions.last = Some((client, behind.answered + THROUGH));
+        let reachable = self.faults.restrictions.random.below(self.plan.nodes as u64) as usize;
+        self.trace.line(self.now, || format!("client {client} reaches node {reachable} alone"));
+        self.restrict_client(client, reachable, true);
+        let restricted = &mut self.clients[client];
+        restricted.budget += 2 * REPLIES_MIN;
+        self.faults.restrictions.last = Some((client, restricted.answered + REPLIES_MIN));
     }
 
     /// Whether the restricted client, if there is one, has had enough replies.

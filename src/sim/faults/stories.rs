@@ -174,36 +174,36 @@ impl Story {
 
     /// Draws the story's faults, each with its time since the story's start, ns.
     pub(crate) fn strikes(self, random: &mut Prng, nodes: usize) -> Vec<(u64, Strike)> {
-        let mut reported = Teller { random, nodes, strikes: Vec::new() };
+        let mut builder = StoryBuilder { random, nodes, strikes: Vec::new() };
         match self {
-            Self::Rivals => reported.rivals(),
-            Self::Usurped => reported.usurped(),
-            Self::Forgetful => reported.forgetful(),
-            Self::Returning => reported.returning(),
-            Self::LateWords => reported.late_acknowledgements(),
-            Self::LateLook => reported.late_look(),
-            Self::NeverLeads => reported.never_leads(),
-            Self::Dynasty => reported.dynasty(),
-            Self::HandedRound => reported.handed_round(),
-            Self::CleanThenDark => reported.clean_then_dark(),
-            Self::Dark => reported.at(0, Fault::Blackout, 0, 20 * MS),
-            Self::Echoes => reported.echoes(),
-            Self::Founders => reported.founders(),
-            Self::Heir => reported.heir(),
-            Self::Foundling => reported.foundling(),
-            Self::Riddled => reported.riddled(),
+            Self::Rivals => builder.rivals(),
+            Self::Usurped => builder.usurped(),
+            Self::Forgetful => builder.forgetful(),
+            Self::Returning => builder.returning(),
+            Self::LateWords => builder.late_acknowledgements(),
+            Self::LateLook => builder.late_look(),
+            Self::NeverLeads => builder.never_leads(),
+            Self::Dynasty => builder.dynasty(),
+            Self::HandedRound => builder.handed_round(),
+            Self::CleanThenDark => builder.clean_then_dark(),
+            Self::Dark => builder.at(0, Fault::Blackout, 0, 20 * MS),
+            Self::Echoes => builder.echoes(),
+            Self::Founders => builder.founders(),
+            Self::Heir => builder.heir(),
+            Self::Foundling => builder.foundling(),
+            Self::Riddled => builder.riddled(),
         }
-        reported.strikes
+        builder.strikes
     }
 }
 
-struct Teller<'a> {
+struct StoryBuilder<'a> {
     random: &'a mut Prng,
     nodes: usize,
     strikes: Vec<(u64, Strike)>,
 }
 
-impl Teller<'_> {
+impl StoryBuilder<'_> {
     fn draw(&mut self, least: u64, most: u64) -> u64 {
         least + self.random.below(most - least + 1)
     }

@@ -154,20 +154,17 @@ impl World {
         const BREAK_NS: u64 = 20 * Nanos::MILLISECOND;
         let to = usize::from(to.0);
         let ends = (Endpoint::Node(from), Endpoint::Node(to));
-        let fates = self.paths.fates(&mut self.random, &self.plan, ends, true);
+        let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);
         let (asker, source) =
             if matches!(message, CatchUpMessage::Request(_)) { (from, to) } else { (to, from) };
-        if fates.iter().all(Option::is_none) && self.random.below(2) == 0 {
+        if deliveries.iter().all(Option::is_none) && self.random.below(2) == 0 {
             let at = self.now.plus(self.random.below(BREAK_NS));
             let message = CatchUpMessage::Broken;
-            self.schedule(at, Event::Lane { from: source, to: asker, letter: message });
+            self.schedule(at, Event::CatchUp { from: source, to: asker, message });
         }
-        for status in fates.into_iter().flatten() {
+        for delivery in deliveries.into_iter().flatten() {
             let message = message.clone();
-            self.schedule(
-                self.now.plus(status.after_ns),
-                Event::Lane { from, to, letter: message },
-            );
+            self.schedule(self.now.plus(delivery.after_ns), Event::CatchUp { from, to, message });
         }
     }
 }

@@ -353,8 +353,11 @@ impl World {
         self.process(node).guard.append(datagram.sender(), &mut bytes);
         let bytes: Rc<[u8]> = bytes.into();
         let ends = (Endpoint::Node(node), Endpoint::Node(to));
-        for status in
-            self.paths.fates(&mut self.random, &self.plan, ends, true).into_iter().flatten()
+        for status in self
+            .paths
+            .draw_deliveries(&mut self.random, &self.plan, ends, true)
+            .into_iter()
+            .flatten()
         {
             let changed = status.corrupt && self.plan.is_keyed();
             let bytes = if changed { self.changed(&bytes, 0) } else { Rc::clone(&bytes) };
@@ -391,7 +394,7 @@ impl World {
         {
             let at = self.now.plus(self.random.below(2 * took + 400_000));
             let life = self.machines[node].life;
-            self.doom(node, at);
+            self.record_planned_crash(node, at);
             self.schedule(at, Event::Die { node, life, down_ns });
         }
         self.process(node).persisting = Some((state, until));

@@ -164,7 +164,7 @@ impl World {
     fn ask_for_repair(&mut self, node: usize, to: NodeId, request: CatchUpRequest) {
         let peer = usize::from(to.0);
         if self.machines[peer].is_down() {
-            let refused = Event::Lane { from: peer, to: node, letter: CatchUpMessage::Broken };
+            let refused = Event::CatchUp { from: peer, to: node, message: CatchUpMessage::Broken };
             self.schedule(self.now.plus(TURN_NS), refused);
         } else {
             self.send_catch_up(node, to, &CatchUpMessage::Request(request));

@@ -17,10 +17,10 @@ pub(crate) struct Bounds {
     pub(crate) breaks: u8,
     pub(crate) elections: u8,
     pub(crate) restarts: u8,
-    /// Of those, so many find nothing written down.
+    /// How many of the restarts find no stored state.
     pub(crate) losses: u8,
-    /// What operators and the clock want.
-    pub(crate) wishes: u8,
+    /// Operators' requests for a side, and changes of the restore window.
+    pub(crate) requests: u8,
     /// Guards and operators that speak for an edge that only stood still.
     pub(crate) pauses: u8,
 }
@@ -298,7 +298,7 @@ impl World {
                 self.start_site();
             }
             Step::Window(open) => {
-                self.left.wishes -= 1;
+                self.left.requests -= 1;
                 self.window = open;
                 self.master.handle(ClusterInput::Window(open));
             }
@@ -316,7 +316,7 @@ impl World {
                 self.guards_speak();
             }
             Step::Want(side) => {
-                self.left.wishes -= 1;
+                self.left.requests -= 1;
                 self.master.handle(ClusterInput::Wanted(side));
             }
         }
@@ -392,9 +392,9 @@ impl World {
 
     fn faults(&self, location: &Location) -> Vec<Step> {
         let noticed = self.site_noticed() || location.flaw == Some(Flaw::TimeoutShort);
-        let Bounds { breaks, elections, restarts, losses, wishes, pauses } = self.left;
+        let Bounds { breaks, elections, restarts, losses, requests, pauses } = self.left;
         let apart = !self.link.up;
-        let wish = wishes > 0;
+        let may_request = requests > 0;
         let steps = [
             (self.link.up && breaks > 0, Step::Break),
             (apart && !self.link.master_believes && noticed, Step::MasterSilent),
@@ -407,9 +407,9 @@ impl World {
             (restarts > 0 && losses > 0, Step::Loss),
             (self.asked.is_some() && self.site.drives().is_none(), Step::GuardsSpeak),
             (self.asked.is_some() && pauses > 0, Step::GuardsSpeakTooSoon),
-            (wish, Step::Window(!self.window)),
-            (wish, Step::Want(Side::Edge)),
-            (wish, Step::Want(Side::Master)),
+            (may_request, Step::Window(!self.window)),
+            (may_request, Step::Want(Side::Edge)),
+            (may_request, Step::Want(Side::Master)),
         ];
         steps.into_iter().filter_map(|(can, step)| can.then_some(step)).collect()
     }
@@ -431,7 +431,7 @@ impl World {
         }
     }
 
-    /// Left alone, both agree after a while, one of them drives, and nobody refuses what it does.
+    /// Whether, without further faults, both sides agree, one is active, and its actions are accepted.
     fn heals(&self, location: &Location) -> bool {
         let mut world = self.clone();
         for _ in 0..100 {

@@ -12,7 +12,7 @@ fn states_max() -> usize {
 }
 
 const NONE: Bounds =
-    Bounds { breaks: 0, elections: 0, restarts: 0, losses: 0, wishes: 0, pauses: 0 };
+    Bounds { breaks: 0, elections: 0, restarts: 0, losses: 0, requests: 0, pauses: 0 };
 const RULES: ClusterRules =
     ClusterRules { failover: true, neither: Side::Edge, profile: Profile::Seed };
 /// By default the master takes over, and devices have a guard.
@@ -57,7 +57,7 @@ fn a_strict_edge_stops_before_the_group_takes_over() {
     let of = |bounds| Location { bounds, ..strict };
     holds("strict, two starts", &of(Bounds { breaks: 1, restarts: 2, ..NONE }));
     holds("strict, two elections", &of(Bounds { breaks: 1, elections: 2, ..NONE }));
-    holds("strict, wishes", &of(Bounds { breaks: 1, wishes: 2, ..NONE }));
+    holds("strict, wishes", &of(Bounds { breaks: 1, requests: 2, ..NONE }));
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn an_edge_that_the_master_never_replaces() {
 
 #[test]
 fn windows_and_operators() {
-    let bounds = Bounds { breaks: 1, wishes: 2, ..NONE };
+    let bounds = Bounds { breaks: 1, requests: 2, ..NONE };
     holds("wishes", &Location { bounds, ..SEED });
 }
 
@@ -98,7 +98,7 @@ fn guards_speak_for_an_edge_that_is_silent_also_when_it_only_stood_still() {
 
 #[test]
 fn off_modules_that_have_not_stopped_when_they_say_so() {
-    let bounds = Bounds { wishes: 1, ..NONE };
+    let bounds = Bounds { requests: 1, ..NONE };
     let location = Location { bounds, ..SEED };
     breaks(Flaw::StopsLate, &location, &[REFUSED, "two in charge, and nothing had failed"]);
 }

@@ -42,7 +42,7 @@ pub(crate) enum Found<S> {
 
 /// States are told apart by 64 bits.
 pub(crate) fn fingerprint(state: &impl Hash) -> u64 {
-    let mut hasher = Quick::default();
+    let mut hasher = FastHasher::default();
     state.hash(&mut hasher);
     hasher.finish()
 }
@@ -127,11 +127,11 @@ impl<T: Hash> Hash for Part<T> {
     }
 }
 
-/// Multiply and rotate: states are many, and nobody chooses them to collide.
+/// A multiply-and-rotate hash. There are many states, and no adversary chooses them.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Quick(u64);
+pub(crate) struct FastHasher(u64);
 
-impl Hasher for Quick {
+impl Hasher for FastHasher {
     fn write(&mut self, bytes: &[u8]) {
         for chunk in bytes.chunks(8) {
             let mut word = [0; 8];

@@ -32,15 +32,15 @@ impl Sync {
             instance: 1 + n as u64 + 10 * u64::from(node.life),
             ..self.settings(n)
         });
-        for reign in &mut state.reigns {
-            reign.rejoined[n] = None;
+        for term_state in &mut state.terms {
+            term_state.rejoined[n] = None;
         }
     }
 
     /// It is in the term of this leader, which takes note of where its log ends.
     pub(super) fn rejoin(state: &mut State, n: usize, term: usize, end: Position) {
         if state.nodes[n].machine.standing() == VoterStatus::Provisional {
-            state.reigns[term].rejoined[n].get_or_insert(end);
+            state.terms[term].rejoined[n].get_or_insert(end);
         }
     }
 
@@ -48,7 +48,7 @@ impl Sync {
     pub(super) fn readmit(&self, state: &mut State, leader: usize, n: usize) -> bool {
         let own: &Node = &state.nodes[leader];
         let term = own.fence.term.0 as usize;
-        let Some(needed) = state.reigns[term].rejoined[n] else { return false };
+        let Some(needed) = state.terms[term].rejoined[n] else { return false };
         let other = &state.nodes[n];
         let same = other.fence == own.fence && other.log.tail().position >= needed;
         if own.leads.is_none() || !same || own.commit <= needed {
@@ -63,7 +63,7 @@ impl Sync {
                 self.feed(state, n, super::NOW, Input::Message(envelope), &mut Mail::new());
             }
         }
-        Self::folded(state);
+        Self::fold_machines(state);
         state.nodes[n].machine.standing() == VoterStatus::Clean
     }
 

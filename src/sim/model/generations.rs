@@ -56,18 +56,18 @@ struct Node {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-struct Reign {
+struct TermState {
     leader: Option<usize>,
     opened: u8,
     log: Log,
     commit: u8,
-    said: [u8; NODES],
+    acked: [u8; NODES],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 struct Opened {
     name: Generation,
-    reigns: [Reign; TERMS],
+    terms: [TermState; TERMS],
     committed: Log,
 }
 
@@ -124,8 +124,9 @@ impl Histories {
             state.bad = Some("two committed histories in one generation");
         }
         node.log.push((generation, term as usize), voters);
-        let reign = &mut state.generations[generation].reigns[term as usize];
-        (reign.leader, reign.opened, reign.log) = (Some(n), node.log.length, node.log);
+        let term_state = &mut state.generations[generation].terms[term as usize];
+        (term_state.leader, term_state.opened, term_state.log) =
+            (Some(n), node.log.length, node.log);
     }
 
     fn opens(&self, state: &State, n: usize, with: usize) -> Option<(Step, State)> {
@@ -164,7 +165,7 @@ impl Histories {
 
     fn voters(&self, state: &State, n: usize) -> u8 {
         let node = &state.nodes[n];
-        let opener = state.generations[node.generation].reigns[1].leader == Some(n);
+        let opener = state.generations[node.generation].terms[1].leader == Some(n);
         if self.observers || opener { voters_of(&node.log) } else { 7 }
     }
 
@@ -173,7 +174,7 @@ impl Histories {
         let (voters, term) = (self.voters(state, n), node.term + 1);
         let may = !node.leads && voters >> n & 1 == 1 && node.log.length < self.entries;
         let free =
-            |term: u8| state.generations[node.generation].reigns[term as usize].leader.is_none();
+            |term: u8| state.generations[node.generation].terms[term as usize].leader.is_none();
         if !may || term > self.terms || !free(term) {
             return;
         }
@@ -201,28 +202,28 @@ impl Histories {
     fn commit(&self, state: &State, n: usize) -> Option<(Step, State)> {
         let node = &state.nodes[n];
         let voters = self.voters(state, n);
-        let reign = &state.generations[node.generation].reigns[node.term as usize];
-        let said = |m: usize| {
+        let term_state = &state.generations[node.generation].terms[node.term as usize];
+        let acked = |m: usize| {
             let alike = (0..state.used).filter(|&g| Self::alike(state, g, node.generation));
-            alike.map(|g| state.generations[g].reigns[node.term as usize].said[m]).max()
+            alike.map(|g| state.generations[g].terms[node.term as usize].acked[m]).max()
         };
         let others: Vec<_> = (0..NODES)
             .filter(|&m| m != n)
             .map(|m| {
-                let promised = position(said(m).unwrap_or(0));
+                let promised = position(acked(m).unwrap_or(0));
                 Progress { voter: voters >> m & 1 == 1, promised, ..Progress::default() }
             })
             .collect();
         let side = LeaderSide {
             promised: position(node.log.length),
-            term_opened: position(reign.opened),
+            term_opened: position(term_state.opened),
             followers: quorate_base::link::DurabilityLevel::Memory,
         };
         let number = if node.alone { 1 } else { voters.count_ones() as usize };
         let commit = commit_position(side, &others, number, node.answers_for.commit)?;
         let (now, mut after) = (node.log.upto(count(commit.0)), *state);
         let opened = &mut after.generations[node.generation];
-        opened.reigns[node.term as usize].commit = now.length;
+        opened.terms[node.term as usize].commit = now.length;
         if now.common(&opened.committed) < now.length.min(opened.committed.length) {
             after.bad = Some("two committed histories in one generation");
         }
@@ -237,41 +238,41 @@ impl Histories {
     /// Node `n` takes the log of a leader, up to `upto`. Returns what it cut.
     fn adopt(state: &mut State, n: usize, from: (usize, u8), upto: u8, across: bool) -> u8 {
         let (generation, term) = from;
-        let reign = state.generations[generation].reigns[term as usize];
+        let term_state = state.generations[generation].terms[term as usize];
         let node = &mut state.nodes[n];
-        let keep = node.log.common(&reign.log);
+        let keep = node.log.common(&term_state.log);
         let cut = node.log.length - keep;
         if across && cut > 0 && node.log.common(&state.told[n]) > keep {
             state.bad = Some("what it told clients is committed was cut without a refusal");
         }
-        node.log = reign.log.upto(upto.max(keep));
+        node.log = term_state.log.upto(upto.max(keep));
         (node.generation, node.term, node.leads) = (generation, term, false);
         let held = &mut node.answers_for;
         let known = if across { held.commit.0.min(position(keep)) } else { held.commit.0 };
-        held.commit = Commit(known.max(position(reign.commit.min(node.log.length))));
+        held.commit = Commit(known.max(position(term_state.commit.min(node.log.length))));
         held.unsure_to = held.unsure_to.min(position(keep));
         node.persisted = node.persisted.min(count(held.commit.0));
-        let said = &mut state.generations[generation].reigns[term as usize].said[n];
-        *said = (*said).max(node.log.length);
+        let acked = &mut state.generations[generation].terms[term as usize].acked[n];
+        *acked = (*acked).max(node.log.length);
         cut
     }
 
     fn meets(&self, state: &State, n: usize, from: (usize, u8), out: &mut Vec<(Step, State)>) {
         let (generation, term) = from;
         let node = &state.nodes[n];
-        let reign = &state.generations[generation].reigns[term as usize];
+        let term_state = &state.generations[generation].terms[term as usize];
         let name = state.generations[generation].name;
         let meeting = LogComparison {
             own: state.generations[node.generation].name,
             tail: position(node.log.length),
             theirs: name,
-            common: position(node.log.common(&reign.log)),
+            common: position(node.log.common(&term_state.log)),
         };
         let mut after = *state;
         match judge(meeting, node.answers_for, self.mutants) {
             Verdict::Older => {}
             Verdict::Follow | Verdict::Cut => {
-                let cut = Self::adopt(&mut after, n, from, reign.log.length, true);
+                let cut = Self::adopt(&mut after, n, from, term_state.log.length, true);
                 out.push((Step::Join { node: n, generation: name, cut }, after));
             }
             Verdict::Refuse(_) if node.refused => {}
@@ -286,17 +287,17 @@ impl Histories {
         let node = &state.nodes[n];
         for generation in 0..state.used {
             for term in 1..=self.terms {
-                let reign = &state.generations[generation].reigns[term as usize];
-                if reign.leader.is_none_or(|leader| leader == n) {
+                let term_state = &state.generations[generation].terms[term as usize];
+                if term_state.leader.is_none_or(|leader| leader == n) {
                     continue;
                 }
                 if !Self::alike(state, generation, node.generation) {
                     self.meets(state, n, (generation, term), out);
                     continue;
                 }
-                for upto in 1..=reign.log.length {
+                for upto in 1..=term_state.log.length {
                     let known = count(node.answers_for.commit.0);
-                    let news = reign.said[n] < upto || known < reign.commit.min(upto);
+                    let news = term_state.acked[n] < upto || known < term_state.commit.min(upto);
                     if term < node.term || !news {
                         continue;
                     }
@@ -359,7 +360,7 @@ impl Model for Histories {
                     let node = &mut after.nodes[n];
                     node.log.push((node.generation, node.term as usize), 0);
                     let opened = &mut after.generations[node.generation];
-                    opened.reigns[node.term as usize].log = node.log;
+                    opened.terms[node.term as usize].log = node.log;
                     out.push((Step::Propose { leader: n }, after));
                 }
                 out.extend(self.commit(state, n));

@@ -48,8 +48,8 @@ pub(crate) struct Group {
     pub(crate) writes: bool,
     /// It begins with an entry that was committed and then lost by one of those who had acknowledged it.
     pub(crate) forgotten: bool,
-    /// Control looks at the core's positions at any time.
-    pub(crate) glances: bool,
+    /// The control thread may sample the core's positions at any time.
+    pub(crate) samples_core_status: bool,
     /// Orders to hand the lead over. Its core reports at once that the target has everything, and takes commands on.
     pub(crate) hand_overs: u8,
     pub(crate) mutants: Mutants,
@@ -148,12 +148,12 @@ struct Node {
     life: u64,
 }
 
-/// What exists about one term.
+/// The leader, log and status messages of one term.
 #[derive(Clone, PartialEq, Eq, Hash, Debug, Default)]
-struct Reign {
+struct TermState {
     leader: Option<u16>,
     log: Log,
-    /// By node, what it said of itself, a status for each of its lives.
+    /// For each node, the status that each of its incarnations has sent.
     statuses: [Vec<Progress>; NODES_MAX],
 }
 
@@ -162,7 +162,7 @@ pub(crate) struct State {
     nodes: Vec<Part<Node>>,
     /// Sorted by fingerprint, so that equal sets are equal.
     messages: Part<Vec<(u64, usize, Envelope)>>,
-    terms: [Part<Reign>; TERMS_MAX],
+    terms: [Part<TermState>; TERMS_MAX],
     committed: Log,
     /// By entry, the lowest term in which it was committed.
     committed_in: [u8; ENTRIES_MAX],
@@ -214,7 +214,7 @@ impl Group {
         syncs: false,
         writes: false,
         forgotten: false,
-        glances: false,
+        samples_core_status: false,
         hand_overs: 0,
         mutants: Mutants::NONE,
         core: CoreRules::ALL,
@@ -344,11 +344,11 @@ impl Group {
     fn lead(&self, state: &mut State, node: usize) {
         let core = &mut state.nodes[node].core;
         let term = core.fence.term.0;
-        let reign = &mut state.terms[term as usize];
-        if reign.leader.is_some_and(|leader| leader as usize != node) {
+        let term_state = &mut state.terms[term as usize];
+        if term_state.leader.is_some_and(|leader| leader as usize != node) {
             state.bad = Some("two leaders in one term");
         }
-        reign.leader = Some(node as u16);
+        term_state.leader = Some(node as u16);
         let before = |at: &u8| u32::from(state.committed_in[*at as usize]) < term;
         let must = (0..state.committed.length).filter(before).map(|at| at + 1).max().unwrap_or(0);
         if core.log.common(state.committed) < must {
@@ -366,7 +366,7 @@ impl Group {
         if !self.syncs {
             core.durable = core.log.length;
         }
-        reign.log = core.log;
+        term_state.log = core.log;
     }
 
     /// The core of a follower takes its leader's log up to `upto`, and says how far it is.
@@ -374,15 +374,15 @@ impl Group {
         let core = &mut state.nodes[node].core;
         let term = core.fence.term.0 as usize;
         let Role::Follows(leader) = core.role else { return false };
-        let reign = &state.terms[term];
-        if reign.leader != Some(leader) || upto > reign.log.length {
+        let term_state = &state.terms[term];
+        if term_state.leader != Some(leader) || upto > term_state.log.length {
             return false;
         }
         if core.entered && upto <= core.log.length {
             return false;
         }
-        let same = core.log.common(reign.log);
-        core.log = reign.log.upto(upto.max(same));
+        let same = core.log.common(term_state.log);
+        core.log = term_state.log.upto(upto.max(same));
         core.durable = core.durable.min(same);
         core.entered = true;
         if !self.syncs {
@@ -395,27 +395,27 @@ impl Group {
     /// What the mutant core does: it takes, after its fence, what an older leader published.
     fn receive_old(&self, state: &mut State, node: usize, term: usize) -> bool {
         let fence = state.nodes[node].core.fence.term.0 as usize;
-        let reign = &state.terms[term];
+        let term_state = &state.terms[term];
         let core = &mut state.nodes[node].core;
         if self.core.fence
             || term >= fence
-            || reign.leader.is_none_or(|l| l as usize == node)
+            || term_state.leader.is_none_or(|l| l as usize == node)
             || core.role == Role::Leads
         {
             return false;
         }
-        let same = core.log.common(reign.log);
-        if same != core.log.length || reign.log.length == same {
+        let same = core.log.common(term_state.log);
+        if same != core.log.length || term_state.log.length == same {
             return false;
         }
-        core.log = reign.log;
+        core.log = term_state.log;
         core.durable = core.log.length;
         let progress = Progress {
             voter: true,
             incarnation: state.nodes[node].disk.incarnation,
-            verified: position(reign.log.length),
-            durable: position(reign.log.length),
-            promised: position(reign.log.length),
+            verified: position(term_state.log.length),
+            durable: position(term_state.log.length),
+            promised: position(term_state.log.length),
             ..Progress::default()
         };
         state.terms[term].statuses[node] = vec![progress];
@@ -568,10 +568,10 @@ impl State {
             stateless: core.provisional && machine.standing() == VoterStatus::Stateless,
             echo: Nanos(0),
         };
-        let said = &mut self.terms[core.fence.term.0 as usize].statuses[node];
-        match said.iter_mut().find(|known| known.incarnation == progress.incarnation) {
+        let recorded = &mut self.terms[core.fence.term.0 as usize].statuses[node];
+        match recorded.iter_mut().find(|known| known.incarnation == progress.incarnation) {
             Some(known) => *known = progress,
-            None => said.push(progress),
+            None => recorded.push(progress),
         }
     }
 }
@@ -586,7 +586,7 @@ impl Model for Group {
                 .map(|node| Part::new(self.start(node, Self::blank(node, 0), Log::default(), 0)))
                 .collect(),
             messages: Part::new(Vec::new()),
-            terms: core::array::from_fn(|_| Part::new(Reign::default())),
+            terms: core::array::from_fn(|_| Part::new(TermState::default())),
             committed: Log::default(),
             committed_in: [0; ENTRIES_MAX],
             crashes: [0; 3],
@@ -735,7 +735,7 @@ impl Group {
                 true
             });
         }
-        if self.glances {
+        if self.samples_core_status {
             try_step(Step::Glance { node }, &|s| {
                 let recency = s.nodes[node].core.recency();
                 self.feed(s, node, Input::Glance(CoreStatus { heard: Nanos(0), recency }));
@@ -789,8 +789,8 @@ impl Group {
                 true
             });
         }
-        let said = &state.terms[core.fence.term.0 as usize].statuses;
-        for (of, statuses) in said.iter().enumerate() {
+        let recorded = &state.terms[core.fence.term.0 as usize].statuses;
+        for (of, statuses) in recorded.iter().enumerate() {
             for which in 0..statuses.len() {
                 try_step(Step::Status { leader, of }, &|s| {
                     self.status(s, leader, of, which);

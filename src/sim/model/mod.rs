@@ -100,7 +100,10 @@ fn fence_before_vote_three_terms() {
 
 #[test]
 fn control_looks_at_positions_at_any_time() {
-    holds_so_far("elections: glances, terms 2, log 2", &Group { glances: true, ..Group::THREE });
+    holds_so_far(
+        "elections: glances, terms 2, log 2",
+        &Group { samples_core_status: true, ..Group::THREE },
+    );
 }
 
 #[test]
@@ -115,7 +118,7 @@ fn without_its_rule_a_vote_before_the_fence() {
 
 #[test]
 fn without_its_rule_a_vote_on_positions_read_before_the_fence() {
-    let group = Group { glances: true, ..Group::THREE };
+    let group = Group { samples_core_status: true, ..Group::THREE };
     breaks("elections, planted: old positions", &without(Mutant::VoteOnOldPositions, group), LACKS);
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct State {
     hot_whole: bool,
     boot: u8,
     running: Option<Running>,
-    /// The ladder of the followers says memory.
+    /// The followers' durability level is memory.
     memory_policy: bool,
     /// End of everything acknowledged by any life of this node: the rest of the group relies on it.
     acked: u8,

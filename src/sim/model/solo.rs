@@ -76,18 +76,18 @@ struct Node {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-struct Reign {
+struct TermState {
     leader: Option<usize>,
     opened: u8,
     log: Log,
     commit: u8,
-    said: [u8; NODES],
+    acked: [u8; NODES],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct State {
     nodes: [Node; NODES],
-    reigns: [[Reign; TERMS]; GENERATIONS],
+    terms: [[TermState; TERMS]; GENERATIONS],
     generations: usize,
     restarts: u8,
     committed: Log,
@@ -122,14 +122,15 @@ impl Pair {
             node.log.push(at, *list);
         }
         let (opened, log) = (node.log.length, node.log);
-        state.reigns[at.0][at.1] = Reign { leader: Some(n), opened, log, ..Reign::default() };
+        state.terms[at.0][at.1] =
+            TermState { leader: Some(n), opened, log, ..TermState::default() };
     }
 
     fn elect(self, state: &State, n: usize) -> Option<(Step, State)> {
         let (node, voters) = (&state.nodes[n], voters(list_of(&state.nodes[n].log).1));
         let at = (node.at.0, node.at.1 + 1);
         let may = voters >> n & 1 == 1 && !node.leads && node.log.length < self.entries;
-        if !may || at.1 >= TERMS || state.reigns[at.0][at.1].leader.is_some() {
+        if !may || at.1 >= TERMS || state.terms[at.0][at.1].leader.is_some() {
             return None;
         }
         // Of two both are a majority, of one it is.
@@ -169,10 +170,10 @@ impl Pair {
     /// What a leader may write next: nothing, or one change of the list at a time.
     fn proposals(self, state: &State, n: usize) -> Vec<u8> {
         let node = &state.nodes[n];
-        let reign = &state.reigns[node.at.0][node.at.1];
+        let term_state = &state.terms[node.at.0][node.at.1];
         let (end, list) = list_of(&node.log);
-        let settled = node.known >= end && node.known >= reign.opened;
-        let holds_all = reign.said[1 - n] >= node.known;
+        let settled = node.known >= end && node.known >= term_state.opened;
+        let holds_all = term_state.acked[1 - n] >= node.known;
         let mut all = vec![0];
         let changes: &[(Listed, Listed, bool)] = &[
             (Listed::Both, Listed::May, true),
@@ -189,14 +190,15 @@ impl Pair {
 
     fn commit(state: &State, n: usize) -> Option<(Step, State)> {
         let node = &state.nodes[n];
-        let (reign, voters) = (&state.reigns[node.at.0][node.at.1], voters(list_of(&node.log).1));
+        let (term_state, voters) =
+            (&state.terms[node.at.0][node.at.1], voters(list_of(&node.log).1));
         let other = 1 - n;
-        let promised = Position(u64::from(reign.said[other]));
+        let promised = Position(u64::from(term_state.acked[other]));
         let others =
             [Progress { voter: voters >> other & 1 == 1, promised, ..Progress::default() }];
         let side = LeaderSide {
             promised: Position(u64::from(node.log.length)),
-            term_opened: Position(u64::from(reign.opened)),
+            term_opened: Position(u64::from(term_state.opened)),
             followers: DurabilityLevel::Memory,
         };
         let before = Commit(Position(u64::from(node.known)));
@@ -208,7 +210,7 @@ impl Pair {
             after.committed = now;
         }
         after.nodes[n].known = now.length;
-        after.reigns[node.at.0][node.at.1].commit = now.length;
+        after.terms[node.at.0][node.at.1].commit = now.length;
         Some((Step::Commit { leader: n, upto: now.length }, after))
     }
 
@@ -217,23 +219,24 @@ impl Pair {
         let node = &state.nodes[n];
         for generation in node.at.0..state.generations {
             for term in 1..TERMS {
-                let (at, reign) = ((generation, term), &state.reigns[generation][term]);
-                if at < node.at || reign.leader.is_none_or(|leader| leader == n) {
+                let (at, term_state) = ((generation, term), &state.terms[generation][term]);
+                if at < node.at || term_state.leader.is_none_or(|leader| leader == n) {
                     continue;
                 }
-                for upto in 1..=reign.log.length {
-                    let news = reign.said[n] < upto || node.known < reign.commit.min(upto);
+                for upto in 1..=term_state.log.length {
+                    let news =
+                        term_state.acked[n] < upto || node.known < term_state.commit.min(upto);
                     if !news {
                         continue;
                     }
                     let mut after = *state;
                     let own = &mut after.nodes[n];
-                    let keep = own.log.common(&reign.log);
-                    own.log = reign.log.upto(upto.max(keep));
-                    own.known = own.known.min(keep).max(reign.commit.min(own.log.length));
+                    let keep = own.log.common(&term_state.log);
+                    own.log = term_state.log.upto(upto.max(keep));
+                    own.known = own.known.min(keep).max(term_state.commit.min(own.log.length));
                     (own.at, own.leads) = (at, false);
-                    let said = &mut after.reigns[generation][term].said[n];
-                    *said = (*said).max(own.log.length);
+                    let acked = &mut after.terms[generation][term].acked[n];
+                    *acked = (*acked).max(own.log.length);
                     out.push((Step::Receive { node: n, at, upto }, after));
                 }
             }
@@ -249,7 +252,7 @@ impl Model for Pair {
     fn begin(&self) -> State {
         let mut state = State {
             nodes: [Node { at: (0, 1), ..Node::default() }; NODES],
-            reigns: [[Reign::default(); TERMS]; GENERATIONS],
+            terms: [[TermState::default(); TERMS]; GENERATIONS],
             generations: 1,
             restarts: 0,
             committed: Log::default(),
@@ -283,7 +286,7 @@ impl Model for Pair {
                 let mut after = *state;
                 let node = &mut after.nodes[n];
                 node.log.push(node.at, list);
-                after.reigns[node.at.0][node.at.1].log = node.log;
+                after.terms[node.at.0][node.at.1].log = node.log;
                 out.push((Step::Propose { leader: n, list }, after));
             }
         }

@@ -88,18 +88,18 @@ struct Node {
 }
 
 #[derive(Clone, Hash, Debug, Default)]
-struct Reign {
+struct TermState {
     leader: Option<usize>,
     log: Option<Part<Log>>,
-    said: [Position; NODES_MAX],
-    /// Of those who may have forgotten something: where the leader's log ended when they came back.
+    acked: [Position; NODES_MAX],
+    /// For each provisional node, the end of the leader's log when that node rejoined.
     rejoined: [Option<Position>; NODES_MAX],
 }
 
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct State {
     nodes: Vec<Part<Node>>,
-    reigns: [Part<Reign>; TERMS_MAX],
+    terms: [Part<TermState>; TERMS_MAX],
     /// By entry: its bytes, and the lowest term in which it was committed.
     committed: Vec<(u64, u32)>,
     forgot: u32,
@@ -300,16 +300,16 @@ impl Sync {
         if n >= self.never || !node.lists.is_voter(NodeId(n as u16)) {
             state.bad = Some("a node leads that never may");
         }
-        if state.reigns[term as usize].leader.is_some_and(|leader| leader != n) {
+        if state.terms[term as usize].leader.is_some_and(|leader| leader != n) {
             state.bad = Some("two leaders in one term");
         }
         append(&mut node.log, term, true);
         node.leads = Some(node.log.tail().position);
-        let reign = &mut state.reigns[term as usize];
-        (reign.leader, reign.log) = (Some(n), Some(node.log.clone()));
+        let term_state = &mut state.terms[term as usize];
+        (term_state.leader, term_state.log) = (Some(n), Some(node.log.clone()));
     }
 
-    fn folded(state: &mut State) {
+    fn fold_machines(state: &mut State) {
         for node in &mut state.nodes {
             node.machine.fold();
         }
@@ -331,11 +331,12 @@ impl Sync {
         let mut mail = Mail::new();
         for node in 0..self.nodes {
             Self::learn_list(&mut state.nodes[node], NOW);
-            let glance = CoreStatus { heard: Nanos(0), recency: recency(&state.nodes[node].log) };
-            self.feed(state, node, NOW, Input::Glance(glance), &mut mail);
+            let core_status =
+                CoreStatus { heard: Nanos(0), recency: recency(&state.nodes[node].log) };
+            self.feed(state, node, NOW, Input::Glance(core_status), &mut mail);
         }
         mail.clear();
-        Self::folded(state);
+        Self::fold_machines(state);
         let fence = state.nodes[n].fence;
         state.nodes[n].machine.look_at_once(LATER);
         self.feed(state, n, LATER, Input::Tick, &mut mail);
@@ -347,13 +348,13 @@ impl Sync {
             let heard = heard >> to & 1 == 1 && heard >> envelope.from.0 & 1 == 1;
             let asks = matches!(envelope.message, Message::Canvass { .. } | Message::Opinion(_));
             if heard && asks {
-                let mut said = Mail::new();
-                self.feed(state, to, LATER, Input::Message(envelope), &mut said);
+                let mut sent = Mail::new();
+                self.feed(state, to, LATER, Input::Message(envelope), &mut sent);
                 let opinion = |e: &Envelope| matches!(e.message, Message::Opinion(_));
                 requests
-                    .extend(said.iter().filter(|(from, e)| *from != to && !opinion(e)).copied());
-                said.retain(|(_, e)| opinion(e));
-                mail.extend(said);
+                    .extend(sent.iter().filter(|(from, e)| *from != to && !opinion(e)).copied());
+                sent.retain(|(_, e)| opinion(e));
+                mail.extend(sent);
             }
         }
         let mut mail = requests;
@@ -367,7 +368,7 @@ impl Sync {
         }
         mail.retain(|(_, e)| matches!(e.message, Message::VoteRequest { .. }));
         self.deliver(state, heard, turn, &mut mail);
-        Self::folded(state);
+        Self::fold_machines(state);
     }
 
     /// The lane carries the log of another node here, `pieces` frames of it at most; the core takes it.
@@ -436,7 +437,7 @@ impl Sync {
             }
         }
         self.feed(state, n, NOW, Input::Pulled(whole), &mut Mail::new());
-        Self::folded(state);
+        Self::fold_machines(state);
         whole
     }
 
@@ -485,25 +486,25 @@ impl Sync {
         state.nodes[n].leads = None;
         let lost = Input::Core(CoreToControl::Event(CoreEvent::Quorum { present: false }));
         self.feed(state, n, NOW, lost, &mut Mail::new());
-        Self::folded(state);
+        Self::fold_machines(state);
     }
 
     /// The leader of `term` calls node `n`, which takes its log up to `upto`.
     fn receive(&self, state: &mut State, n: usize, term: usize, upto: u64) {
-        let Reign { leader, log, .. } = (*state.reigns[term]).clone();
+        let TermState { leader, log, .. } = (*state.terms[term]).clone();
         let (leader, log) = (leader.unwrap(), log.unwrap());
         let leadership = leadership(term as u32);
         let message = Message::Lead { founder: None, covers: false };
         let call = Envelope { from: NodeId(leader as u16), leadership, message };
         self.feed(state, n, NOW, Input::Message(call), &mut Mail::new());
-        Self::folded(state);
+        Self::fold_machines(state);
         let node = &mut *state.nodes[n];
         assert_eq!(term_of(node.fence), term, "it follows");
         let same = common(&node.log, &log);
         copy(&mut node.log, &log, upto);
         self.relist(node, same);
         let tail = node.log.tail().position;
-        state.reigns[term].said[n] = state.reigns[term].said[n].max(tail);
+        state.terms[term].acked[n] = state.terms[term].acked[n].max(tail);
         Self::rejoin(state, n, term, log.tail().position);
     }
 
@@ -518,7 +519,7 @@ impl Sync {
         let others: Vec<_> = (0..self.nodes)
             .filter(|&j| j != n)
             .map(|j| {
-                let promised = state.reigns[term].said[j];
+                let promised = state.terms[term].acked[j];
                 let voter = node.lists.is_voter(NodeId(j as u16));
                 Progress { voter, promised, ..Progress::default() }
             })
@@ -549,7 +550,7 @@ impl Sync {
         })
     }
 
-    /// When all who are alive talk, and nothing else happens, somebody leads before long.
+    /// Whether a leader is soon elected if all live nodes communicate and nothing else happens.
     fn settles(&self, state: &State) -> bool {
         let mut state = state.clone();
         let alive = (0..self.nodes).filter(|&n| !state.nodes[n].dead);
@@ -586,7 +587,7 @@ impl Model for Sync {
     fn begin(&self) -> State {
         let mut state = State {
             nodes: (0..self.nodes).map(|n| Part::new(self.node(n))).collect(),
-            reigns: core::array::from_fn(|_| Part::new(Reign::default())),
+            terms: core::array::from_fn(|_| Part::new(TermState::default())),
             committed: Vec::new(),
             forgot: 0,
             bad: None,
@@ -694,7 +695,7 @@ impl Sync {
         let voter = node.lists.is_voter(other);
         let change = if voter { Change::Demote(other) } else { Change::Promote(other, 1) };
         let provisional = state.nodes[j].machine.standing() == VoterStatus::Provisional;
-        let held = Held { provisional, promised: state.reigns[term].said[j] };
+        let held = Held { provisional, promised: state.terms[term].acked[j] };
         let members = node.lists.changed(leader, change, held).ok()?;
         let voters = members.iter().filter(|m| m.voter).fold(0u32, |set, m| set | 1 << m.node.0);
         if voters.count_ones() < 2 {
@@ -705,7 +706,7 @@ impl Sync {
         let same = entries(&own.log);
         append_list(&mut own.log, term as u32, false, voters);
         self.relist(own, same);
-        after.reigns[term].log = Some(own.log.clone());
+        after.terms[term].log = Some(own.log.clone());
         Some((Step::Change { leader: n, change }, after))
     }
 
@@ -716,7 +717,7 @@ impl Sync {
             if entries(&node.log) < self.entries {
                 let mut after = state.clone();
                 append(&mut after.nodes[n].log, own as u32, false);
-                after.reigns[own].log = Some(after.nodes[n].log.clone());
+                after.terms[own].log = Some(after.nodes[n].log.clone());
                 steps.push((Step::Propose { leader: n }, after));
                 let others = (0..self.nodes).filter(|&j| self.changes && j != n);
                 steps.extend(others.filter_map(|j| self.change(state, n, j)));
@@ -727,13 +728,13 @@ impl Sync {
             }
         }
         for term in own.max(1)..=self.terms as usize {
-            let reign = &state.reigns[term];
-            let (Some(leader), Some(log)) = (reign.leader, &reign.log) else { continue };
+            let term_state = &state.terms[term];
+            let (Some(leader), Some(log)) = (term_state.leader, &term_state.log) else { continue };
             if leader == n {
                 continue;
             }
             for upto in 1..=entries(log) {
-                if reign.said[n] >= Position(upto * FRAME) {
+                if term_state.acked[n] >= Position(upto * FRAME) {
                     continue;
                 }
                 let mut after = state.clone();

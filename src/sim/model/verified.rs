@@ -54,23 +54,23 @@ struct Node {
     /// Known as committed, and given to the service.
     commit: Position,
     /// By term, the most that it acknowledged.
-    said: [Position; TERMS_MAX],
+    acked: [Position; TERMS_MAX],
     /// What leaders answered it.
     answers: Vec<(u32, MatchAnswer)>,
 }
 
 #[derive(Clone, Hash, Debug, Default)]
-struct Reign {
+struct TermState {
     /// What its leader has published.
     log: Option<Part<Log>>,
-    /// Told as committed.
+    /// The commit position that its leader has announced.
     commit: Position,
 }
 
 #[derive(Clone, Hash, Debug)]
 pub(crate) struct State {
     nodes: Vec<Part<Node>>,
-    reigns: [Reign; TERMS_MAX],
+    terms: [TermState; TERMS_MAX],
     /// By entry: its bytes, and the lowest term in which it was committed.
     committed: Vec<(u64, u32)>,
     spoiled: u8,
@@ -112,7 +112,7 @@ impl Verified {
         append(&mut node.log, term, true);
         let opened = node.log.tail().position;
         (node.term, node.role) = (term, Role::Leads { opened });
-        state.reigns[term as usize].log = Some(node.log.clone());
+        state.terms[term as usize].log = Some(node.log.clone());
     }
 
     fn follow(&self, node: &mut Node, term: u32) {
@@ -128,8 +128,8 @@ impl Verified {
     fn say(&self, node: &mut Node) {
         let Role::Follows(entering) = node.role else { return };
         if entering.acknowledges(self.mutants) {
-            let said = &mut node.said[node.term as usize];
-            *said = (*said).max(node.log.tail().position);
+            let acked = &mut node.acked[node.term as usize];
+            *acked = (*acked).max(node.log.tail().position);
         }
     }
 
@@ -210,14 +210,14 @@ impl Verified {
         let others: Vec<_> = (0..self.nodes)
             .filter(|&j| j != i)
             .map(|j| {
-                let promised = state.nodes[j].said[term];
+                let promised = state.nodes[j].acked[term];
                 Progress { voter: true, promised, verified: promised, ..Progress::default() }
             })
             .collect();
-        let before = Commit(state.reigns[term].commit);
+        let before = Commit(state.terms[term].commit);
         let commit = commit_position(side, &others, self.nodes, before)?.0;
         let log = node.log.clone();
-        state.reigns[term].commit = commit;
+        state.terms[term].commit = commit;
         for entry in 0..(commit.0 / FRAME) as usize {
             let bytes = bytes_of(&log, entry);
             match state.committed.get_mut(entry) {
@@ -268,18 +268,18 @@ impl Model for Verified {
             receiver: Part::new(receiver),
             requests: 0,
             commit: Position(0),
-            said: [Position(0); TERMS_MAX],
+            acked: [Position(0); TERMS_MAX],
             answers: Vec::new(),
         });
         let mut state = State {
             nodes: vec![node; self.nodes],
-            reigns: core::array::from_fn(|_| Reign::default()),
+            terms: core::array::from_fn(|_| TermState::default()),
             committed: Vec::new(),
             spoiled: 0,
             bad: None,
         };
         Self::elect(&mut state, 0, &[], 1);
-        let leader = state.reigns[1].log.clone().unwrap();
+        let leader = state.terms[1].log.clone().unwrap();
         for i in 1..self.nodes {
             self.follow(&mut state.nodes[i], 1);
             let answer = Self::ask(&mut state.nodes[i], &leader).unwrap();
@@ -318,7 +318,7 @@ impl Verified {
             return;
         }
         for term in node.term + 1..=self.terms {
-            if state.reigns[term as usize].log.is_some() {
+            if state.terms[term as usize].log.is_some() {
                 continue;
             }
             let may = |j: usize| {
@@ -348,7 +348,7 @@ impl Verified {
         if node.log.tail().position.0 < self.entries * FRAME {
             let mut after = state.clone();
             append(&mut after.nodes[i].log, term, false);
-            after.reigns[term as usize].log = Some(after.nodes[i].log.clone());
+            after.terms[term as usize].log = Some(after.nodes[i].log.clone());
             take(Step::Propose { term }, after);
         }
         let mut after = state.clone();
@@ -362,15 +362,15 @@ impl Verified {
         let tail = node.log.tail().position.0;
         for term in node.term..=self.terms {
             let free = term > node.term || node.role == Role::None;
-            if free && state.reigns[term as usize].log.is_some() {
+            if free && state.terms[term as usize].log.is_some() {
                 let mut after = state.clone();
                 self.follow(&mut after.nodes[i], term);
                 take(Step::Follow { term, tail }, after);
             }
         }
         let term = node.term;
-        let reign = &state.reigns[term as usize];
-        let (Role::Follows(_), Some(leader)) = (&node.role, &reign.log) else { return };
+        let term_state = &state.terms[term as usize];
+        let (Role::Follows(_), Some(leader)) = (&node.role, &term_state.log) else { return };
         let mut after = state.clone();
         if let Some(answer) = Self::ask(&mut after.nodes[i], leader) {
             take(Step::Ask { term, answer }, after);
@@ -399,7 +399,7 @@ impl Verified {
             }
         }
         let mut after = state.clone();
-        if self.learn(&mut after, i, reign.commit) {
+        if self.learn(&mut after, i, term_state.commit) {
             let upto = after.nodes[i].commit.0;
             take(Step::LearnsCommit { term, upto }, after);
         }

@@ -32,7 +32,7 @@ fn vote(leadership: Leadership, candidate: usize) -> HardState {
 }
 
 /// Records the durable votes for node 0 of three, then `more`. Returns the checker that objects when node 0 leads.
-fn objection(
+fn failing_checker(
     votes: &[(usize, VoterStatus)],
     more: impl FnOnce(&mut Checks),
 ) -> Option<&'static str> {
@@ -57,14 +57,17 @@ fn admit(checks: &mut Checks, node: usize, standing: VoterStatus) {
 #[test]
 fn bootstrap_vote_counts_after_the_voter_has_gained_state() {
     let blank = [(0, Stateless), (1, Stateless), (2, Stateless)];
-    assert_eq!(objection(&blank, |checks| admit(checks, 1, Clean)), None);
-    assert_eq!(objection(&[(0, Stateless), (1, Clean), (2, Stateless)], |_| {}), Some("elected"));
+    assert_eq!(failing_checker(&blank, |checks| admit(checks, 1, Clean)), None);
+    assert_eq!(
+        failing_checker(&[(0, Stateless), (1, Clean), (2, Stateless)], |_| {}),
+        Some("elected")
+    );
 }
 
 #[test]
 fn vote_counts_in_a_term_in_which_a_lost_disk_had_voted() {
     for (votes_again, expected) in [(true, None), (false, Some("elected"))] {
-        let found = objection(&[(0, Clean)], |checks| {
+        let found = failing_checker(&[(0, Clean)], |checks| {
             checks.promised(1, &vote(ELECTION, 1), Clean).unwrap();
             checks.wiped(1);
             if votes_again {
@@ -78,7 +81,7 @@ fn vote_counts_in_a_term_in_which_a_lost_disk_had_voted() {
 #[test]
 fn resent_vote_counts_with_the_current_voter_status() {
     for (standing, expected) in [(Clean, None), (Stateless, Some("elected"))] {
-        let found = objection(&[(0, Clean)], |checks| {
+        let found = failing_checker(&[(0, Clean)], |checks| {
             admit(checks, 1, Stateless);
             checks.votes(1, ELECTION, NodeId(0), ELECTION, standing).unwrap();
         });

@@ -133,11 +133,11 @@ mod tests {
         agenda.schedule(Nanos(7), Event::Start(3));
         agenda.wake(Sleeper::Reader(0), Nanos(3));
         agenda.wake(Sleeper::Client(0), Nanos(5));
-        let reported = |(at, next): (Nanos, Next)| match next {
+        let describe = |(at, next): (Nanos, Next)| match next {
             Next::Event(Event::Start(number)) => format!("{at} {number}"),
             next => format!("{at} {next:?}"),
         };
-        let order: Vec<_> = core::iter::from_fn(|| agenda.next().map(reported)).collect();
+        let order: Vec<_> = core::iter::from_fn(|| agenda.next().map(describe)).collect();
         let wakes = |who: &str| format!("Wakes({who})");
         let expected = [
             "3 2".to_owned(),

@@ -21,11 +21,11 @@ const INSTANCE_DATAGRAMS_LOG2: u32 = 40;
 /// Whether a datagram parses, belongs to this group, and has a valid MAC or none.
 pub(crate) fn is_whole(bytes: &[u8]) -> bool {
     parse(bytes, GROUP).is_ok_and(|(header, ..)| {
-        header.key_id == 0 || vouches(&keys(), KeyKind::of(header), header.key_id, bytes)
+        header.key_id == 0 || has_valid_mac(&keys(), KeyKind::of(header), header.key_id, bytes)
     })
 }
 
-fn vouches(keys: &Keyring, kind: KeyKind, id: u8, bytes: &[u8]) -> bool {
+fn has_valid_mac(keys: &Keyring, kind: KeyKind, id: u8, bytes: &[u8]) -> bool {
     let (signed, tag) = bytes.split_at(bytes.len() - TAG_BYTES);
     keys.find(kind, id).is_some_and(|key| key.tag(&[signed]).to_le_bytes() == tag)
 }
@@ -82,7 +82,7 @@ impl Witness {
     }
 
     fn tag(&mut self, kind: KeyKind, id: u8, bytes: &[u8]) {
-        if !vouches(self.keys.get_or_insert_with(keys), kind, id, bytes) {
+        if !has_valid_mac(self.keys.get_or_insert_with(keys), kind, id, bytes) {
             self.wrong = Some(format!("{kind:?} key {id} does not vouch for {bytes:02x?}"));
         }
     }

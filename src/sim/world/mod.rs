@@ -86,7 +86,7 @@ pub(crate) enum Event {
     /// A datagram between control threads arrives.
     Control { to: usize, bytes: Rc<[u8]> },
     /// A catch-up message arrives.
-    Lane { from: usize, to: usize, letter: CatchUpMessage },
+    CatchUp { from: usize, to: usize, message: CatchUpMessage },
     /// Injects a random fault and schedules the next one.
     Drawn(Strike),
     /// Injects a fault that was scheduled in advance, for example by a story or script.
@@ -94,9 +94,9 @@ pub(crate) enum Event {
     /// Requests a leadership transfer and schedules the next one.
     HandOver(Strike),
     /// Restricts a client to one node and schedules the next restriction.
-    Door(Strike),
+    RestrictClient(Strike),
     /// Pauses a client and schedules the next pause.
-    Nap(Strike),
+    PauseClient(Strike),
     /// A client claims the session of this client, or else of a random one.
     Takeover(Option<usize>),
     /// Corrupts a file of a running node and schedules the next corruption.
@@ -114,7 +114,7 @@ pub(crate) enum Event {
     /// Makes the electable followers lag, shortly before the faults end.
     LastStory,
     /// Ends a fault.
-    Relent(Strike),
+    EndFault(Strike),
     /// A process starts.
     Start(usize),
     /// Restarts a halted process, if it is still instance `life`.
@@ -298,7 +298,7 @@ impl World {
         match event {
             Event::Arrive { from, to, bytes } => self.arrive(from, to, bytes),
             Event::Control { to, bytes } => self.control_arrives(to, bytes),
-            Event::Lane { from, to, letter } => self.catch_up_arrives(from, to, letter),
+            Event::CatchUp { from, to, message } => self.catch_up_arrives(from, to, message),
             Event::Drawn(strike) => {
                 self.draw_strike();
                 self.strike(&strike);
@@ -307,11 +307,11 @@ impl World {
                 self.draw_hand_over();
                 self.strike(&strike);
             }
-            Event::Door(strike) => {
+            Event::RestrictClient(strike) => {
                 self.draw_restriction();
                 self.strike(&strike);
             }
-            Event::Nap(strike) => {
+            Event::PauseClient(strike) => {
                 self.draw_client_pause();
                 self.strike(&strike);
             }
@@ -333,7 +333,7 @@ impl World {
             Event::Repair(node) => return self.step_repair(node),
             Event::Story => self.schedule_story(),
             Event::LastStory => self.schedule_last_story(),
-            Event::Relent(strike) => self.relent(&strike),
+            Event::EndFault(strike) => self.end_fault(&strike),
             Event::Start(node) => return self.start(node),
             Event::Replace { node, life } => {
                 if self.machines[node].life == life {
@@ -400,10 +400,12 @@ impl World {
                 self.coverage.hit(why, 1);
                 continue;
             }
-            let fates = self.paths.fates(&mut self.random, &self.plan, (from, to), false);
-            for status in fates.into_iter().flatten() {
-                let bytes = if status.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };
-                self.schedule(self.now.plus(status.after_ns), Event::Arrive { from, to, bytes });
+            let deliveries =
+                self.paths.draw_deliveries(&mut self.random, &self.plan, (from, to), false);
+            for delivery in deliveries.into_iter().flatten() {
+                let bytes =
+                    if delivery.corrupt { self.corrupted(&bytes) } else { Rc::clone(&bytes) };
+                self.schedule(self.now.plus(delivery.after_ns), Event::Arrive { from, to, bytes });
             }
         }
     }

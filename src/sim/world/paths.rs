@@ -80,16 +80,16 @@ impl Paths {
     }
 
     /// Draws the delivery of a datagram: zero, one or two copies, each delayed and possibly corrupted.
-    pub(crate) fn fates(
+    pub(crate) fn draw_deliveries(
         &self,
         random: &mut Prng,
         plan: &Plan,
         (from, to): (Endpoint, Endpoint),
         control: bool,
     ) -> [Option<Delivery>; 2] {
-        let mut fates = [None; 2];
+        let mut deliveries = [None; 2];
         if !self.is_open(from, to, control) {
-            return fates;
+            return deliveries;
         }
         let chance = |random: &mut Prng, chance: u64| {
             !self.calm && chance > 0 && random.below(MILLION) < chance
@@ -97,7 +97,7 @@ impl Paths {
         let is_far = |end| matches!(end, Endpoint::Node(node) if plan.observers[node]);
         let far = if is_far(from) || is_far(to) { plan.far } else { (0, 0) };
         let copies = 1 + usize::from(chance(random, plan.duplicate));
-        for delivery in &mut fates[..copies] {
+        for delivery in &mut deliveries[..copies] {
             // The loss and delay of remote observers persist after the faults end.
             if chance(random, plan.loss) || (far.1 > 0 && random.below(MILLION) < far.1) {
                 continue;
@@ -110,7 +110,7 @@ impl Paths {
                 least + random.below(more) + detour + far.0 + plan.site_link_ns(from, to);
             *delivery = Some(Delivery { after_ns, corrupt });
         }
-        fates
+        deliveries
     }
 }
 

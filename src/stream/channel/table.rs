@@ -327,7 +327,7 @@ impl ChannelTable {
             slot.ready = true;
             self.ready.push_back(channel.0);
         }
-        self.attend(now, channel);
+        self.reschedule(now, channel);
         outcome.map(|()| channel)
     }
 
@@ -389,7 +389,7 @@ impl ChannelTable {
             self.ready.push_back(channel.0);
         }
         if !slot.route.is_carried() {
-            self.attend(now, channel);
+            self.reschedule(now, channel);
         }
     }
 
@@ -441,7 +441,7 @@ impl ChannelTable {
         let room = lanes_max.saturating_sub(self.dirty.len());
         for _ in 0..room {
             let Some(number) = self.deadlines.pop(now) else { break };
-            self.attend(now, ChannelIndex(number));
+            self.reschedule(now, ChannelIndex(number));
         }
         let body_bytes = network.body_bytes(size_of::<ChannelHeader>()).max(1);
         let whole = (SCRATCH_BYTES / body_bytes).max(1) * body_bytes;
@@ -495,7 +495,7 @@ impl ChannelTable {
     }
 
     /// Reschedules a channel after an event: into the dirty list if it is due, otherwise on a timer.
-    fn attend(&mut self, now: Nanos, channel: ChannelIndex) {
+    fn reschedule(&mut self, now: Nanos, channel: ChannelIndex) {
         let slot = &mut self.channels[channel.0 as usize];
         let due = slot.end.deadline();
         if due > now {

@@ -400,13 +400,13 @@ impl Receiver {
             new_bytes += to.since(from);
             if repair && gap.asked > 0 {
                 asked_bytes += to.since(from);
-                shown = shown.or(shown_by(now, gap, measured));
+                shown = shown.or(round_trip_evidence(now, gap, measured));
             }
             missing(from, to);
         });
         match shown {
-            Some(Shown::Took(nanoseconds)) => self.pace.answered_after(nanoseconds),
-            Some(Shown::Longer(at_most_ns)) => self.pace.guess_longer(now, at_most_ns),
+            Some(RoundTripEvidence::Took(nanoseconds)) => self.pace.answered_after(nanoseconds),
+            Some(RoundTripEvidence::Longer(at_most_ns)) => self.pace.guess_longer(now, at_most_ns),
             None => {}
         }
         self.pace.repaired(asked_bytes);
@@ -453,7 +453,7 @@ impl Receiver {
 
 /// What a retransmission reveals about the round trip.
 #[derive(Clone, Copy)]
-enum Shown {
+enum RoundTripEvidence {
     /// A sample, in nanoseconds.
     Took(u64),
     /// The round trip exceeds the estimate, but not this bound, in nanoseconds.
@@ -463,12 +463,12 @@ enum Shown {
 /// Karn's rule: after several NAKs, a retransmission may answer any of them, so it is not a sample.
 /// Before the first sample, it suggests that the initial estimate is too short. Later it is ignored,
 /// so that loss is not mistaken for latency.
-fn shown_by(now: Nanos, gap: &Gap, measured: bool) -> Option<Shown> {
+fn round_trip_evidence(now: Nanos, gap: &Gap, measured: bool) -> Option<RoundTripEvidence> {
     let since_first_ns = now.since(gap.first_asked);
     match gap.asked {
         0 => None,
-        1 => Some(Shown::Took(since_first_ns)),
-        _ => (!measured).then_some(Shown::Longer(since_first_ns)),
+        1 => Some(RoundTripEvidence::Took(since_first_ns)),
+        _ => (!measured).then_some(RoundTripEvidence::Longer(since_first_ns)),
     }
 }
 

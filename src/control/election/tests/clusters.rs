@@ -495,8 +495,8 @@ fn what_a_node_without_state_heard_of_another_generation_is_void_when_it_is_a_vo
     let generation = Generation { counter: 1, random: 1 + leadership(1).generation.random };
     let other = Leadership { generation, term: Term(40) };
     let message = Message::Canvass { round: 1 };
-    let stranger = Envelope { from: NodeId(1), leadership: other, message };
-    rig.nodes[2].machine.handle(rig.now, Input::Message(stranger));
+    let outsider = Envelope { from: NodeId(1), leadership: other, message };
+    rig.nodes[2].machine.handle(rig.now, Input::Message(outsider));
     rig.execute(2);
     rig.run(500);
     let (node, incarnation) = (NodeId(2), rig.nodes[2].settings.incarnation);

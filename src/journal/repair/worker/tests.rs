@@ -60,10 +60,10 @@ fn file_deleted_during_its_repair_is_not_recreated() {
         assert!(file.is_none(), "before turn {leaves_before} it left, and is back: {said:?}");
         let left = said.iter().filter(|report| **report == RepairReport::Left(BASE));
         assert_eq!(left.count(), 1, "{leaves_before}: {said:?}");
-        let troubled = said.iter().find(|report| {
+        let failure = said.iter().find(|report| {
             matches!(report, RepairReport::Failed { .. } | RepairReport::Swapped { .. })
         });
-        assert_eq!(troubled, None, "{leaves_before}");
+        assert_eq!(failure, None, "{leaves_before}");
     }
     // A file that is not deleted is repaired within those turns.
     let (said, file, all_turns) = repair(usize::MAX);

@@ -97,7 +97,7 @@ impl Counters {
     }
 
     /// Undoes one [`Counters::advance`].
-    pub(super) fn retreat(&mut self, index: u32) {
+    pub(super) fn undo_advance(&mut self, index: u32) {
         self.last.0[index as usize] -= 1;
         self.sum = self.sum.wrapping_sub(weight(self.name(index)));
     }

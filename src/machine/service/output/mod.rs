@@ -334,7 +334,7 @@ impl Output {
         }
         let (digest, streams) = self.before;
         for (header, _) in collected::messages(&self.messages.0[self.entry_start..]) {
-            self.counters.retreat(header.index.get());
+            self.counters.undo_advance(header.index.get());
         }
         self.counters.truncate(streams);
         self.digest = digest;

@@ -8,7 +8,7 @@ const MEASURED_SLOTS: usize = 64;
 
 /// A search for the session that stores the most replies. It is local, not replicated.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Fullest {
+pub(super) struct FullestSearch {
     next_slot: usize,
     /// The most chunks of one session, in this pass over the slots and in the last complete one.
     chunks: usize,
@@ -61,14 +61,14 @@ impl Sessions {
 
     /// Looks at the next few slots. A pass over all of them at once would delay commands.
     pub fn measure(&mut self) {
-        let Fullest { next_slot, chunks, last_chunks } = self.fullest;
+        let FullestSearch { next_slot, chunks, last_chunks } = self.fullest;
         let slots = self.slots.iter().skip(next_slot).take(MEASURED_SLOTS);
         let chunks = slots.fold(chunks, |most, slot| most.max(slot.chunks));
         let next_slot = next_slot + MEASURED_SLOTS;
         self.fullest = if next_slot < self.limits.sessions_max {
-            Fullest { next_slot, chunks, last_chunks }
+            FullestSearch { next_slot, chunks, last_chunks }
         } else {
-            Fullest { last_chunks: chunks, ..Fullest::default() }
+            FullestSearch { last_chunks: chunks, ..FullestSearch::default() }
         };
     }
 }

@@ -169,14 +169,14 @@ impl EdgeWorld {
         }
         let now = self.now;
         let site = &mut self.sites[place];
-        let untold = site.double && site.raised == site.raised_before && !site.forgot;
+        let lacks_incident = site.double && site.raised == site.raised_before && !site.forgot;
         (site.double, site.raised_before) = (false, site.raised);
         let changes = site
             .edge
             .as_ref()
             .is_some_and(|edge| edge.agent.site().drives() != edge.agent.site().token());
         (site.excused, site.forgot) = (site.excused && (changes || site.stands_until > now), false);
-        if untold {
+        if lacks_incident {
             self.broken(
                 "no_incident",
                 format!("both sides were active at location {place}, but no incident was raised"),

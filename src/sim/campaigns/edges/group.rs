@@ -70,7 +70,7 @@ impl EdgeWorld {
             return;
         }
         self.pending = Some(if self.plan.flaw == Some(EdgeFlaw::TellsNothing) {
-            untold(record)
+            without_incidents(record)
         } else {
             *record
         });
@@ -290,7 +290,7 @@ impl EdgeWorld {
 }
 
 /// A copy of `record` with an incident count of zero.
-fn untold(record: &Record) -> Record {
+fn without_incidents(record: &Record) -> Record {
     let Some(Body::Assignment(said)) = record.body() else { return *record };
     let (head, said) = (record.head(), AssignmentRecord { incidents: 0.into(), ..*said });
     let after = Sequence(head.after.get());

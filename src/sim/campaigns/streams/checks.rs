@@ -25,7 +25,7 @@ const LAG_NS: u64 = 2300 * MS;
 
 /// What no single node knows.
 #[derive(Default)]
-pub(super) struct Truth {
+pub(super) struct GroundTruth {
     /// The disasters so far that can lose committed entries.
     pub(super) losses: u32,
     /// The length of the longest ledger at recent times. Empty while there may be several histories.
@@ -34,7 +34,7 @@ pub(super) struct Truth {
     due: usize,
 }
 
-impl Truth {
+impl GroundTruth {
     pub(super) fn observe(&mut self, world: &World, has_one_history: bool) {
         if has_one_history || !self.lengths.is_empty() {
             let longest = world.machines.iter().map(|machine| ledger(machine).len()).max();

@@ -13,7 +13,7 @@ mod subscriber;
 #[cfg(feature = "slow-tests")]
 mod tests;
 
-use self::checks::Truth;
+use self::checks::GroundTruth;
 use self::disasters::Disaster;
 use self::operator::Operator;
 use self::server::Server;
@@ -108,7 +108,7 @@ struct Campaign {
     servers: Vec<Option<Server>>,
     subscribers: Vec<Subscriber>,
     operator: Operator,
-    truth: Truth,
+    truth: GroundTruth,
 }
 
 /// Runs a world that has begun.
@@ -120,7 +120,7 @@ pub(crate) fn play(world: World) -> Outcome {
         servers: (0..nodes).map(|_| None).collect(),
         subscribers: Subscriber::all(seed, nodes),
         operator: Operator::default(),
-        truth: Truth::default(),
+        truth: GroundTruth::default(),
     };
     let result = campaign.strike_all().and_then(|()| campaign.finish());
     let mut world = campaign.world;

@@ -1,6 +1,6 @@
 //! Subscribers: the library's state machine, and standard clients that know only a session name.
 
-use super::checks::{self, Truth};
+use super::checks::{self, GroundTruth};
 use super::server::{Link, Server, identity};
 use super::{Checked, MS};
 use crate::host::machine::Machine;
@@ -21,7 +21,7 @@ use quorate_subscription::soup::{PAYLOAD_BYTES_MAX, Packet};
 const STAY_TURNS: u64 = 80;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Habit {
+enum Behaviour {
     /// It leaves a node only when it must.
     Stays,
     Roams,
@@ -33,7 +33,7 @@ pub(super) struct Subscriber {
     number: usize,
     stream: StreamName,
     nodes: Vec<NodeId>,
-    habit: Habit,
+    behaviour: Behaviour,
     has_identity: bool,
     /// `None` for a standard client.
     library: Option<Follower>,
@@ -51,21 +51,22 @@ impl Subscriber {
         let (public, private) = (Ledger::ALL, StreamName::private(identity()));
         // Stream, habit, whether it has an identity, whether it uses the library.
         let free = [
-            (public, Habit::Roams, true, true),
-            (public, Habit::Sleeps, false, true),
-            (private, Habit::Stays, true, true),
-            (public, Habit::Sleeps, false, false),
-            (private, Habit::Roams, true, false),
+            (public, Behaviour::Roams, true, true),
+            (public, Behaviour::Sleeps, false, true),
+            (private, Behaviour::Stays, true, true),
+            (public, Behaviour::Sleeps, false, false),
+            (private, Behaviour::Roams, true, false),
         ];
-        let pinned = (0..nodes).map(|node| ((public, Habit::Stays, false, true), node..node + 1));
+        let pinned =
+            (0..nodes).map(|node| ((public, Behaviour::Stays, false, true), node..node + 1));
         let mut all = Vec::new();
         for (kind, nodes) in pinned.chain(free.map(|kind| (kind, 0..nodes))) {
-            let ((stream, habit, has_identity, is_library), number) = (kind, all.len());
+            let ((stream, behaviour, has_identity, is_library), number) = (kind, all.len());
             let nodes: Vec<_> = nodes.map(|node| NodeId(node as u16)).collect();
             all.push(Self {
                 number,
                 stream,
-                habit,
+                behaviour,
                 has_identity,
                 library: is_library.then(|| follower(stream, 1, &nodes)),
                 nodes,
@@ -80,7 +81,7 @@ impl Subscriber {
     }
 
     pub(super) const fn settle(&mut self) {
-        self.habit = Habit::Stays;
+        self.behaviour = Behaviour::Stays;
     }
 
     pub(super) fn has_all(&self, world: &World) -> bool {
@@ -91,10 +92,10 @@ impl Subscriber {
         &mut self,
         world: &mut World,
         servers: &[Option<Server>],
-        truth: &Truth,
+        truth: &GroundTruth,
         credential: u64,
     ) -> Checked {
-        if self.habit == Habit::Sleeps && truth.losses > 0 {
+        if self.behaviour == Behaviour::Sleeps && truth.losses > 0 {
             return Ok(());
         }
         let (now, mut input) = (world.now, Vec::new());
@@ -102,7 +103,7 @@ impl Subscriber {
             let Some(node) = self.log_in(credential, now, &mut input) else { return Ok(()) };
             self.link = servers[node].as_ref().map(|server| server.accept(world, node));
         }
-        let breaks = self.habit == Habit::Roams && self.random.below(STAY_TURNS) == 0;
+        let breaks = self.behaviour == Behaviour::Roams && self.random.below(STAY_TURNS) == 0;
         if let Some(mut link) = self.link.take().filter(|_| !breaks)
             && let Some(server) = servers[link.node].as_ref().filter(|it| it.life == link.life)
         {
@@ -159,7 +160,7 @@ impl Subscriber {
         &mut self,
         world: &mut World,
         link: &Link,
-        truth: &Truth,
+        truth: &GroundTruth,
         mut bytes: &[u8],
     ) -> Checked {
         let (machine, number, node) = (&world.machines[link.node], self.number, link.node);

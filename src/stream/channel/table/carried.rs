@@ -72,7 +72,7 @@ pub enum Offer {
 }
 
 /// What remains to be done with the last message that was read from a gateway's channel.
-enum Last {
+enum LastMessage {
     Handled,
     Hello(RequestHeader),
     Request(ChannelIndex, RequestHeader),
@@ -166,7 +166,7 @@ impl ChannelTable {
         let channel = &self.channels[gateway.0 as usize];
         let Route::Gateway { mut envelope } = channel.route else { return None };
         let (serial, messages) = (channel.serial, channel.end.messages(&self.input_pool));
-        let (mut taken, mut last) = (0, Last::Handled);
+        let (mut taken, mut last) = (0, LastMessage::Handled);
         for message in messages {
             let header = message.request();
             if envelope.is_none() && !matches!(header.kind, REQUEST_ENVELOPE | REQUEST_HELLO) {
@@ -180,7 +180,7 @@ impl ChannelTable {
             }
             let Some((session, tag)) = envelope.take() else {
                 copy(&mut self.in_transit, message);
-                last = Last::Hello(header);
+                last = LastMessage::Hello(header);
                 break;
             };
             let Some(index) = self.index.find(session.0).map(ChannelIndex) else { continue };
@@ -196,7 +196,7 @@ impl ChannelTable {
                     None => copy(&mut self.in_transit, message.clone()),
                 };
                 if !mac.verify_message(header.as_bytes(), payload, tag) {
-                    last = Last::Forged(index);
+                    last = LastMessage::Forged(index);
                     break;
                 }
             }
@@ -208,7 +208,7 @@ impl ChannelTable {
                 }
             }
             copy(&mut self.in_transit, message);
-            last = Last::Request(index, header);
+            last = LastMessage::Request(index, header);
             break;
         }
         if taken == 0 {
@@ -219,13 +219,13 @@ impl ChannelTable {
         channel.route = Route::Gateway { envelope };
         channel.end.consume_burst(now, &mut self.input_pool, taken);
         Some(match last {
-            Last::Handled => Unpacked::Nothing,
-            Last::Forged(index) => {
+            LastMessage::Handled => Unpacked::Nothing,
+            LastMessage::Forged(index) => {
                 self.detach(index);
                 Unpacked::Nothing
             }
-            Last::Request(index, header) => self.deliver(now, index, &header),
-            Last::Hello(header) => Unpacked::Hello(
+            LastMessage::Request(index, header) => self.deliver(now, index, &header),
+            LastMessage::Hello(header) => Unpacked::Hello(
                 Via { channel: gateway, serial, slot: header.gateway_slot() },
                 Claimant::from_words([header.client_sequence.get(), header.received_through.get()]),
                 &self.in_transit[HEADER_BYTES..header.length.get() as usize],
