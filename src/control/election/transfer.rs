@@ -12,7 +12,7 @@
 //! * A reservation forbids a vote for any other node in that term.
 //! * A reservation is not a vote. It is granted only after a fence and a log comparison.
 
-use super::{Election, ElectionSettings, Intent, Mutant, Output, Phase, Target};
+use super::{Election, ElectionSettings, Intent, Output, Phase, Target};
 use crate::message::{Message, VoterStatus};
 use quorate_base::link::{ControlToCore, DurabilityLevel, HardState};
 use quorate_base::types::{Leadership, Nanos, NodeId};

@@ -208,7 +208,7 @@ impl Election {
             Screening::Refuse => self.answer(candidate, false, instance),
             Screening::GrantAgain => self.answer(candidate, true, instance),
             Screening::CompareLogs if self.has(Mutant::VoteBeforeFence) => {
-                self.vote_unfenced(now, intent)
+                self.vote_unfenced(now, intent);
             }
             // Continues in `on_fenced`, `persist` (which compares the logs) and `on_vote_persisted`.
             Screening::CompareLogs => self.fence(intent),
