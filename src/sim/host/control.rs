@@ -353,15 +353,11 @@ impl World {
         self.process(node).guard.append(datagram.sender(), &mut bytes);
         let bytes: Rc<[u8]> = bytes.into();
         let ends = (Endpoint::Node(node), Endpoint::Node(to));
-        for status in self
-            .paths
-            .draw_deliveries(&mut self.random, &self.plan, ends, true)
-            .into_iter()
-            .flatten()
-        {
-            let changed = status.corrupt && self.plan.is_keyed();
+        let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);
+        for delivery in deliveries.into_iter().flatten() {
+            let changed = delivery.corrupt && self.plan.is_keyed();
             let bytes = if changed { self.changed(&bytes, 0) } else { Rc::clone(&bytes) };
-            self.schedule(self.now.plus(status.after_ns), Event::Control { to, bytes });
+            self.schedule(self.now.plus(delivery.after_ns), Event::Control { to, bytes });
         }
         Ok(())
     }
