@@ -45,11 +45,12 @@ pub(super) fn check(settings: &Settings) -> Findings {
         Ok(read.expiry.warning(now))
     });
     file("http.certificate", settings.http().certificate.as_deref(), &|path| {
-        Ok(WebCertificate::read_valid(path)?.expiry.warning(now))
+        Ok(WebCertificate::read_valid(path).map_err(|error| error.to_string())?.expiry.warning(now))
     });
     let operators = OperatorList::of(settings);
     file("access.operators", operators.path(), &|path| {
-        let is_lacking = operators.read()?.is_empty() && settings.operator_list().is_some();
+        let listed = operators.read().map_err(|error| error.to_string())?;
+        let is_lacking = listed.is_empty() && settings.operator_list().is_some();
         let path = escape::path(path);
         Ok(is_lacking.then(|| format!("{path} is missing or empty, so nobody can log in")))
     });
@@ -69,7 +70,7 @@ pub(super) fn check(settings: &Settings) -> Findings {
         Ok(ArchiveFolder::new(path).warning(user))
     });
     findings.warnings.extend(settings.site_warning());
-    findings.errors.extend(delta_control::load(settings).err());
+    findings.errors.extend(delta_control::load(settings).err().map(|error| error.to_string()));
     findings
 }
 

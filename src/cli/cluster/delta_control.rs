@@ -2,7 +2,7 @@
 //! `$DELTA_CONFIG/delta.profile`, and its member list `$DELTA_CONFIG/failover.csv`.
 
 use std::fs::File;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use quorate_base::text::{escape, read_to_string_lossy};
@@ -28,6 +28,27 @@ pub(crate) struct Modes {
     pub(crate) overwrite: bool,
 }
 
+/// Why a node's modes cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum ModeError {
+    #[error("{}: {error}", escape::path(.path))]
+    Unreadable { path: PathBuf, error: io::Error },
+    #[error("{}:{line}: {reason}", escape::path(.path))]
+    Syntax { path: PathBuf, line: usize, reason: String },
+    #[error("{}:{line}: {error}", escape::path(.path))]
+    Profile { path: PathBuf, line: usize, error: InvalidSwitch },
+    #[error(transparent)]
+    Environment(#[from] InvalidSwitch),
+}
+
+/// A variable whose value is neither YES nor NO.
+#[derive(Debug, thiserror::Error)]
+#[error("{name} must be YES or NO, not {}", escape::quoted(.value))]
+pub(crate) struct InvalidSwitch {
+    name: String,
+    value: String,
+}
+
 /// The directory that `DELTA_CONFIG` names.
 pub(crate) fn directory() -> Option<PathBuf> {
     std::env::var_os("DELTA_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from)
@@ -39,7 +60,7 @@ pub(crate) fn member_list() -> Option<PathBuf> {
 }
 
 /// Reads a node's modes, and prints a warning for whatever will have no effect.
-pub(crate) fn load(settings: &Settings) -> Result<Modes, String> {
+pub(crate) fn load(settings: &Settings) -> Result<Modes, ModeError> {
     let variable = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into());
     let Some(directory) = directory() else {
         return modes(variable, &Profile::default(), Path::new(PROFILE_NAME));
@@ -57,16 +78,20 @@ pub(crate) fn load(settings: &Settings) -> Result<Modes, String> {
     modes(variable, &read_profile(&path)?, &path)
 }
 
-fn read_profile(path: &Path) -> Result<Profile, String> {
+fn read_profile(path: &Path) -> Result<Profile, ModeError> {
     let place = escape::path(path);
     let text = match File::open(path).and_then(|file| read_to_string_lossy(file, PROFILE_BYTES_MAX))
     {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Profile::default()),
-        Err(error) => return Err(format!("{place}: {error}")),
+        Err(error) => return Err(ModeError::Unreadable { path: path.to_owned(), error }),
     };
     let profile = delta_profile::parse(&text, &[ALWAYS, OVERWRITE].concat());
-    let profile = profile.map_err(|(line, why)| format!("{place}:{line}: {why}"))?;
+    let profile = profile.map_err(|(line, reason)| ModeError::Syntax {
+        path: path.to_owned(),
+        line,
+        reason,
+    })?;
     if !profile.ignored.is_empty() {
         let names = profile.ignored.join(", ");
         complain(&format!("warning: {place}: these variables have no effect: {names}"));
@@ -79,14 +104,15 @@ fn modes(
     variable: impl Fn(&str) -> Option<String>,
     profile: &Profile,
     path: &Path,
-) -> Result<Modes, String> {
-    let mode = |names: [&str; 2]| -> Result<bool, String> {
+) -> Result<Modes, ModeError> {
+    let mode = |names: [&str; 2]| -> Result<bool, ModeError> {
         let (mut environment, mut file) = (None, None);
         for name in names {
             environment = environment.max(switch(name, &variable(name).unwrap_or_default())?);
             let assigned = profile.assignments.iter().rfind(|(_, assigned, _)| assigned == name);
             if let Some((line, _, value)) = assigned {
-                let at_line = |why: String| format!("{}:{line}: {why}", escape::path(path));
+                let at_line =
+                    |error| ModeError::Profile { path: path.to_owned(), line: *line, error };
                 file = file.max(switch(name, value).map_err(at_line)?);
             }
         }
@@ -95,12 +121,12 @@ fn modes(
     Ok(Modes { always_follower: mode(ALWAYS)?, overwrite: mode(OVERWRITE)? })
 }
 
-fn switch(name: &str, value: &str) -> Result<Option<bool>, String> {
+fn switch(name: &str, value: &str) -> Result<Option<bool>, InvalidSwitch> {
     match value.trim().to_ascii_uppercase().as_str() {
         "" => Ok(None),
         "YES" => Ok(Some(true)),
         "NO" => Ok(Some(false)),
-        _ => Err(format!("{name} must be YES or NO, not {}", escape::quoted(value))),
+        _ => Err(InvalidSwitch { name: name.to_owned(), value: value.to_owned() }),
     }
 }
 
@@ -144,7 +170,7 @@ fn compare_members(path: &Path, settings: &Settings) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn read(environment: &[(&str, &str)], profile: &str) -> Result<(bool, bool), String> {
+    fn read(environment: &[(&str, &str)], profile: &str) -> Result<(bool, bool), ModeError> {
         let profile = delta_profile::parse(profile, &[ALWAYS, OVERWRITE].concat()).unwrap();
         let variable = |name: &str| {
             environment.iter().find(|(set, _)| *set == name).map(|(_, value)| (*value).to_owned())
@@ -155,21 +181,26 @@ mod tests {
 
     #[test]
     fn the_environment_overrides_the_profile_in_either_spelling() {
-        assert_eq!(read(&[], ""), Ok((false, false)));
+        assert_eq!(read(&[], "").unwrap(), (false, false));
         for name in OVERWRITE {
-            assert_eq!(read(&[(name, "YES")], ""), Ok((false, true)));
+            assert_eq!(read(&[(name, "YES")], "").unwrap(), (false, true));
         }
         for name in ALWAYS {
             let profile = format!("{name}=yes");
-            assert_eq!(read(&[(ALWAYS[0], "")], &profile), Ok((true, false)));
-            assert_eq!(read(&[(ALWAYS[0], "NO")], &profile), Ok((false, false)));
+            assert_eq!(read(&[(ALWAYS[0], "")], &profile).unwrap(), (true, false));
+            assert_eq!(read(&[(ALWAYS[0], "NO")], &profile).unwrap(), (false, false));
         }
     }
 
     #[test]
     fn an_invalid_value_is_refused_with_its_place() {
         let name = ALWAYS[0];
-        assert!(read(&[(name, "1")], "").unwrap_err().starts_with(&format!("{name} must be YES")));
-        assert!(read(&[], &format!("\n{name}=$DR")).unwrap_err().starts_with("p:2: "));
+        assert!(
+            read(&[(name, "1")], "")
+                .unwrap_err()
+                .to_string()
+                .starts_with(&format!("{name} must be YES"))
+        );
+        assert!(read(&[], &format!("\n{name}=$DR")).unwrap_err().to_string().starts_with("p:2: "));
     }
 }

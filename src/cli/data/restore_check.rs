@@ -1,12 +1,14 @@
 //! Checks, before a restore, that this program and configuration would replay a backup unchanged.
 
-use quorate_base::frame::versions::VersionRange;
+use std::io;
+
+use quorate_base::frame::versions::{ApplyStop, VersionRange};
 use quorate_base::text::escape::quoted;
 use quorate_host::config::Settings;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::backup::{Manifest, read_manifest};
 use quorate_journal::snapshot::SnapshotError;
-use quorate_journal::state::description::Description;
+use quorate_journal::state::description::{Description, OtherSettings};
 use quorate_journal::state::service_name;
 use quorate_machine::service::image::ImageError;
 use quorate_machine::service::{Service, ServiceKind};
@@ -18,6 +20,26 @@ use quorate_runtime::terminal::complain;
 
 use crate::program;
 
+/// Why this program and configuration would not replay a backup unchanged.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Mismatch {
+    #[error(transparent)]
+    Unreadable(#[from] io::Error),
+    #[error(transparent)]
+    Settings(#[from] OtherSettings),
+    #[error("the backup has service version {version}, but this build runs {build}")]
+    Version { version: u32, build: VersionRange },
+    #[error(transparent)]
+    SnapshotVersion(ApplyStop),
+    #[error("the backup belongs to service {found}, but this program runs {running}")]
+    Program { found: String, running: String },
+    #[error("the backup belongs to service {found}, but group.service is {running}")]
+    Service { found: String, running: String },
+    /// Holds an [`ImageError::Limit`].
+    #[error("{0}; use the backup's value in [group] on every node")]
+    Limit(io::Error),
+}
+
 /// Returns the difference as an error. Damage is left for the restore to report. `version` is the
 /// service version of a log that is restored to another entry than the backup's last.
 pub(crate) fn check<S: Service>(
@@ -25,12 +47,12 @@ pub(crate) fn check<S: Service>(
     settings: &Settings,
     service: S,
     version: Option<u32>,
-) -> Result<(), String> {
+) -> Result<(), Mismatch> {
     let Ok(manifest) = read_manifest(backup) else { return Ok(()) };
     if !manifest.describing_files_are_intact(backup) {
         return Ok(());
     }
-    let recorded = Description::of_backup(backup).map_err(|error| error.to_string())?;
+    let recorded = Description::of_backup(backup)?;
     if let Some(holes) = recorded.as_ref().and_then(Description::output_holes) {
         complain(&format_args!("warning: {holes}"));
     }
@@ -40,14 +62,14 @@ pub(crate) fn check<S: Service>(
         return check_snapshots(backup, &manifest, state, is_own);
     };
     let configured = description(settings, service.name());
-    recorded.check_settings(&configured).map_err(|error| error.to_string())?;
+    recorded.check_settings(&configured)?;
     if let Some(differences) = recorded.other_sizes(&configured) {
         complain(&format_args!("warning: {differences}"));
     }
     let build = VersionRange::from(service.versions());
     match version.or_else(|| recorded.get("service_version")?.parse().ok()) {
         Some(version @ 1..) if is_own && !build.contains(version) => {
-            Err(format!("the backup has service version {version}, but this build runs {build}"))
+            Err(Mismatch::Version { version, build })
         }
         _ => Ok(()),
     }
@@ -55,14 +77,14 @@ pub(crate) fn check<S: Service>(
 
 /// Returns whether this program runs the backup's service. `quorate` may restore the backup of a
 /// custom service, whose own program repeats the checks when it starts.
-fn check_name(backup: &BesideDisk, manifest: &Manifest, running: &str) -> Result<bool, String> {
+fn check_name(backup: &BesideDisk, manifest: &Manifest, running: &str) -> Result<bool, Mismatch> {
     let checked = service_name::check(backup, manifest.group, manifest.segment_bytes, running);
     let Err(other) = checked else { return Ok(true) };
     let (found, running) = (quoted(&other.found), quoted(running));
     if program::is_custom() {
-        Err(format!("the backup belongs to service {found}, but this program runs {running}"))
+        Err(Mismatch::Program { found, running })
     } else if other.found.parse::<ServiceKind>().is_ok() {
-        Err(format!("the backup belongs to service {found}, but group.service is {running}"))
+        Err(Mismatch::Service { found, running })
     } else {
         complain(&format_args!("only the program of service {found} can start on this data"));
         Ok(false)
@@ -75,19 +97,19 @@ fn check_snapshots<S: Service>(
     manifest: &Manifest,
     mut state: State<S>,
     is_own: bool,
-) -> Result<(), String> {
+) -> Result<(), Mismatch> {
     let log =
         ReplayLog { disk: backup, group: manifest.group, segment_bytes: manifest.segment_bytes };
     let (loaded, refused) = log.restore(manifest.end.position, &mut state);
     for (_, error) in refused {
         match error {
-            SnapshotError::ServiceVersion(why) if is_own => return Err(why.to_string()),
+            SnapshotError::ServiceVersion(why) if is_own => {
+                return Err(Mismatch::SnapshotVersion(why));
+            }
             SnapshotError::State(error) => {
                 let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
-                if let Some(limit @ ImageError::Limit { .. }) = cause {
-                    return Err(format!(
-                        "{limit}; use the backup's value in [group] on every node"
-                    ));
+                if let Some(ImageError::Limit { .. }) = cause {
+                    return Err(Mismatch::Limit(error));
                 }
             }
             _ => {}

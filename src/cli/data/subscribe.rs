@@ -123,8 +123,9 @@ fn ask_in_background(client: &ClientConfig) -> Result<Receiver<Attempt>, Failure
 }
 
 fn ask(client: &ClientConfig) -> Attempt {
-    let answer = schema::ask_once(client, SystemClock.now().plus(nanoseconds(client.timeout)))?;
-    Schema::from_answer(&answer).map_err(|error| error.to_string())
+    let answer = schema::ask_once(client, SystemClock.now().plus(nanoseconds(client.timeout)));
+    Schema::from_answer(&answer.map_err(|error| error.to_string())?)
+        .map_err(|error| error.to_string())
 }
 
 fn print(

@@ -1,4 +1,4 @@
-//! The client file: all that a client needs to know about a group.
+//! The client file: all that a client needs to know about a cluster.
 
 use std::fs::File;
 use std::net::SocketAddr;
@@ -12,18 +12,18 @@ use super::background::nanoseconds;
 use super::member_watch::MemberWatch;
 use super::reader::UdpReader;
 use super::session::{ConnectError, ConnectOptions, UdpClient};
-use crate::config::{Settings, paths};
+use crate::config::{Rule, Settings, paths};
 use crate::environment::Host;
 use crate::idle::IdleKind;
-use crate::names::{Endpoint, LiveMembers, MemberAddresses};
-use crate::security::certificates::Trust;
+use crate::names::{BadEndpoint, Endpoint, LiveMembers, MemberAddresses};
+use crate::security::certificates::{CertificateFileError, ContentError, Trust};
 use crate::security::credential::Credential;
 use quorate_base::limits::{NODES_MAX, SESSION_IN_FLIGHT_MAX};
 use quorate_base::text::escape;
 use quorate_base::types::{GroupId, NodeId};
 use quorate_client::{
-    ClientSettings, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT, SeenHistory,
-    SessionTicket,
+    ClientSettings, ClientSettingsError, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT,
+    SeenHistory, SessionTicket,
 };
 use quorate_machine::service::ServiceKind;
 
@@ -140,8 +140,9 @@ impl ClientConfig {
         let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let text = File::open(path)
             .and_then(|file| quorate_base::text::read_to_string(file, FILE_BYTES_MAX));
-        let config =
-            text.map_err(|error| error.to_string()).and_then(|text| Self::parse(&text, &absolute));
+        let config = text
+            .map_err(|error| error.to_string())
+            .and_then(|text| Self::parse(&text, &absolute).map_err(|error| error.to_string()));
         config.map_err(|reason| ClientFileError { path: path.to_owned(), reason })
     }
 
@@ -232,45 +233,39 @@ impl ClientConfig {
         }
     }
 
-    fn parse(text: &str, path: &Path) -> Result<Self, String> {
+    fn parse(text: &str, path: &Path) -> Result<Self, FieldError> {
         let fields: Fields = toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let message: String = error.message().chars().take(200).collect();
-            format!(
-                "line {}: {}; `quorate config client` writes a client file",
-                before.matches('\n').count() + 1,
-                escape::text(&message)
-            )
+            FieldError::Syntax { line: before.matches('\n').count() + 1, message }
         })?;
         let group = u64::from_str_radix(fields.group.trim(), 16).ok().filter(|id| *id != 0);
-        let group = group.ok_or_else(|| {
-            format!(
-                "group: expected 16 hexadecimal digits, found {}",
-                escape::quoted(&fields.group)
-            )
-        })?;
+        let group = group.ok_or_else(|| FieldError::Group(fields.group.clone()))?;
         if !(1..=NODES_MAX).contains(&fields.members.len()) {
-            let found = fields.members.len();
-            return Err(format!("members: expected 1 to {NODES_MAX} entries, found {found}"));
+            return Err(FieldError::MemberCount(fields.members.len()));
         }
         if fields.outputs.len() > NODES_MAX {
-            let found = fields.outputs.len();
-            return Err(format!("outputs: expected at most {NODES_MAX} entries, found {found}"));
+            return Err(FieldError::OutputCount(fields.outputs.len()));
         }
-        let address = |key: &str, text: &String| {
-            parse_member(text).map_err(|why| format!("{key}: {}: {why}", escape::quoted(text)))
+        let address = |key: &'static str, text: &String| {
+            parse_member(text).map_err(|error| FieldError::Address {
+                key,
+                text: text.clone(),
+                error,
+            })
         };
         let in_flight_max = fields.in_flight_max.unwrap_or(SESSION_IN_FLIGHT_MAX);
         let limits = ClientSettings { in_flight_max, ..any_settings() };
-        limits.check().map_err(|error| error.to_string())?;
+        limits.check()?;
         let key_file = fields.key_file.map(|text| {
             paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
         });
         let trust_file = fields.trust_file.map(|text| {
             paths::resolve(path.parent().unwrap_or(path), &text, |name| std::env::var_os(name))
         });
-        let trust_file = trust_file.transpose().map_err(|why| format!("trust_file: {why}"))?;
-        let addresses = |key: &str, texts: &[String]| -> Result<Vec<_>, String> {
+        let trust_file =
+            trust_file.transpose().map_err(|rule| FieldError::Path { key: "trust_file", rule })?;
+        let addresses = |key: &'static str, texts: &[String]| -> Result<Vec<_>, FieldError> {
             texts.iter().map(|text| address(key, text)).collect()
         };
         let credential_file = fields.credential_file.map(|text| {
@@ -283,7 +278,7 @@ impl ClientConfig {
             service: service.unwrap_or(ServiceKind::Echo),
             credential_file: credential_file
                 .transpose()
-                .map_err(|why| format!("credential_file: {why}"))?,
+                .map_err(|rule| FieldError::Path { key: "credential_file", rule })?,
             name: fields.name.unwrap_or_else(|| "client".to_owned()),
             timeout: Duration::from_secs(10),
             shared_memory: fields.shared_memory.unwrap_or(true),
@@ -301,7 +296,9 @@ impl ClientConfig {
             members: addresses("members", &fields.members)?,
             outputs: addresses("outputs", &fields.outputs)?,
             trust: trust_file.map(TrustSource::TrustFile),
-            key_file: key_file.transpose().map_err(|why| format!("key_file: {why}"))?,
+            key_file: key_file
+                .transpose()
+                .map_err(|rule| FieldError::Path { key: "key_file", rule })?,
             datagram_bytes: fields.datagram_bytes,
         })
     }
@@ -337,17 +334,14 @@ impl ClientConfig {
     }
 
     /// Reads the authorities for a subscriber; `None` if the nodes serve it without TLS.
-    pub(crate) fn trust(&self) -> Result<Option<Trust>, String> {
+    pub(crate) fn trust(&self) -> Result<Option<Trust>, TrustError> {
         let read = |source: &TrustSource| match source {
-            TrustSource::TrustFile(path) => {
-                Trust::read(path).map_err(|why| format!("{}: {why}", escape::path(path)))
-            }
+            TrustSource::TrustFile(path) => Trust::read(path)
+                .map_err(|reason| TrustError::TrustFile { path: path.clone(), reason }),
             TrustSource::NodeCertificate(path) => {
                 let named = |(node, at): &(NodeId, Endpoint)| Some((*node, at.host()?.to_owned()));
                 let hosts: Vec<_> = self.members.iter().filter_map(named).collect();
-                let text = Trust::text_with_hosts(path, self.group, &hosts);
-                Trust::parse(&text.map_err(|error| error.to_string())?)
-                    .map_err(|why| why.to_string())
+                Ok(Trust::parse(&Trust::text_with_hosts(path, self.group, &hosts)?)?)
             }
         };
         self.trust.as_ref().map(read).transpose()
@@ -450,23 +444,62 @@ impl ClientConfig {
     }
 }
 
+/// What is wrong with the text of a client file.
+#[derive(Debug, thiserror::Error)]
+enum FieldError {
+    #[error("line {line}: {}; `quorate config client` writes a client file", escape::text(.message))]
+    Syntax { line: usize, message: String },
+    #[error("group: expected 16 hexadecimal digits, found {}", escape::quoted(.0))]
+    Group(String),
+    #[error("members: expected 1 to {NODES_MAX} entries, found {0}")]
+    MemberCount(usize),
+    #[error("outputs: expected at most {NODES_MAX} entries, found {0}")]
+    OutputCount(usize),
+    #[error("{key}: {}: {error}", escape::quoted(.text))]
+    Address { key: &'static str, text: String, error: MemberError },
+    #[error(transparent)]
+    Limit(#[from] ClientSettingsError),
+    #[error("{key}: {rule}")]
+    Path { key: &'static str, rule: Rule },
+}
+
+/// Why a text is not `ID=HOST:PORT`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum MemberError {
+    #[error("expected ID=HOST:PORT")]
+    Shape,
+    #[error(transparent)]
+    Endpoint(#[from] BadEndpoint),
+}
+
+/// Why the authorities for a subscriber cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum TrustError {
+    #[error("{}: {reason}", escape::path(.path))]
+    TrustFile { path: PathBuf, reason: String },
+    #[error(transparent)]
+    NodeCertificate(#[from] CertificateFileError),
+    #[error(transparent)]
+    Content(#[from] ContentError),
+}
+
 /// Valid settings, in which to check single values.
 fn any_settings() -> ClientSettings {
     ClientSettings::new(GroupId(1), vec![([0; 4], 0).into()], 0)
 }
 
 /// Parses `ID=HOST:PORT`.
-pub(crate) fn parse_member(text: &str) -> Result<(NodeId, Endpoint), String> {
+pub(crate) fn parse_member(text: &str) -> Result<(NodeId, Endpoint), MemberError> {
     let parts = text.split_once('=').and_then(|(id, at)| Some((id.trim().parse().ok()?, at)));
-    let (id, at) = parts.ok_or("expected ID=HOST:PORT")?;
-    Ok((NodeId(id), at.trim().parse::<Endpoint>().map_err(|why| why.to_string())?))
+    let (id, at) = parts.ok_or(MemberError::Shape)?;
+    Ok((NodeId(id), at.trim().parse::<Endpoint>()?))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn parse(text: &str) -> Result<ClientConfig, String> {
+    fn parse(text: &str) -> Result<ClientConfig, FieldError> {
         ClientConfig::parse(text, Path::new("/etc/app/client.toml"))
     }
 
@@ -500,7 +533,7 @@ mod tests {
             ("group = '1'\nmembers = ['0=h:1']\nin_flight_max = 0", "in_flight_max is 0"),
             ("[node]\nid = 0", "quorate config client"),
         ] {
-            let error = parse(text).unwrap_err();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

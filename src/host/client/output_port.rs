@@ -9,11 +9,12 @@ use mio::{Events, Poll, Registry, Token};
 use rustls::ClientConnection;
 
 use super::dialer::{DIAL_POLL_NS, Dialed, Dialer};
-use super::file::ClientConfig;
+use super::file::{ClientConfig, TrustError};
+use super::session::ConnectError;
 use crate::environment::socket::{self, Socket};
 use crate::names::MemberAddresses;
 use crate::security::certificates::Trust;
-use crate::security::key_file::read_client_keys;
+use crate::security::key_file::{KeyFileError, read_client_keys};
 use quorate_base::frame::output::StreamName;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_io::clock::SystemClock;
@@ -24,6 +25,26 @@ use quorate_subscription::schema::{SchemaReader, request};
 use quorate_subscription::soup::PASSWORD_BYTES;
 
 pub type Password = [u8; PASSWORD_BYTES];
+
+/// Why a client cannot log in at an output port, or gets no schema there.
+#[derive(Debug, thiserror::Error)]
+pub enum OutputPortError {
+    #[error(transparent)]
+    Credential(#[from] ConnectError),
+    #[error(transparent)]
+    KeyFile(#[from] KeyFileError),
+    #[error("the key file has no client key")]
+    NoClientKey,
+    #[error(transparent)]
+    Trust(#[from] TrustError),
+    #[error(transparent)]
+    Poll(io::Error),
+    #[error("no address is known")]
+    NoAddress,
+    /// Holds one reason for each node.
+    #[error("{}", .0.join(", "))]
+    NoAnswer(Vec<String>),
+}
 
 /// The login user of those who hold a key of this kind.
 #[must_use]
@@ -46,16 +67,16 @@ pub fn key_password(key: &Key) -> Password {
 pub(crate) fn login(
     config: &ClientConfig,
     stream: StreamName,
-) -> Result<(Vec<u8>, Vec<u8>), String> {
-    if let Some(credential) = config.credential().map_err(|error| error.to_string())? {
+) -> Result<(Vec<u8>, Vec<u8>), OutputPortError> {
+    if let Some(credential) = config.credential()? {
         return Ok((credential.soup_user().into(), credential.soup_password().into()));
     }
     let wanted = if stream == StreamName::LOG { KeyKind::Group } else { KeyKind::Client };
     let Some(path) = &config.key_file else { return Ok((key_user(wanted).into(), Vec::new())) };
-    let keys = read_client_keys(path).map_err(|error| error.to_string())?;
+    let keys = read_client_keys(path)?;
     // Without the group key, the node explains what the log needs.
     let key = keys.signer(wanted).or_else(|| keys.signer(KeyKind::Client));
-    let key = key.ok_or("the key file has no client key")?;
+    let key = key.ok_or(OutputPortError::NoClientKey)?;
     Ok((key_user(key.kind).into(), key_password(key).into()))
 }
 
@@ -72,7 +93,10 @@ pub(crate) fn attach(
 }
 
 /// Asks each node once for the schema, and returns the first answer, or else each node's reason.
-pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+pub(super) fn from_outputs(
+    config: &ClientConfig,
+    deadline: Nanos,
+) -> Result<Vec<u8>, OutputPortError> {
     // Any stream but the log selects the client key, if there is no credential.
     let (user, password) = login(config, StreamName::public("schema"))?;
     let (request, trust) = (request(&user, &password), config.trust()?);
@@ -80,7 +104,7 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
     addresses.wait_at_most(Duration::from_nanos(SILENCE_NS.min(deadline.since(SystemClock.now()))));
     let mut reasons = Vec::new();
     let (mut unasked, mut dialer) = (addresses.located(), Dialer::default());
-    let mut poll = Poll::new().map_err(|error| error.to_string())?;
+    let mut poll = Poll::new().map_err(OutputPortError::Poll)?;
     while !unasked.is_empty() {
         let Some(tcp) = connect_first(&unasked, &mut dialer, &mut poll, deadline).transpose()
         else {
@@ -96,7 +120,11 @@ pub(super) fn from_outputs(config: &ClientConfig, deadline: Nanos) -> Result<Vec
         }
     }
     reasons.extend(addresses.failures());
-    Err(if reasons.is_empty() { "no address is known".to_owned() } else { reasons.join(", ") })
+    Err(if reasons.is_empty() {
+        OutputPortError::NoAddress
+    } else {
+        OutputPortError::NoAnswer(reasons)
+    })
 }
 
 /// Connects to the first of `nodes`. Returns `None` if another one has overtaken it.

@@ -1,15 +1,17 @@
 //! Fetches a typed service's schema without a session, and so without a quorum.
 
+use std::io;
 use std::time::Duration;
 
 use super::background::nanoseconds;
 use super::dialer::HEAD_START_NS;
 use super::file::ClientConfig;
-use super::output_port::from_outputs;
-use super::shared::Client;
+use super::output_port::{OutputPortError, from_outputs};
+use super::session::ConnectError;
+use super::shared::{Client, ClientError};
 use quorate_base::types::Nanos;
 use quorate_client::raw::READS_MAX;
-use quorate_client::{ReadConsistency, ReadOutcome};
+use quorate_client::{ReadConsistency, ReadOutcome, ReadRefusal};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
 use quorate_machine::typed::Schema;
@@ -17,31 +19,57 @@ use quorate_machine::typed::Schema;
 /// The pause after every node has failed once.
 const RETRY: Duration = Duration::from_millis(100);
 
+/// Why neither kind of port has sent the schema.
+#[derive(Debug, thiserror::Error)]
+#[error("at the data ports, {data}; at the output ports, {output}")]
+pub struct SchemaError {
+    data: Box<DataPortError>,
+    output: Box<OutputPortError>,
+}
+
+/// Why no data port has sent the schema.
+#[derive(Debug, thiserror::Error)]
+enum DataPortError {
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error(transparent)]
+    Refused(#[from] ReadRefusal),
+    #[error("the time ran out")]
+    TimedOut,
+    /// Holds the reader's diagnosis of the last failed read.
+    #[error("{0}")]
+    Unanswered(String),
+    #[error(transparent)]
+    Session(#[from] io::Error),
+    #[error(transparent)]
+    Query(#[from] ClientError),
+}
+
 /// Asks each node once for its answer to [`Schema::QUERY`], which is empty if the service has no
 /// schema. The data ports need the client key. The output ports also accept a credential.
-pub fn ask_once(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+pub fn ask_once(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, SchemaError> {
     from_data_ports(config, deadline).or_else(|data| {
         from_outputs(config, deadline)
-            .map_err(|output| format!("at the data ports, {data}; at the output ports, {output}"))
+            .map_err(|output| SchemaError { data: Box::new(data), output: Box::new(output) })
     })
 }
 
 /// As [`ask_once`], and repeats that until `deadline`.
-pub(super) fn fetch(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+pub(super) fn fetch(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, SchemaError> {
     let mut answer = ask_once(config, deadline);
     while answer.is_err() && SystemClock.now().plus(nanoseconds(RETRY)) < deadline {
         std::thread::sleep(RETRY);
         // The deadline may cut the last attempt short, so the first one has the better reasons.
         answer = ask_once(config, deadline).or(answer);
     }
-    answer.map_err(|reasons| format!("no node sent the schema: {reasons}"))
+    answer
 }
 
 /// Asks one node at a time, and several at once when that has taken too long.
-fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
-    let (mut host, members) = config.reader().map_err(|error| error.to_string())?;
+fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, DataPortError> {
+    let (mut host, members) = config.reader()?;
     let (mut unasked, began) = (members.into_iter(), SystemClock.now());
-    let mut failure = "the time ran out".to_owned();
+    let mut failure = DataPortError::TimedOut;
     loop {
         let now = SystemClock.now();
         let in_flight_max = if now.since(began) < HEAD_START_NS { 1 } else { READS_MAX };
@@ -49,8 +77,7 @@ fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, St
             && host.reader.unanswered() < in_flight_max
             && let Some((_, address)) = unasked.next()
         {
-            let asked = host.reader.ask(now, address, Schema::QUERY, ReadConsistency::default());
-            asked.map_err(|refusal| refusal.to_string())?;
+            host.reader.ask(now, address, Schema::QUERY, ReadConsistency::default())?;
         }
         if host.reader.unanswered() == 0 {
             return Err(failure);
@@ -65,19 +92,22 @@ fn from_data_ports(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, St
                     let is_large = code == Rejection::REPLY_TOO_LONG.0;
                     return if is_large { large(config, deadline) } else { Ok(Vec::new()) };
                 }
-                _ => failure = host.diagnosis().unwrap_or_else(|| outcome.to_string()),
+                _ => {
+                    let reason = host.diagnosis().unwrap_or_else(|| outcome.to_string());
+                    failure = DataPortError::Unanswered(reason);
+                }
             }
         }
     }
 }
 
 /// Fetches a schema that exceeds a local read. Without an output port, that needs a session.
-fn large(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, String> {
+fn large(config: &ClientConfig, deadline: Nanos) -> Result<Vec<u8>, DataPortError> {
     from_outputs(config, deadline).or_else(|_| {
         let mut config = config.clone();
         config.timeout = Duration::from_nanos(deadline.since(SystemClock.now()));
         (config.resume, config.take_over) = (None, None);
-        let client: Client = Client::unconnected(config).map_err(|error| error.to_string())?;
-        client.query(Schema::QUERY).wait().map_err(|error| error.to_string())
+        let client: Client = Client::unconnected(config)?;
+        Ok(client.query(Schema::QUERY).wait()?)
     })
 }

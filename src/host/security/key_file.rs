@@ -136,9 +136,21 @@ pub fn behind_links(path: &Path) -> PathBuf {
     target.unwrap_or_else(|| path.to_owned())
 }
 
+/// A node cannot replace one of its secret files.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "{} is read-only or missing ({error}); let the node's user write the file and its directory, \
+     or rotate by hand",
+    text::escape::path(.path)
+)]
+pub struct NotWritable {
+    path: PathBuf,
+    error: io::Error,
+}
+
 /// Checks that `node` may replace a secret file. A file without write permission counts as read-only
 /// even for root.
-pub fn check_writable(path: &Path, node: NodeId) -> Result<(), String> {
+pub fn check_writable(path: &Path, node: NodeId) -> Result<(), NotWritable> {
     let path = &behind_links(path);
     // A node ignores dot files in its data directory.
     let probe = path.with_file_name(format!(".write-test-{node}"));
@@ -150,13 +162,7 @@ pub fn check_writable(path: &Path, node: NodeId) -> Result<(), String> {
         Owner::default().create_temporary(&probe, 0o600)?;
         fs::remove_file(&probe)
     };
-    test().map_err(|error| {
-        format!(
-            "{} is read-only or missing ({error}); let the node's user write the file and its \
-             directory, or rotate by hand",
-            text::escape::path(path)
-        )
-    })
+    test().map_err(|error| NotWritable { path: path.clone(), error })
 }
 
 /// Generates a random key.

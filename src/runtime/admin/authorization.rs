@@ -39,14 +39,21 @@ impl Display for Role {
     }
 }
 
-impl core::str::FromStr for Role {
-    type Err = String;
+/// A text that names no [`Role`].
+#[derive(Debug, thiserror::Error)]
+#[error("unknown role {}; expected view, operate or unsafe", escape::quoted(.found))]
+pub struct UnknownRole {
+    found: String,
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl core::str::FromStr for Role {
+    type Err = UnknownRole;
+
+    fn from_str(text: &str) -> Result<Self, UnknownRole> {
         let mut roles = [Self::View, Self::Operate, Self::Unsafe].into_iter();
-        roles.find(|role| role.to_string().eq_ignore_ascii_case(text)).ok_or_else(|| {
-            format!("unknown role {}; expected view, operate or unsafe", escape::quoted(text))
-        })
+        roles
+            .find(|role| role.to_string().eq_ignore_ascii_case(text))
+            .ok_or_else(|| UnknownRole { found: text.to_owned() })
     }
 }
 

@@ -1,20 +1,45 @@
-//! An operator's credential file: the secret, and the authorities that identify the group's nodes.
+//! An operator's credential file: the secret, and the authorities that identify the cluster's nodes.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
 
 use super::operators::{Operator, SECRET_DIGITS, is_hex};
 use quorate_base::text::escape;
-use quorate_host::security::certificates::Trust;
+use quorate_host::security::certificates::{ContentError, Trust};
 use quorate_host::security::key_file::{
     KeyFileError, behind_links, read_secret, toml_problem, write_secret,
 };
 
-/// All that another host needs to administer a group, except a node's address.
+/// All that another host needs to administer a cluster, except a node's address.
 pub struct OperatorFile {
     pub secret: String,
     pub(super) trust: Trust,
+}
+
+/// Why an operator file cannot be read or changed.
+#[derive(Debug, thiserror::Error)]
+pub enum OperatorFileError {
+    #[error("{}", .0.describe("operator file"))]
+    File(#[from] KeyFileError),
+    #[error("operator file {}: {error}", escape::path(.path))]
+    Content { path: PathBuf, error: FieldError },
+    /// The file would be invalid after the change.
+    #[error(transparent)]
+    Change(FieldError),
+}
+
+/// What is wrong with the text of an operator file. It never quotes the secret.
+#[derive(Debug, thiserror::Error)]
+pub enum FieldError {
+    #[error("{0}; `quorate operator issue` writes an operator file")]
+    Syntax(String),
+    #[error("secret: expected {SECRET_DIGITS} hexadecimal digits")]
+    Secret,
+    #[error("it was issued without keys.certificate, which --remote needs")]
+    NoTrust,
+    #[error("trust: {0}")]
+    Trust(ContentError),
 }
 
 #[derive(Deserialize)]
@@ -35,20 +60,20 @@ impl OperatorFile {
     }
 
     /// Reads a file of at most 64 KiB that is not world-accessible. Errors never quote it.
-    pub fn read(path: &Path) -> Result<Self, String> {
-        let text = read_secret(path).map_err(|error| error.describe("operator file"))?;
-        Self::parse(&text).map_err(|why| format!("operator file {}: {why}", escape::path(path)))
+    pub fn read(path: &Path) -> Result<Self, OperatorFileError> {
+        let text = read_secret(path)?;
+        Self::parse(&text)
+            .map_err(|error| OperatorFileError::Content { path: path.to_owned(), error })
     }
 
     /// Makes a file trust the authorities in `trust`, the text of a trust file. Returns whether it has changed.
-    pub fn set_trust(path: &Path, trust: &str) -> Result<bool, String> {
-        let describe = |error: KeyFileError| error.describe("operator file");
-        let (secret, before) = (Self::read(path)?.secret, read_secret(path).map_err(describe)?);
+    pub fn set_trust(path: &Path, trust: &str) -> Result<bool, OperatorFileError> {
+        let (secret, before) = (Self::read(path)?.secret, read_secret(path)?);
         let comments = before.split_inclusive('\n').take_while(|line| line.starts_with('#'));
         let text = comments.collect::<String>() + &Self::fields(&secret, trust);
-        Self::parse(&text)?;
+        Self::parse(&text).map_err(OperatorFileError::Change)?;
         if text != before {
-            write_secret(&behind_links(path), &text).map_err(describe)?;
+            write_secret(&behind_links(path), &text)?;
         }
         Ok(text != before)
     }
@@ -57,21 +82,20 @@ impl OperatorFile {
         format!("secret = \"{secret}\"\ntrust = '''\n{trust}'''\n")
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, FieldError> {
         let fields: Fields = toml::from_str(text).map_err(|error| {
-            let why = toml_problem(text, &error, &["secret", "trust"]);
-            format!("{why}; `quorate operator issue` writes an operator file")
+            FieldError::Syntax(toml_problem(text, &error, &["secret", "trust"]))
         })?;
         let secret = fields.secret.trim().to_owned();
         if !is_hex(&secret) {
-            return Err(format!("secret: expected {SECRET_DIGITS} hexadecimal digits"));
+            return Err(FieldError::Secret);
         }
         let lines: Vec<_> =
             fields.trust.lines().map(str::trim).filter(|line| !line.is_empty()).collect();
         if lines.is_empty() {
-            return Err("it was issued without keys.certificate, which --remote needs".to_owned());
+            return Err(FieldError::NoTrust);
         }
-        let trust = Trust::parse(&lines.join("\n")).map_err(|why| format!("trust: {why}"))?;
+        let trust = Trust::parse(&lines.join("\n")).map_err(FieldError::Trust)?;
         Ok(Self { secret, trust })
     }
 }
@@ -99,7 +123,7 @@ mod tests {
             ("trust =", "other =", "missing field `trust`"),
             (certificate, "", "trust: the file has no CA certificate"),
         ] {
-            let error = OperatorFile::parse(&text.replace(old, new)).err().unwrap();
+            let error = OperatorFile::parse(&text.replace(old, new)).err().unwrap().to_string();
             assert!(error.starts_with(expected) && !error.contains("5e5e"), "{error}");
         }
     }

@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
 
-use super::authorization::Role;
-use quorate_base::frame::output::IdentityName;
+use super::authorization::{Role, UnknownRole};
+use quorate_base::frame::output::{IdentityName, NameError};
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
 use quorate_host::security::key_file::{KeyFileError, read_protected};
@@ -28,6 +28,30 @@ pub struct Operator {
     pub role: Role,
     /// The hash of the secret, in lower-case hexadecimal.
     pub hash: String,
+}
+
+/// Why the list of operators is unusable.
+#[derive(Debug, thiserror::Error)]
+pub enum OperatorListError {
+    #[error("{}", .0.describe("operator list"))]
+    File(KeyFileError),
+    #[error("operator list {}, line {line}: {error}", escape::path(.path))]
+    Line { path: PathBuf, line: usize, error: LineError },
+}
+
+/// What is wrong with one line of the list.
+#[derive(Debug, thiserror::Error)]
+pub enum LineError {
+    #[error("expected NAME ROLE HASH")]
+    Shape,
+    #[error("name: {0}")]
+    Name(NameError),
+    #[error(transparent)]
+    Role(#[from] UnknownRole),
+    #[error("expected a hash of {SECRET_DIGITS} hexadecimal digits")]
+    Hash,
+    #[error("repeats the name or the hash of {0}")]
+    Repeated(IdentityName),
 }
 
 /// A node's list of operators. Every call reads the file, so a revocation takes effect at once.
@@ -48,21 +72,23 @@ impl OperatorList {
     }
 
     /// All operators; none if the file does not exist.
-    pub fn read(&self) -> Result<Vec<Operator>, String> {
+    pub fn read(&self) -> Result<Vec<Operator>, OperatorListError> {
         let Some(path) = self.path() else { return Ok(Vec::new()) };
         match read_protected(path, OTHERS_WRITE) {
-            Ok(text) => {
-                parse(&text).map_err(|why| format!("operator list {}, {why}", escape::path(path)))
-            }
+            Ok(text) => parse(&text).map_err(|(line, error)| OperatorListError::Line {
+                path: path.to_owned(),
+                line,
+                error,
+            }),
             Err(KeyFileError::Host { error, .. }) if error.kind() == ErrorKind::NotFound => {
                 Ok(Vec::new())
             }
-            Err(error) => Err(error.describe("operator list")),
+            Err(error) => Err(OperatorListError::File(error)),
         }
     }
 
     /// The operator who has this secret. Fails if the list is unusable: then nobody may log in.
-    pub(crate) fn authenticate(&self, secret: &str) -> Result<Option<Operator>, String> {
+    pub(crate) fn authenticate(&self, secret: &str) -> Result<Option<Operator>, OperatorListError> {
         // The time of this comparison can reveal part of a hash, which does not help to find a secret.
         let hash = hash(secret);
         Ok(self.read()?.into_iter().find(|operator| operator.hash == hash))
@@ -80,30 +106,31 @@ pub(crate) fn is_hex(text: &str) -> bool {
     text.len() == SECRET_DIGITS && text.bytes().all(|digit| digit.is_ascii_hexdigit())
 }
 
-fn parse(text: &str) -> Result<Vec<Operator>, String> {
+/// The error includes the number of its line, from 1.
+fn parse(text: &str) -> Result<Vec<Operator>, (usize, LineError)> {
     let mut operators: Vec<Operator> = Vec::new();
     for (line, number) in text.lines().zip(1..) {
         let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
         if words.is_empty() {
             continue;
         }
-        let operator = parse_line(&words).map_err(|why| format!("line {number}: {why}"))?;
+        let operator = parse_line(&words).map_err(|error| (number, error))?;
         let repeats =
             |other: &&Operator| other.name == operator.name || other.hash == operator.hash;
         if let Some(Operator { name, .. }) = operators.iter().find(repeats) {
-            return Err(format!("line {number}: repeats the name or the hash of {name}"));
+            return Err((number, LineError::Repeated(*name)));
         }
         operators.push(operator);
     }
     Ok(operators)
 }
 
-fn parse_line(words: &[&str]) -> Result<Operator, String> {
-    let [name, role, hash] = *words else { return Err("expected NAME ROLE HASH".to_owned()) };
-    let name = name.parse::<IdentityName>().map_err(|why| format!("name: {why}"))?;
+fn parse_line(words: &[&str]) -> Result<Operator, LineError> {
+    let [name, role, hash] = *words else { return Err(LineError::Shape) };
+    let name = name.parse::<IdentityName>().map_err(LineError::Name)?;
     let role = role.parse::<Role>()?;
     if !is_hex(hash) {
-        return Err(format!("expected a hash of {SECRET_DIGITS} hexadecimal digits"));
+        return Err(LineError::Hash);
     }
     Ok(Operator { name, role, hash: hash.to_ascii_lowercase() })
 }
@@ -118,7 +145,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("operators");
         let list = OperatorList(Some(path.clone()));
-        assert_eq!(list.authenticate("abc"), Ok(None), "no file");
+        assert_eq!(list.authenticate("abc").unwrap(), None, "no file");
         // The SHA-256 test vector of FIPS 180.
         let stored = "BA7816BF8F01CFEA414140DE5DAE2223B00361A396177A9CB410FF61F20015AD";
         let text = format!("\u{feff}# list\r\n\r\n ann\tOperate  {stored} # on call\r\n");
@@ -126,10 +153,10 @@ mod tests {
         let ann = list.authenticate(" ABC\n").unwrap().unwrap();
         assert_eq!((ann.name.as_str(), ann.role), ("ann", Role::Operate));
         for wrong in ["", "abd", stored] {
-            assert_eq!(list.authenticate(wrong), Ok(None), "{wrong}");
+            assert_eq!(list.authenticate(wrong).unwrap(), None, "{wrong}");
         }
         write_secret(&path, &format!("{text}bob root {}\n", hash("x"))).unwrap();
-        assert!(list.authenticate("abc").unwrap_err().contains("line 4: unknown role"));
+        assert!(list.authenticate("abc").unwrap_err().to_string().contains("line 4: unknown role"));
     }
 
     #[test]
@@ -142,7 +169,8 @@ mod tests {
             (format!("ann view {one}\nann unsafe {two}"), "line 2: repeats"),
             (format!("ann view {one}\nbob unsafe {one}"), "line 2: repeats"),
         ] {
-            let found = parse(&text).unwrap_err();
+            let (line, found) = parse(&text).unwrap_err();
+            let found = format!("line {line}: {found}");
             assert!(found.starts_with(error), "{found}");
         }
     }

@@ -14,7 +14,7 @@ use hyper::body::Bytes;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{AUTHORIZATION, HOST};
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{InvalidDnsNameError, ServerName};
 use serde_json::Value;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
@@ -25,9 +25,10 @@ use super::channel::AdminChannel;
 use super::operator_file::OperatorFile;
 use super::protocol::{HTTP_PATH, NODE_PROTOCOL, Refusal, Request, Route, codec};
 use super::socket::REQUEST_BYTES_MAX;
+use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_host::client::dialer::HEAD_START_NS;
-use quorate_host::names::Endpoint;
+use quorate_host::names::{BadEndpoint, Endpoint};
 use quorate_host::security::certificates::explain;
 
 /// The time for one command, including a new connection.
@@ -38,6 +39,28 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(3);
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 type Sender = SendRequest<Full<Bytes>>;
+
+/// Why the addresses in `--remote` cannot be used. The text follows the name of that flag.
+#[derive(Debug, thiserror::Error)]
+pub enum RemoteError {
+    #[error("takes 1 to {NODES_MAX} addresses, not {0}")]
+    Count(usize),
+    #[error("{}: {error}", escape::quoted(.address))]
+    Address { address: String, error: AddressError },
+    #[error("cannot start an event loop: {0}")]
+    EventLoop(io::Error),
+}
+
+/// What is wrong with one address.
+#[derive(Debug, thiserror::Error)]
+pub enum AddressError {
+    #[error("remote administration needs TLS; use https://")]
+    NoTls,
+    #[error(transparent)]
+    Endpoint(#[from] BadEndpoint),
+    #[error(transparent)]
+    Name(#[from] InvalidDnsNameError),
+}
 
 /// A node on another host.
 pub(crate) struct RemoteNode {
@@ -68,11 +91,11 @@ impl Drop for State {
 
 impl RemoteNode {
     /// `address` is `HOST:PORT` or `https://HOST:PORT`. The first command connects.
-    pub(crate) fn new(address: &str, operator: Arc<OperatorFile>) -> Result<Self, String> {
-        let (authority, name) =
-            parse_address(address).map_err(|why| format!("{}: {why}", escape::quoted(address)))?;
+    pub(crate) fn new(address: &str, operator: Arc<OperatorFile>) -> Result<Self, RemoteError> {
+        let (authority, name) = parse_address(address)
+            .map_err(|error| RemoteError::Address { address: address.to_owned(), error })?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| format!("cannot start an event loop: {error}"))?;
+        let runtime = runtime.map_err(RemoteError::EventLoop)?;
         let state = Mutex::new(State { runtime: Some(runtime), operator, connection: None });
         Ok(Self { url: format!("https://{authority}").into(), authority, name, state })
     }
@@ -210,15 +233,15 @@ impl fmt::Debug for RemoteNode {
 }
 
 /// Returns `HOST:PORT`, and the host as a TLS name.
-fn parse_address(text: &str) -> Result<(String, ServerName<'static>), String> {
+fn parse_address(text: &str) -> Result<(String, ServerName<'static>), AddressError> {
     let text = text.trim().to_ascii_lowercase();
     if text.starts_with("http://") {
-        return Err("remote administration needs TLS; use https://".to_owned());
+        return Err(AddressError::NoTls);
     }
     let text = text.strip_prefix("https://").unwrap_or(&text).trim_end_matches('/');
-    let endpoint = text.parse::<Endpoint>().map_err(|why| why.to_string())?;
+    let endpoint = text.parse::<Endpoint>()?;
     let name = match endpoint.host() {
-        Some(host) => ServerName::try_from(host.to_owned()).map_err(|why| why.to_string())?,
+        Some(host) => ServerName::try_from(host.to_owned())?,
         None => ServerName::from(endpoint.address().ip()),
     };
     Ok((endpoint.to_string(), name))
@@ -266,7 +289,7 @@ mod tests {
         ] {
             assert_eq!(parse_address(text).unwrap().0, expected);
         }
-        assert!(parse_address("http://10.0.0.1:7").unwrap_err().contains("needs TLS"));
+        assert!(parse_address("http://10.0.0.1:7").unwrap_err().to_string().contains("needs TLS"));
         for text in ["", "q0.example", "https://q0.example:7/admin"] {
             assert!(parse_address(text).is_err(), "{text}");
         }

@@ -16,6 +16,7 @@ use serde_json::Value;
 use super::channel::AdminChannel;
 use super::operator_file::OperatorFile;
 use super::protocol::{Refusal, Request, Route, codec};
+pub use super::remote::{AddressError, RemoteError};
 use super::remote::{RemoteNode, is_change, outcome_unknown};
 use crate::terminal::complain;
 use quorate_base::limits::NODES_MAX;
@@ -42,10 +43,10 @@ struct State {
 }
 
 /// Opens a channel to one address, or to one of several that commas separate.
-pub fn open(text: &str, operator: OperatorFile) -> Result<Arc<dyn AdminChannel>, String> {
+pub fn open(text: &str, operator: OperatorFile) -> Result<Arc<dyn AdminChannel>, RemoteError> {
     let addresses: Vec<_> = text.split(',').map(str::trim).filter(|at| !at.is_empty()).collect();
     if !(1..=NODES_MAX).contains(&addresses.len()) {
-        return Err(format!("takes 1 to {NODES_MAX} addresses, not {}", addresses.len()));
+        return Err(RemoteError::Count(addresses.len()));
     }
     let operator = Arc::new(operator);
     let nodes = addresses.iter().map(|address| RemoteNode::new(address, Arc::clone(&operator)));

@@ -629,7 +629,7 @@ impl Status {
         self.counters.get("words").and_then(|words| words[name].as_u64()).unwrap_or(0)
     }
 
-    fn from_keys(mut object: Map<String, Value>) -> Result<Self, String> {
+    fn from_keys(mut object: Map<String, Value>) -> Result<Self, serde_json::Error> {
         /// The flattened fields, which share the keys that no other field has taken.
         #[derive(Deserialize)]
         struct Rest {
@@ -654,7 +654,7 @@ impl Status {
             controls service_version group_stop scrub keys subscribers output_history
             member_transports send_error elections latency health upgrade capacities
         }
-        let rest = Rest::deserialize(Value::Object(object)).map_err(|error| error.to_string())?;
+        let rest = Rest::deserialize(Value::Object(object))?;
         (status.identity, status.counters) = (rest.identity, rest.counters);
         Ok(status)
     }
@@ -666,9 +666,10 @@ fn take<T: DeserializeOwned>(
     keys: &mut Map<String, Value>,
     key: &str,
     field: &mut T,
-) -> Result<(), String> {
+) -> Result<(), serde_json::Error> {
     if let Some(value) = keys.shift_remove(key) {
-        *field = T::deserialize(value).map_err(|error| format!("status key `{key}`: {error}"))?;
+        let at_key = |error| serde_json::Error::custom(format_args!("status key `{key}`: {error}"));
+        *field = T::deserialize(value).map_err(at_key)?;
     }
     Ok(())
 }

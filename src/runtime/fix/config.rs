@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use serde::Deserialize;
 
-use super::timetable::Timetable;
+use super::timetable::{Timetable, TimetableError};
 use super::wall_time;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
@@ -239,13 +239,13 @@ impl Counterparty {
         listed.chain(optional.into_iter().flatten())
     }
 
-    pub(super) fn terms(&self) -> Result<Terms, String> {
+    pub(super) fn terms(&self) -> Result<Terms, TimetableError> {
         let (policy, schedule) = self.rules()?;
         Ok(Terms { policy, schedule, ..Terms::default() })
     }
 
     /// Returns the terms that can change during a connection, with times around the present.
-    pub(super) fn rules(&self) -> Result<(Policy, Schedule), String> {
+    pub(super) fn rules(&self) -> Result<(Policy, Schedule), TimetableError> {
         let (timetable, now) = (Timetable::of(self)?, wall_time());
         let policy = Policy {
             cancel_on_disconnect: self.cancel_on_disconnect,
@@ -274,21 +274,30 @@ impl Counterparty {
         self.throttle_rate.map(|rate| Limit { rate, burst: self.throttle_burst.unwrap_or(rate) })
     }
 
-    fn check_limits(&self) -> Result<(), String> {
+    fn check_limits(&self) -> Result<(), LimitError> {
         for (key, value, max) in [
             ("throttle_rate", self.throttle_rate, MESSAGES_MAX),
             ("throttle_burst", self.throttle_burst, MESSAGES_MAX),
             ("in_flight_max", self.in_flight_max, IN_FLIGHT_MAX),
         ] {
             if let Some(value) = value.filter(|value| !(1..=max).contains(value)) {
-                return Err(format!("{key} is {value}; expected 1 to {max}"));
+                return Err(LimitError::Range { key, value, max });
             }
         }
         if self.throttle_burst.is_some() && self.throttle_rate.is_none() {
-            return Err("throttle_burst needs a throttle_rate".to_owned());
+            return Err(LimitError::BurstWithoutRate);
         }
         Ok(())
     }
+}
+
+/// What is wrong with a counterparty's limits.
+#[derive(Debug, thiserror::Error)]
+enum LimitError {
+    #[error("{key} is {value}; expected 1 to {max}")]
+    Range { key: &'static str, value: u32, max: u32 },
+    #[error("throttle_burst needs a throttle_rate")]
+    BurstWithoutRate,
 }
 
 fn check_comp_id(id: &str) -> Result<(), GatewayError> {

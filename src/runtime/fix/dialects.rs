@@ -14,6 +14,15 @@ use quorate_machine::fix::dialect::Dialect;
 use quorate_machine::fix::file::GatewayError;
 use quorate_machine::fix::{Dictionary, Version};
 
+/// A Logon names a version that its counterparty may not use.
+#[derive(Debug, thiserror::Error)]
+#[error("the Logon of {comp_id} has {found}; expected {}", names(.allowed.iter().copied()))]
+pub(super) struct WrongVersion {
+    comp_id: String,
+    found: String,
+    allowed: Vec<Version>,
+}
+
 /// The dialects of all counterparties, by `CompID`.
 pub(super) struct Dialects(BTreeMap<String, Vec<Dialect>>);
 
@@ -53,7 +62,7 @@ impl Dialects {
         party: &Counterparty,
         begin_string: &[u8],
         application_id: Option<&[u8]>,
-    ) -> Result<&Dialect, String> {
+    ) -> Result<&Dialect, WrongVersion> {
         let all = self.0.get(&party.comp_id).map_or(&[][..], Vec::as_slice);
         let fits = |dialect: &&Dialect| {
             let id = dialect.version.application_id().map(str::as_bytes);
@@ -67,8 +76,8 @@ impl Dialects {
                 Some(id) => format!("the DefaultApplVerID {}", quoted(id)),
                 None => "no DefaultApplVerID".to_owned(),
             };
-            let expected = names(all.iter().map(|dialect| dialect.version));
-            format!("the Logon of {} has {found}; expected {expected}", party.comp_id)
+            let allowed = all.iter().map(|dialect| dialect.version).collect();
+            WrongVersion { comp_id: party.comp_id.clone(), found, allowed }
         })
     }
 }
@@ -76,6 +85,23 @@ impl Dialects {
 type OwnDictionaries = (Vec<Arc<Dictionary>>, Option<Arc<Dictionary>>);
 
 const NO_TRANSPORT: &str = r#"expected a file that starts with <fix type="FIXT">"#;
+
+/// Why a counterparty's dictionaries do not fit its settings.
+#[derive(Debug, thiserror::Error)]
+enum DictionaryError {
+    #[error(transparent)]
+    File(#[from] GatewayError),
+    #[error("{0} also needs a FIXT 1.1 transport_dictionary")]
+    TransportMissing(Version),
+    #[error("version is {wanted}, but the dictionary is for {}", names(.found.iter().copied()))]
+    OtherVersion { wanted: Version, found: Vec<Version> },
+    #[error("a transport dictionary needs a dictionary for FIX 5.0")]
+    TransportUnused,
+    #[error("transport_dictionary {}: {NO_TRANSPORT}", escape::path(.0))]
+    NotTransport(PathBuf),
+    #[error("{} is a second dictionary for {name}", escape::path(.path))]
+    Duplicate { path: PathBuf, name: String },
+}
 
 struct Library<'a> {
     config: &'a GatewayConfig,
@@ -87,7 +113,7 @@ struct Library<'a> {
 }
 
 impl<'a> Library<'a> {
-    fn dialects(&mut self, party: &'a Counterparty) -> Result<Vec<Dialect>, String> {
+    fn dialects(&mut self, party: &'a Counterparty) -> Result<Vec<Dialect>, DictionaryError> {
         let (mut own, own_transport) = self.own_dictionaries(party)?;
         // The gateway's version is no default for a dictionary of another version.
         let applies = |&it: &Version| own.is_empty() || own.iter().any(|own| own.serves(it));
@@ -108,44 +134,47 @@ impl<'a> Library<'a> {
                 Some(transport) => self.join(best, transport),
                 None if best.has_session_messages() => Arc::clone(best),
                 None => {
-                    return Err(format!("{version} also needs a FIXT 1.1 transport_dictionary"));
+                    return Err(DictionaryError::TransportMissing(version));
                 }
             };
             dialects.push(Dialect { version, dictionary, is_lenient });
         }
         if let (Some(version), true) = (wanted, dialects.is_empty()) {
-            let found = names(own.iter().filter_map(|it| it.version()));
-            return Err(format!("version is {version}, but the dictionary is for {found}"));
+            let found = own.iter().filter_map(|it| it.version()).collect();
+            return Err(DictionaryError::OtherVersion { wanted: version, found });
         }
         if own_transport.is_some() && dialects.iter().all(|it| it.version < Version::Fix50) {
-            return Err("a transport dictionary needs a dictionary for FIX 5.0".to_owned());
+            return Err(DictionaryError::TransportUnused);
         }
         Ok(dialects)
     }
 
     /// Returns the counterparty's application dictionaries, and its transport dictionary.
-    fn own_dictionaries(&mut self, party: &'a Counterparty) -> Result<OwnDictionaries, String> {
+    fn own_dictionaries(
+        &mut self,
+        party: &'a Counterparty,
+    ) -> Result<OwnDictionaries, DictionaryError> {
         let mut by_version = BTreeMap::new();
         for path in party.dictionary.iter().chain(&party.transport_dictionary) {
             let dictionary = self.load(path)?;
             let version = dictionary.version();
             if version.is_some() && party.transport_dictionary.as_ref() == Some(path) {
-                return Err(format!("transport_dictionary {}: {NO_TRANSPORT}", escape::path(path)));
+                return Err(DictionaryError::NotTransport(path.clone()));
             }
             if by_version.insert(version, dictionary).is_some() {
                 let name = version.map_or_else(|| "FIXT.1.1".to_owned(), |it| it.to_string());
-                return Err(format!("{} is a second dictionary for {name}", escape::path(path)));
+                return Err(DictionaryError::Duplicate { path: path.clone(), name });
             }
         }
         let transport = by_version.remove(&None);
         Ok((by_version.into_values().collect(), transport))
     }
 
-    fn load(&mut self, path: &'a Path) -> Result<Arc<Dictionary>, String> {
+    fn load(&mut self, path: &'a Path) -> Result<Arc<Dictionary>, DictionaryError> {
         if let Some(known) = self.files.get(path) {
             return Ok(Arc::clone(known));
         }
-        let dictionary = Arc::new(Dictionary::load(path).map_err(|error| error.to_string())?);
+        let dictionary = Arc::new(Dictionary::load(path)?);
         self.files.insert(path, Arc::clone(&dictionary));
         Ok(dictionary)
     }

@@ -112,6 +112,7 @@ impl Gateway {
                 if is_reloaded || read_at.elapsed() >= CERTIFICATE_INTERVAL {
                     (read_at, read_for) = (Instant::now(), Arc::downgrade(&roster));
                     let found = read_certificate(&roster.config).map(|new| tls = new).err();
+                    let found = found.map(|error| error.to_string());
                     if let Some(why) = found.as_ref().filter(|_| found != problem) {
                         let subject = "the previous certificate stays in use";
                         shared.report.event(EventCode::CERTIFICATE_PROBLEM, subject, why);

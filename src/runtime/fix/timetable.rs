@@ -13,6 +13,7 @@ use quorate_machine::fix::schedule::{Period, Schedule};
 
 const WEEKDAYS: [&str; 7] =
     ["monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday"];
+const PERIOD_EXAMPLES: &str = r#""Mon-Fri 08:00-17:00", "Sun 17:00-Fri 17:00" or "2027-01-01""#;
 const EVERY_DAY: u8 = 0x7f;
 /// In each of the keys `open` and `closed`.
 const ENTRIES_MAX: usize = 400;
@@ -22,6 +23,21 @@ const PERIODS_MAX: usize = 64;
 /// A period that has just ended is still listed, because the cluster's clock may be behind.
 const CLOCK_BEHIND_NS: u64 = 600 * Nanos::SECOND;
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
+
+/// What is wrong with a counterparty's schedule.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum TimetableError {
+    #[error("{key} is {}; expected {expected}", quoted(.text))]
+    Value { key: &'static str, text: String, expected: &'static str },
+    #[error("set only one of daily_reset and weekly_reset")]
+    TwoResets,
+    #[error("open is empty; name a period, or leave the key out to stay open")]
+    NeverOpen,
+    #[error("{key} has {count} entries; the limit is {ENTRIES_MAX}")]
+    TooManyPeriods { key: &'static str, count: usize },
+    #[error("{key} has {}; expected a period such as {PERIOD_EXAMPLES}", quoted(.text))]
+    Period { key: &'static str, text: String },
+}
 
 pub(super) struct Timetable {
     zone: TimeZone,
@@ -55,15 +71,17 @@ struct Reset {
 }
 
 impl Timetable {
-    pub(super) fn of(party: &Counterparty) -> Result<Self, String> {
-        let wrong = |key: &str, text: &str, expected: &str| {
-            format!("{key} is {}; expected {expected}", quoted(text))
+    pub(super) fn of(party: &Counterparty) -> Result<Self, TimetableError> {
+        let wrong = |key, text: &str, expected| TimetableError::Value {
+            key,
+            text: text.to_owned(),
+            expected,
         };
         let name = party.time_zone.as_deref().unwrap_or("UTC");
         let expected = "a known IANA time zone, such as \"America/New_York\"";
         let zone = find_zone(name).ok_or_else(|| wrong("time_zone", name, expected))?;
         let reset = match (&party.daily_reset, &party.weekly_reset) {
-            (Some(_), Some(_)) => return Err("set only one of daily_reset and weekly_reset".into()),
+            (Some(_), Some(_)) => return Err(TimetableError::TwoResets),
             (Some(text), None) => Some(Reset::daily(&plain(text), &zone).ok_or_else(|| {
                 let expected = "a time and a known zone, such as \"17:00 America/New_York\"";
                 wrong("daily_reset", text, expected)
@@ -74,7 +92,7 @@ impl Timetable {
             (None, None) => None,
         };
         if party.open.as_ref().is_some_and(Vec::is_empty) {
-            return Err("open is empty; name a period, or leave the key out to stay open".into());
+            return Err(TimetableError::NeverOpen);
         }
         let open = party.open.as_deref().map(|texts| entries("open", texts)).transpose()?;
         Ok(Self { zone, open, closed: entries("closed", &party.closed)?, reset })
@@ -142,15 +160,12 @@ fn plain(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('\u{2013}', "-")
 }
 
-fn entries(key: &str, texts: &[String]) -> Result<Vec<Entry>, String> {
+fn entries(key: &'static str, texts: &[String]) -> Result<Vec<Entry>, TimetableError> {
     if texts.len() > ENTRIES_MAX {
-        return Err(format!("{key} has {} entries; the limit is {ENTRIES_MAX}", texts.len()));
+        return Err(TimetableError::TooManyPeriods { key, count: texts.len() });
     }
     let entry = |text: &String| {
-        Entry::parse(&plain(text)).ok_or_else(|| {
-            let examples = r#""Mon-Fri 08:00-17:00", "Sun 17:00-Fri 17:00" or "2027-01-01""#;
-            format!("{key} has {}; expected a period such as {examples}", quoted(text))
-        })
+        Entry::parse(&plain(text)).ok_or_else(|| TimetableError::Period { key, text: text.clone() })
     };
     texts.iter().map(entry).collect()
 }
@@ -260,7 +275,7 @@ mod tests {
     /// New York's clocks go forward on Sunday, 8 March 2026, and back on Sunday, 1 November.
     const NEW_YORK: &str = "time_zone = 'America/New_York'\n";
 
-    fn read(keys: &str) -> Result<Timetable, String> {
+    fn read(keys: &str) -> Result<Timetable, TimetableError> {
         Timetable::of(&toml::from_str(&format!("comp_id = 'A'\ncredential = 'a'\n{keys}")).unwrap())
     }
 
@@ -380,11 +395,11 @@ mod tests {
             "é:é-é",
         ];
         for text in periods {
-            let error = read(&format!("closed = ['{text}']")).err().expect(text);
+            let error = read(&format!("closed = ['{text}']")).err().expect(text).to_string();
             assert!(error.starts_with(&format!("closed has {}", quoted(text))), "{error}");
         }
         for text in ["17:00+02:00", "5:00 PM", "24:00", "17", "17:00 Nowhere"] {
-            let error = read(&format!("daily_reset = '{text}'")).err().expect(text);
+            let error = read(&format!("daily_reset = '{text}'")).err().expect(text).to_string();
             assert!(error.starts_with("daily_reset is") && error.contains(text), "{error}");
         }
         for (keys, start) in [
@@ -393,7 +408,7 @@ mod tests {
             ("weekly_reset = 'Sat 12:00'\ndaily_reset = '12:00'", "set only one"),
             ("open = []", "open is empty"),
         ] {
-            assert!(read(keys).err().expect(keys).starts_with(start), "{keys}");
+            assert!(read(keys).err().expect(keys).to_string().starts_with(start), "{keys}");
         }
     }
 }

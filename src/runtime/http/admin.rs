@@ -56,7 +56,7 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
         let page = context.event_reader.run(read).await;
         return match page {
             Ok(page) => json(StatusCode::OK, &codec::to_json(&page)),
-            Err(why) => refuse(StatusCode::OK, &Refusal::Invalid(why)),
+            Err(why) => refuse(StatusCode::OK, &Refusal::invalid(why)),
         };
     }
     match context.bridge.ask(&caller(&operator, request), line).await {
@@ -91,7 +91,7 @@ pub(super) async fn authenticate(
     let (list, secret) = (OperatorList::of(&context.settings), secret.to_owned());
     let found = context.operator_reader.run(move || list.authenticate(&secret)).await;
     found
-        .map_err(|why| fail(&why, NO_LIST))?
+        .map_err(|why| fail(&why.to_string(), NO_LIST))?
         .ok_or_else(|| fail("unknown or revoked secret", REJECTED))
 }
 

@@ -15,7 +15,9 @@ use tokio::time::{Instant, timeout_at};
 use super::bridge::Bridge;
 use crate::admin::protocol::NODE_PROTOCOL;
 use crate::telemetry::event_sink::EventSink;
-use quorate_host::security::certificates::{CertificateFileError, WebCertificate};
+use quorate_host::security::certificates::{
+    CertificateFileError, WebCertificate, WebCertificateError,
+};
 
 /// How long after the start of a read requests wait for it. Then they use the previous certificate.
 const READ_TIMEOUT: Duration = Duration::from_millis(500);
@@ -25,7 +27,7 @@ const REMINDER_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 type Version = Option<(u64, i64, i64)>;
 
 /// The file's content, unless it is the one in use.
-type Change = Option<(Version, Result<WebCertificate, String>)>;
+type Change = Option<(Version, Result<WebCertificate, WebCertificateError>)>;
 
 pub(super) struct Certificates(Option<(RefCell<WebCertificate>, Mutex<Watch>)>);
 
@@ -84,7 +86,8 @@ impl Certificates {
         if Instant::now() >= watch.remind_at {
             watch.remind_at = Instant::now() + REMINDER_INTERVAL;
             let (current, now) = (current.borrow(), SystemTime::now());
-            if let Some(why) = current.check(now).err().or_else(|| current.expiry.warning(now)) {
+            let invalid = current.check(now).err().map(|error| error.to_string());
+            if let Some(why) = invalid.or_else(|| current.expiry.warning(now)) {
                 let text = format!("http.certificate: {why}");
                 bridge.report_certificate(EventSink::http_certificate_problem, text);
             }

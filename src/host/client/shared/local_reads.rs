@@ -66,7 +66,8 @@ impl LocalReads {
         let config = Arc::clone(&self.config);
         // If the thread cannot start, the dropped job ends as unknown.
         drop(spawn_without_signals("quorate-schema", move || {
-            let answer = schema::fetch(&config, job.deadline).map_err(ClientError::NotSent);
+            let answer = schema::fetch(&config, job.deadline)
+                .map_err(|error| ClientError::NotSent(format!("no node sent the schema: {error}")));
             job.responder.end(answer.map(|bytes| Response { bytes, ..Response::default() }));
         }));
     }

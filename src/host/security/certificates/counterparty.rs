@@ -4,7 +4,8 @@
 //! the client has its certificate's key, and [`Expected::check`] decides whose certificate it is.
 
 use std::fs::File;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -22,17 +23,47 @@ use rustls::{
 use super::chain::Chain;
 use super::issuers::Issuers;
 use super::{
-    ContentError, TRUST_BYTES_MAX, WebCertificate, explain, parse_certificates, provider,
-    root_store,
+    ContentError, TRUST_BYTES_MAX, ValidityError, WebCertificate, WebCertificateError, explain,
+    parse_certificates, provider, root_store,
 };
 use quorate_base::text::{self, escape};
+
+/// Why a certificate file of the gateway or of a counterparty cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    #[error(transparent)]
+    Certificate(#[from] WebCertificateError),
+    #[error(transparent)]
+    Tls(#[from] Error),
+    #[error("{}: {error}", escape::path(.path))]
+    Unreadable { path: PathBuf, error: io::Error },
+    #[error("{}: {error}", escape::path(.path))]
+    Content { path: PathBuf, error: ContentError },
+}
+
+/// Why a client's certificate does not identify a counterparty.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientRejection {
+    #[error("none was presented")]
+    Missing,
+    #[error("the certificate is malformed")]
+    Malformed,
+    #[error(transparent)]
+    Validity(#[from] ValidityError),
+    #[error("it is not in the file client_certificate")]
+    NotPinned,
+    #[error("{}", describe(.0))]
+    Chain(Error),
+    #[error("its DNS names are {}; expected {expected}", escape::quoted(&.found.join(", ")))]
+    Name { found: Vec<String>, expected: String },
+}
 
 /// Reads the gateway's certificate file. With `asks_clients`, a client may present a certificate.
 pub fn server_config(
     path: &Path,
     allows_tls12: bool,
     asks_clients: bool,
-) -> Result<Arc<ServerConfig>, String> {
+) -> Result<Arc<ServerConfig>, SetupError> {
     let certificate = Arc::clone(&WebCertificate::read_valid(path)?.config.cert_resolver);
     let provider = Arc::new(provider());
     let clients: Arc<dyn ClientCertVerifier> = if asks_clients {
@@ -42,8 +73,7 @@ pub fn server_config(
     };
     let versions = [&TLS13, &TLS12];
     let mut config = ServerConfig::builder_with_provider(provider)
-        .with_protocol_versions(if allows_tls12 { &versions[..] } else { &versions[..1] })
-        .map_err(|error| error.to_string())?
+        .with_protocol_versions(if allows_tls12 { &versions[..] } else { &versions[..1] })?
         .with_client_cert_verifier(clients)
         .with_cert_resolver(certificate);
     // Each connection proves again that it has the key.
@@ -61,7 +91,7 @@ pub enum Expected {
 }
 
 impl Expected {
-    pub fn pinned(path: &Path) -> Result<Self, String> {
+    pub fn pinned(path: &Path) -> Result<Self, SetupError> {
         read(path, |all| {
             // The handshake would refuse such a certificate at every connection.
             match all.iter().find_map(|it| ParsedCertificate::try_from(it).err()) {
@@ -71,7 +101,7 @@ impl Expected {
         })
     }
 
-    pub fn issued(authorities: &Path, name: &str) -> Result<Self, String> {
+    pub fn issued(authorities: &Path, name: &str) -> Result<Self, SetupError> {
         read(authorities, |all| {
             let (roots, provider) = (root_store(&all)?, Arc::new(provider()));
             let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build()?;
@@ -80,24 +110,23 @@ impl Expected {
     }
 
     /// Checks the chain that a client has presented, whose first certificate is its own.
-    pub fn check(&self, presented: &[CertificateDer<'static>]) -> Result<(), String> {
-        let (own, intermediates) = presented.split_first().ok_or("none was presented")?;
+    pub fn check(&self, presented: &[CertificateDer<'static>]) -> Result<(), ClientRejection> {
+        let (own, intermediates) = presented.split_first().ok_or(ClientRejection::Missing)?;
         match self {
             Self::Pinned(all) if all.contains(own) => {
-                let dates = Issuers::new(&presented[..1]).ok_or("the certificate is malformed")?;
-                dates.check(SystemTime::now())
+                let dates = Issuers::new(&presented[..1]).ok_or(ClientRejection::Malformed)?;
+                Ok(dates.check(SystemTime::now())?)
             }
-            Self::Pinned(_) => Err("it is not in the file client_certificate".to_owned()),
+            Self::Pinned(_) => Err(ClientRejection::NotPinned),
             Self::Issued(verifier, name) => {
                 let chain = verifier.verify_client_cert(own, intermediates, UnixTime::now());
-                chain.map_err(|error| describe(&error))?;
+                chain.map_err(ClientRejection::Chain)?;
                 // A wildcard must not stand for several counterparties.
                 let names = Chain::new(own.clone(), Vec::new()).dns_names();
                 if names.iter().any(|found| found.eq_ignore_ascii_case(name)) {
                     return Ok(());
                 }
-                let names = names.join(", ");
-                Err(format!("its DNS names are {}; expected {name}", escape::quoted(&names)))
+                Err(ClientRejection::Name { found: names, expected: name.clone() })
             }
         }
     }
@@ -127,12 +156,12 @@ fn describe(error: &Error) -> String {
 fn read(
     path: &Path,
     make: impl FnOnce(Vec<CertificateDer<'static>>) -> Result<Expected, ContentError>,
-) -> Result<Expected, String> {
+) -> Result<Expected, SetupError> {
     let text = File::open(path).and_then(|file| text::read_to_string_lossy(file, TRUST_BYTES_MAX));
-    let text = text.map_err(|error| format!("{}: {error}", escape::path(path)))?;
+    let text = text.map_err(|error| SetupError::Unreadable { path: path.to_owned(), error })?;
     let all = parse_certificates(&text);
     all.and_then(|all| if all.is_empty() { Err(ContentError::NoCertificate) } else { make(all) })
-        .map_err(|error| format!("{}: {error}", escape::path(path)))
+        .map_err(|error| SetupError::Content { path: path.to_owned(), error })
 }
 
 /// Accepts a client without a certificate, or with any certificate whose key it has.

@@ -10,6 +10,20 @@ use super::algorithms::{self, SUPPORTED};
 use super::x509::Certificate;
 use super::{EXPIRY_WARNING, date};
 
+/// Why a peer rejects a well-formed chain. `subject` is as in [`Expiry::subject`].
+#[cfg(feature = "http")]
+#[derive(Debug, thiserror::Error)]
+pub enum ValidityError {
+    #[error("{subject} expired at {}", date(*.at))]
+    Expired { subject: &'static str, at: SystemTime },
+    #[error("{subject} is not valid before {}", date(*.at))]
+    NotYetValid { subject: &'static str, at: SystemTime },
+    #[error("none of the file's other certificates has issued the first one")]
+    NoIssuer,
+    #[error("the certificate lacks the extended key usage serverAuth")]
+    NotForServers,
+}
+
 /// The first expiry in a chain.
 #[derive(Clone, Copy, Debug)]
 pub struct Expiry {
@@ -63,16 +77,16 @@ impl Issuers {
 
     /// Checks the dates along the chain, and that any further certificates include the leaf's issuer.
     #[cfg(feature = "http")]
-    pub(super) fn check(&self, now: SystemTime) -> Result<(), String> {
+    pub(super) fn check(&self, now: SystemTime) -> Result<(), ValidityError> {
         let index =
             self.weakest(|at| (self.all[at].not_before..self.all[at].not_after).contains(&now));
         let (certificate, subject) = (&self.all[index], self.subject(index));
         if certificate.not_after <= now {
-            Err(format!("{subject} expired at {}", date(certificate.not_after)))
+            Err(ValidityError::Expired { subject, at: certificate.not_after })
         } else if now < certificate.not_before {
-            Err(format!("{subject} is not valid before {}", date(certificate.not_before)))
+            Err(ValidityError::NotYetValid { subject, at: certificate.not_before })
         } else if self.all.len() > 1 && self.signers[0].is_empty() && !self.leaf().is_root() {
-            Err("none of the file's other certificates has issued the first one".to_owned())
+            Err(ValidityError::NoIssuer)
         } else {
             Ok(())
         }

@@ -41,11 +41,13 @@ use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, Serve
 use self::algorithms::SUPPORTED;
 pub use self::chain::date;
 use self::chain::{Chain, ChainError, UNKNOWN_ISSUER, system_time};
+#[cfg(feature = "http")]
+pub use self::issuers::ValidityError;
 use self::issuers::{Expiry, Issuers};
 pub use self::names::MemberHosts;
 use self::names::{MemberNames, MemberVerifier, NameMismatch, node_name};
 #[cfg(feature = "http")]
-pub use self::web::WebCertificate;
+pub use self::web::{WebCertificate, WebCertificateError};
 use super::key_file::{KeyFileError, read_secret, write_secret};
 use crate::config::Settings;
 use quorate_base::text;
@@ -550,7 +552,7 @@ impl Authority {
     /// The operating system provides no random numbers.
     pub fn certify(&self, node: NodeId, from: SystemTime, days: u32) -> Result<String, String> {
         let key = KeyPair::generate().map_err(|error| error.to_string())?;
-        let own = self.issue(node, &key, from, days)?;
+        let own = self.issue(node, &key, from, days).map_err(|error| error.to_string())?;
         Ok(format!("{own}{}{}", key.serialize_pem(), self.certificate))
     }
 
@@ -561,17 +563,16 @@ impl Authority {
         key: &impl PublicKeyData,
         from: SystemTime,
         days: u32,
-    ) -> Result<String, String> {
+    ) -> Result<String, rcgen::Error> {
         let mut params = params(from, days);
-        params.subject_alt_names = CertificateParams::new(vec![node_name(self.group, node)])
-            .map_err(|error| error.to_string())?
-            .subject_alt_names;
+        params.subject_alt_names =
+            CertificateParams::new(vec![node_name(self.group, node)])?.subject_alt_names;
         params.distinguished_name.push(DnType::CommonName, format!("node {node}"));
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        Ok(params.signed_by(key, &self.issuer).map_err(|error| error.to_string())?.pem())
+        Ok(params.signed_by(key, &self.issuer)?.pem())
     }
 }
 

@@ -16,6 +16,17 @@ pub static KEY_ALGORITHM: &SignatureAlgorithm = &PKCS_ECDSA_P384_SHA384;
 /// The most authorities in a file to which another is added.
 const AUTHORITIES_MAX: usize = 16;
 
+/// Why a node refuses to change its certificate file.
+#[derive(Debug, thiserror::Error)]
+pub enum RenewalError {
+    #[error("the certificate is not valid base64")]
+    NotBase64,
+    #[error("the certificate file already has {AUTHORITIES_MAX} authorities")]
+    TooManyAuthorities,
+    #[error("the authority is not the node's newest, or has not issued its certificate")]
+    NotNewestAuthority,
+}
+
 /// What a node's certificate file holds. Each number is the [`fingerprint`] of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Holdings {
@@ -46,13 +57,13 @@ impl Credentials {
 
 /// A certificate from an admin request, where it is one word of base64. Returns its PEM text and its
 /// fingerprint.
-pub(super) fn from_word(word: &str) -> Result<(String, u64), String> {
+pub(super) fn from_base64(word: &str) -> Result<(String, u64), RenewalError> {
     let lines: Vec<_> = word.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
     let pem = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
     let is_base64 = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
     match parse_certificates(&pem).as_deref() {
         Ok([der]) if is_base64 => Ok((pem, fingerprint(der))),
-        _ => Err("the certificate is not valid base64".to_owned()),
+        _ => Err(RenewalError::NotBase64),
     }
 }
 
@@ -63,12 +74,12 @@ fn sections(file: &str) -> Vec<&str> {
 }
 
 /// The file of a node that also trusts `authority`.
-pub fn with_authority(file: &str, own: &Holdings, authority: &str) -> Result<String, String> {
-    let (pem, added) = from_word(authority)?;
+pub fn with_authority(file: &str, own: &Holdings, authority: &str) -> Result<String, RenewalError> {
+    let (pem, added) = from_base64(authority)?;
     if own.authorities.contains(&added) {
         Ok(file.to_owned())
     } else if own.authorities.len() >= AUTHORITIES_MAX {
-        Err(format!("the certificate file already has {AUTHORITIES_MAX} authorities"))
+        Err(RenewalError::TooManyAuthorities)
     } else {
         Ok(format!("{}\n{pem}", file.trim_end()))
     }
@@ -76,17 +87,24 @@ pub fn with_authority(file: &str, own: &Holdings, authority: &str) -> Result<Str
 
 /// The file of a node with a new key and its certificate. The caller checks that the result is usable,
 /// and that [`Holdings::is_from_newest`].
-pub fn with_certificate(file: &str, key: &KeyPair, certificate: &str) -> Result<String, String> {
+pub fn with_certificate(
+    file: &str,
+    key: &KeyPair,
+    certificate: &str,
+) -> Result<String, RenewalError> {
     let authorities: Vec<_> = sections(file).into_iter().skip(1).collect();
-    Ok(format!("{}{}{}\n", from_word(certificate)?.0, key.serialize_pem(), authorities.join("\n")))
+    Ok(format!(
+        "{}{}{}\n",
+        from_base64(certificate)?.0,
+        key.serialize_pem(),
+        authorities.join("\n")
+    ))
 }
 
 /// The file of a node that trusts only the authority `kept`.
-pub fn with_only(file: &str, own: &Holdings, kept: u64) -> Result<String, String> {
+pub fn with_only(file: &str, own: &Holdings, kept: u64) -> Result<String, RenewalError> {
     if own.authorities.last() != Some(&kept) || !own.is_from_newest {
-        return Err(
-            "the authority is not the node's newest, or has not issued its certificate".into()
-        );
+        return Err(RenewalError::NotNewestAuthority);
     }
     let all = sections(file);
     let older = all.get(1..all.len().saturating_sub(1)).unwrap_or_default();

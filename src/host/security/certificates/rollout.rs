@@ -5,11 +5,20 @@ use std::time::SystemTime;
 use rcgen::{PublicKeyData, SignatureAlgorithm};
 
 use super::Authority;
-use super::renewal::{Holdings, KEY_ALGORITHM, from_word};
+use super::renewal::{Holdings, KEY_ALGORITHM, from_base64};
 use quorate_base::types::NodeId;
 
 /// The size of an uncompressed P-384 point.
 const PUBLIC_KEY_BYTES: usize = 97;
+
+/// Why an authority cannot issue a certificate for a node's key.
+#[derive(Debug, thiserror::Error)]
+pub enum SignError {
+    #[error("the public key of node {node} is invalid: {error}")]
+    PublicKey { node: NodeId, error: hex::FromHexError },
+    #[error(transparent)]
+    Issue(#[from] rcgen::Error),
+}
 
 struct PublicKey([u8; PUBLIC_KEY_BYTES]);
 
@@ -23,7 +32,7 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-fn to_word(pem: &str) -> String {
+fn to_base64(pem: &str) -> String {
     let lines = pem.lines().skip(1).take_while(|line| !line.starts_with('-'));
     lines.map(str::trim).collect()
 }
@@ -32,20 +41,20 @@ impl Authority {
     /// Its certificate, for an admin request.
     #[must_use]
     pub fn word(&self) -> String {
-        to_word(&self.certificate)
+        to_base64(&self.certificate)
     }
 
     #[must_use]
     pub fn fingerprint(&self) -> u64 {
-        from_word(&self.word()).map_or(0, |(_, fingerprint)| fingerprint)
+        from_base64(&self.word()).map_or(0, |(_, fingerprint)| fingerprint)
     }
 
     /// A certificate for the hexadecimal public key of `node`, for an admin request.
-    pub fn sign(&self, node: NodeId, key: &str, days: u32) -> Result<String, String> {
+    pub fn sign(&self, node: NodeId, key: &str, days: u32) -> Result<String, SignError> {
         let mut bytes = [0; PUBLIC_KEY_BYTES];
         hex::decode_to_slice(key, &mut bytes)
-            .map_err(|error| format!("the public key of node {node} is invalid: {error}"))?;
-        Ok(to_word(&self.issue(node, &PublicKey(bytes), SystemTime::now(), days)?))
+            .map_err(|error| SignError::PublicKey { node, error })?;
+        Ok(to_base64(&self.issue(node, &PublicKey(bytes), SystemTime::now(), days)?))
     }
 }
 
@@ -125,7 +134,7 @@ mod tests {
             Self { id, holdings: read(&file, id).unwrap(), file, issuer: authority.fingerprint() }
         }
 
-        fn store(&mut self, file: Result<String, String>) {
+        fn store(&mut self, file: Result<String, renewal::RenewalError>) {
             if let Ok(file) = file {
                 (self.holdings, self.file) = (read(&file, self.id).unwrap(), file);
             }
@@ -211,8 +220,14 @@ mod tests {
         let node = Node::new(NodeId(0), &authority);
         for word in ["é", "AAAA-----END", "A"] {
             let file = renewal::with_authority(&node.file, &node.holdings, word);
-            assert!(file.and_then(|file| read(&file, node.id)).is_err(), "{word}");
+            assert!(file.ok().is_none_or(|file| read(&file, node.id).is_err()), "{word}");
         }
-        assert!(authority.sign(node.id, "04", 1).unwrap_err().contains("public key of node 0"));
+        assert!(
+            authority
+                .sign(node.id, "04", 1)
+                .unwrap_err()
+                .to_string()
+                .contains("public key of node 0")
+        );
     }
 }

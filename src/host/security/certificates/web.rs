@@ -1,6 +1,6 @@
 //! The file `http.certificate`: a chain and a key for browsers and scrapers, whose authorities the node does not know.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -8,9 +8,18 @@ use rustls::ServerConfig;
 use rustls::version::TLS13;
 
 use super::chain::Chain;
-use super::issuers::{Expiry, Issuers};
+use super::issuers::{Expiry, Issuers, ValidityError};
 use super::{CertificateFileError, ContentError, parse_certificates, private_key, provider};
 use crate::security::key_file::read_secret;
+
+/// Why a file has no certificate that clients accept now.
+#[derive(Debug, thiserror::Error)]
+pub enum WebCertificateError {
+    #[error(transparent)]
+    File(#[from] CertificateFileError),
+    #[error("certificate {}: {error}", .path.display())]
+    Invalid { path: PathBuf, error: ValidityError },
+}
 
 pub struct WebCertificate {
     pub config: Arc<ServerConfig>,
@@ -30,10 +39,12 @@ impl WebCertificate {
     }
 
     /// Reads a certificate that is valid now.
-    pub fn read_valid(path: &Path) -> Result<Self, String> {
-        let read = Self::read(path).map_err(|error| error.to_string())?;
+    pub fn read_valid(path: &Path) -> Result<Self, WebCertificateError> {
+        let read = Self::read(path)?;
         let checked = read.check(SystemTime::now());
-        checked.map(|()| read).map_err(|why| format!("certificate {}: {why}", path.display()))
+        checked
+            .map(|()| read)
+            .map_err(|error| WebCertificateError::Invalid { path: path.to_owned(), error })
     }
 
     fn parse(text: &str) -> Result<Self, ContentError> {
@@ -50,10 +61,10 @@ impl WebCertificate {
     }
 
     /// Fails with the reason for which clients reject the chain at `now`.
-    pub fn check(&self, now: SystemTime) -> Result<(), String> {
+    pub fn check(&self, now: SystemTime) -> Result<(), ValidityError> {
         self.issuers.check(now)?;
         if self.leaf.excludes_servers(now) {
-            return Err("the certificate lacks the extended key usage serverAuth".to_owned());
+            return Err(ValidityError::NotForServers);
         }
         Ok(())
     }

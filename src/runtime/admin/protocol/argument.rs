@@ -1,5 +1,6 @@
 //! The codec's part for arguments: how each type appears in a request line.
 
+use core::error::Error;
 use core::fmt::{self, Display};
 use core::str::FromStr;
 
@@ -18,16 +19,50 @@ use quorate_base::frame::output::IdentityName;
 use quorate_base::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate_base::text::escape;
 use quorate_base::types::{Chain, NodeId, Position, Sequence};
-use quorate_host::names::Endpoint;
+use quorate_host::names::{BadEndpoint, Endpoint};
+
+/// What is wrong with an argument of a request.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ArgumentError {
+    #[error("an argument is missing")]
+    Missing,
+    /// The parser of the argument's type has rejected it.
+    #[error(transparent)]
+    Malformed(Box<dyn Error>),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error("invalid location id")]
+    LocationId,
+    #[error("{}", SiteName::RULE)]
+    SiteName,
+    #[error("a ticket is ID:REVISION:NEXT_INBOUND")]
+    Ticket,
+    #[error("node must be a number below {NODES_MAX}")]
+    Node,
+    #[error("priority must be a number from 0 to 255")]
+    Priority,
+    #[error("after_s must be 1 to {SOLO_WAIT_S_MAX} whole seconds")]
+    SoloWait,
+    #[error(
+        "unknown member change {}, which is not add, promote, demote, remove, priority, address, \
+         site or solo",
+        escape::quoted(.0)
+    )]
+    MemberAction(String),
+    #[error("{key} {}: {error}", escape::quoted(.text))]
+    Address { key: &'static str, text: String, error: BadEndpoint },
+    #[error("{key} {}: other nodes cannot reach a wildcard address", escape::quoted(.text))]
+    WildcardAddress { key: &'static str, text: String },
+}
 
 /// The part of a line that has not been read yet, without white space at its ends.
 pub(super) struct Words<'a>(pub(super) &'a str);
 
 impl<'a> Words<'a> {
-    pub(super) fn word(&mut self) -> Result<&'a str, String> {
+    pub(super) fn word(&mut self) -> Result<&'a str, ArgumentError> {
         let (word, rest) = self.0.split_once(char::is_whitespace).unwrap_or((self.0, ""));
         self.0 = rest.trim_start();
-        if word.is_empty() { Err("an argument is missing".to_owned()) } else { Ok(word) }
+        if word.is_empty() { Err(ArgumentError::Missing) } else { Ok(word) }
     }
 
     fn rest(&mut self) -> &'a str {
@@ -36,8 +71,7 @@ impl<'a> Words<'a> {
 }
 
 pub(super) trait Argument: Sized {
-    /// The error says what is wrong with the argument.
-    fn read(words: &mut Words<'_>) -> Result<Self, String>;
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError>;
     fn write(&self) -> String;
 }
 
@@ -45,8 +79,8 @@ pub(super) trait Argument: Sized {
 macro_rules! words {
     ($($type:ty => $parse:expr;)*) => {$(
         impl Argument for $type {
-            fn read(words: &mut Words<'_>) -> Result<Self, String> {
-                let parse: fn(&str) -> Result<Self, String> = $parse;
+            fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
+                let parse: fn(&str) -> Result<Self, ArgumentError> = $parse;
                 parse(words.word()?)
             }
             fn write(&self) -> String {
@@ -67,23 +101,27 @@ words! {
     Sequence => |word| parse(word).map(Sequence);
     Chain => |word| parse(word).map(Chain);
     SiteName => site;
-    RecordId => |word| RecordId::new(word).filter(is_id).ok_or_else(|| "invalid location id".into());
+    RecordId => |word| RecordId::new(word).filter(is_id).ok_or(ArgumentError::LocationId);
     Hex => hex;
     Owner => |word| (word != ALL_STREAMS).then(|| parse(word)).transpose().map(Owner);
 }
 
 const ALL_STREAMS: &str = "*";
 
-fn parse<T: FromStr<Err: Display>>(word: &str) -> Result<T, String> {
-    word.parse::<T>().map_err(|why| why.to_string())
+fn malformed(error: impl Into<Box<dyn Error>>) -> ArgumentError {
+    ArgumentError::Malformed(error.into())
 }
 
-fn site(word: &str) -> Result<SiteName, String> {
-    SiteName::new(word).ok_or_else(|| SiteName::RULE.to_owned())
+fn parse<T: FromStr<Err: Into<Box<dyn Error>>>>(word: &str) -> Result<T, ArgumentError> {
+    word.parse::<T>().map_err(malformed)
 }
 
-fn hex(word: &str) -> Result<Hex, String> {
-    u64::from_str_radix(word, 16).map(Hex).map_err(|why| why.to_string())
+fn site(word: &str) -> Result<SiteName, ArgumentError> {
+    SiteName::new(word).ok_or(ArgumentError::SiteName)
+}
+
+fn hex(word: &str) -> Result<Hex, ArgumentError> {
+    u64::from_str_radix(word, 16).map(Hex).map_err(malformed)
 }
 
 impl Display for Owner {
@@ -111,7 +149,7 @@ impl<'de> Deserialize<'de> for Hex {
 }
 
 impl<T: Argument> Argument for Option<T> {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
         (!words.0.is_empty()).then(|| T::read(words)).transpose()
     }
     fn write(&self) -> String {
@@ -120,9 +158,9 @@ impl<T: Argument> Argument for Option<T> {
 }
 
 impl Argument for Setting {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
-        let control = GroupControl::of_name(words.word()?).map_err(|why| why.to_string())?;
-        Ok(Self { control, value: control.parse(words.rest()).map_err(|why| why.to_string())? })
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
+        let control = GroupControl::of_name(words.word()?).map_err(malformed)?;
+        Ok(Self { control, value: control.parse(words.rest()).map_err(malformed)? })
     }
     fn write(&self) -> String {
         format!("{} {}", self.control.name(), self.control.text(self.value))
@@ -130,10 +168,10 @@ impl Argument for Setting {
 }
 
 impl Argument for Ticket {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
         let parts: Vec<_> = words.word()?.split(':').collect();
         let [id, revision, next_inbound] = parts[..] else {
-            return Err("a ticket is ID:REVISION:NEXT_INBOUND".to_owned());
+            return Err(ArgumentError::Ticket);
         };
         Ok(Self { id: hex(id)?.0, revision: parse(revision)?, next_inbound: parse(next_inbound)? })
     }
@@ -143,7 +181,7 @@ impl Argument for Ticket {
 }
 
 impl Argument for Value {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
         parse(words.rest())
     }
     fn write(&self) -> String {
@@ -152,9 +190,9 @@ impl Argument for Value {
 }
 
 impl Argument for PlanRequest {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
         let text = if words.0.is_empty() { "{}" } else { words.rest() };
-        serde_json::from_str(text).map_err(|why| why.to_string())
+        Ok(serde_json::from_str(text)?)
     }
     fn write(&self) -> String {
         json!(self).to_string()
@@ -162,9 +200,8 @@ impl Argument for PlanRequest {
 }
 
 impl Argument for Box<MemberRequest> {
-    fn read(words: &mut Words<'_>) -> Result<Self, String> {
-        let fields: ChangeRequest =
-            serde_json::from_str(words.rest()).map_err(|why| why.to_string())?;
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
+        let fields: ChangeRequest = serde_json::from_str(words.rest())?;
         let (action, wait_ms) = (read_action(&fields)?, fields.wait_ms.unwrap_or(0));
         Ok(Self::new(MemberRequest { action, wait_ms }))
     }
@@ -174,15 +211,14 @@ impl Argument for Box<MemberRequest> {
     }
 }
 
-fn read_action(fields: &ChangeRequest) -> Result<MemberAction, String> {
+fn read_action(fields: &ChangeRequest) -> Result<MemberAction, ArgumentError> {
     let node = || {
         let node = fields.node.filter(|node| *node < NODES_MAX as u64);
-        let wrong = || format!("node must be a number below {NODES_MAX}");
-        node.map(|node| NodeId(node as u16)).ok_or_else(wrong)
+        node.map(|node| NodeId(node as u16)).ok_or(ArgumentError::Node)
     };
     let priority = |default| {
         let priority = fields.priority.or(default).and_then(|value| u8::try_from(value).ok());
-        priority.ok_or("priority must be a number from 0 to 255")
+        priority.ok_or(ArgumentError::Priority)
     };
     Ok(match fields.action.as_str() {
         "add" => MemberAction::Add {
@@ -202,27 +238,20 @@ fn read_action(fields: &ChangeRequest) -> Result<MemberAction, String> {
         "solo" => {
             let after_s = u16::try_from(fields.after_s.unwrap_or(SOLO_WAIT_S_DEFAULT.into())).ok();
             let after_s = after_s.filter(|seconds| (1..=SOLO_WAIT_S_MAX).contains(seconds));
-            let wrong = || format!("after_s must be 1 to {SOLO_WAIT_S_MAX} whole seconds");
-            let after_s = after_s.ok_or_else(wrong)?;
+            let after_s = after_s.ok_or(ArgumentError::SoloWait)?;
             MemberAction::Solo(node()?, (fields.may == Some(true)).then_some(after_s))
         }
-        other => {
-            return Err(format!(
-                "unknown member change {}, which is not add, promote, demote, remove, priority, \
-                 address, site or solo",
-                escape::quoted(other)
-            ));
-        }
+        other => return Err(ArgumentError::MemberAction(other.to_owned())),
     })
 }
 
-fn read_addresses(fields: &ChangeRequest) -> Result<Addresses, String> {
-    let endpoint = |key: &str, text: Option<&str>| {
+fn read_addresses(fields: &ChangeRequest) -> Result<Addresses, ArgumentError> {
+    let endpoint = |key: &'static str, text: Option<&str>| {
         let text = text.unwrap_or_default();
-        let wrong = |why: &str| format!("{key} {}: {why}", escape::quoted(text));
-        let at: Endpoint = parse(text).map_err(|why| wrong(&why))?;
+        let wrong = |error| ArgumentError::Address { key, text: text.to_owned(), error };
+        let at: Endpoint = text.parse().map_err(wrong)?;
         if at.host().is_none() && at.address().ip().is_unspecified() {
-            return Err(wrong("other nodes cannot reach a wildcard address"));
+            return Err(ArgumentError::WildcardAddress { key, text: text.to_owned() });
         }
         Ok(at)
     };

@@ -49,7 +49,7 @@ impl Form {
     /// The rest of a line that starts with this form's keywords.
     fn arguments(self, line: &str) -> Option<Words<'_>> {
         let mut words = Words(line.trim());
-        self.keywords().all(|keyword| words.word() == Ok(keyword)).then_some(words)
+        self.keywords().all(|keyword| words.word().ok() == Some(keyword)).then_some(words)
     }
 
     /// Released nodes ignore what follows a command of one word, apart from `stop`.

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::argument::{Argument, Words};
+use super::argument::{Argument, ArgumentError, Words};
 use crate::admin::authorization::Role;
 use crate::admin::recovery::PlanRequest;
 use quorate_base::frame::controls::GroupControl;
@@ -45,7 +45,7 @@ pub struct Form {
     pub(crate) is_audited: bool,
 }
 
-type Reader = fn(&mut Words<'_>) -> Result<Request, String>;
+type Reader = fn(&mut Words<'_>) -> Result<Request, ArgumentError>;
 
 macro_rules! requests {
     ($(

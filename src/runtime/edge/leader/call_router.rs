@@ -69,7 +69,10 @@ impl LocationHandler {
         let number = random_id();
         match self.start_task(now, number, task, within_ms.into()) {
             Ok(()) => drop(self.tasks.callers.insert(number, caller)),
-            Err(why) => self.tasks.called.push((caller, End::Answered(TaskReport::untaken(why)))),
+            Err(why) => self
+                .tasks
+                .called
+                .push((caller, End::Answered(TaskReport::untaken(why.to_string())))),
         }
     }
 

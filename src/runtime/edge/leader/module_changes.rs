@@ -14,7 +14,7 @@ use quorate_base::types::Nanos;
 use quorate_edge::{Change, JOURNAL_MAX, LinkId, Response, TaskEnd, TaskReport};
 
 /// A change that has not committed after this time is proposed again, ns.
-const AGAIN_NS: u64 = 20 * Nanos::MILLISECOND;
+const RETRY_NS: u64 = 20 * Nanos::MILLISECOND;
 
 impl LocationHandler {
     /// Takes a change from a client of a location, or from an edge that has queued it.
@@ -50,21 +50,22 @@ impl LocationHandler {
     }
 
     /// The change as an argument of the admin command `location`.
-    fn order_of(&self, location: RecordId, change: &Change) -> Result<Value, String> {
+    fn command_argument(&self, location: RecordId, change: &Change) -> Result<Value, Refusal> {
         let found = self.known.find(RecordKind::Module, &change.target);
         let is_own = self.location_of(&change.target) == Some(location);
-        let none = || format!("location {location:?} has no module {:?}", change.target);
+        let none =
+            || Refusal::Invalid(format!("location {location:?} has no module {:?}", change.target));
         let kept = found.filter(|_| is_own).ok_or_else(none)?;
         let order = kept.record.head().order.get();
         if ![change.order, change.base].contains(&order) && change.base != 0 {
             let (by, entry) = (kept.record.by(), kept.sequence);
-            return Err(format!(
+            return Err(Refusal::Invalid(format!(
                 "conflict: changed concurrently by {by} (entry {entry}), whose change is kept"
-            ));
+            )));
         }
         Ok(json!({
             "do": "edit", "kind": "module", "id": change.target.as_str(), "after": kept.sequence.0,
-            "order": change.order, "set": fields_of(change).map_err(|why| why.to_string())?,
+            "order": change.order, "set": fields_of(change).map_err(Refusal::invalid)?,
         }))
     }
 }
@@ -88,7 +89,7 @@ impl LocationHandler {
                 let reported = TaskReport { end, charge: None };
                 self.answer_change(link, id, Some(reported));
             } else {
-                one.next = now.plus(AGAIN_NS);
+                one.next = now.plus(RETRY_NS);
                 self.changes.push(one);
             }
         }
@@ -104,9 +105,9 @@ impl LocationHandler {
     ) -> Option<TaskEnd> {
         let PendingChange { location, change, .. } = one;
         let who = format!("{} at {location}", change.by);
-        let answer = match self.order_of(*location, change) {
+        let answer = match self.command_argument(*location, change) {
             Ok(order) => self.change_location(core, &order, &who, now),
-            Err(why) => Err(Refusal::Invalid(why)),
+            Err(refusal) => Err(refusal),
         };
         match answer {
             Ok(protocol::Response::LocationChanged(entry)) => {

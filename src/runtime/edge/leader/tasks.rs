@@ -23,12 +23,12 @@ use quorate_edge::{
 const KEPT_NS: u64 = 60 * Nanos::SECOND;
 const READ_ONLY_KEPT_NS: u64 = 5 * Nanos::SECOND;
 /// The interval between checks for expired tasks, ns.
-const LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
+const EXPIRY_CHECK_NS: u64 = 10 * Nanos::MILLISECOND;
 /// The valid timeouts of a task, ms.
 const WITHIN_MS: core::ops::RangeInclusive<u64> = 1..=3_600_000;
 
 /// The admin command for an action. `look` changes nothing and `part` nothing yet, so neither is audited.
-const fn order_of(act: Act) -> &'static str {
+const fn command_for(act: Act) -> &'static str {
     match act {
         Act::Part => "part",
         act if act.only_tells() => "look",
@@ -133,30 +133,61 @@ impl Tasks {
 
     /// The admin command `tasks`. `end` is null while the task is open.
     pub(crate) fn result(&self, number: u64) -> Answer {
-        let unknown = || Refusal::declined("unknown task ID on this node");
+        let unknown = || Refusal::declined(TaskError::UnknownTask);
         let asked = self.asked.get(&number).ok_or_else(unknown)?;
         Ok(protocol::Response::Json(json!({"end": asked.end})))
     }
 }
 
+/// Why the leader does not start or cancel a task.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TaskError {
+    #[error("`{command}` does not support the action {action:?}")]
+    Action { command: String, action: String },
+    #[error("a task needs a valid `module`, or a `location` for repository actions")]
+    Target,
+    #[error("a method name takes 1 to 32 lowercase letters, digits, `-`, `_` or `.`")]
+    Method,
+    #[error("the argument must be one line of at most 2,048 bytes")]
+    Argument,
+    #[error("the command needs a non-zero `order` ID")]
+    Id,
+    #[error("`within_ms` must be between 1 and 3600000")]
+    Timeout,
+    #[error("unknown task ID on this node")]
+    UnknownTask,
+    #[error("{}", Refusal::NotLeader)]
+    NotLeader,
+    #[error("found no {kind} {target:?}")]
+    NotFound { kind: &'static str, target: RecordId },
+    #[error("too many open or recently finished tasks; retry later")]
+    TooManyTasks,
+    #[error("too many open tasks at this location; retry later")]
+    LocationBusy,
+    #[error("the cluster has just started and is waiting for the edge; retry shortly")]
+    WaitingForEdge,
+    #[error("module {target:?} is not running: {cause}")]
+    NotRunning { target: RecordId, cause: &'static str },
+}
+
 /// The task that a command describes.
-fn task_of(word: &str, order: &Value) -> Result<Task, String> {
+fn parse_task(word: &str, order: &Value) -> Result<Task, TaskError> {
     let text = |key: &str| order[key].as_str().unwrap_or_default();
     let name = if order["act"].is_null() { Act::Exec.name() } else { text("act") };
-    let act = Act::ALL.into_iter().find(|act| act.name() == name && order_of(*act) == word);
-    let act = act.ok_or_else(|| format!("`{word}` does not support the action {name:?}"))?;
+    let act = Act::ALL.into_iter().find(|act| act.name() == name && command_for(*act) == word);
+    let act =
+        act.ok_or_else(|| TaskError::Action { command: word.to_owned(), action: name.to_owned() })?;
     let (target, _) = target_of(order)
         .filter(|(_, is_location)| *is_location == act.is_of_location() || act == Act::Cancel)
-        .ok_or("a task needs a valid `module`, or a `location` for repository actions")?;
+        .ok_or(TaskError::Target)?;
     let method = match act {
         act if act.has_method() => RecordId::new(text("method")).filter(is_id),
         _ => Some(RecordId::default()),
     };
-    let method =
-        method.ok_or("a method name takes 1 to 32 lowercase letters, digits, `-`, `_` or `.`")?;
+    let method = method.ok_or(TaskError::Method)?;
     let text = text("text").to_owned();
     if !is_task_text(&text) {
-        return Err("the argument must be one line of at most 2,048 bytes".into());
+        return Err(TaskError::Argument);
     }
     Ok(Task { act, target, method, text })
 }
@@ -164,7 +195,7 @@ fn task_of(word: &str, order: &Value) -> Result<Task, String> {
 impl LocationHandler {
     /// The admin command that `word` names: `task`, `part` or `look`. A repeated task runs only once.
     pub(crate) fn task(&mut self, now: Nanos, word: &str, order: &Value) -> Answer {
-        self.begin_task(now, word, order).map_err(Refusal::Declined)?;
+        self.begin_task(now, word, order).map_err(Refusal::declined)?;
         Ok(protocol::Response::Started)
     }
 
@@ -188,10 +219,10 @@ impl LocationHandler {
         self.location_of_target(id, is_location)
     }
 
-    fn begin_task(&mut self, now: Nanos, word: &str, order: &Value) -> Result<(), String> {
+    fn begin_task(&mut self, now: Nanos, word: &str, order: &Value) -> Result<(), TaskError> {
         let number = order["order"].as_u64().filter(|number| *number != 0);
-        let number = number.ok_or("the command needs a non-zero `order` ID")?;
-        let task = task_of(word, order)?;
+        let number = number.ok_or(TaskError::Id)?;
+        let task = parse_task(word, order)?;
         if task.act == Act::Cancel {
             return self.cancel_task(now, number, &task);
         }
@@ -199,21 +230,27 @@ impl LocationHandler {
             return Ok(());
         }
         let within = order["within_ms"].as_u64().filter(|within| WITHIN_MS.contains(within));
-        let within = within.ok_or("`within_ms` must be between 1 and 3600000")?;
+        let within = within.ok_or(TaskError::Timeout)?;
         self.start_task(now, number, task, within)
     }
 
     /// Cancels a task. If it has already run, it still ends with its real result.
-    fn cancel_task(&mut self, now: Nanos, number: u64, recall: &Task) -> Result<(), String> {
+    fn cancel_task(
+        &mut self,
+        now: Nanos,
+        number: u64,
+        cancellation: &Task,
+    ) -> Result<(), TaskError> {
         // The caller was authorized for the target that the command names.
-        let asked = self.tasks.asked.get(&number).filter(|asked| asked.target == recall.target);
-        let asked = asked.ok_or("unknown task ID on this node")?;
+        let asked =
+            self.tasks.asked.get(&number).filter(|asked| asked.target == cancellation.target);
+        let asked = asked.ok_or(TaskError::UnknownTask)?;
         if let (Some(_), Some(supervisor)) = (asked.here, &self.supervisor) {
             supervisor.order(SupervisorCommand::Cancel { number });
         }
         let unsent = self.tasks.calls.values_mut().find_map(|(calls, numbers)| {
             let (&id, _) = numbers.iter().find(|(_, of)| **of == number)?;
-            calls.cancel::<TaskReport>(id, recall.clone())?;
+            calls.cancel::<TaskReport>(id, cancellation.clone())?;
             numbers.remove(&id)
         });
         if unsent.is_some() {
@@ -229,25 +266,23 @@ impl LocationHandler {
         number: u64,
         task: Task,
         within_ms: u64,
-    ) -> Result<(), String> {
+    ) -> Result<(), TaskError> {
         if !self.masters.leads() {
-            return Err(Refusal::NotLeader.to_string());
+            return Err(TaskError::NotLeader);
         }
         let is_location = task.act.is_of_location();
         let kind = if is_location { "location" } else { "module" };
-        let none = || format!("found no {kind} {:?}", task.target);
+        let not_found = TaskError::NotFound { kind, target: task.target };
         // A module whose system has no location runs here, under the empty location ID.
         let module = self.known.find(RecordKind::Module, &task.target).filter(|_| !is_location);
         let location = self.location_of_target(task.target, is_location);
-        let location = location.or(module.map(|_| RecordId::default())).ok_or_else(none)?;
+        let location = location.or(module.map(|_| RecordId::default())).ok_or(not_found)?;
         if self.tasks.asked.len() >= TASKS_MAX {
-            return Err("too many open or recently finished tasks; retry later".into());
+            return Err(TaskError::TooManyTasks);
         }
         let (target, live) = (task.target, self.masters.sight(now, &location));
         if live.is_some_and(|live| live.loads && !live.linked) {
-            return Err(
-                "the cluster has just started and is waiting for the edge; retry shortly".into()
-            );
+            return Err(TaskError::WaitingForEdge);
         }
         let until = now.plus(within_ms * Nanos::MILLISECOND);
         let kept_ns = if task.act.only_tells() { READ_ONLY_KEPT_NS } else { KEPT_NS };
@@ -265,12 +300,10 @@ impl LocationHandler {
                 Some(_) => "it has no driver",
                 None => "it has no location, and edge.drivers is not set on the leader",
             };
-            return Err(format!("module {target:?} is not running: {cause}"));
+            return Err(TaskError::NotRunning { target, cause });
         } else {
             let (calls, numbers) = self.tasks.calls.entry(location).or_default();
-            let asked = calls
-                .ask(task, until)
-                .ok_or("too many open tasks at this location; retry later")?;
+            let asked = calls.ask(task, until).ok_or(TaskError::LocationBusy)?;
             numbers.insert(asked, number);
         }
         let age_ms = live.map_or(0, |live| live.silent_ns / Nanos::MILLISECOND);
@@ -287,7 +320,7 @@ impl LocationHandler {
             return;
         };
         if now >= self.tasks.look_at {
-            self.tasks.look_at = now.plus(LOOK_NS);
+            self.tasks.look_at = now.plus(EXPIRY_CHECK_NS);
             self.tasks.expire(now, now);
             self.tasks.forget(now);
         }

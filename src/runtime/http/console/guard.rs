@@ -6,6 +6,19 @@ use crate::http::context::Context;
 use crate::http::message::Request;
 use quorate_base::text::escape;
 
+/// Why a request may come from another web site.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Forbidden {
+    #[error(
+        "the console is not served under the name {}; use the node's IP address, or add the name \
+         to http.hosts",
+        escape::quoted(.0)
+    )]
+    Host(String),
+    #[error("the request comes from another site")]
+    Origin,
+}
+
 /// The names in `http.hosts`, in the node's member address and in its certificates, and the host's own name.
 pub(super) fn own_names(context: &Context) -> Vec<String> {
     let Context { http, settings, bridge, certificates, .. } = context;
@@ -24,7 +37,7 @@ pub(super) fn own_names(context: &Context) -> Vec<String> {
 }
 
 /// Guards against DNS rebinding: a site can point its own name at the node, but the browser then sends that name as the host.
-pub(super) fn check_host(request: &Request, allowed: &[String]) -> Result<(), String> {
+pub(super) fn check_host(request: &Request, allowed: &[String]) -> Result<(), Forbidden> {
     let host = request.header("host").unwrap_or_default();
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.parse::<u16>().is_ok() => name,
@@ -39,15 +52,11 @@ pub(super) fn check_host(request: &Request, allowed: &[String]) -> Result<(), St
     if is_address || names.any(is_named) {
         return Ok(());
     }
-    Err(format!(
-        "the console is not served under the name {}; use the node's IP address, or add the name \
-         to http.hosts",
-        escape::quoted(name)
-    ))
+    Err(Forbidden::Host(name.to_owned()))
 }
 
 /// Guards against cross-site requests, by the headers that a page cannot forge.
-pub(super) fn check_origin(request: &Request) -> Result<(), String> {
+pub(super) fn check_origin(request: &Request) -> Result<(), Forbidden> {
     let host = request.header("host").unwrap_or_default();
     // Behind a proxy that ends TLS, the origin's scheme differs from the connection's.
     let is_own = |origin: &str| {
@@ -61,7 +70,7 @@ pub(super) fn check_origin(request: &Request) -> Result<(), String> {
     {
         return Ok(());
     }
-    Err("the request comes from another site".to_owned())
+    Err(Forbidden::Origin)
 }
 
 #[cfg(test)]

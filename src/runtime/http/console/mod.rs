@@ -83,7 +83,7 @@ async fn route(context: &Context, request: &Request) -> Response {
 }
 
 async fn api(context: &Context, request: &Request, name: &str) -> Result<Value, Failure> {
-    guard::check_origin(request).map_err(|why| Failure(StatusCode::FORBIDDEN, why))?;
+    guard::check_origin(request).map_err(|why| Failure(StatusCode::FORBIDDEN, why.to_string()))?;
     let Context { console, bridge, settings, .. } = context;
     match name {
         "state" if !request.headers.contains_key("authorization") => {

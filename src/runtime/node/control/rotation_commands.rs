@@ -77,8 +77,11 @@ impl ControlThread {
             new_identity_key: identity,
             certificate_until: certificates.expiry(),
             certificates: certificates.current.as_ref().map(|current| current.holdings()),
-            key_file_problem: keys.check_writable().err(),
-            certificate_file_problem: certificates.check_writable().err(),
+            key_file_problem: keys.check_writable().err().map(|error| error.to_string()),
+            certificate_file_problem: certificates
+                .check_writable()
+                .err()
+                .map(|error| error.to_string()),
             problem: handler.problem(now).map(str::to_owned),
             old_key_subscribers: named(subscribers),
             old_key_users: handler.census.as_ref().map(|it| self.old_key_users(it, identity)),

@@ -19,22 +19,37 @@ use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_host::config::Settings;
-use quorate_host::security::certificates::renewal::{self, Holdings};
+use quorate_host::security::certificates::renewal::{self, Holdings, RenewalError};
 use quorate_host::security::certificates::{
     CertificateFileError, Credentials, EXPIRY_WARNING, MemberHosts, date,
 };
-use quorate_host::security::key_file::{behind_links, check_writable, read_secret, write_secret};
+use quorate_host::security::key_file::{
+    NotWritable, behind_links, check_writable, read_secret, write_secret,
+};
 
 /// Shortest time between two events about refusals of one kind, ns.
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
 /// Shortest time between two events about the expiry of the node's own certificate, ns.
 const REMIND_NS: u64 = 24 * 3600 * Nanos::SECOND;
 
-const NO_CERTIFICATE: &str = "keys.certificate is not set on this node";
+/// Why a node cannot reload or replace its certificate.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum CertificateError {
+    #[error("keys.certificate is not set on this node")]
+    NotConfigured,
+    #[error(transparent)]
+    File(#[from] CertificateFileError),
+    #[error(transparent)]
+    NotWritable(#[from] NotWritable),
+    #[error("{subject} of this node expired at {}", date(*.at))]
+    Expired { subject: &'static str, at: SystemTime },
+    #[error("other nodes reject the certificate of this node: {0}")]
+    Rejected(String),
+}
 
 /// Changes the text of a certificate file. The flag says that the result must have a valid certificate
 /// from its newest authority.
-type Edit<'a> = &'a dyn Fn(&str, &Holdings) -> Result<(String, bool), String>;
+type Edit<'a> = &'a dyn Fn(&str, &Holdings) -> Result<(String, bool), RenewalError>;
 
 #[derive(Debug)]
 pub(crate) struct CertificateHandler {
@@ -80,10 +95,9 @@ impl CertificateHandler {
     ///
     /// # Errors
     /// Why other nodes would reject its certificate.
-    pub(crate) fn fresh(&self) -> Result<Option<Credentials>, String> {
+    pub(crate) fn fresh(&self) -> Result<Option<Credentials>, CertificateError> {
         let Some(path) = &self.file else { return Ok(None) };
-        let read = Credentials::read_with_hosts(path, self.group, self.node, self.hosts.clone());
-        let read = read.map_err(|error| error.to_string())?;
+        let read = Credentials::read_with_hosts(path, self.group, self.node, self.hosts.clone())?;
         problem(&read, SystemTime::now()).map_or(Ok(Some(read)), Err)
     }
 
@@ -94,8 +108,9 @@ impl CertificateHandler {
     }
 
     /// Checks that this node can replace its certificate file.
-    pub(crate) fn check_writable(&self) -> Result<(), String> {
-        check_writable(self.file.as_deref().ok_or(NO_CERTIFICATE)?, self.node)
+    pub(crate) fn check_writable(&self) -> Result<(), CertificateError> {
+        let path = self.file.as_deref().ok_or(CertificateError::NotConfigured)?;
+        Ok(check_writable(path, self.node)?)
     }
 
     /// The admin command `certificate request`: the public key for the next certificate.
@@ -129,15 +144,18 @@ impl CertificateHandler {
 
     /// Replaces the certificate file and uses it, if the result of `edit` is usable.
     fn rewrite(&mut self, edit: Edit<'_>) -> Answer {
-        self.check_writable().map_err(Refusal::Declined)?;
-        let path = self.file.as_deref().ok_or_else(|| Refusal::declined(NO_CERTIFICATE))?;
+        self.check_writable().map_err(Refusal::declined)?;
+        let path = self
+            .file
+            .as_deref()
+            .ok_or_else(|| Refusal::declined(CertificateError::NotConfigured))?;
         let parse = |text: &str| {
             Credentials::parse_with_hosts(text, self.group, self.node, self.hosts.clone())
                 .map_err(Refusal::declined)
         };
         let before = read_secret(path).map_err(Refusal::declined)?;
         let (text, must_be_newest) =
-            edit(&before, &parse(&before)?.holdings()).map_err(Refusal::Declined)?;
+            edit(&before, &parse(&before)?.holdings()).map_err(Refusal::declined)?;
         let fresh = parse(&text)?;
         if must_be_newest && !fresh.holdings().is_from_newest {
             return Err(Refusal::declined(
@@ -146,7 +164,7 @@ impl CertificateHandler {
         }
         // A node whose certificate has expired may still learn of the authority that renews it.
         if let Some(why) = problem(&fresh, SystemTime::now()).filter(|_| must_be_newest) {
-            return Err(Refusal::Declined(why));
+            return Err(Refusal::declined(why));
         }
         write_secret(&behind_links(path), &text).map_err(Refusal::declined)?;
         self.use_now(Some(fresh));
@@ -189,7 +207,7 @@ impl CertificateHandler {
             self.remind_at = now.plus(REMIND_NS);
             let (time, until) = (SystemTime::now(), current.until());
             let text = if let Some(problem) = problem(current, time) {
-                problem
+                problem.to_string()
             } else if let Err(why) = current.check_name(self.hosts.clone(), self.node) {
                 format!("the certificate of this node does not match the member list: {why}")
             } else if until <= time + EXPIRY_WARNING {
@@ -218,14 +236,10 @@ impl CertificateHandler {
 }
 
 /// Why other nodes reject the node's own certificate at `now`, if they do.
-fn problem(credentials: &Credentials, now: SystemTime) -> Option<String> {
+fn problem(credentials: &Credentials, now: SystemTime) -> Option<CertificateError> {
     if credentials.until() <= now {
-        return Some(format!(
-            "{} of this node expired at {}",
-            credentials.expiry.subject,
-            date(credentials.until())
-        ));
+        let (subject, at) = (credentials.expiry.subject, credentials.until());
+        return Some(CertificateError::Expired { subject, at });
     }
-    let why = credentials.check(now).err()?;
-    Some(format!("other nodes reject the certificate of this node: {why}"))
+    credentials.check(now).err().map(CertificateError::Rejected)
 }

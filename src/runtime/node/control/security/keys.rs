@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use zerocopy::FromBytes;
 
-use super::certificates::CertificateHandler;
+use super::certificates::{CertificateError, CertificateHandler};
 use super::encryption::{EncryptionSwitch, PeerMode};
 use crate::admin::protocol::response::KeysInUse;
 use crate::admin::protocol::{Answer, Refusal, Response};
@@ -22,7 +22,8 @@ use quorate_control::message::is_ours;
 use quorate_host::config::Settings;
 use quorate_host::environment::error::NodeError;
 use quorate_host::security::key_file::{
-    behind_links, check_writable, first_number, first_probe_number, read_keys, write_keys,
+    KeyFileError, NotWritable, behind_links, check_writable, first_number, first_probe_number,
+    read_keys, write_keys,
 };
 use quorate_io::net::cipher::{Cipher, Port, is_encrypted};
 use quorate_stream::auth::authenticator::{Authenticator, ControlMac, KeyRefusal, KeyRefusals};
@@ -35,6 +36,26 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 const CANNOT_ENCRYPT: &str = "the key file turns encryption on, but this transport cannot encrypt";
 
 const NO_KEY_FILE: &str = "keys.file is not set; set it and restart the node";
+
+/// Why a node cannot reload or replace its keys.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum KeyError {
+    #[error("{NO_KEY_FILE}")]
+    NotConfigured,
+    #[error(transparent)]
+    File(#[from] KeyFileError),
+    #[error(transparent)]
+    NotWritable(#[from] NotWritable),
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    #[error("{CANNOT_ENCRYPT}")]
+    CannotEncrypt,
+    #[error(
+        "encryption needs feature level {ENCRYPTION_LEVEL}: upgrade and start every member, then \
+         reload again"
+    )]
+    FeatureLevel,
+}
 
 /// A step of a rotation: the changed keys, or `None` if there is nothing to do.
 pub(crate) type KeyStep<'a> = &'a dyn Fn(&Keyring) -> Result<Option<Keyring>, Obstacle>;
@@ -219,7 +240,8 @@ impl KeyHandler {
 
     /// Reloads the key and certificate files, reports the result, and returns the answer to `reload-keys`.
     pub(crate) fn reload(&mut self, events: &mut EventSink) -> Answer {
-        if let Err(why) = self.renew() {
+        if let Err(error) = self.renew() {
+            let why = error.to_string();
             events.keys_not_reloaded(&why);
             return Err(Refusal::Invalid(why));
         }
@@ -238,9 +260,9 @@ impl KeyHandler {
     }
 
     /// Puts the keys and the certificate from the files into use. Nothing changes if either is unusable.
-    fn renew(&mut self) -> Result<(), String> {
-        let path = self.file.as_deref().ok_or(NO_KEY_FILE)?;
-        let keys = read_keys(path, &KeyKind::ALL).map_err(|error| error.to_string())?;
+    fn renew(&mut self) -> Result<(), KeyError> {
+        let path = self.file.as_deref().ok_or(KeyError::NotConfigured)?;
+        let keys = read_keys(path, &KeyKind::ALL)?;
         let fresh = self.certificates.fresh()?;
         self.use_keys(keys)?;
         self.certificates.use_now(fresh);
@@ -248,8 +270,9 @@ impl KeyHandler {
     }
 
     /// Checks that this node can take part in a rotation.
-    pub(crate) fn check_writable(&self) -> Result<(), String> {
-        check_writable(self.file.as_deref().ok_or(NO_KEY_FILE)?, self.certificates.node)
+    pub(crate) fn check_writable(&self) -> Result<(), KeyError> {
+        let path = self.file.as_deref().ok_or(KeyError::NotConfigured)?;
+        Ok(check_writable(path, self.certificates.node)?)
     }
 
     /// Applies a step of a rotation to the key file, and then uses the result. The file may be ahead
@@ -263,25 +286,22 @@ impl KeyHandler {
         let _lock = lock_directory(&path)?;
         let mut keys = read_keys(&path, &KeyKind::ALL).map_err(Refusal::declined)?;
         if let Some(changed) = step(&keys).map_err(Refusal::declined)? {
-            self.check_writable().map_err(Refusal::Declined)?;
+            self.check_writable().map_err(Refusal::declined)?;
             write_keys(&path, &changed).map_err(Refusal::declined)?;
             keys = changed;
         }
-        self.use_keys(keys).map_err(Refusal::Declined)?;
+        self.use_keys(keys).map_err(Refusal::declined)?;
         self.report_keys(events);
         Ok(Response::Started)
     }
 
-    fn use_keys(&mut self, keys: Keyring) -> Result<(), String> {
+    fn use_keys(&mut self, keys: Keyring) -> Result<(), KeyError> {
         let encrypts = keys.encryption() == Encryption::Required;
         if encrypts && !self.can_encrypt {
-            return Err(CANNOT_ENCRYPT.to_owned());
+            return Err(KeyError::CannotEncrypt);
         }
         if encrypts && !self.switch.configured && self.feature_level < ENCRYPTION_LEVEL {
-            return Err(format!(
-                "encryption needs feature level {ENCRYPTION_LEVEL}: upgrade and start every \
-                 member, then reload again"
-            ));
+            return Err(KeyError::FeatureLevel);
         }
         self.switch.configured = encrypts;
         if let Some(cipher) = &mut self.cipher {
