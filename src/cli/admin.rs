@@ -11,7 +11,7 @@ use quorate_runtime::admin::channel::AdminChannel;
 pub(crate) use quorate_runtime::admin::client::AdminClient as Admin;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::admin::protocol::response::Exported;
+use quorate_runtime::admin::protocol::response::{Exported, Outage};
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::admin::{health_socket, remote_list};
 use quorate_runtime::status::Health;
@@ -96,7 +96,7 @@ impl Target {
             return health_socket::outage(settings);
         }
         let answer = self.channel.send(&Request::Outage, Route::Direct).ok()?;
-        serde_json::from_value(answer.get("health")?.clone()).ok()
+        serde_json::from_value::<Outage>(answer).ok()?.health
     }
 
     /// Whether the node runs. A local node that is starting or restarting is waited for, so that it

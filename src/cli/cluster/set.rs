@@ -8,9 +8,10 @@ use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
 use quorate_host::config::units;
+use quorate_runtime::admin::protocol::views::SettingsStatus;
 use quorate_runtime::admin::protocol::{Request, Setting};
 use quorate_runtime::terminal::with_stdout;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::admin::NodeFlags;
 use crate::failure::{Failure, Outcome};
@@ -60,15 +61,15 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let wanted = wanted.map(|(name, value)| parse(name, value)).transpose()?;
     let (target, _) = args.node.target_within(args.wait)?;
     let node = target.admin();
-    let controls = match wanted {
-        Some(setting) => node.set(setting, Duration::from_secs(args.wait))?["controls"].take(),
-        None => node.ask::<Value>(&Request::Status)?["controls"].take(),
+    let status = match wanted {
+        Some(setting) => node.set(setting, Duration::from_secs(args.wait))?,
+        None => node.ask(&Request::Status)?,
     };
     Ok(with_stdout(|out| {
         if args.json {
-            writeln!(out, "{controls}")?;
+            writeln!(out, "{}", json!(status.controls))?;
         } else {
-            human(out, &controls)?;
+            print_settings(out, &status)?;
         }
         Ok(EXIT_DONE)
     }))
@@ -83,7 +84,7 @@ fn raise_version(args: &Args, value: &str) -> Outcome {
     let status = target.admin().set_service_version(version, Duration::from_secs(args.wait))?;
     Ok(with_stdout(|out| {
         if args.json {
-            writeln!(out, "{}", status["service_version"])?;
+            writeln!(out, "{}", json!(status.service_version))?;
         } else {
             writeln!(out, "{SERVICE_VERSION_NAME} {version}")?;
         }
@@ -131,14 +132,14 @@ fn parse(name: &str, value: &str) -> Result<Setting, Failure> {
 }
 
 /// Prints one line per setting: name, value and origin.
-pub(crate) fn human(out: &mut dyn Write, controls: &Value) -> std::io::Result<()> {
-    for (name, control) in controls.as_object().into_iter().flatten() {
-        let text = |key: &str| escape::text(control[key].as_str().unwrap_or_default());
-        write!(out, "{name:<12} {:<14} ", text("value"))?;
-        match &*text("from") {
+pub(crate) fn print_settings(out: &mut dyn Write, status: &SettingsStatus) -> std::io::Result<()> {
+    for (name, setting) in status.settings() {
+        write!(out, "{name:<12} {:<14} ", escape::text(&setting.value))?;
+        match &*escape::text(&setting.from) {
             "log" => {
-                let (by, since) = (text("by"), text("since"));
-                writeln!(out, "{by}, {since}, entry {}", control["entry"])?;
+                let by = escape::text(setting.by.as_deref().unwrap_or_default());
+                let since = escape::text(setting.since.as_deref().unwrap_or_default());
+                writeln!(out, "{by}, {since}, entry {}", json!(setting.entry))?;
             }
             from => writeln!(out, "{from}")?,
         }

@@ -10,6 +10,7 @@ use quorate_base::text::escape;
 use quorate_runtime::UpgradeState;
 use quorate_runtime::admin::channel::AdminChannel;
 use quorate_runtime::admin::client::decode;
+use quorate_runtime::admin::protocol::views::SettingsStatus;
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::counters::{CountersError, show};
 use quorate_runtime::status::{Clock, Counts, PinnedBy, Retention, Role, Status};
@@ -77,12 +78,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
     if args.is_leader {
         return Ok(if status.role == Role::Leader { EXIT_DONE } else { EXIT_FINDINGS });
     }
+    let settings: SettingsStatus = decode(&answer)?;
     Ok(with_stdout(|out| {
         if args.json {
             // The node's own answer, so that the keys of a newer node are kept.
             writeln!(out, "{}", escape::json(&answer.to_string()))?;
         } else {
-            print(out, &status, &answer["controls"])?;
+            print(out, &status, &settings)?;
         }
         Ok(EXIT_DONE)
     }))
@@ -182,7 +184,7 @@ fn line(out: &mut dyn Write, key: &str, value: &str) -> io::Result<()> {
 }
 
 /// Prints the `key value` lines. Scripts parse them, so their keys and order are fixed.
-fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<()> {
+fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io::Result<()> {
     if let Some(event) = &status.diverged {
         line(out, "DIVERGED", &format!("{} {}", event.code, event.text))?;
     }
@@ -223,7 +225,7 @@ fn print(out: &mut dyn Write, status: &Status, controls: &Value) -> io::Result<(
     }
     line(out, "disk", &status.disk.state)?;
     print_clock(out, &status.clock)?;
-    super::set::human(out, controls)?;
+    super::set::print_settings(out, settings)?;
     let version = &status.service_version;
     let (in_force, oldest, newest) = (version.in_force, version.oldest, version.newest);
     if newest > 1 {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use quorate_host::config::units;
 use quorate_io::disk::files::LOCK_NAME;
 use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::views::StopStatus;
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::status::{GroupEnd, GroupStop, Status};
 use quorate_runtime::terminal::complain;
@@ -75,8 +76,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 /// Has the leader stop the cluster, and returns its confirmation. Silence is none: the leader may
 /// have crashed.
 fn stop_group(node: Admin<'_>, deadline: &Deadline) -> Result<GroupStop, Failure> {
-    let before: Value = node.ask_leader(&Request::AwaitStop)?;
-    let can_confirm = before["group_stop"].get("end").is_some();
+    let can_confirm = node.ask_leader::<StopStatus>(&Request::AwaitStop)?.can_confirm();
     if let Ok(reply) = node.reply(&Request::StopCluster, Route::Leader) {
         node.accept::<Value>(reply)?;
     }

@@ -8,13 +8,12 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-
 use quorate_base::limits::SEGMENT_BYTES_DEFAULT;
 use quorate_base::text::escape;
 use quorate_host::config::{ConfigBuilder, Settings};
 use quorate_io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
 use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::status::Status;
 
 use super::{Args, check};
 use crate::cluster::init::free_doors;
@@ -141,10 +140,11 @@ impl Group {
     }
 
     /// The status of each running node.
-    pub(super) fn statuses(&self) -> Vec<Value> {
+    pub(super) fn statuses(&self) -> Vec<Status> {
         let running = self.nodes.iter().filter(|node| node.process.id().is_some());
         running
             .filter_map(|node| request(&node.settings.node.admin_socket, &Request::Status).ok())
+            .filter_map(|answer| serde_json::from_value(answer).ok())
             .collect()
     }
 
@@ -161,17 +161,15 @@ impl Group {
     }
 
     /// Waits until all nodes have applied the same entries, and returns their statuses.
-    pub(super) fn settle(&mut self, stop: &AtomicBool) -> Result<Vec<Value>, Failure> {
+    pub(super) fn settle(&mut self, stop: &AtomicBool) -> Result<Vec<Status>, Failure> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             check(stop)?;
             self.check()?;
             let statuses = self.statuses();
-            let applied = |status: &Value| status["positions"]["applied"].as_u64();
-            let tail =
-                statuses.iter().filter_map(|status| status["positions"]["tail"].as_u64()).max();
+            let tail = statuses.iter().map(|status| status.positions.tail).max();
             let settled = statuses.len() == self.nodes.len()
-                && statuses.iter().all(|status| applied(status) == tail);
+                && statuses.iter().all(|status| Some(status.positions.applied) == tail);
             if settled || Instant::now() > deadline {
                 return Ok(statuses); // a node that lags is reported when the logs are compared
             }

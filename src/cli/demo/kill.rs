@@ -4,9 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::{self, ScopedJoinHandle};
 use std::time::{Duration, Instant};
 
-use serde_json::Value;
-
 use quorate_base::prng::Prng;
+use quorate_runtime::status::{Role, Status, VoterStatus};
 
 use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::load::{Load, Source};
@@ -134,10 +133,10 @@ impl Watcher<'_, '_> {
         if voters >= VOTERS_TO_FAIL_OVER {
             self.wait_for("a new leader", |statuses| leader(statuses).is_some())?;
         }
-        let reached = reached(&self.group.statuses());
+        let commit = commit_position(&self.group.statuses());
         self.group.start_again(dead)?;
         self.wait_for("the restarted node to catch up", |statuses| {
-            statuses.len() == nodes && is_whole(statuses, reached)
+            statuses.len() == nodes && has_recovered(statuses, commit)
         })?;
         // A kill before the client is back would make one outage of two.
         self.progress.connected.store(false, Ordering::Release);
@@ -145,7 +144,7 @@ impl Watcher<'_, '_> {
         Ok(())
     }
 
-    fn wait_for(&mut self, what: &str, wanted: impl Fn(&[Value]) -> bool) -> Result<(), Failure> {
+    fn wait_for(&mut self, what: &str, wanted: impl Fn(&[Status]) -> bool) -> Result<(), Failure> {
         let deadline = Instant::now() + PATIENCE;
         while !wanted(&self.group.statuses()) {
             if Instant::now() > deadline {
@@ -162,27 +161,23 @@ impl Watcher<'_, '_> {
 }
 
 /// The leader, if it has a quorum.
-pub(super) fn leader(statuses: &[Value]) -> Option<usize> {
-    let leads = statuses.iter().filter(|status| status["role"] == "leader");
-    let leads = leads.filter(|status| status["quorum"] == true);
-    // One that has not heard of its successor yet may say so too.
-    let newest = leads.max_by_key(|status| status["term"].as_u64());
-    newest.and_then(|status| usize::try_from(status["node"].as_u64()?).ok())
+pub(super) fn leader(statuses: &[Status]) -> Option<usize> {
+    let leaders = statuses.iter().filter(|status| status.role == Role::Leader && status.quorum);
+    // A former leader reports the same until it hears of its successor.
+    leaders.max_by_key(|status| status.term).map(|status| status.identity.node.into())
 }
 
-/// The end of what is known to be committed.
-fn reached(statuses: &[Value]) -> u64 {
-    let commits = statuses.iter().filter_map(|status| status["positions"]["commit"].as_u64());
-    commits.max().unwrap_or(0)
+/// The highest commit position that a node reports.
+fn commit_position(statuses: &[Status]) -> u64 {
+    statuses.iter().map(|status| status.positions.commit).max().unwrap_or(0)
 }
 
-/// One leads, the others follow it, with votes of their own unless they only observe, and all hold what was committed when
-/// it began.
-fn is_whole(statuses: &[Value], reached: u64) -> bool {
+/// Whether all nodes follow one leader, are voters or observers, and have applied the log up to `commit`.
+fn has_recovered(statuses: &[Status], commit: u64) -> bool {
     let Some(leader) = leader(statuses) else { return false };
     statuses.iter().all(|status| {
-        status["leader"] == leader
-            && (status["standing"] == "voter" || status["standing"] == "observer")
-            && status["positions"]["applied"].as_u64() >= Some(reached)
+        status.leader.map(usize::from) == Some(leader)
+            && matches!(status.standing, VoterStatus::Voter | VoterStatus::Observer)
+            && status.positions.applied >= commit
     })
 }

@@ -5,9 +5,9 @@ use std::io::{self, Write};
 
 use hdrhistogram::Histogram;
 use serde::Serialize;
-use serde_json::Value;
 
 use quorate_base::text::counted;
+use quorate_runtime::status::Status;
 
 use super::load::Load;
 use super::verify::Verified;
@@ -71,13 +71,12 @@ impl Report {
         args: &Args,
         seed: u64,
         load: &Load,
-        statuses: &[Value],
+        statuses: &[Status],
         verified: Verified,
     ) -> Self {
-        let counter = |name: &str| -> u64 {
-            statuses.iter().filter_map(|status| status["words"][name].as_u64()).sum()
-        };
-        let transport = statuses.first().and_then(|status| status["transport"].as_str());
+        let counter =
+            |name: &str| -> u64 { statuses.iter().map(|status| status.counter(name)).sum() };
+        let transport = statuses.first().map(|status| status.identity.transport.as_str());
         let acknowledged = load.acknowledged.count();
         let (leader, follower) = args.durability();
         let mut under_load_ns = load.latency_ns.clone();

@@ -10,14 +10,16 @@ use quorate_base::frame::levels::IDENTITIES_LEVEL;
 use quorate_base::text::escape;
 use quorate_host::config::units;
 use quorate_machine::service::IdentityName;
+use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::response::{
-    DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
+    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
 };
+use quorate_runtime::admin::protocol::views::{CounterStatus, Verbatim};
 use quorate_runtime::admin::protocol::{Owner, Request, Route};
 use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::write_secret;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome, print_line};
@@ -175,7 +177,7 @@ fn apply_all<T: Ord>(
 fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {
         let status = node.reply(&Request::Status, Route::Direct)?.unwrap_or_default();
-        let level = status["words"]["feature_level"].as_u64();
+        let level = decode::<CounterStatus>(&status).unwrap_or_default().counters.feature_level;
         if level.is_none_or(|level| level >= IDENTITIES_LEVEL) || deadline.has_passed() {
             return Ok(());
         }
@@ -240,9 +242,9 @@ impl Pending {
 }
 
 fn list(node: Admin<'_>, as_json: bool) -> Outcome {
-    let mut rows: Vec<Value> = Vec::new();
+    let mut rows: Vec<Verbatim<IdentityRow>> = Vec::new();
     loop {
-        let after = rows.last().and_then(|row| text(&row["name"]).parse().ok());
+        let after = rows.last().and_then(|row| row.name.parse().ok());
         let page: IdentityPage = node.ask(&Request::ListIdentities(after))?;
         rows.extend(page.identities);
         if !page.more {
@@ -252,20 +254,15 @@ fn list(node: Admin<'_>, as_json: bool) -> Outcome {
     if as_json {
         return Ok(print_line(json!({"identities": rows})));
     }
-    let width = rows.iter().map(|row| text(&row["name"]).len()).fold("NAME".len(), usize::max);
+    let width = rows.iter().map(|row| row.name.len()).fold("NAME".len(), usize::max);
     Ok(with_stdout(|out| {
         writeln!(out, "{:width$}  SOUP USER  KEY      ISSUED                READS", "NAME")?;
         for row in &rows {
-            let [name, user, issued] = ["name", "soup_user", "issued"].map(|key| text(&row[key]));
-            let key = row["key"].as_u64().map_or("missing".to_owned(), |key| key.to_string());
-            let reads: Vec<_> = row["reads"].as_array().into_iter().flatten().map(text).collect();
+            let IdentityRow { name, soup_user: user, issued, reads, .. } = &**row;
+            let key = row.key.map_or("missing".to_owned(), |key| key.to_string());
             let line = format!("{name:width$}  {user:9}  {key:7}  {issued}  {}", reads.join(" "));
             writeln!(out, "{}", escape::text(line.trim_end()))?;
         }
         Ok(EXIT_DONE)
     }))
-}
-
-fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }

@@ -13,6 +13,7 @@ use super::channel::AdminChannel;
 use super::members::{ChangeAccepted, ChangeState, Members};
 use super::protocol::codec::Reply;
 use super::protocol::response::{Queued, Transferring};
+use super::protocol::views::SettingsStatus;
 use super::protocol::{MemberAction, MemberRequest, Refusal, Request, Route, Setting};
 use super::status::{Capacity, Snapshot, Status, VoterStatus};
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
@@ -203,16 +204,24 @@ impl AdminClient<'_> {
         )))
     }
 
-    /// Changes a setting, waits until this node has applied it, and returns the node's status.
-    pub fn set(self, setting: Setting, timeout: Duration) -> Result<Value, AdminError> {
+    /// Changes a setting, waits until this node has applied it, and returns the node's settings.
+    pub fn set(self, setting: Setting, timeout: Duration) -> Result<SettingsStatus, AdminError> {
         let (name, wanted) = (setting.control.name(), setting.control.text(setting.value));
-        let done = |status: &Value| status["controls"][name]["value"] == wanted;
+        let done = |status: &SettingsStatus| {
+            status.settings().any(|(found, setting)| found == name && setting.value == wanted)
+        };
         self.repeat_until(&Request::Set(setting), &format!("{name} is not {wanted}"), timeout, done)
     }
 
     /// As [`AdminClient::set`], for the service version.
-    pub fn set_service_version(self, version: u32, timeout: Duration) -> Result<Value, AdminError> {
-        let done = |status: &Value| status["service_version"]["in_force"] == version;
+    pub fn set_service_version(
+        self,
+        version: u32,
+        timeout: Duration,
+    ) -> Result<SettingsStatus, AdminError> {
+        let done = |status: &SettingsStatus| {
+            status.service_version.as_ref().is_some_and(|found| found.in_force == version)
+        };
         let pending = format!("{SERVICE_VERSION_NAME} is not {version}");
         self.repeat_until(&Request::SetServiceVersion(version), &pending, timeout, done)
     }
@@ -269,8 +278,8 @@ impl AdminClient<'_> {
         request: &Request,
         pending: &str,
         timeout: Duration,
-        done: impl Fn(&Value) -> bool,
-    ) -> Result<Value, AdminError> {
+        done: impl Fn(&SettingsStatus) -> bool,
+    ) -> Result<SettingsStatus, AdminError> {
         let begin = Instant::now();
         let mut send_at = begin;
         loop {

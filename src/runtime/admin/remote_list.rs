@@ -14,7 +14,9 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::channel::AdminChannel;
+use super::client::decode;
 use super::operator_file::OperatorFile;
+use super::protocol::views::QuorumStatus;
 use super::protocol::{Refusal, Request, Route, codec};
 pub use super::remote::{AddressError, RemoteError};
 use super::remote::{RemoteNode, is_change, outcome_unknown};
@@ -99,7 +101,9 @@ impl RemoteList {
             };
             let reply = reply.map(codec::decode);
             let problem = match reply {
-                Ok(Ok(status)) if status["quorum"] == true && status["diverged"].is_null() => {
+                Ok(Ok(status))
+                    if decode::<QuorumStatus>(&status).is_ok_and(|it| it.is_in_quorum()) =>
+                {
                     answering = vec![(false, index)];
                     break;
                 }

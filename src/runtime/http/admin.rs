@@ -7,6 +7,7 @@ use super::bridge::{BridgeError, Caller};
 use super::context::Context;
 use super::message::{Request, Response, json};
 use crate::admin::operators::{Operator, OperatorList};
+use crate::admin::protocol::response::Outage;
 use crate::admin::protocol::{self, Refusal, codec};
 use crate::telemetry::event_page::EventPage;
 
@@ -43,7 +44,7 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
     let parsed = line.parse();
     if parsed == Ok(protocol::Request::Outage) {
         let health = context.bridge.vitals.read().outage();
-        return json(StatusCode::OK, &serde_json::json!({"health": health}));
+        return json(StatusCode::OK, &codec::to_json(&Outage { health }));
     }
     // Read here, so that the control thread does not wait for the disk. Every role may view.
     if let Ok(protocol::Request::Events(cursor)) = parsed {

@@ -171,6 +171,8 @@ fn encode_response(response: &Response) -> Value {
         Response::Credential(credential) => to_json(credential),
         Response::IdentityAccepted(change) => to_json(change),
         Response::FixSessions(page) => to_json(page),
+        Response::MemberKeys(keys) => to_json(keys),
+        Response::TaskResult(result) => to_json(result),
         Response::Started => json!({"asked": true}),
         Response::LocationProposed { warnings } => json!({"asked": true, "warnings": warnings}),
         Response::LocationChanged(entry) => json!({"entry": entry.0}),

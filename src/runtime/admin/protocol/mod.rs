@@ -30,6 +30,7 @@ mod request;
 pub mod response;
 #[cfg(test)]
 mod tests;
+pub mod views;
 
 pub use self::request::{
     Addresses, Form, Hex, MemberAction, MemberRequest, Owner, Request, Route, Scope, Setting,

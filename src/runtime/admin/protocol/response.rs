@@ -6,12 +6,14 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::request::{Hex, Setting};
+use super::views::Verbatim;
 use crate::admin::fix_sessions::FixPage;
 use crate::admin::group::GroupStatus;
 use crate::admin::members::{ChangeAccepted, Members};
 use crate::admin::recovery::{Plan, Progress, SurplusState};
+use crate::admin::rotation::MemberKeys;
 use crate::admin::sites::SiteList;
-use crate::admin::status::Status;
+use crate::admin::status::{Health, Status};
 use crate::admin::upgrade::UpgradeStatus;
 use quorate_base::types::{NodeId, Sequence};
 
@@ -55,6 +57,8 @@ pub enum Response {
     Credential(DerivedCredential),
     IdentityAccepted(IdentityAccepted),
     FixSessions(FixPage),
+    MemberKeys(Box<MemberKeys>),
+    TaskResult(TaskResult),
     /// A task, a change of a location's owner or of a FIX session, or a step of a rotation has begun.
     Started,
     LocationProposed {
@@ -138,12 +142,31 @@ objects! {
     Transferring { handing_to: u16 }
     /// Whether the entry has been skipped.
     Resolving { done: bool }
-    IdentityPage { identities: Vec<Value>, more: bool }
+    /// `health` is present if the node runs but cannot answer commands.
+    Outage { health: Option<Health> }
+    /// `end` is `None` while the task is open. Otherwise it is what `ClientEnd::json` returns.
+    TaskResult { end: Option<Value> }
+    IdentityPage { identities: Vec<Verbatim<IdentityRow>>, more: bool }
     /// `changed` is the entry that last changed any identity.
     IdentityState { changed: u64, id: Option<Hex>, granted: Option<bool> }
     IdentityAccepted { id: Hex, changed: u64 }
     /// `file` is the secret text of the credential file.
     DerivedCredential { id: Hex, key: Hex, file: String }
+}
+
+/// One credential in the answer to `identity list`.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct IdentityRow {
+    pub name: String,
+    /// The credential's id, as 16 hexadecimal digits.
+    pub id: String,
+    pub soup_user: String,
+    /// The number of the key that the credential derives from, or `None` if the node lacks that key.
+    pub key: Option<u8>,
+    pub issued: String,
+    /// The identities whose private streams it may read. `*` stands for all.
+    pub reads: Vec<String>,
 }
 
 /// The plan of a forced recovery, its text for people, and the token that confirms it.

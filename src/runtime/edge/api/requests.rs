@@ -13,6 +13,8 @@ use super::admin::{LocationCaller, LocationError, TRIES_MAX, text_of};
 use super::views::{
     LocationList, Lookup, Module, ModuleReport, ModuleStatus, OutputPage, Stored, to_json, view,
 };
+use crate::admin::client::decode;
+use crate::admin::protocol::response::TaskResult;
 use crate::admin::protocol::{Refusal, Request, Route};
 use crate::edge::net::secret::random_id;
 use crate::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
@@ -265,8 +267,12 @@ impl LocationCaller {
                 }
             }
             match self.node().ask(&Request::TaskResult(number), Route::Leader) {
-                Ok(Ok(task)) if !task["end"].is_null() => return ClientEnd::of(&task["end"]),
-                Ok(Ok(_) | Err(Refusal::NoAnswer(_) | Refusal::Invalid(_))) => {}
+                Ok(Ok(answer)) => {
+                    if let Ok(TaskResult { end: Some(end) }) = decode(&answer) {
+                        return ClientEnd::of(&end);
+                    }
+                }
+                Ok(Err(Refusal::NoAnswer(_) | Refusal::Invalid(_))) => {}
                 _ => return unknown("the leader changed; the request may have been executed"),
             }
             if Instant::now() >= until {

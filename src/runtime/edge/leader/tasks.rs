@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::state::{LocationHandler, Tasks, TrackedTask};
+use crate::admin::protocol::response::TaskResult;
 use crate::admin::protocol::{self, Answer, Refusal};
 use crate::edge::api::requests::ClientEnd;
 use crate::edge::net::listener::ListenerCommand;
@@ -135,7 +136,7 @@ impl Tasks {
     pub(crate) fn result(&self, number: u64) -> Answer {
         let unknown = || Refusal::declined(TaskError::UnknownTask);
         let asked = self.asked.get(&number).ok_or_else(unknown)?;
-        Ok(protocol::Response::Json(json!({"end": asked.end})))
+        Ok(protocol::Response::TaskResult(TaskResult { end: asked.end.clone() }))
     }
 }
 

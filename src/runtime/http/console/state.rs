@@ -4,15 +4,20 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 use super::events::RecentEvents;
 use crate::admin::authorization::Role;
+use crate::admin::client::decode;
+use crate::admin::group::{GroupStatus, MemberRow};
+use crate::admin::protocol::views::CounterStatus;
 use crate::admin::protocol::{Request, Route, codec};
+use crate::admin::status;
 use crate::http::bridge::{Bridge, BridgeError, Caller};
 
-/// All browsers share an answer for this long, so their number does not load the group.
+/// All browsers share an answer for this long, so their number does not load the cluster.
 const AGE_MAX: Duration = Duration::from_millis(400);
 /// The locations with open incidents whose ledgers are read.
 const LEDGERS_MAX: usize = 16;
@@ -40,7 +45,32 @@ struct Survey {
     /// Needs no login, like `/metrics`.
     public: Value,
     /// The members with their addresses and error texts.
-    members: Vec<Value>,
+    members: Vec<ConsoleMember>,
+}
+
+/// A row of the page's member table.
+#[derive(Serialize)]
+struct ConsoleMember {
+    #[serde(flatten)]
+    row: MemberRow,
+    solo: bool,
+    /// Present only after a login.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address: Option<String>,
+}
+
+/// The part of a status that the page's charts need. The values reach the page unchanged.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LoadStatus {
+    started: Value,
+    latency: CommitLatency,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct CommitLatency {
+    commit: Value,
 }
 
 /// The last result of a query, and when it arrived.
@@ -101,9 +131,11 @@ impl Survey {
     async fn take(bridge: &Bridge) -> Result<Self, BridgeError> {
         let viewer = viewer();
         let group = bridge.ask_and_wait(&viewer, &Request::Group.to_string()).await?;
+        let group: GroupStatus = decode(&group).unwrap_or_default();
         // A leader that has just died must not hold up the page. Only a member that answered has a version.
-        let answers = |row: &Value| row["role"] == "leader" && row["version"].is_string();
-        let leader = if items(&group["members"]).any(answers) {
+        let answers =
+            |row: &MemberRow| row.role == Some(status::Role::Leader) && row.version.is_some();
+        let leader = if group.members.iter().any(answers) {
             bridge.ask_and_wait(&viewer, &Route::Leader.line(&Request::Status)).await?
         } else {
             Value::Null
@@ -112,22 +144,27 @@ impl Survey {
         let own = codec::to_json(&sample.status);
 
         let (mut members, mut redacted) = (Vec::new(), Vec::new());
-        for row in items(&group["members"]) {
+        for row in group.members {
             let mut listed = sample.members.members.iter().map(|located| &located.member);
-            let Some(member) = listed.find(|member| row["node"] == member.node) else { continue };
-            let mut row = row.clone();
-            row["solo"] = member.solo.into();
-            redacted.push(without_error_texts(row.clone()));
-            row["address"] = member.data.as_str().into();
-            members.push(row);
+            let Some(member) = listed.find(|member| row.node == member.node) else { continue };
+            let solo = member.solo;
+            redacted.push(ConsoleMember {
+                row: without_error_texts(row.clone()),
+                solo,
+                address: None,
+            });
+            members.push(ConsoleMember { row, solo, address: Some(member.data.clone()) });
         }
 
+        let leader: LoadStatus = decode(&leader).unwrap_or_default();
+        let LoadStatus { started, .. } = decode(&own).unwrap_or_default();
+        let CounterStatus { counters } = decode(&own).unwrap_or_default();
         let load = json!({
-            "started": own["started"],
-            "clock_ns": own["words"]["clock"],
-            "commands": own["words"]["commands_applied"],
-            "leader_started": leader["started"],
-            "latency": leader["latency"]["commit"],
+            "started": started,
+            "clock_ns": counters.clock,
+            "commands": counters.commands_applied,
+            "leader_started": leader.started,
+            "latency": leader.latency.commit,
         });
         let public =
             json!({"status": select(&own, STATUS_KEYS), "members": redacted, "load": load});
@@ -140,8 +177,8 @@ async fn locations(bridge: &Bridge) -> Result<Vec<Value>, BridgeError> {
     let records = bridge.ask(&viewer, &Request::Locations(None, None).to_string()).await?;
     let mut locations: Vec<_> =
         items(&records["locations"]).map(|record| select(record, LOCATION_KEYS)).collect();
-    let troubled = locations.iter_mut().filter(|one| one["in_charge"]["incidents"] != 0);
-    for location in troubled.take(LEDGERS_MAX) {
+    let with_incidents = locations.iter_mut().filter(|one| one["in_charge"]["incidents"] != 0);
+    for location in with_incidents.take(LEDGERS_MAX) {
         let id = location["id"].as_str().map(str::to_owned);
         let line = Request::Locations(Some("ledger".to_owned()), id).to_string();
         location["spans"] = bridge.ask(&viewer, &line).await?["record"]["spans"].clone();
@@ -156,11 +193,9 @@ async fn fix_sessions(bridge: &Bridge) -> Result<Value, BridgeError> {
 }
 
 /// The cause of a failure can name files, so it needs a login.
-fn without_error_texts(mut member: Value) -> Value {
-    for problem in member["problems"].as_array_mut().into_iter().flatten() {
-        if let Some(text) = problem.as_str() {
-            *problem = codec::without_cause(text).into();
-        }
+fn without_error_texts(mut member: MemberRow) -> MemberRow {
+    for problem in &mut member.problems {
+        *problem = codec::without_cause(problem);
     }
     member
 }
@@ -183,8 +218,8 @@ mod tests {
 
     #[test]
     fn anonymous_problems_have_no_error_text() {
-        let member = json!({"problems": ["snapshot failed: /data/x: full", "corrupt files: 2"]});
-        let expected = json!({"problems": ["snapshot failed", "corrupt files: 2"]});
-        assert_eq!(without_error_texts(member), expected);
+        let problems = ["snapshot failed: /data/x: full", "corrupt files: 2"].map(String::from);
+        let member = MemberRow { problems: problems.into(), ..MemberRow::default() };
+        assert_eq!(without_error_texts(member).problems, ["snapshot failed", "corrupt files: 2"]);
     }
 }

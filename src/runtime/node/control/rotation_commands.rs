@@ -1,7 +1,7 @@
 //! The admin commands `rotate show`, `rotate start` and `rotate finish`.
 
 use super::thread::ControlThread;
-use crate::admin::protocol::codec::{self, Forward};
+use crate::admin::protocol::codec::Forward;
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::admin::rotation::{MemberKeys, Named, OldKeySession, OldKeyUsers};
 use quorate_base::frame::levels::LEVEL_5;
@@ -69,7 +69,7 @@ impl ControlThread {
         let subscribers = self.subscribers.as_ref().zip(new_key);
         let subscribers = subscribers.map(|(all, key)| all.not_with_key(key)).unwrap_or_default();
         let (certificates, identity) = (&keys.certificates, rotation.and_then(|it| it.identity));
-        Response::Json(codec::to_json(&MemberKeys {
+        Response::MemberKeys(Box::new(MemberKeys {
             phase: rotation.map(|it| it.phase),
             group: keys.ids(KeyKind::Group),
             client: keys.ids(KeyKind::Client),

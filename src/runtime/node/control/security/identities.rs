@@ -3,10 +3,9 @@
 use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
-use serde_json::{Value, json};
 
 use crate::admin::protocol::response::{
-    DerivedCredential, IdentityAccepted, IdentityPage, IdentityState,
+    DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
 };
 use crate::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
 use crate::node::control::core_link::CoreLink;
@@ -150,7 +149,7 @@ impl IdentityHandler {
         let contents = self.directory.read();
         let all = contents.registry.credentials();
         let rest = &all[all.partition_point(|issued| Some(issued.name) <= after)..];
-        let identities = rest.iter().take(PAGE).map(|one| row(&contents, one)).collect();
+        let identities = rest.iter().take(PAGE).map(|one| row(&contents, one).into()).collect();
         Response::Identities(IdentityPage { identities, more: rest.len() > PAGE })
     }
 
@@ -252,15 +251,17 @@ fn change_existing(all: &Contents, name: IdentityName, action: Action) -> Result
     Ok(Change { name, id: all.registry.find(name).ok_or_else(missing)?.id, action })
 }
 
-fn row(contents: &Contents, issued: &Issued) -> Value {
+fn row(contents: &Contents, issued: &Issued) -> IdentityRow {
     let owner = |owner| Owner(owner).to_string();
     let time = jiff::Timestamp::UNIX_EPOCH + Duration::from_nanos(issued.time.0);
-    json!({
-        "name": issued.name.as_str(),
-        "id": Hex(issued.id),
-        "soup_user": String::from_utf8_lossy(&soup_user(issued.name, issued.id)).trim_end(),
-        "key": contents.keys.find(issued.key).map(|(number, _)| number),
-        "issued": format!("{time:.0}"),
-        "reads": contents.registry.grants(issued.name).map(owner).collect::<Vec<_>>(),
-    })
+    IdentityRow {
+        name: issued.name.as_str().to_owned(),
+        id: Hex(issued.id).to_string(),
+        soup_user: String::from_utf8_lossy(&soup_user(issued.name, issued.id))
+            .trim_end()
+            .to_owned(),
+        key: contents.keys.find(issued.key).map(|(number, _)| number),
+        issued: format!("{time:.0}"),
+        reads: contents.registry.grants(issued.name).map(owner).collect(),
+    }
 }

@@ -1,0 +1,167 @@
+//! Parts of answers, for callers that need only a few keys.
+//!
+//! Each type ignores the keys that it does not name, and accepts the answers of older releases, which
+//! lack some. Unlike `Status`, it can distinguish a missing key from its default.
+
+use core::ops::Deref;
+
+use serde::de::{DeserializeOwned, Error, IgnoredAny};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value};
+
+use crate::admin::status::{Control, ServiceVersion};
+
+/// A `T` that serializes as the node sent it, so that `--json` prints the keys of a newer node.
+#[derive(Clone, Debug)]
+pub struct Verbatim<T> {
+    known: T,
+    /// `None` in the node that has built the value.
+    received: Option<Value>,
+}
+
+impl<T> From<T> for Verbatim<T> {
+    fn from(known: T) -> Self {
+        Self { known, received: None }
+    }
+}
+
+impl<T> Deref for Verbatim<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.known
+    }
+}
+
+impl<T: Serialize> Serialize for Verbatim<T> {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        match &self.received {
+            Some(json) => json.serialize(output),
+            None => self.known.serialize(output),
+        }
+    }
+}
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Verbatim<T> {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(input)?;
+        let known = T::deserialize(&json).map_err(D::Error::custom)?;
+        Ok(Self { known, received: Some(json) })
+    }
+}
+
+/// The part of a status that `quorate set` changes.
+#[derive(Debug, Deserialize)]
+pub struct SettingsStatus {
+    pub controls: Option<Verbatim<SettingList>>,
+    pub service_version: Option<Verbatim<ServiceVersion>>,
+}
+
+impl SettingsStatus {
+    /// The cluster settings by name, in the node's order. A newer node may add some.
+    pub fn settings(&self) -> impl Iterator<Item = &(String, Control)> {
+        self.controls.iter().flat_map(|list| &list.0)
+    }
+}
+
+/// A JSON object with one key for each cluster setting.
+#[derive(Debug)]
+pub struct SettingList(Vec<(String, Control)>);
+
+impl Serialize for SettingList {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        output.collect_map(self.0.iter().map(|(name, setting)| (name, setting)))
+    }
+}
+
+impl<'de> Deserialize<'de> for SettingList {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let read = |(name, json): (String, Value)| Control::deserialize(json).map(|it| (name, it));
+        let settings = Map::deserialize(input)?.into_iter().map(read);
+        settings.collect::<Result<_, _>>().map(Self).map_err(D::Error::custom)
+    }
+}
+
+/// The part of a status that shows whether the node can reach the leader.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct QuorumStatus {
+    quorum: bool,
+    diverged: Option<IgnoredAny>,
+}
+
+impl QuorumStatus {
+    /// Whether the node has a quorum, and its log has not diverged.
+    #[must_use]
+    pub fn is_in_quorum(&self) -> bool {
+        self.quorum && self.diverged.is_none()
+    }
+}
+
+/// The part of a status that shows whether the node's release confirms a stop of the cluster.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct StopStatus {
+    group_stop: StopKeys,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct StopKeys {
+    #[serde(rename = "end", deserialize_with = "is_present")]
+    has_end: bool,
+}
+
+impl StopStatus {
+    /// A release that confirms a stop always sends the key `end`, which is null until then.
+    #[must_use]
+    pub fn can_confirm(&self) -> bool {
+        self.group_stop.has_end
+    }
+}
+
+fn is_present<'de, D: Deserializer<'de>>(input: D) -> Result<bool, D::Error> {
+    IgnoredAny::deserialize(input).map(|_| true)
+}
+
+/// The counters of a status that callers read by name.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct CounterStatus {
+    #[serde(rename = "words")]
+    pub counters: Counters,
+}
+
+/// A counter is `None` if the node's release does not have it.
+#[derive(Debug, Default, Deserialize)]
+pub struct Counters {
+    pub feature_level: Option<u64>,
+    /// The node's monotonic clock, ns.
+    pub clock: Option<u64>,
+    pub commands_applied: Option<u64>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn settings_and_keys_of_a_newer_node_are_kept_in_order() {
+        let controls = json!({"new": {"unit": "s", "value": "1"}, "durability": {"value": "2"}});
+        let status = SettingsStatus::deserialize(json!({"controls": controls})).unwrap();
+        let names: Vec<_> = status.settings().map(|(name, _)| name.as_str()).collect();
+        assert_eq!(names, ["new", "durability"]);
+        assert_eq!(json!(status.controls).to_string(), controls.to_string());
+        assert!(status.service_version.is_none());
+    }
+
+    #[test]
+    fn null_end_of_a_stop_differs_from_a_missing_one() {
+        let can_confirm = |status: Value| StopStatus::deserialize(status).unwrap().can_confirm();
+        assert!(can_confirm(json!({"group_stop": {"end": null}})));
+        assert!(!can_confirm(json!({"group_stop": {"under_way": false}})));
+        assert!(!can_confirm(json!({})));
+    }
+}
