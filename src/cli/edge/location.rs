@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{escape, read_to_string};
 use quorate_host::config::units;
+use quorate_runtime::admin::protocol::views::{RecordAnswer, RecordKeys, read_or_default};
 use quorate_runtime::location_views::{
     Clients, EdgeStatus, Incidents, Window, parse_module_settings, view,
 };
@@ -401,26 +402,28 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }
 }
 
-/// One, with what the leader alone knows of its edge, and how its modules are.
+/// Returns one record. For a location, it adds the status of its edge and of its modules.
 fn find(caller: &LocationCaller, kind: &str, id: &str) -> Result<Value, LocationError> {
     caller.entry(kind, id)?;
-    let mut answer = caller.locations(&format!("{kind} {id}"))?;
-    let mut found = answer["record"].take();
+    let RecordAnswer { record: mut found, edge, refusals } =
+        read_or_default(&caller.locations(&format!("{kind} {id}"))?);
     if kind == LocationFields::KIND {
-        if found["window"].is_object() {
-            found["openings"] = json!(openings(&view(&found["window"]), Timestamp::now()));
+        let RecordKeys { window, .. } = read_or_default(&found);
+        if window.is_object() {
+            found["openings"] = json!(openings(&view(&window), Timestamp::now()));
         }
-        found["edge"] = answer["edge"].take();
-        found["refusals"] = answer["refusals"].take();
-        found["next_secret"] = caller.find("secret", id)?["verifier"].clone();
+        found["edge"] = edge;
+        found["refusals"] = refusals;
+        found["next_secret"] =
+            read_or_default::<RecordKeys>(&caller.find("secret", id)?).verifier.into();
         found["clients"] = caller.find("clients", id)?;
-        // Where nobody leads nobody knows of them.
+        // Without a leader, the status of the modules is unknown.
         found["modules"] = caller.status(id).map(Value::from).unwrap_or_default();
     }
     Ok(found)
 }
 
-/// Does it; returns what is there then, null if it was removed.
+/// Runs the subcommand, and returns the record afterwards, or null if it was removed.
 fn act<F: clap::Args + Fields>(
     caller: &LocationCaller,
     act: &Act<F>,

@@ -10,6 +10,7 @@ use quorate_base::text::escape;
 use quorate_base::types::GroupId;
 use quorate_host::config::Settings;
 use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::admin::protocol::views::{RecordKeys, read_or_default};
 use quorate_runtime::{
     Authority, GuardKey, Trust, location_order, trusted, write_certificates, write_public,
     write_secret,
@@ -149,7 +150,8 @@ fn location(args: &LocationArgs, target: &Target) -> Result<String, Failure> {
     })?;
     let caller = target.locations(TIMEOUT);
     let found = caller.find("location", location).map_err(Failure::refused)?;
-    if !found["verifier"].is_null() {
+    let found: RecordKeys = read_or_default(&found);
+    if found.verifier.is_some() {
         return Err(Failure::refused(format_args!(
             "location {id:?} already has a secret; replace it with `quorate location secret`"
         )));
@@ -167,7 +169,7 @@ fn location(args: &LocationArgs, target: &Target) -> Result<String, Failure> {
             write_secret(&guard, &text).map_err(Failure::refused)?;
             flags = format!("{flags} --guard-key {}", guard.display());
         }
-        let (what, after) = found["entry"].as_u64().map_or(("create", 0), |entry| ("edit", entry));
+        let (what, after) = found.entry.map_or(("create", 0), |entry| ("edit", entry));
         let order = location_order(what, ("location", location), after, Map::new());
         caller.change_with_secret(order, &secret, &mut |_| {}).map_err(Failure::refused)
     };

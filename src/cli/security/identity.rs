@@ -10,12 +10,11 @@ use quorate_base::frame::levels::IDENTITIES_LEVEL;
 use quorate_base::text::escape;
 use quorate_host::config::units;
 use quorate_machine::service::IdentityName;
-use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
 };
-use quorate_runtime::admin::protocol::views::{CounterStatus, Verbatim};
+use quorate_runtime::admin::protocol::views::{CounterStatus, Verbatim, read_or_default};
 use quorate_runtime::admin::protocol::{Owner, Request, Route};
 use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::write_secret;
@@ -177,7 +176,7 @@ fn apply_all<T: Ord>(
 fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {
         let status = node.reply(&Request::Status, Route::Direct)?.unwrap_or_default();
-        let level = decode::<CounterStatus>(&status).unwrap_or_default().counters.feature_level;
+        let level = read_or_default::<CounterStatus>(&status).counters.feature_level;
         if level.is_none_or(|level| level >= IDENTITIES_LEVEL) || deadline.has_passed() {
             return Ok(());
         }

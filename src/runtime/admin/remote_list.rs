@@ -14,9 +14,8 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::channel::AdminChannel;
-use super::client::decode;
 use super::operator_file::OperatorFile;
-use super::protocol::views::QuorumStatus;
+use super::protocol::views::{QuorumStatus, read_or_default};
 use super::protocol::{Refusal, Request, Route, codec};
 pub use super::remote::{AddressError, RemoteError};
 use super::remote::{RemoteNode, is_change, outcome_unknown};
@@ -101,9 +100,7 @@ impl RemoteList {
             };
             let reply = reply.map(codec::decode);
             let problem = match reply {
-                Ok(Ok(status))
-                    if decode::<QuorumStatus>(&status).is_ok_and(|it| it.is_in_quorum()) =>
-                {
+                Ok(Ok(status)) if read_or_default::<QuorumStatus>(&status).is_in_quorum() => {
                     answering = vec![(false, index)];
                     break;
                 }

@@ -141,6 +141,43 @@ pub struct Counters {
     pub commands_applied: Option<u64>,
 }
 
+/// The answer to `locations KIND ID`. Its parts stay JSON, because released functions return them so.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct RecordAnswer {
+    /// Null if the record does not exist.
+    pub record: Value,
+    pub edge: Value,
+    pub refusals: Value,
+}
+
+/// The keys of a location's records that callers read, whatever the kind of record.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct RecordKeys {
+    /// The log entry that last changed the record.
+    pub entry: Option<u64>,
+    /// The public half of a location's secret.
+    pub verifier: Option<String>,
+    /// A location's restore window, or null.
+    pub window: Value,
+    /// The spans of a ledger, or null.
+    pub spans: Value,
+}
+
+/// The part of the answer to `location` that an operator should read.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Warnings {
+    pub warnings: Vec<String>,
+}
+
+/// Reads a view. JSON of another shape, such as null or a refusal, gives the default.
+#[must_use]
+pub fn read_or_default<T: DeserializeOwned + Default>(json: &Value) -> T {
+    T::deserialize(json).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

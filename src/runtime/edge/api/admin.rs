@@ -15,6 +15,7 @@ use super::views::{
     Clients, Incidents, Ledger, Location, LocationList, Ownership, Secret, Stored, to_json, view,
 };
 use crate::admin::channel::AdminChannel;
+use crate::admin::protocol::views::{RecordAnswer, Warnings, read_or_default};
 use crate::admin::protocol::{Request, Route};
 use crate::edge::net::secret::draw_location_secret;
 use crate::edge::net::secret::random_id;
@@ -97,7 +98,7 @@ impl LocationCaller {
         if id.contains(char::is_whitespace) {
             return Ok(Value::Null); // no ID contains whitespace
         }
-        Ok(self.locations(&format!("{kind} {id}"))?["record"].take())
+        Ok(read_or_default::<RecordAnswer>(&self.locations(&format!("{kind} {id}"))?).record)
     }
 
     /// Returns the number of the log entry that last changed a record. Pass it to
@@ -251,10 +252,10 @@ impl LocationCaller {
                     }
                     Err(error) => return Err(error),
                 };
-                for warning in answer["warnings"].as_array().into_iter().flatten() {
-                    if !reported.contains(warning) {
-                        note(text_of(warning));
-                        reported.push(warning.clone());
+                for warning in read_or_default::<Warnings>(&answer).warnings {
+                    if !reported.contains(&warning) {
+                        note(&warning);
+                        reported.push(warning);
                     }
                 }
                 given = true;

@@ -7,14 +7,16 @@ use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-use super::admin::{LocationCaller, LocationError, TRIES_MAX, text_of};
+use super::admin::{LocationCaller, LocationError, TRIES_MAX};
 use super::views::{
     LocationList, Lookup, Module, ModuleReport, ModuleStatus, OutputPage, Stored, to_json, view,
 };
 use crate::admin::client::decode;
 use crate::admin::protocol::response::TaskResult;
+use crate::admin::protocol::views::read_or_default;
 use crate::admin::protocol::{Refusal, Request, Route};
 use crate::edge::net::secret::random_id;
 use crate::edge::supervisor::{CANCELLED, FILE_BYTES_MAX, is_file_name};
@@ -87,9 +89,8 @@ impl RequestEnd {
         json!({"end": self.name(), "text": self.text()})
     }
 
-    fn of(end: &Value) -> Self {
-        let text = text_of(&end["text"]).to_owned();
-        match text_of(&end["end"]) {
+    fn from_name(name: &str, text: String) -> Self {
+        match name {
             "done" => Self::Done(text),
             "failed" => Self::Failed(text),
             "not_done" => Self::NotDone(text),
@@ -97,6 +98,16 @@ impl RequestEnd {
             _ => Self::Unknown(text),
         }
     }
+}
+
+/// What [`ClientEnd::json`] writes, as a caller reads it.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ReportedEnd {
+    end: String,
+    text: Option<String>,
+    token: Option<String>,
+    age_ms: Option<u64>,
 }
 
 impl fmt::Display for RequestEnd {
@@ -140,9 +151,10 @@ impl ClientEnd {
     }
 
     fn of(reported: &Value) -> Self {
-        let charge = text_of(&reported["token"]).parse().ok().zip(reported["age_ms"].as_u64());
+        let ReportedEnd { end, text, token, age_ms } = read_or_default(reported);
+        let charge = token.and_then(|token| token.parse().ok()).zip(age_ms);
         let charge = charge.map(|(token, age_ms)| Ownership { token, age_ms });
-        Self { end: RequestEnd::of(reported), charge }
+        Self { end: RequestEnd::from_name(&end, text.unwrap_or_default()), charge }
     }
 
     pub(crate) const fn without_charge(end: RequestEnd) -> Self {
@@ -243,27 +255,27 @@ impl LocationCaller {
                 }
             });
         }
-        let mut recalls: Vec<_> = requests
+        let mut cancellations: Vec<_> = requests
             .iter()
             .zip(&open)
             .filter_map(|(request, one)| {
                 Some(request.order(Act::Cancel, one.as_ref().ok()?.0, within))
             })
             .collect();
-        let mut wait = |(number, until)| self.wait(number, until, &mut recalls);
+        let mut wait = |(number, until)| self.wait(number, until, &mut cancellations);
         Ok(open
             .into_iter()
             .map(|one| one.map_or_else(ClientEnd::without_charge, &mut wait))
             .collect())
     }
 
-    /// Waits for the result of a task. Sends `recalls` as soon as the caller cancels.
-    fn wait(&self, number: u64, until: Instant, recalls: &mut Vec<Request>) -> ClientEnd {
+    /// Waits for the result of a task. Sends `cancellations` as soon as the caller cancels.
+    fn wait(&self, number: u64, until: Instant, cancellations: &mut Vec<Request>) -> ClientEnd {
         loop {
             if self.is_cancelled() {
-                for recall in recalls.drain(..) {
+                for cancellation in cancellations.drain(..) {
                     // The task's result shows whether it was cancelled.
-                    let _ = self.node().ask(&recall, Route::Leader);
+                    let _ = self.node().ask(&cancellation, Route::Leader);
                 }
             }
             match self.node().ask(&Request::TaskResult(number), Route::Leader) {

@@ -10,9 +10,10 @@ use tokio::sync::Mutex;
 
 use super::events::RecentEvents;
 use crate::admin::authorization::Role;
-use crate::admin::client::decode;
 use crate::admin::group::{GroupStatus, MemberRow};
-use crate::admin::protocol::views::CounterStatus;
+use crate::admin::protocol::views::{
+    CounterStatus, RecordAnswer, RecordKeys, Verbatim, read_or_default,
+};
 use crate::admin::protocol::{Request, Route, codec};
 use crate::admin::status;
 use crate::http::bridge::{Bridge, BridgeError, Caller};
@@ -38,8 +39,35 @@ const STATUS_KEYS: &[&str] = &[
     "durability",
     "upgrade",
 ];
-const LOCATION_KEYS: &[&str] =
-    &["id", "name", "description", "failover", "held", "profile", "timeout_ms", "in_charge"];
+
+/// The answer to `locations`.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct LocationList {
+    locations: Vec<ConsoleLocation>,
+}
+
+/// A row of the page's location table. The JSON values reach the page unchanged.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct ConsoleLocation {
+    id: Option<String>,
+    name: Value,
+    description: Value,
+    failover: Value,
+    held: Value,
+    profile: Value,
+    timeout_ms: Value,
+    in_charge: Option<Verbatim<IncidentCount>>,
+    /// Present only if the location's ledger was read.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    spans: Option<Value>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct IncidentCount {
+    incidents: Option<u64>,
+}
 
 struct Survey {
     /// Needs no login, like `/metrics`.
@@ -79,7 +107,7 @@ type Cache<T> = Mutex<Option<(Instant, Result<Rc<T>, BridgeError>)>>;
 #[derive(Default)]
 pub(crate) struct ConsoleState {
     survey: Cache<Survey>,
-    locations: Cache<Vec<Value>>,
+    locations: Cache<Vec<ConsoleLocation>>,
     output: Cache<Value>,
     fix: Cache<Value>,
     events: Mutex<RecentEvents>,
@@ -131,7 +159,7 @@ impl Survey {
     async fn take(bridge: &Bridge) -> Result<Self, BridgeError> {
         let viewer = viewer();
         let group = bridge.ask_and_wait(&viewer, &Request::Group.to_string()).await?;
-        let group: GroupStatus = decode(&group).unwrap_or_default();
+        let group: GroupStatus = read_or_default(&group);
         // A leader that has just died must not hold up the page. Only a member that answered has a version.
         let answers =
             |row: &MemberRow| row.role == Some(status::Role::Leader) && row.version.is_some();
@@ -156,9 +184,9 @@ impl Survey {
             members.push(ConsoleMember { row, solo, address: Some(member.data.clone()) });
         }
 
-        let leader: LoadStatus = decode(&leader).unwrap_or_default();
-        let LoadStatus { started, .. } = decode(&own).unwrap_or_default();
-        let CounterStatus { counters } = decode(&own).unwrap_or_default();
+        let leader: LoadStatus = read_or_default(&leader);
+        let LoadStatus { started, .. } = read_or_default(&own);
+        let CounterStatus { counters } = read_or_default(&own);
         let load = json!({
             "started": started,
             "clock_ns": counters.clock,
@@ -172,16 +200,18 @@ impl Survey {
     }
 }
 
-async fn locations(bridge: &Bridge) -> Result<Vec<Value>, BridgeError> {
+async fn locations(bridge: &Bridge) -> Result<Vec<ConsoleLocation>, BridgeError> {
     let viewer = viewer();
     let records = bridge.ask(&viewer, &Request::Locations(None, None).to_string()).await?;
-    let mut locations: Vec<_> =
-        items(&records["locations"]).map(|record| select(record, LOCATION_KEYS)).collect();
-    let with_incidents = locations.iter_mut().filter(|one| one["in_charge"]["incidents"] != 0);
+    let LocationList { mut locations } = read_or_default(&records);
+    let with_incidents = locations
+        .iter_mut()
+        .filter(|one| one.in_charge.as_ref().and_then(|owner| owner.incidents) != Some(0));
     for location in with_incidents.take(LEDGERS_MAX) {
-        let id = location["id"].as_str().map(str::to_owned);
+        let id = location.id.clone();
         let line = Request::Locations(Some("ledger".to_owned()), id).to_string();
-        location["spans"] = bridge.ask(&viewer, &line).await?["record"]["spans"].clone();
+        let RecordAnswer { record, .. } = read_or_default(&bridge.ask(&viewer, &line).await?);
+        location.spans = Some(read_or_default::<RecordKeys>(&record).spans);
     }
     Ok(locations)
 }
@@ -202,10 +232,6 @@ fn without_error_texts(mut member: MemberRow) -> MemberRow {
 
 fn viewer() -> Caller {
     Caller { name: "console".to_owned(), role: Role::View }
-}
-
-fn items(array: &Value) -> impl Iterator<Item = &Value> {
-    array.as_array().into_iter().flatten()
 }
 
 fn select(object: &Value, keys: &[&str]) -> Value {
