@@ -37,7 +37,7 @@ pub const GROUP: GroupId = GroupId(0xFEED);
 pub const GENERATION: Generation = Generation { counter: 1, random: 0xABCD };
 
 /// Writes a snapshot with arbitrary state after the entry `before`.
-#[must_use]
+#[allow(clippy::must_use_candidate)] // called for its effect
 pub fn write_snapshot(disk: &MemoryDisk, before: Predecessor) -> Position {
     let mut pace = |_| Ok(());
     let mut writer = SnapshotWriter::create(disk, before, &mut pace).unwrap();

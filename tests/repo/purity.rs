@@ -18,8 +18,6 @@ const HOST: &[&str] = &[
     "src/main.rs",
     "src/runtime/",
     "src/sim/command.rs",
-    "src/sim/model/",
-    "src/sim/seed_campaigns/",
     "src/testing/",
 ];
 

@@ -22,6 +22,8 @@ impl Source {
     /// Whether the whole file is a test: `tests.rs`, `model_tests.rs`, all of a folder `tests`.
     pub fn is_test(&self) -> bool {
         self.path.starts_with("tests/")
+            || self.path.starts_with("src/sim/model/")
+            || self.path.starts_with("src/sim/seed_campaigns/")
             || self.path.contains("/tests/")
             || self.path.ends_with("/tests.rs")
             || self.path.ends_with("_tests.rs")

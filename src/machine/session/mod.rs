@@ -14,7 +14,8 @@
 //!   [`REPLY_SPACE`](crate::service::Rejection::REPLY_SPACE), which takes no space. The space is a replicated limit and is
 //!   counted in chunks, so every node comes to the same answer.
 //! * The reply to a batch holds the replies to its commands as the batch holds the commands: each behind its length, a
-//!   little-endian `u32` ([`batch_items`](quorate_base::frame::payload::batch_items) splits both). A batch that is rejected has the
+//!   little-endian `u32` ([`batch_items`](quorate_base::frame::payload::batch_items) splits both).
+//! A batch that is rejected has the
 //!   code of the command that was, and no reply.
 
 mod checkpoints;

@@ -29,7 +29,8 @@ pub struct SessionLimits {
     /// Replies kept per session, so also commands of one client that may be unanswered at once: 1 to
     /// [`SESSION_IN_FLIGHT_MAX`]. From feature level 4, the largest value allows deeper pipelines.
     pub in_flight_max: usize,
-    /// Bytes of replies kept for all sessions, counted in chunks of [`REPLY_CHUNK_BYTES`](quorate_base::limits::REPLY_CHUNK_BYTES).
+    /// Bytes of replies kept for all sessions, counted in chunks of
+    /// [`REPLY_CHUNK_BYTES`](quorate_base::limits::REPLY_CHUNK_BYTES).
     pub reply_bytes_total: usize,
     /// Bytes of replies kept for one session, so that it does not take the room of all. Counted in the same way.
     pub session_reply_bytes: usize,

@@ -351,20 +351,19 @@ impl World {
         self.schedule(at, Event::Next(Phase::Lost(Stage::Alone { until })));
     }
 
-    /// Forces a second recovery from the log of `allocator`. The cluster's history after `from` is given up.
-    fn overwrite_with(&mut self, allocator: usize, from: Position) {
-        // Count only the leader and its followers: other divergent nodes may share the keeper's log.
+    /// Forces a second recovery from the log of `kept`. The cluster's history after `from` is given up.
+    fn overwrite_with(&mut self, kept: usize, from: Position) {
+        // Count only the leader and its followers: other divergent nodes may share its log.
         let more = |machine: &&Machine| {
             let seen = machine.process.as_ref().map(|process| process.core.observe());
             let belongs = |seen: &Observation| {
                 matches!(seen.doing, RoleState::Leads { .. } | RoleState::Follows { matched: true })
             };
-            machine.node != allocator
-                && seen.is_some_and(|seen| belongs(&seen) && seen.commit.0 > from)
+            machine.node != kept && seen.is_some_and(|seen| belongs(&seen) && seen.commit.0 > from)
         };
         let know_more = self.machines.iter().filter(more).map(|machine| 1 << machine.node).sum();
         self.coverage.hit("log-overwrites", 1);
-        self.recover_offline(allocator, know_more);
+        self.recover_offline(kept, know_more);
     }
 
     /// Acts as the operator of the nodes that refuse to truncate: discards their divergent entries, or

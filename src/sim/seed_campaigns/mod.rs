@@ -1,6 +1,7 @@
 //! The simulator campaigns that every change must pass, and the search for each planted bug.
 //!
-//! Run them with `cargo test-campaigns`. Each campaign uses two threads and prints the `quorate simulate` command that repeats a failing seed.
+//! Run them with `cargo test-campaigns`. Each campaign uses two threads and prints the `quorate
+//! simulate` command that repeats a failing seed.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
