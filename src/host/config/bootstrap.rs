@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::enums::TransportKind;
 use super::error::ConfigErrors;
-use super::inherit::{Sibling, data_addresses};
+use super::inherit::{Sibling, current_members, data_addresses};
 use super::layers::ConfigBuilder;
 use super::settings::Settings;
 use super::show::chosen_toml;
@@ -131,22 +131,25 @@ pub fn joining_file(
         let certificate = folder.join(certificate_name(node));
         layers = layers.set("keys.certificate", &certificate.to_string_lossy());
     }
-    let members = list["members"].as_array().into_iter().flatten();
-    let mut members: Vec<_> = members.filter(|member| member["role"] != "removed").collect();
-    members.sort_by_key(|member| member["node"].as_u64());
+    let mut members = current_members(list);
+    members.sort_by_key(|member| member.node.as_u64());
     for (place, member) in members.into_iter().enumerate() {
         // The member list in the log has no output addresses.
-        if let Some((_, at)) = outputs.iter().find(|(id, _)| member["node"] == id.0) {
+        if let Some((_, at)) = outputs.iter().find(|(id, _)| member.node == id.0) {
             layers = layers.set(&format!("members.{place}.output"), &at.to_string());
         }
         // The log overrides the roles. The file keeps them as the intended ones.
-        if member["role"] == "observer" && member["node"] != node.0 {
+        if member.role == "observer" && member.node != node.0 {
             layers = layers.set(&format!("members.{place}.observer"), "true");
         }
-        let keys = [("id", "node"), ("name", "name"), ("priority", "priority")];
-        let addresses = ["data", "control", "catch_up"].map(|key| (key, key));
-        for (key, told) in keys.into_iter().chain(addresses) {
-            let value = &member[told];
+        for (key, value) in [
+            ("id", &member.node),
+            ("name", &member.name),
+            ("priority", &member.priority),
+            ("data", &member.data),
+            ("control", &member.control),
+            ("catch_up", &member.catch_up),
+        ] {
             let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
             layers = layers.set(&format!("members.{place}.{key}"), &text);
         }

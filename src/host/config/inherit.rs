@@ -3,6 +3,8 @@
 use core::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use serde::Deserialize;
+
 use super::addresses::endpoint;
 use super::error::Origin;
 use super::layers::ConfigBuilder;
@@ -11,15 +13,39 @@ use super::value::Value;
 use crate::names::Endpoint;
 use quorate_base::types::NodeId;
 
+/// A member in the JSON of `quorate members`. The values stay JSON, so that the configuration's own
+/// checks report an invalid one.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+pub(super) struct MemberFields {
+    pub(super) node: serde_json::Value,
+    pub(super) name: serde_json::Value,
+    pub(super) role: serde_json::Value,
+    pub(super) priority: serde_json::Value,
+    pub(super) data: serde_json::Value,
+    pub(super) control: serde_json::Value,
+    pub(super) catch_up: serde_json::Value,
+}
+
+/// The members in the JSON of `quorate members`, without the removed ones.
+pub(super) fn current_members(list: &serde_json::Value) -> Vec<MemberFields> {
+    #[derive(Default, Deserialize)]
+    struct List {
+        members: Vec<serde_json::Value>,
+    }
+    let rows = List::deserialize(list).unwrap_or_default().members.into_iter();
+    let members = rows.map(|row| MemberFields::deserialize(row).unwrap_or_default());
+    members.filter(|member| member.role != "removed").collect()
+}
+
 /// The id and data address of each current member, from the JSON of `quorate members`.
 #[must_use]
 pub fn data_addresses(list: &serde_json::Value) -> Vec<(NodeId, Endpoint)> {
-    let members = list["members"].as_array().into_iter().flatten();
-    let parse = |member: &serde_json::Value| {
-        let node = NodeId(member["node"].as_u64()?.try_into().ok()?);
-        Some((node, member["data"].as_str()?.parse().ok()?))
+    let parse = |member: &MemberFields| {
+        let node = NodeId(member.node.as_u64()?.try_into().ok()?);
+        Some((node, member.data.as_str()?.parse().ok()?))
     };
-    members.filter(|member| member["role"] != "removed").filter_map(parse).collect()
+    current_members(list).iter().filter_map(parse).collect()
 }
 
 /// The output addresses of the members with these data addresses, the node of `like` first.

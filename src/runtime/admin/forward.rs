@@ -67,7 +67,9 @@ impl Forwarded {
             || Refusal::Invalid(format!("no recently forwarded command has number {number}"));
         let asked = asked.ok_or_else(unknown)?;
         match &asked.answer {
-            Some(answer) => Ok(Response::Json(serde_json::from_str(answer).unwrap_or_default())),
+            Some(answer) => {
+                Ok(Response::RelayedAnswer(serde_json::from_str(answer).unwrap_or_default()))
+            }
             None if now < asked.until => Ok(Response::Waiting),
             None => Err(Refusal::NoAnswer(asked.to)),
         }

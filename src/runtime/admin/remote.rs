@@ -265,7 +265,7 @@ fn explain_handshake(error: &io::Error) -> String {
 /// A refusal of the caller or of the command is an answer. Any other failure is an error.
 fn decode(status: StatusCode, body: &[u8]) -> io::Result<Value> {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
-    let error = answer["error"].as_str();
+    let error = codec::refusal_text(&answer);
     if (status.is_success() && !answer.is_null()) || (status.is_client_error() && error.is_some()) {
         return Ok(answer);
     }

@@ -1,5 +1,6 @@
 //! Latency traces as JSON: when a sampled entry reached each stage on a node.
 
+use serde::{Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use quorate_base::link::{EntryStages, Layout, Stage};
@@ -8,6 +9,44 @@ use quorate_base::types::{Chain, Nanos, Sequence};
 /// The key in the result of [`told`] for the time at which the node received the entry, in
 /// nanoseconds since the Unix epoch. Its value is null if the node has not read its wall clock yet.
 pub const TIME_KEY: &str = "time_ns";
+
+/// The answer to the admin command `stages`. It serializes as the object that [`told`] returns.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Trace {
+    /// `received_ns` is the value of [`TIME_KEY`]. `stages` has the nanoseconds from then until each
+    /// later stage that the entry has reached.
+    Recorded { received_ns: Option<u64>, stages: Vec<(Stage, u64)> },
+    /// The entry has no trace. The node samples one entry in `every`, and holds `first` to `last`.
+    Missing { every: u64, first: Option<u64>, last: Option<u64> },
+}
+
+impl Trace {
+    fn to_object(&self) -> Map<String, Value> {
+        let mut object = Map::new();
+        match self {
+            Self::Recorded { received_ns, stages } => {
+                object.insert(TIME_KEY.into(), json!(received_ns));
+                for (stage, after) in stages {
+                    object.insert(format!("{}_ns", stage.name()), json!(after));
+                }
+            }
+            Self::Missing { every, first, last } => {
+                object.insert("recorded_every".into(), json!(every));
+                object.insert("recorded_first".into(), json!(first));
+                object.insert("recorded_last".into(), json!(last));
+            }
+        }
+        object
+    }
+}
+
+impl Serialize for Trace {
+    fn serialize<S: Serializer>(&self, output: S) -> Result<S::Ok, S::Error> {
+        self.to_object().serialize(output)
+    }
+}
 
 /// The latency trace of one entry, from a page of counters. It has [`TIME_KEY`], by the node's wall
 /// clock, and the nanoseconds from then until each later stage.
@@ -21,14 +60,19 @@ pub fn told(
     sequence: Sequence,
     chain: Chain,
 ) -> Map<String, Value> {
+    trace(layout, values, sequence, chain).to_object()
+}
+
+/// Finds the latency trace of one entry in a page of counters.
+pub(crate) fn trace(layout: &Layout, values: &[u64], sequence: Sequence, chain: Chain) -> Trace {
     let word = |name: &str| {
         let number = layout.names().iter().position(|found| found == name)?;
         values.get(number).copied()
     };
     let all = EntryStages::all(layout, values);
-    let mut told = Map::new();
+    let every = word("stages_every").unwrap_or(0);
     // The sampled commands of a run share its checksum, and the row of the last of them.
-    let is_sampled = sequence.0.is_multiple_of(word("stages_every").unwrap_or(0));
+    let is_sampled = sequence.0.is_multiple_of(every);
     let rows = all.iter().filter(|one| {
         one.chain == chain && (one.sequence == sequence || is_sampled && one.sequence > sequence)
     });
@@ -36,22 +80,14 @@ pub fn told(
     let Some((found, received)) = found.and_then(|one| Some((one, one.at(Stage::Received)?)))
     else {
         let numbers = || all.iter().map(|one| one.sequence.0);
-        told.insert("recorded_every".into(), json!(word("stages_every").unwrap_or(0)));
-        told.insert("recorded_first".into(), json!(numbers().min()));
-        told.insert("recorded_last".into(), json!(numbers().max()));
-        return told;
+        return Trace::Missing { every, first: numbers().min(), last: numbers().max() };
     };
     let anchor = word("time").zip(word("clock")).filter(|(time, _)| *time > 0);
-    told.insert(
-        TIME_KEY.into(),
-        json!(anchor.map(|(time, clock)| by_the_wall(received, time, clock))),
-    );
-    for stage in &Stage::ALL[1..] {
-        if let Some(after) = found.between(Stage::Received, *stage) {
-            told.insert(format!("{}_ns", stage.name()), json!(after));
-        }
+    let latency = |stage: &Stage| Some((*stage, found.between(Stage::Received, *stage)?));
+    Trace::Recorded {
+        received_ns: anchor.map(|(time, clock)| by_the_wall(received, time, clock)),
+        stages: Stage::ALL[1..].iter().filter_map(latency).collect(),
     }
-    told
 }
 
 /// For each stage, the latency from an entry's arrival over all traces in a page of counters: the

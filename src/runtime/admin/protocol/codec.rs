@@ -176,7 +176,11 @@ fn encode_response(response: &Response) -> Value {
         Response::Started => json!({"asked": true}),
         Response::LocationProposed { warnings } => json!({"asked": true, "warnings": warnings}),
         Response::LocationChanged(entry) => json!({"entry": entry.0}),
-        Response::Json(value) => value.clone(),
+        Response::Locations(list) => to_json(list),
+        Response::LocationRecord(lookup) => to_json(lookup),
+        Response::Stages(trace) => to_json(trace),
+        Response::RotationProgress(progress) => to_json(progress),
+        Response::RelayedAnswer(answer) => answer.clone(),
     }
 }
 
@@ -207,7 +211,7 @@ pub(crate) fn encode_refusal(refusal: &Refusal) -> Value {
 pub type Reply = Result<Value, Refusal>;
 
 pub(crate) fn decode(answer: Value) -> Reply {
-    let Some(text) = answer["error"].as_str() else { return Ok(answer) };
+    let Some(text) = refusal_text(&answer) else { return Ok(answer) };
     let (why, flag) = (text.to_owned(), |key: &str| answer[key].as_bool());
     let silent = text.strip_prefix("node ").and_then(|rest| rest.strip_suffix(" did not answer"));
     // Release 0.1.0 has two wordings of its own for a command that it lacks.
@@ -245,6 +249,11 @@ pub(crate) fn lacks_leader(text: &str) -> bool {
 #[cfg(feature = "http")]
 pub(crate) fn without_cause(problem: &str) -> String {
     problem.split_once(" failed: ").map_or(problem.to_owned(), |(what, _)| format!("{what} failed"))
+}
+
+/// The text of an answer that is a [`Refusal`].
+pub(crate) fn refusal_text(answer: &Value) -> Option<&str> {
+    answer["error"].as_str()
 }
 
 /// The number in a [`Response::Relayed`].

@@ -5,6 +5,7 @@ use core::fmt::Display;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::locations::{Fields, LocationList, Lookup};
 use super::request::{Hex, Setting};
 use super::views::Verbatim;
 use crate::admin::fix_sessions::FixPage;
@@ -15,6 +16,7 @@ use crate::admin::rotation::MemberKeys;
 use crate::admin::sites::SiteList;
 use crate::admin::status::{Health, Status};
 use crate::admin::upgrade::UpgradeStatus;
+use crate::telemetry::stages::Trace;
 use quorate_base::types::{NodeId, Sequence};
 
 pub type Answer = Result<Response, Refusal>;
@@ -66,8 +68,12 @@ pub enum Response {
     },
     /// This entry has already made the change.
     LocationChanged(Sequence),
-    /// JSON whose form another module defines, or the answer of another node.
-    Json(Value),
+    Locations(LocationList),
+    LocationRecord(Box<Lookup<Fields>>),
+    Stages(Trace),
+    RotationProgress(RotationProgress),
+    /// The answer of another node, which is passed on unread. It may be a refusal.
+    RelayedAnswer(Value),
 }
 
 /// Why a node has not run a request. It displays as the text for the operator.
@@ -153,6 +159,11 @@ objects! {
     /// `file` is the secret text of the credential file.
     DerivedCredential { id: Hex, key: Hex, file: String }
 }
+
+/// A member's answer to an offer of keys: the text of its progress, or `None` if it has no keys.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RotationProgress(pub Option<String>);
 
 /// One credential in the answer to `identity list`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

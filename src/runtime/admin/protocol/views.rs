@@ -76,9 +76,9 @@ impl Serialize for SettingList {
 
 impl<'de> Deserialize<'de> for SettingList {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        let read = |(name, json): (String, Value)| Control::deserialize(json).map(|it| (name, it));
-        let settings = Map::deserialize(input)?.into_iter().map(read);
-        settings.collect::<Result<_, _>>().map(Self).map_err(D::Error::custom)
+        // A newer node's setting of another shape must not make the whole status unreadable.
+        let read = |(name, json): (String, Value)| (name, read_or_default(&json));
+        Ok(Self(Map::deserialize(input)?.into_iter().map(read).collect()))
     }
 }
 
@@ -192,6 +192,14 @@ mod tests {
         assert_eq!(names, ["new", "durability"]);
         assert_eq!(json!(status.controls).to_string(), controls.to_string());
         assert!(status.service_version.is_none());
+    }
+
+    #[test]
+    fn setting_of_an_unknown_shape_is_kept() {
+        let controls = json!({"new": {"value": 1}});
+        let status = SettingsStatus::deserialize(json!({"controls": controls})).unwrap();
+        assert_eq!(status.settings().count(), 1);
+        assert_eq!(json!(status.controls), controls);
     }
 
     #[test]

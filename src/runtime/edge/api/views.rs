@@ -8,9 +8,13 @@ use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::fields::{NEITHER, settings_text};
+pub use crate::admin::protocol::locations::{
+    Clients, EdgeStatus, Fields, Ledger, Location, LocationList, LogProgress, Lookup, Module,
+    Ownership, Rejections, Secret, Span, Stored, System, Window,
+};
 use quorate_base::frame::locations::{
     Assigned, Body, Kept, LedgerRecord, LocationRecord, ModuleRecord, Record, RecordKind, STAGES,
     SpanRecord, SystemRecord,
@@ -41,197 +45,6 @@ pub fn parse_module_settings(text: &str) -> Result<Value, String> {
 
 pub(crate) fn to_json(view: &impl Serialize) -> Value {
     serde_json::to_value(view).expect("views have only string keys")
-}
-
-/// The reply to `locations`: all records, sorted by ID.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LocationList {
-    pub locations: Vec<Stored<Location>>,
-    pub systems: Vec<Stored<System>>,
-    pub modules: Vec<Stored<Module>>,
-}
-
-/// The reply to `locations KIND ID`.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(bound(deserialize = "T: Deserialize<'de> + Default"))]
-pub struct Lookup<T> {
-    pub record: Option<Stored<T>>,
-    /// Only for a location, and only from the leader.
-    pub edge: Option<EdgeStatus>,
-    pub refusals: Option<Rejections>,
-}
-
-/// A record's fields, and the log entry that last changed them.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, bound(deserialize = "T: Deserialize<'de> + Default"))]
-pub struct Stored<T> {
-    pub kind: String,
-    pub id: String,
-    #[serde(flatten)]
-    pub fields: T,
-    pub entry: u64,
-    pub since: String,
-    pub by: String,
-    /// The entry that the change was based on.
-    pub after: u64,
-    /// The ID of the command that made the change.
-    pub order: u64,
-    /// Only for a location.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub in_charge: Option<Ownership>,
-}
-
-/// The fields of a record of any kind.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(crate) enum Fields {
-    Removed {
-        removed: bool,
-    },
-    Location(Box<Location>),
-    System(System),
-    Module(Module),
-    Assignment {
-        epoch: u64,
-        offered: u64,
-        owner: String,
-        alone: bool,
-        incidents: u32,
-        profile: String,
-    },
-    Ledger(Ledger),
-    Secret(Secret),
-    Clients(Clients),
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Location {
-    pub name: String,
-    pub description: String,
-    pub failover: bool,
-    pub held: bool,
-    pub profile: String,
-    pub neither_has_control: String,
-    pub timeout_ms: u32,
-    pub window: Option<Window>,
-    pub commit: String,
-    pub admins: Vec<String>,
-    pub guards: Vec<String>,
-    pub verifier: Option<String>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Window {
-    pub start: String,
-    pub zone: String,
-    pub length_s: u32,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct System {
-    pub name: String,
-    pub description: String,
-    pub location: Option<String>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Module {
-    pub system: String,
-    pub name: String,
-    pub index: u16,
-    pub address: String,
-    pub driver: String,
-    pub stage: String,
-    pub stopped: bool,
-    pub always: bool,
-    #[serde(skip_serializing_if = "Map::is_empty")]
-    pub settings: Map<String, Value>,
-}
-
-/// The periods in which either side acted alone, oldest first.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Ledger {
-    pub spans: Vec<Span>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Span {
-    pub side: String,
-    pub token: String,
-    pub began: String,
-    pub until: String,
-    /// `goes_on`, `interrupted` or `ended`.
-    pub state: String,
-    pub tasks: u32,
-}
-
-/// The second secret of a location during a rotation.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Secret {
-    pub verifier: String,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Clients {
-    /// The address on which the edge serves clients.
-    pub edge: Option<String>,
-    pub revoked: Vec<String>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Ownership {
-    /// `edge`, `group` or `nobody`.
-    pub who: String,
-    pub alone: bool,
-    pub epoch: u64,
-    pub since: String,
-    pub by: String,
-    pub incidents: u32,
-    /// An epoch that the edge has not yet accepted.
-    pub offer: Option<u64>,
-    pub profile: String,
-    pub lease_s: Option<u64>,
-}
-
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct EdgeStatus {
-    pub connected: bool,
-    pub silent_ms: u64,
-    /// The cluster's token, while it runs the modules.
-    pub group_acts_with: Option<String>,
-    pub log: Option<LogProgress>,
-    /// The connected edge runs a release without module settings.
-    #[serde(skip_serializing_if = "core::ops::Not::not")]
-    pub ignores_settings: bool,
-}
-
-/// The end of an edge's log copy, and of the leader's log at the same time.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct LogProgress {
-    pub to: u64,
-    pub end: u64,
-}
-
-/// Connections that a node's edge listener has closed, by reason.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub struct Rejections {
-    pub unproven: u64,
-    pub garbage: u64,
-    pub silent: u64,
-    pub crowded: u64,
 }
 
 /// One location in `quorate location incidents`.
@@ -293,18 +106,24 @@ pub fn record_json(record: &Record) -> Value {
 /// Returns all locations, systems and modules as `quorate location list --json` prints them.
 #[must_use]
 pub fn locations_json(locations: &Locations) -> Value {
-    let mut all: Vec<_> = locations.all().collect();
-    all.sort_by_key(|kept| kept.record.head().id.as_str());
-    let mut list = LocationList::default();
-    for kept in all {
-        match Fields::of(&kept.record) {
-            Fields::Location(fields) => list.locations.push(Stored::new(kept, *fields)),
-            Fields::System(fields) => list.systems.push(Stored::new(kept, fields)),
-            Fields::Module(fields) => list.modules.push(Stored::new(kept, fields)),
-            _ => {}
+    to_json(&LocationList::of(locations))
+}
+
+impl LocationList {
+    pub(crate) fn of(locations: &Locations) -> Self {
+        let mut all: Vec<_> = locations.all().collect();
+        all.sort_by_key(|kept| kept.record.head().id.as_str());
+        let mut list = Self::default();
+        for kept in all {
+            match Fields::of(&kept.record) {
+                Fields::Location(fields) => list.locations.push(Stored::new(kept, *fields)),
+                Fields::System(fields) => list.systems.push(Stored::new(kept, fields)),
+                Fields::Module(fields) => list.modules.push(Stored::new(kept, fields)),
+                _ => {}
+            }
         }
+        list
     }
-    to_json(&list)
 }
 
 impl<T> Stored<T> {

@@ -26,7 +26,7 @@ use self::state::{Ledgers, Tasks};
 use super::api::fields as location_fields;
 use super::api::fields::{FieldError, warnings};
 use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::edge::api::views::{Fields, Lookup, Stored, locations_json, to_json};
+use crate::edge::api::views::{Fields, LocationList, Lookup, Stored};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::levels::MODULE_SETTINGS_LEVEL;
@@ -127,19 +127,19 @@ impl LocationHandler {
     }
 
     /// The admin command `locations`: the record of this kind and id, or else all records.
-    pub(crate) fn json(&self, now: Nanos, selected: Option<(&str, &str)>) -> Value {
+    pub(crate) fn records(&self, now: Nanos, selected: Option<(&str, &str)>) -> Response {
         let one = selected.and_then(|(kind, id)| Some((kind_of(kind)?, RecordId::new(id)?)));
         if let Some((kind, id)) = one {
-            return to_json(&Lookup {
+            return Response::LocationRecord(Box::new(Lookup {
                 record: self
                     .known
                     .find(kind, &id)
                     .map(|kept| Stored::new(kept, Fields::of(&kept.record))),
                 edge: self.edge_status(now, &id).filter(|_| kind == RecordKind::Location),
                 refusals: self.listener.as_ref().map(|listener| listener.refusals.counts()),
-            });
+            }));
         }
-        locations_json(&self.known)
+        Response::Locations(LocationList::of(&self.known))
     }
 
     /// Whether `is_admin` holds for every location that a change touches. A location's admins may not create or remove it.

@@ -305,7 +305,7 @@ impl ControlThread {
             Request::PruneAuthorities(_, kept) => self.security.keys.certificates.prune(kept.0),
 
             Request::Locations(kind, id) => {
-                Ok(Response::Json(self.locations.json(now, kind.as_deref().zip(id.as_deref()))))
+                Ok(self.locations.records(now, kind.as_deref().zip(id.as_deref())))
             }
             Request::Location(change) => {
                 self.locations.change_location(self.core.port(controller), &change, who, now)
@@ -393,7 +393,7 @@ impl ControlThread {
 
     fn own_stages(&self, entry: Sequence, checksum: Chain) -> Response {
         let layout = Layout::parse(&SharedWords::layout()).unwrap_or_default();
-        Response::Json(stages::told(&layout, &self.shared.words().values(), entry, checksum).into())
+        Response::Stages(stages::trace(&layout, &self.shared.words().values(), entry, checksum))
     }
 }
 

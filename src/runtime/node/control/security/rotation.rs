@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use crossbeam_channel::{Receiver, bounded};
 
 use super::keys::{KeyHandler, KeyStep};
+use crate::admin::protocol::response::RotationProgress;
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
@@ -139,13 +140,15 @@ impl RotationHandler {
         let offer = Keyring::parse(text).map_err(|(_, fault)| Refusal::invalid(fault))?;
         *heard = Some(Progress::of(&offer));
         self.step(now, keys, &|own| rotation::accept(own, &offer), events);
-        Ok(Response::Json(keys.guard.keys().map(|own| Progress::of(own).to_string()).into()))
+        let progress = keys.guard.keys().map(|own| Progress::of(own).to_string());
+        Ok(Response::RotationProgress(RotationProgress(progress)))
     }
 
     /// Takes a member's answer, if it is to an offer.
     pub(crate) fn answered(&mut self, from: NodeId, number: u64, text: &str) {
         if let Some(heard) = self.members.get_mut(&from).filter(|_| number == OFFER_NUMBER) {
-            *heard = serde_json::from_str::<String>(text).ok().and_then(|it| Progress::parse(&it));
+            let answer = serde_json::from_str::<RotationProgress>(text).ok();
+            *heard = answer.and_then(|it| Progress::parse(&it.0?));
         }
     }
 
