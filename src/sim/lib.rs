@@ -28,8 +28,9 @@
 
 #![cfg(any(test, feature = "enabled"))]
 #![forbid(unsafe_code)]
-#![allow(missing_docs)]
-// most public items are public only for the other crates
+#![allow(missing_docs, clippy::missing_errors_doc)]
+// most items are public only for other crates
+
 // Without the slow tests, the helpers of their scenarios are unused.
 #![cfg_attr(all(test, not(feature = "slow-tests")), allow(dead_code))]
 

@@ -5,7 +5,7 @@
 //! higher counter than any that it has heard of. The clock therefore decides only between two
 //! choices that knew nothing of each other, and a bootstrapped cluster never beats a forced one.
 //!
-//! No operator has chosen between two bootstrapped generations. The one with the lower [`Weight`]
+//! No operator has chosen between two bootstrapped generations. The one with the lower `Weight`
 //! is abandoned, which needs no clock.
 //!
 //! # Invariants

@@ -146,9 +146,7 @@ impl ClientConfig {
         config.map_err(|reason| ClientFileError { path: path.to_owned(), reason })
     }
 
-    /// Takes the same values from a node's configuration, such as [`Engine::settings`].
-    ///
-    /// [`Engine::settings`]: crate::Engine::settings
+    /// Takes the same values from a node's configuration, such as `Engine::settings`.
     #[must_use]
     pub fn of(settings: &Settings) -> Self {
         let data = |member| {

@@ -87,7 +87,7 @@ impl Owner {
         Ok(file)
     }
 
-    /// Replaces `target` with `bytes`, atomically and durably. See [`Owner::create_replacement`] for its owner and mode.
+    /// Replaces `target` with `bytes`, atomically and durably. See `Owner::create_replacement` for its owner and mode.
     pub fn replace(
         self,
         temporary: &Path,

@@ -134,7 +134,7 @@ pub enum OpenError {
 /// not byte offsets. An entry ends at its position plus [`FrameHeader::span`].
 ///
 /// An entry's payload starts with a prefix of the engine. [`Found::commands`] returns the bytes that
-/// the client sent, which [`Message::decode`](quorate_machine::typed::Message::decode) turns into a typed command.
+/// the client sent, which `Message::decode` turns into a typed command.
 ///
 /// Logs written by version 0.1.0 can hold a command twice: see [`LogReader::repeats`].
 ///

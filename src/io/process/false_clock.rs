@@ -1,7 +1,7 @@
 //! Sets the wall clock of one forked worker, without privileges and without touching the host's.
 //!
 //! Time namespaces do not cover the wall clock. So the worker overwrites the start of its own copy
-//! of the C library's `clock_gettime`, which `SystemTime::now` calls, with a jump to [`read_clock`].
+//! of the C library's `clock_gettime`, which `SystemTime::now` calls, with a jump to `read_clock`.
 
 use core::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::fs::File;

@@ -3,7 +3,7 @@
 //! A pair of rings is a shortcut between two UDP addresses. The datagrams, their MACs and the client's address stay the same, so
 //! either side may send any datagram by UDP instead, and losing the rings is no worse than losing packets.
 //!
-//! A side that stops polling its ring sets a flag in the shared memory, and its peer then sends a [`DOORBELL`] by UDP after each
+//! A side that stops polling its ring sets a flag in the shared memory, and its peer then sends a `DOORBELL` by UDP after each
 //! write. An eventfd cannot serve for that: a client that shares one can clear `O_NONBLOCK` and make the core thread block.
 
 mod broker;

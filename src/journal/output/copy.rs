@@ -52,7 +52,7 @@ impl Copied {
     }
 }
 
-/// Whether `name` is a file that [`back_up`] may write.
+/// Whether `name` is a file that `back_up` may write.
 #[must_use]
 pub fn is_output_file(name: &str) -> bool {
     let number = segment_number(name, ".qout").or_else(|| segment_number(name, ".qidx"));

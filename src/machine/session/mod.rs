@@ -15,8 +15,7 @@
 //!   counted in chunks, so every node comes to the same answer.
 //! * The reply to a batch holds the replies to its commands as the batch holds the commands: each behind its length, a
 //!   little-endian `u32` ([`batch_items`](quorate_base::frame::payload::batch_items) splits both).
-//! A batch that is rejected has the
-//!   code of the command that was, and no reply.
+//!   A batch that is rejected has the code of the command that was, and no reply.
 
 mod checkpoints;
 mod digest;

@@ -377,7 +377,7 @@ impl<S: Service> State<S> {
         effects.timers.use_raised_limits(self.feature_level >= LEVEL_4);
         effects.outbox.use_raised_limit(self.feature_level >= LEVEL_5);
     }
-    /// See [`Outbox::take_burst`](crate::service::outbox::Outbox::take_burst).
+    /// See `Outbox::take_burst`.
     pub fn take_event_burst(&mut self) -> u64 {
         self.effects.get_mut().outbox.take_burst()
     }

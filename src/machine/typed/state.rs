@@ -253,7 +253,7 @@ pub(crate) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io:
     writer.write_all(&bytes)
 }
 
-/// Reads what [`write_value`] wrote: the encoded value, and its layout.
+/// Reads what `write_value` wrote: the encoded value, and its layout.
 pub fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> {
     let [length] = read_words(reader)?;
     let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };

@@ -1,4 +1,4 @@
-//! Gives `quorate health` the node's [`Vitals`] while the admin socket is silent.
+//! Gives `quorate health` the node's `Vitals` while the admin socket is silent.
 //!
 //! The socket is in the abstract namespace, so it needs neither the data directory nor its disk. It reads no request, and
 //! reveals no more than `/readyz`.

@@ -49,6 +49,7 @@ impl MemberList {
 
     /// The same members, each with the name that `host` returns for it. Names longer than
     /// [`HOST_NAME_BYTES_MAX`] are left out; callers validate them first.
+    #[must_use]
     pub fn with_hosts<'a>(&self, host: impl Fn(NodeId) -> Option<&'a str>) -> Self {
         let records = self.members().filter_map(|member| {
             let name = host(member.node())?.as_bytes();

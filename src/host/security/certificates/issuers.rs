@@ -10,7 +10,7 @@ use super::algorithms::{self, SUPPORTED};
 use super::x509::Certificate;
 use super::{EXPIRY_WARNING, date};
 
-/// Why a peer rejects a well-formed chain. `subject` is as in [`Expiry::subject`].
+/// Why a peer rejects a well-formed chain. `subject` is as in `Expiry::subject`.
 #[cfg(feature = "http")]
 #[derive(Debug, thiserror::Error)]
 pub enum ValidityError {

@@ -1,7 +1,7 @@
 //! Certificates: how nodes authenticate each other on TCP connections, and how they are issued.
 //!
 //! A node has one file with its certificate, its private key, and the authorities that it trusts.
-//! The names in a certificate must identify one member: see [`names`].
+//! The names in a certificate must identify one member: see `names`.
 
 mod algorithms;
 mod chain;

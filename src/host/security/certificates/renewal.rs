@@ -27,7 +27,7 @@ pub enum RenewalError {
     NotNewestAuthority,
 }
 
-/// What a node's certificate file holds. Each number is the [`fingerprint`] of a certificate.
+/// What a node's certificate file holds. Each number is the `fingerprint` of a certificate.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Holdings {
     pub certificate: u64,

@@ -1,6 +1,6 @@
 //! Turns requests into lines and answers into JSON, and back.
 //!
-//! Released nodes send most refusals only as text, so [`decode`] recognises them by their wording.
+//! Released nodes send most refusals only as text, so `decode` recognises them by their wording.
 
 use core::fmt;
 use core::str::FromStr;
