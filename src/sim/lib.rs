@@ -28,9 +28,8 @@
 
 #![cfg(any(test, feature = "enabled"))]
 #![forbid(unsafe_code)]
+// Most items are public only for other crates.
 #![allow(missing_docs, clippy::missing_errors_doc)]
-// most items are public only for other crates
-
 // Without the slow tests, the helpers of their scenarios are unused.
 #![cfg_attr(all(test, not(feature = "slow-tests")), allow(dead_code))]
 

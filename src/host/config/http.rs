@@ -10,7 +10,6 @@ use super::value::Value;
 
 /// The `[http]` section.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "only validated"))]
 pub struct HttpSettings {
     /// `None` disables the server.
     pub listen: Option<SocketAddr>,

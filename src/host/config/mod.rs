@@ -43,7 +43,6 @@ pub use self::enums::{Idle, RungName, Scheduling, TransportKind};
 pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
 pub use keys::{Default, KEYS, Key, SERVICES, VARIABLE_PREFIX, ValueKind, nearest, variable};
 pub use layers::{Assigned, ConfigBuilder, default_file};
-#[cfg(feature = "main")]
 pub use members::read_members_and_sites;
 pub use members::{
     MemberLine, MemberLineError, line_error, read_members, read_members_with_notes, write_members,

@@ -218,14 +218,17 @@ impl<'a> Context<'a> {
         }
     }
     /// Changes whenever committed messages may have been lost.
+    #[cfg(feature = "fix")]
     pub(crate) fn stream_generation(&self) -> u64 {
         self.output.map_or(0, |output| output.borrow().generation().to_u64())
     }
     /// How much of its limit on output the entry has used, in bytes.
+    #[cfg(feature = "fix")]
     pub(crate) fn published_bytes(&self) -> usize {
         self.output.map_or(0, |output| output.borrow().entry_bytes())
     }
     /// A generation that has ended, if there is one.
+    #[cfg(feature = "fix")]
     pub(crate) fn earlier_stream_generation(&self) -> Option<u64> {
         self.output?.borrow().cuts().next().map(|cut| cut.generation.to_u64())
     }

@@ -139,6 +139,7 @@ impl<'a, M: Machine> Cx<'a, M> {
 
     /// Runs `change` as a transaction. If it meets an engine limit, everything that the entry has
     /// done is rolled back.
+    #[cfg(feature = "fix")]
     pub(crate) fn transaction(
         machine: &mut M,
         context: &'a Context<'a>,

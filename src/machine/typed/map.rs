@@ -322,6 +322,7 @@ impl<K: Value + Ord + Hash, V: Value> Map<K, V> {
     }
 
     /// Iterates without allocating. The order differs between nodes, so no result may depend on it.
+    #[cfg(feature = "fix")]
     pub(crate) fn unordered(&self) -> impl Iterator<Item = (&K, &V)> {
         self.entries.iter()
     }
