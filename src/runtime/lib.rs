@@ -70,7 +70,6 @@ pub use quorate_host::{config, environment, idle};
 #[cfg(feature = "main")]
 pub use telemetry::event_page::EventPage;
 pub use telemetry::event_reader::EventReader;
-#[cfg(feature = "main")]
 pub use telemetry::liveness;
 pub use telemetry::{counters, event_sink as events, stages};
 

@@ -53,6 +53,7 @@ pub trait RecordedLimits: Any + Debug + Send + Sync + RefUnwindSafe {
 
 /// Which checks of a typed service apply at the current entry. It follows from replicated state.
 #[derive(Clone, Debug, Default)]
+#[cfg_attr(not(feature = "typed"), allow(dead_code))]
 pub(crate) struct TypeRules {
     /// The results must be those of release 0.1.2, which checks neither values nor streams.
     pub(crate) are_relaxed: bool,

@@ -24,7 +24,6 @@ pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::start::application::Application;
 use self::start::open::Handles;
 pub use self::start::open::OWN_NAMES;
-#[cfg(feature = "main")]
 pub use self::start::open::check_service;
 pub use self::start::settings::description;
 pub use self::start::settings::state_limits;
