@@ -38,3 +38,13 @@ impl Ports {
         (Ipv4Addr::LOCALHOST, self.take(1)).into()
     }
 }
+
+impl Drop for Ports {
+    /// A test that fails may leave nodes running in this process. Their ports must then stay
+    /// reserved, or every later test that got them would fail too.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            std::mem::forget(self.lock.try_clone());
+        }
+    }
+}

@@ -66,9 +66,14 @@ fn a_follower_whose_service_diverges_stops_and_the_others_go_on() {
     let mut caller = group.client("load");
     let deadline = Instant::now() + PATIENCE;
     let diverged = nodes.pop().unwrap();
+    // Under load, the nodes exchange only some of their hashes. They always exchange the last one
+    // before a pause.
+    while caller.done.iter().all(|(_, done)| done.sequence.0 < FAITHFUL_THROUGH.0 + 8) {
+        caller.load(1, 64);
+    }
     while !diverged.node.is_ended() {
         assert!(Instant::now() < deadline, "it goes on");
-        caller.load(1, 64);
+        std::thread::sleep(Duration::from_millis(5));
     }
     assert_eq!(diverged.node.wait(), Ended::Halted);
     let told = diverged.events.try_iter().find_map(|event| match event {
