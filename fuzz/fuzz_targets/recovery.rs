@@ -102,6 +102,8 @@ fn chain(payload: &mut [u8], before: &mut Predecessor) {
     let mut at = 0;
     while let Some(bytes) = payload.get_mut(at..at + FRAME_HEADER_BYTES) {
         let mut header = FrameHeader::read_from_bytes(bytes).unwrap();
+        // The span depends on the version.
+        header.version = 1.into();
         let length = header.length() as usize;
         if length < FRAME_HEADER_BYTES
             || header.kind == 1
@@ -109,7 +111,6 @@ fn chain(payload: &mut [u8], before: &mut Predecessor) {
         {
             return;
         }
-        header.version = 1.into();
         header.flags = 0;
         header.sequence = before.sequence.next().0.into();
         header.term = before.term.0.into();
