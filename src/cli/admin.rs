@@ -12,6 +12,7 @@ pub(crate) use quorate_runtime::admin::client::AdminClient as Admin;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::operator_file::OperatorFile;
 use quorate_runtime::admin::protocol::response::{Exported, Outage};
+use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::admin::{health_socket, remote_list};
 use quorate_runtime::status::Health;
@@ -108,7 +109,7 @@ impl Target {
         let Some(settings) = &self.settings else { return Ok(true) };
         let mut answers = false;
         let is_known = deadline.poll_at_most(START_TIME, POLL_INTERVAL, || {
-            answers = self.admin().reply(&Request::Members, Route::Direct).is_ok();
+            answers = self.admin().reply::<Accepted>(&Request::Members, Route::Direct).is_ok();
             answers || !health_socket::is_open(settings)
         });
         is_known.then_some(answers).ok_or_else(|| {

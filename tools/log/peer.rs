@@ -5,10 +5,9 @@
 use core::ops::ControlFlow;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-use std::thread;
-use std::time::{Duration, Instant};
 
-use serde_json::{Map, Value, json};
+use serde::de::DeserializeOwned;
+use serde_json::json;
 use zerocopy::FromBytes;
 
 use quorate::cli::failure::Failure;
@@ -17,9 +16,15 @@ use quorate::frame::{FRAME_VERSION, FrameHeader, Predecessor};
 use quorate::io::log_reader::LogReader;
 use quorate::journal::segment::reader::Found;
 use quorate::limits::FRAME_HEADER_BYTES;
-use quorate::runtime::ask;
-use quorate::text::escape;
-use quorate::types::{Position, Sequence, Term, Timestamp};
+use quorate::runtime::AdminError;
+use quorate::runtime::admin::client::AdminClient;
+use quorate::runtime::admin::protocol::Request;
+use quorate::runtime::admin::protocol::response::{FrameSummary, RemoteFrame};
+use quorate::runtime::admin::protocol::views::Verbatim;
+use quorate::runtime::members::Members;
+use quorate::runtime::stages::Trace;
+use quorate::runtime::status::Status;
+use quorate::types::{NodeId, Position, Sequence, Term, Timestamp};
 
 use crate::decode::Commands;
 use crate::list::starts;
@@ -29,10 +34,6 @@ use crate::walk::{Step, walk};
 
 /// Name of a node's admin socket in its data directory, unless its configuration says otherwise.
 const SOCKET_NAME: &str = "admin.sock";
-/// The interval between polls for a relayed answer.
-const PAUSE: Duration = Duration::from_millis(1);
-/// How long to wait for a relayed answer. The local node normally reports a timeout much sooner.
-const RELAY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A remote member, which is queried through the local node.
 pub(crate) struct Peer {
@@ -43,12 +44,11 @@ pub(crate) struct Peer {
 /// All nodes of the group but the one that runs in `data`.
 pub(crate) fn others(data: &Path) -> io::Result<Vec<Peer>> {
     let own = Peer::new(data, 0);
-    let node = own.request("status")?["node"].clone();
-    let members = own.request("members")?;
-    let all = members["members"].as_array().into_iter().flatten();
-    let others = all.filter(|member| member["node"] != node && member["role"] != "removed");
-    let number = |member: &Value| member["node"].as_u64()?.try_into().ok();
-    Ok(others.filter_map(number).map(|node| Peer::new(data, node)).collect())
+    let node = own.ask::<Status>(&Request::Status)?.identity.node;
+    let Members { members, .. } = own.ask(&Request::Members)?;
+    let members = members.into_iter().map(|located| located.member);
+    let others = members.filter(|member| member.node != node && !member.is_removed());
+    Ok(others.map(|member| Peer::new(data, member.node)).collect())
 }
 
 /// What the remote log has at a position.
@@ -190,50 +190,28 @@ impl Peer {
     }
 
     fn frame(&self, position: Position) -> io::Result<There> {
-        let answer = self.relayed(&format!("frame {} {position}", self.node))?;
-        if let Some(first) = answer["begins"].as_u64() {
-            return Ok(There::Gone(Position(first)));
-        }
-        Ok(header(&answer["frame"]).map_or(There::Nothing, There::Frame))
+        Ok(match self.ask(&Request::Frame(NodeId(self.node), position))? {
+            RemoteFrame::Purged { begins } => There::Gone(Position(begins)),
+            RemoteFrame::Retained { frame, .. } => {
+                frame.as_ref().and_then(header).map_or(There::Nothing, There::Frame)
+            }
+        })
     }
 
     /// The remote member's per-stage latency sample for this entry.
-    pub(crate) fn stages(&self, entry: &FrameHeader) -> io::Result<Map<String, Value>> {
-        let (sequence, chain) = (entry.sequence(), entry.chain().0);
-        let answer = self.relayed(&format!("stages {} {sequence} {chain}", self.node))?;
-        Ok(answer.as_object().cloned().unwrap_or_default())
+    pub(crate) fn stages(&self, entry: &FrameHeader) -> io::Result<Verbatim<Trace>> {
+        self.ask(&Request::Stages(NodeId(self.node), entry.sequence(), entry.chain()))
     }
 
-    /// Sends a request through the local node, and waits for the remote member's answer.
-    fn relayed(&self, order: &str) -> io::Result<Value> {
-        let asked = self.request(order)?;
-        let deadline = Instant::now() + RELAY_TIMEOUT;
-        while Instant::now() < deadline {
-            let answer = self.request(&format!("relayed {}", asked["relayed"]))?;
-            if answer["waits"] != true {
-                return Ok(answer);
-            }
-            thread::sleep(PAUSE);
-        }
-        Err(io::Error::other(format!(
-            "node {} did not answer within {} s",
-            self.node,
-            RELAY_TIMEOUT.as_secs()
-        )))
-    }
-
-    fn request(&self, order: &str) -> io::Result<Value> {
-        let said = ask(&self.socket, order).map_err(|error| {
-            let socket = self.socket.display();
-            io::Error::other(format!(
-                "{socket}: {error}; the local node must be running to query other members"
-            ))
-        })?;
-        let answer: Value = serde_json::from_str(&said)?;
-        match answer["error"].as_str() {
-            Some(why) => Err(io::Error::other(escape::text(why).into_owned())),
-            None => Ok(answer),
-        }
+    /// Sends a request to the local node, which limits the wait for a remote member's answer.
+    fn ask<T: DeserializeOwned>(&self, request: &Request) -> io::Result<T> {
+        AdminClient(&self.socket).ask(request).map_err(|error| match error {
+            AdminError::Unreachable { socket, error } => io::Error::other(format!(
+                "{}: {error}; the local node must be running to query other members",
+                socket.display()
+            )),
+            other => io::Error::other(other),
+        })
     }
 }
 
@@ -251,14 +229,11 @@ fn partition_point<T>(all: &[T], is_below: impl Fn(&T) -> io::Result<bool>) -> i
     Ok(low)
 }
 
-/// Rebuilds a frame header from a node's JSON answer.
-fn header(frame: &Value) -> Option<FrameHeader> {
-    let number = |key: &str| frame[key].as_u64();
-    let small = |key: &str| number(key)?.try_into().ok();
-    let kind = kind(frame["kind"].as_str()?).ok()?;
-    let (term, sequence) = (Term(small("term")?), Sequence(number("sequence")?));
-    let time = Timestamp(number("time_ns")?);
-    let mut header = FrameHeader::new(small("length")?, kind, term, sequence, time);
-    header.crc.set(small("chain")?);
+/// Rebuilds a frame header from a node's answer. `None` if its kind is unknown.
+fn header(frame: &FrameSummary) -> Option<FrameHeader> {
+    let kind = kind(frame.kind.as_deref()?).ok()?;
+    let (term, sequence) = (Term(frame.term), Sequence(frame.sequence));
+    let mut header = FrameHeader::new(frame.length, kind, term, sequence, Timestamp(frame.time_ns));
+    header.crc.set(frame.chain);
     Some(header)
 }

@@ -16,7 +16,8 @@ use quorate::io::log_reader::{LogReader, Target};
 use quorate::io::memory::shared_page::SharedReader;
 use quorate::journal::segment::reader::{Found, ReadFailure};
 use quorate::journal::snapshot::snapshots;
-use quorate::runtime::stages::{TIME_KEY, told};
+use quorate::runtime::admin::protocol::views::Verbatim;
+use quorate::runtime::stages::{self, TIME_KEY, Trace};
 use quorate::runtime::terminal::complain;
 use quorate::types::{Position, Sequence, Timestamp};
 
@@ -130,13 +131,14 @@ fn trace(args: &Args, reader: &mut LogReader) -> Result<Option<Vec<Event>>, Read
     let frame = frame.as_ref().unwrap_or(&command);
     events.extend(facts(args, reader, frame));
     let header = &command.header;
-    let nothing = || Map::from_iter([("recorded".to_owned(), json!("nothing"))]);
-    let told = reader.shared().map_or_else(nothing, |page| of_page(page, header));
-    events.push(stages(&[], Some(told)));
+    events.push(match reader.shared() {
+        Some(page) => stages(&[], Some(&of_page(page, header))),
+        None => Event { detail: json!({ "recorded": "nothing" }), ..stages(&[], None) },
+    });
     for path in &args.also {
-        let told = page(path).map_err(|trouble| complain(&trouble.text)).ok();
+        let page = page(path).map_err(|trouble| complain(&trouble.text)).ok();
         let whose = ("directory", json!(path.display().to_string()));
-        events.push(stages(&[whose], told.map(|page| of_page(&page, header))));
+        events.push(stages(&[whose], page.map(|page| of_page(&page, header)).as_ref()));
     }
     if args.nodes {
         events.extend(elsewhere(args, &command, frame));
@@ -269,32 +271,32 @@ fn elsewhere(args: &Args, command: &Command, frame: &Command) -> Vec<Event> {
             Err(_) => "no answer from there",
         };
         let has = Event { what, time: None, detail: json!({ "node": peer.node }) };
-        let told = peer.stages(&command.header).map_err(|error| complain(&error)).ok();
-        [has, stages(&[whose], told)]
+        let trace = peer.stages(&command.header).map_err(|error| complain(&error)).ok();
+        [has, stages(&[whose], trace.as_ref())]
     };
     others.into_iter().flat_map(events).collect()
 }
 
 /// The command's stage latencies in a node's counters page.
-fn of_page(page: &SharedReader, command: &FrameHeader) -> Map<String, Value> {
-    told(page.layout(), &page.values(), command.sequence(), command.chain())
+fn of_page(page: &SharedReader, command: &FrameHeader) -> Verbatim<Trace> {
+    stages::trace(page.layout(), &page.values(), command.sequence(), command.chain()).into()
 }
 
 /// Turns stage latencies into an event. `whose` names the node or directory, and is empty for the
-/// local node. `told` is `None` if they could not be read.
-fn stages(whose: &[(&str, Value)], told: Option<Map<String, Value>>) -> Event {
-    let told = told.unwrap_or_default();
-    let what = match (told.contains_key(TIME_KEY), whose) {
-        (true, []) => "stages here",
-        (true, _) => "stages there",
-        (false, []) => "no stages here",
-        (false, _) => "no stages there",
+/// local node. `trace` is `None` if they could not be read.
+fn stages(whose: &[(&str, Value)], trace: Option<&Verbatim<Trace>>) -> Event {
+    let (what, received_ns) = match (trace.map(|trace| &**trace), whose) {
+        (Some(Trace::Recorded { received_ns, .. }), []) => ("stages here", *received_ns),
+        (Some(Trace::Recorded { received_ns, .. }), _) => ("stages there", *received_ns),
+        (_, []) => ("no stages here", None),
+        (_, _) => ("no stages there", None),
     };
-    let time = told.get(TIME_KEY).and_then(Value::as_u64).map(Timestamp);
-    let whose = whose.iter().map(|(key, value)| ((*key).to_owned(), value.clone()));
-    let detail: Map<_, _> =
-        whose.chain(told.into_iter().filter(|(key, _)| key != TIME_KEY)).collect();
-    Event { what, time, detail: detail.into() }
+    let mut detail: Map<_, _> =
+        whose.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
+    if let Value::Object(keys) = json!(trace) {
+        detail.extend(keys.into_iter().filter(|(key, _)| key != TIME_KEY));
+    }
+    Event { what, time: received_ns.map(Timestamp), detail: detail.into() }
 }
 
 fn print(out: &mut dyn Write, json: bool, events: &[Event]) -> io::Result<u8> {

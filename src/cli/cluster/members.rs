@@ -15,12 +15,12 @@ use quorate_base::types::NodeId;
 use quorate_host::config::inherit::underived_keys;
 use quorate_host::config::{ConfigBuilder, joining_file, priority, units};
 use quorate_runtime::Endpoint;
-use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::views::{Accepted, Verbatim};
 use quorate_runtime::admin::protocol::{self, MemberAction, Request, Route};
 use quorate_runtime::members::{Member, Members};
 use quorate_runtime::terminal::{complain, with_stdout};
-use serde_json::Value;
+use serde_json::json;
 
 use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome};
@@ -181,9 +181,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
 }
 
 fn show(admin: Admin<'_>, all: bool, json: bool) -> Outcome {
-    let answer: Value = admin.ask(&Request::Members)?;
-    let list = decode(&answer)?;
-    Ok(with_stdout(|out| print(out, &list, &answer, all, json).map(|()| EXIT_DONE)))
+    let list = admin.ask(&Request::Members)?;
+    Ok(with_stdout(|out| print(out, &list, all, json).map(|()| EXIT_DONE)))
 }
 
 pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
@@ -213,12 +212,11 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
         Change::Add { dir: Some(dir), .. } => Some((dir, args.node.config.layers()?)),
         _ => None,
     };
-    let (node, answer) = admin.change_member(action, deadline.remaining())?;
-    let list = decode(&answer)?;
-    let file = template.map(|(dir, like)| write_configuration(&like, dir, NodeId(node), &answer));
+    let (node, list) = admin.change_member(action, deadline.remaining())?;
+    let file = template.map(|(dir, like)| write_configuration(&like, dir, NodeId(node), &list));
     let file = file.transpose()?;
     Ok(with_stdout(|out| {
-        print(out, &list, &answer, false, args.json)?;
+        print(out, &list, false, args.json)?;
         if let Some(file) = file.filter(|_| !args.json) {
             writeln!(out, "{}", file.display())?;
         }
@@ -226,16 +224,10 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     }))
 }
 
-/// Prints `list` as a table, or with `json` the `answer` that it was parsed from.
-fn print(
-    out: &mut dyn Write,
-    list: &Members,
-    answer: &Value,
-    all: bool,
-    json: bool,
-) -> io::Result<()> {
+/// Prints `list` as a table, or with `json` as the node sent it.
+fn print(out: &mut dyn Write, list: &Verbatim<Members>, all: bool, json: bool) -> io::Result<()> {
     if json {
-        return writeln!(out, "{}", escape::json(&answer.to_string()));
+        return writeln!(out, "{}", escape::json(&json!(list).to_string()));
     }
     writeln!(out, "NODE  ROLE      PRIORITY  DATA                   NAME")?;
     for located in list.members.iter().filter(|located| all || !located.member.is_removed()) {
@@ -296,7 +288,7 @@ fn transfer_leadership_from(
     if leader()? != Some(node) {
         return Ok(());
     }
-    if let Err(refusal) = admin.reply(&Request::StepDown, Route::Leader)? {
+    if let Err(refusal) = admin.reply::<Accepted>(&Request::StepDown, Route::Leader)? {
         let why = escape::text(&refusal.to_string()).into_owned();
         return Err(Failure::refused(format!("node {node} leads and cannot step down: {why}")));
     }
@@ -316,14 +308,14 @@ fn write_configuration(
     like: &ConfigBuilder,
     dir: &Path,
     node: NodeId,
-    members: &Value,
+    members: &Members,
 ) -> Result<PathBuf, Failure> {
     let failed = |path: &Path, error: io::Error| {
         let path = escape::path(path);
         Failure::usage(format!("node {node} was added, but {path} cannot be written: {error}"))
     };
     let dir = std::path::absolute(dir).map_err(|error| failed(dir, error))?;
-    let text = joining_file(like.clone(), &dir, node, members)?;
+    let text = joining_file(like.clone(), &dir, node, &json!(members))?;
     fs::create_dir_all(&dir).map_err(|error| failed(&dir, error))?;
     let path = dir.join(format!("node-{node}.toml"));
     let file = OpenOptions::new().write(true).create_new(true).open(&path);

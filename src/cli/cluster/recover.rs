@@ -10,6 +10,7 @@ use quorate_io::disk::files::DiskError;
 use quorate_io::net::peer::Peer;
 use quorate_runtime::NodeError;
 use quorate_runtime::admin::protocol::response::OfferedPlan;
+use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
 use quorate_runtime::node::survivor::{
@@ -91,7 +92,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     if runs {
         if target.settings().is_none() {
             // An unreachable remote node is reported at once.
-            let _members = node.reply(&Request::Members, Route::Direct)?;
+            let _members = node.reply::<Accepted>(&Request::Members, Route::Direct)?;
         }
         let request = PlanRequest {
             required: args.required_nodes,

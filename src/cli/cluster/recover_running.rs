@@ -4,12 +4,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_base::text::escape;
+use quorate_runtime::AdminError;
 use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::response::OfferedPlan;
-use quorate_runtime::admin::protocol::{Request, Route, codec};
+use quorate_runtime::admin::protocol::views::{Accepted, Awaited};
 use quorate_runtime::admin::recovery::Progress;
 use quorate_runtime::terminal::complain;
-use serde_json::Value;
 
 use crate::admin::Admin;
 use crate::failure::Failure;
@@ -26,20 +27,20 @@ pub(super) fn plan(
     request: &Request,
     deadline: &Deadline,
 ) -> Result<OfferedPlan, Failure> {
-    let (begin, mut asked) = (Instant::now(), node.reply(request, Route::Direct));
+    let begin = Instant::now();
     loop {
-        // The node does not answer while it restarts to install a snapshot or join a generation.
-        if let Ok(reply) = &asked
-            && !reply.as_ref().is_ok_and(codec::is_waiting)
-        {
-            return Ok(node.accept(reply.clone())?);
-        }
+        let silence = match node.ask(request) {
+            Ok(Awaited(Some(plan))) => return Ok(plan),
+            Ok(Awaited(None)) => None,
+            // The node does not answer while it restarts to install a snapshot or join a generation.
+            Err(error @ AdminError::Unreachable { .. }) => Some(error),
+            Err(error) => return Err(error.into()),
+        };
         if begin.elapsed() >= PLAN_TIMEOUT || deadline.has_passed() {
-            drop(asked?);
-            return Err(Failure::refused("the node made no plan in time; nothing was changed"));
+            let late = || Failure::refused("the node made no plan in time; nothing was changed");
+            return Err(silence.map_or_else(late, Failure::from));
         }
         sleep(POLL_INTERVAL);
-        asked = node.reply(request, Route::Direct);
     }
 }
 
@@ -49,18 +50,19 @@ pub(super) fn confirm(
     token: &str,
     deadline: &Deadline,
 ) -> Result<String, Failure> {
-    node.ask::<Value>(&Request::ConfirmRecovery(token.to_owned()))?;
+    node.ask::<Accepted>(&Request::ConfirmRecovery(token.to_owned()))?;
     let (begin, mut notice_after) = (Instant::now(), Some(SILENCE_NOTICE));
     while !deadline.has_passed() {
         sleep(POLL_INTERVAL);
         // The node does not answer while it restarts.
-        let Ok(reply) = node.reply(&Request::RecoveryResult, Route::Direct) else {
+        let progress = node.ask::<Progress>(&Request::RecoveryResult);
+        if let Err(AdminError::Unreachable { .. }) = progress {
             if notice_after.take_if(|after| begin.elapsed() > *after).is_some() {
                 complain(&"still waiting: the node is replaying, or has exited; check its events");
             }
             continue;
-        };
-        match node.accept::<Progress>(reply)? {
+        }
+        match progress? {
             Progress::Done { opened } if node.status().is_ok_and(|status| status.quorum) => {
                 return Ok(escape::text(&opened).into_owned());
             }

@@ -6,9 +6,8 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_host::config::units;
 use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::codec::Reply;
 use quorate_runtime::admin::protocol::response::Resolving;
-use quorate_runtime::admin::protocol::{Refusal, Request, Route};
+use quorate_runtime::admin::protocol::{Refusal, Reply, Request, Route};
 use quorate_runtime::node::{PauseError, pause_before};
 use quorate_runtime::terminal::with_stdout;
 
@@ -67,7 +66,7 @@ fn cancel(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Fa
     loop {
         let reply = node.reply(&Request::Resume(entry), Route::Leader)?;
         if !is_temporary(&reply) || deadline.has_passed() {
-            node.accept::<Resolving>(reply)?;
+            node.accept(reply)?;
             return Ok(());
         }
         std::thread::sleep(RETRY_INTERVAL);
@@ -79,7 +78,7 @@ fn skip(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Fail
         let reply = node.reply(&Request::Skip(entry), Route::Leader)?;
         let expired = deadline.has_passed();
 
-        if (expired || !is_temporary(&reply)) && node.accept::<Resolving>(reply)?.done {
+        if (expired || !is_temporary(&reply)) && node.accept(reply)?.done {
             return Ok(());
         }
         if expired {
@@ -92,6 +91,6 @@ fn skip(node: Admin<'_>, entry: EntryId, deadline: &Deadline) -> Result<(), Fail
     }
 }
 
-fn is_temporary(reply: &Reply) -> bool {
+fn is_temporary(reply: &Reply<Resolving>) -> bool {
     matches!(reply, Err(Refusal::CannotSkip { is_temporary: true, .. }))
 }

@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 use quorate_host::config::units;
 use quorate_io::disk::files::LOCK_NAME;
 use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::protocol::views::StopStatus;
+use quorate_runtime::admin::protocol::views::{Accepted, StopStatus};
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::status::{GroupEnd, GroupStop, Status};
 use quorate_runtime::terminal::complain;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome, print_line};
@@ -48,7 +48,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     } else {
         // The node was running, so a lost reply may mean that it has stopped.
         if let Ok(reply) = node.reply(&Request::Stop, Route::Direct) {
-            node.accept::<Value>(reply)?;
+            node.accept::<Accepted>(reply)?;
         }
         GroupStop::default()
     };
@@ -78,7 +78,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 fn stop_group(node: Admin<'_>, deadline: &Deadline) -> Result<GroupStop, Failure> {
     let can_confirm = node.ask_leader::<StopStatus>(&Request::AwaitStop)?.can_confirm();
     if let Ok(reply) = node.reply(&Request::StopCluster, Route::Leader) {
-        node.accept::<Value>(reply)?;
+        node.accept::<Accepted>(reply)?;
     }
     while !deadline.has_passed() {
         let status = node.ask_leader::<Status>(&Request::AwaitStop);

@@ -11,6 +11,7 @@ use quorate_base::text::escape;
 use quorate_machine::service::{IdentityName, MessageKind};
 use quorate_runtime::ClientConfig;
 use quorate_runtime::Subscriber;
+use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Refusal, Route};
 use quorate_runtime::terminal::complain;
 use quorate_subscription::client::SubscribeError;
@@ -109,7 +110,7 @@ fn party(common: &super::Args, args: &Args) -> Result<IdentityName, Failure> {
     let request = show(&args.name)?;
     if args.client.is_none()
         && let Ok(Err(Refusal::Declined(why))) =
-            common.node.target()?.admin().reply(&request, Route::Direct)
+            common.node.target()?.admin().reply::<Accepted>(&request, Route::Direct)
     {
         complain(&format_args!("warning: {}", escape::text(&why)));
     }

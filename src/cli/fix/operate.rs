@@ -12,6 +12,7 @@ use quorate_machine::service::fix_acceptor::{Action, Ending, Ticket};
 use quorate_machine::service::{IdentityName, Rejection};
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
+use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
 use quorate_runtime::terminal::complain;
 use serde::de::DeserializeOwned;
@@ -117,7 +118,7 @@ impl Leader<'_> {
             if sent_at.elapsed() >= RETRY_INTERVAL {
                 sent_at = Instant::now();
                 // The next request for the session meets the same obstacle, and reports it.
-                let _ = self.node.reply(operation, Route::Leader);
+                let _ = self.node.reply::<Accepted>(operation, Route::Leader);
             }
         }
         Err(unknown_outcome(&cause.unwrap_or_default()))

@@ -14,7 +14,7 @@ use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
 };
-use quorate_runtime::admin::protocol::views::{CounterStatus, Verbatim, read_or_default};
+use quorate_runtime::admin::protocol::views::{Accepted, CounterStatus, Verbatim};
 use quorate_runtime::admin::protocol::{Owner, Request, Route};
 use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::write_secret;
@@ -175,8 +175,9 @@ fn apply_all<T: Ord>(
 /// After the deadline, the leader's refusal gives the reason.
 fn wait_for_feature_level(node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
     loop {
-        let status = node.reply(&Request::Status, Route::Direct)?.unwrap_or_default();
-        let level = read_or_default::<CounterStatus>(&status).counters.feature_level;
+        let status =
+            node.reply::<CounterStatus>(&Request::Status, Route::Direct)?.unwrap_or_default();
+        let level = status.counters.feature_level;
         if level.is_none_or(|level| level >= IDENTITIES_LEVEL) || deadline.has_passed() {
             return Ok(());
         }
@@ -231,7 +232,7 @@ impl Pending {
             if begin.elapsed() >= retry_at {
                 retry_at = begin.elapsed() + RETRY_INTERVAL;
                 // The leader also refuses a change that it has applied before this node.
-                if let Err(refusal) = node.reply(&self.change, Route::Leader)? {
+                if let Err(refusal) = node.reply::<Accepted>(&self.change, Route::Leader)? {
                     cause = escape::text(&refusal.to_string()).into_owned();
                 }
             }

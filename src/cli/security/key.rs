@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use quorate_host::config::Settings;
+use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::protocol::response::KeysInUse;
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::terminal::complain;
@@ -186,8 +187,9 @@ fn reload(target: &Target) -> Outcome {
     let node = target.admin();
     let unanswered =
         |error: std::io::Error| Failure::refused(Unanswered::from(error).text(target.address()));
-    let keys: KeysInUse =
-        node.accept(node.0.ask(&Request::ReloadKeys, Route::Direct).map_err(unanswered)?)?;
+    let keys: KeysInUse = decode(
+        &node.accept(node.0.ask(&Request::ReloadKeys, Route::Direct).map_err(unanswered)?)?,
+    )?;
     let encryption = if keys.encryption.as_deref() == Some("on") {
         "; encryption on in the key file (`quorate status --cluster` lists nodes that still lag)"
     } else {

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use serde_json::Value;
 
-use super::protocol::codec::{self, Reply};
-use super::protocol::{Refusal, Request, Route};
+use super::protocol::{Refusal, Reply, Request, Route, codec};
 use super::socket::{ask_value, ask_value_within};
 use super::status::{Role, Status};
 
@@ -31,7 +30,7 @@ pub trait AdminChannel: Debug + Send + Sync + RefUnwindSafe {
     fn address(&self) -> &Path;
 
     /// Sends one request, and waits for the answer if it comes from other nodes.
-    fn ask(&self, request: &Request, route: Route) -> io::Result<Reply> {
+    fn ask(&self, request: &Request, route: Route) -> io::Result<Reply<Value>> {
         Ok(codec::decode(self.await_relay(self.send(request, route)?)?))
     }
 

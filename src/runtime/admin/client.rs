@@ -11,10 +11,9 @@ use serde_json::Value;
 
 use super::channel::AdminChannel;
 use super::members::{ChangeAccepted, ChangeState, Members};
-use super::protocol::codec::Reply;
 use super::protocol::response::{Queued, Transferring};
-use super::protocol::views::SettingsStatus;
-use super::protocol::{MemberAction, MemberRequest, Refusal, Request, Route, Setting};
+use super::protocol::views::{Accepted, SettingsStatus, Verbatim};
+use super::protocol::{MemberAction, MemberRequest, Refusal, Reply, Request, Route, Setting};
 use super::status::{Capacity, Snapshot, Status, VoterStatus};
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
@@ -93,7 +92,7 @@ pub fn decode<T: DeserializeOwned>(response: &Value) -> Result<T, AdminError> {
 pub struct AdminClient<'a>(pub &'a dyn AdminChannel);
 
 impl AdminClient<'_> {
-    /// Returns the node's response. Ask for a [`Value`] to keep all its keys, or to ignore it.
+    /// Returns the node's response. Ask for a [`Verbatim`] to keep all its keys, or for [`Accepted`] to ignore it.
     pub fn ask<T: DeserializeOwned>(self, request: &Request) -> Result<T, AdminError> {
         self.accept(self.reply(request, Route::Direct)?)
     }
@@ -103,17 +102,23 @@ impl AdminClient<'_> {
         self.accept(self.reply(request, Route::Leader)?)
     }
 
-    /// For a caller that handles refusals itself. It fails only if the node cannot be reached.
-    pub fn reply(self, request: &Request, route: Route) -> Result<Reply, AdminError> {
-        let socket = || self.0.address().to_owned();
-        self.0
-            .ask(request, route)
-            .map_err(|error| AdminError::Unreachable { socket: socket(), error })
+    /// For a caller that handles refusals itself. It fails if the node cannot be reached, or if its response is not a `T`.
+    pub fn reply<T: DeserializeOwned>(
+        self,
+        request: &Request,
+        route: Route,
+    ) -> Result<Reply<T>, AdminError> {
+        let unreachable =
+            |error| AdminError::Unreachable { socket: self.0.address().to_owned(), error };
+        match self.0.ask(request, route).map_err(unreachable)? {
+            Ok(response) => decode(&response).map(Ok),
+            Err(refusal) => Ok(Err(refusal)),
+        }
     }
 
-    /// Decodes a response, and turns a refusal into an error.
-    pub fn accept<T: DeserializeOwned>(self, reply: Reply) -> Result<T, AdminError> {
-        decode(&reply.map_err(|refusal| refused(escape::text(&self.0.explain(&refusal))))?)
+    /// Turns a refusal into an error.
+    pub fn accept<T>(self, reply: Reply<T>) -> Result<T, AdminError> {
+        reply.map_err(|refusal| refused(escape::text(&self.0.explain(&refusal))))
     }
 
     /// The leader's response, or `None` if there is no leader to give one.
@@ -121,7 +126,10 @@ impl AdminClient<'_> {
         self,
         request: &Request,
     ) -> Result<Option<T>, AdminError> {
-        Ok(self.reply(request, Route::Leader)?.ok().and_then(|response| decode(&response).ok()))
+        match self.reply(request, Route::Leader) {
+            Err(AdminError::Answer(_)) => Ok(None),
+            reply => reply.map(Result::ok),
+        }
     }
 
     pub fn status(self) -> Result<Status, AdminError> {
@@ -255,7 +263,7 @@ impl AdminClient<'_> {
                     Err(Refusal::UnknownCommand(_)) => {
                         return Err(refused(LimitRefusal::NotFinalized.to_string()));
                     }
-                    reply => self.accept::<Value>(reply).map(drop)?,
+                    reply => self.accept::<Accepted>(reply).map(drop)?,
                 }
             }
             let mut all = self.status()?.capacities.into_iter();
@@ -285,7 +293,7 @@ impl AdminClient<'_> {
         loop {
             if Instant::now() >= send_at {
                 send_at = Instant::now() + RETRY_INTERVAL;
-                self.ask_leader::<Value>(request)?;
+                self.ask_leader::<Accepted>(request)?;
             }
             let status = self.ask(&Request::Status)?;
             if done(&status) {
@@ -309,43 +317,46 @@ impl AdminClient<'_> {
         self,
         action: MemberAction,
         timeout: Duration,
-    ) -> Result<(u16, Value), AdminError> {
+    ) -> Result<(u16, Verbatim<Members>), AdminError> {
         let wait_ms = timeout.as_millis().try_into().unwrap_or(u64::MAX);
         self.commit_change(&Request::Member(Box::new(MemberRequest { action, wait_ms })), timeout)
     }
 
     /// Sends a request that changes the member list, and polls the leader until the change has ended.
-    /// Returns the id of the member concerned, and the new list as JSON.
+    /// Returns the id of the member concerned, and the new list.
     pub fn commit_change(
         self,
         request: &Request,
         timeout: Duration,
-    ) -> Result<(u16, Value), AdminError> {
+    ) -> Result<(u16, Verbatim<Members>), AdminError> {
         let begin = Instant::now();
         let ChangeAccepted { number, node, .. } = self.ask_leader(request)?;
         loop {
-            let reply = self.reply(&Request::Members, Route::Leader)?;
-            match self.accept::<Members>(reply.clone()).map(|list| list.change) {
+            let reply = self.reply::<Verbatim<Members>>(&Request::Members, Route::Leader)?;
+            match self.accept(reply) {
                 // The leader does not answer a removed node, so that node's own list is the result.
                 Err(_) if self.status()?.standing == VoterStatus::Removed => {
                     return Ok((node, self.ask(&Request::Members)?));
                 }
                 Err(error) if begin.elapsed() >= timeout => return Err(error),
                 Err(_) => {}
-                Ok(change) if change.number != number => {
+                Ok(list) if list.change.number != number => {
                     let text = "the leader has changed, or has made another change, so the outcome \
                                 is unknown; check `quorate members`, and repeat the command if needed";
                     return Err(refused(text));
                 }
-                Ok(change) => match change.state {
+                Ok(list) => match list.change.state {
                     ChangeState::Open
                         if begin.elapsed().saturating_sub(REASON_TIMEOUT) < timeout => {}
                     ChangeState::Open => {
                         let text = "the change is not committed yet; check `quorate members`";
                         return Err(AdminError::TimedOut(text.to_owned()));
                     }
-                    ChangeState::Done => return Ok((node, reply.unwrap_or_default())),
-                    _ => return Err(refused(escape::text(&change.why.unwrap_or_default()))),
+                    ChangeState::Done => return Ok((node, list)),
+                    _ => {
+                        let why = list.change.why.as_deref().unwrap_or_default();
+                        return Err(refused(escape::text(why)));
+                    }
                 },
             }
             sleep(POLL_INTERVAL);

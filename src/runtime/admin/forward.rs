@@ -5,11 +5,11 @@
 
 use std::collections::VecDeque;
 
-use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
+use super::protocol::response::RemoteFrame;
 use super::protocol::{Answer, Refusal, Response};
-use quorate_base::frame::{FrameHeader, Kind};
+use quorate_base::frame::FrameHeader;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::catch_up::{CatchUpAnswer, CatchUpInput};
 use quorate_io::random::random_u64;
@@ -32,7 +32,7 @@ struct Relay {
     number: u64,
     to: NodeId,
     until: Nanos,
-    answer: Option<String>,
+    answer: Option<Response>,
 }
 
 impl Default for Forwarded {
@@ -53,10 +53,16 @@ impl Forwarded {
         self.number
     }
 
-    pub(crate) fn answered(&mut self, from: NodeId, number: u64, answer: String) {
+    /// Keeps the JSON text with which another node has answered a command.
+    pub(crate) fn answered(&mut self, from: NodeId, number: u64, text: &str) {
+        let answer = || Response::RelayedAnswer(serde_json::from_str(text).unwrap_or_default());
+        self.keep(from, number, answer);
+    }
+
+    fn keep(&mut self, from: NodeId, number: u64, answer: impl FnOnce() -> Response) {
         let asked = self.asked.iter_mut().find(|one| one.number == number && one.to == from);
         if let Some(asked) = asked {
-            asked.answer = Some(answer);
+            asked.answer = Some(answer());
         }
     }
 
@@ -67,9 +73,7 @@ impl Forwarded {
             || Refusal::Invalid(format!("no recently forwarded command has number {number}"));
         let asked = asked.ok_or_else(unknown)?;
         match &asked.answer {
-            Some(answer) => {
-                Ok(Response::RelayedAnswer(serde_json::from_str(answer).unwrap_or_default()))
-            }
+            Some(answer) => Ok(answer.clone()),
             None if now < asked.until => Ok(Response::Waiting),
             None => Err(Refusal::NoAnswer(asked.to)),
         }
@@ -78,32 +82,42 @@ impl Forwarded {
     /// Picks the answers to `frame` out of the catch-up traffic.
     pub(crate) fn on_catch_up(&mut self, input: &CatchUpInput) {
         let CatchUpInput::Answered { from, answer } = input else { return };
-        match answer {
+        let (number, frame) = match answer {
             CatchUpAnswer::Bytes { number, end, bytes, .. } => {
-                let frame =
-                    FrameHeader::read_from_bytes(bytes).ok().map(|header| frame_json(&header));
-                let answer = json!({"frame": frame, "end": end.0});
-                self.answered(*from, *number, answer.to_string());
+                let frame = FrameHeader::read_from_bytes(bytes).ok().map(Into::into);
+                (number, RemoteFrame::Retained { frame, end: end.0 })
             }
             CatchUpAnswer::Gone { number, first } => {
-                self.answered(*from, *number, json!({"begins": first.0}).to_string());
+                (number, RemoteFrame::Purged { begins: first.0 })
             }
-            CatchUpAnswer::Match(_) | CatchUpAnswer::Part { .. } => {}
-        }
+            CatchUpAnswer::Match(_) | CatchUpAnswer::Part { .. } => return,
+        };
+        self.keep(*from, *number, || Response::Frame(frame));
     }
-}
-
-fn frame_json(header: &FrameHeader) -> Value {
-    json!({
-        "length": header.length(), "kind": header.kind().map(Kind::name), "term": header.term().0,
-        "sequence": header.sequence().0, "time_ns": header.timestamp().0, "chain": header.chain().0,
-    })
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
     use crate::admin::protocol::codec::encode;
+    use quorate_base::frame::Kind;
+    use quorate_base::types::{Sequence, Term, Timestamp};
+
+    #[test]
+    fn answers_to_frame_have_the_released_form() {
+        let header = FrameHeader::new(40, Kind::Command, Term(2), Sequence(3), Timestamp(4));
+        let found = r#"{"frame":{"length":40,"kind":"command","term":2,"sequence":3,"time_ns":4,"chain":0},"end":9}"#;
+        for (frame, text) in [
+            (RemoteFrame::Retained { frame: Some(header.into()), end: 9 }, found),
+            (RemoteFrame::Retained { frame: None, end: 9 }, r#"{"frame":null,"end":9}"#),
+            (RemoteFrame::Purged { begins: 64 }, r#"{"begins":64}"#),
+        ] {
+            assert_eq!(serde_json::from_str::<RemoteFrame>(text).unwrap(), frame);
+            assert_eq!(encode(&Ok(Response::Frame(frame))).to_string(), text);
+        }
+    }
 
     #[test]
     fn answer_is_accepted_only_from_the_asked_node_and_times_out() {
@@ -112,11 +126,11 @@ mod tests {
         let number = relays.begin(now, NodeId(1));
         let asked = |relays: &Forwarded, now| encode(&relays.answer(now, number));
         assert_eq!(asked(&relays, now), json!({"waits": true}));
-        relays.answered(NodeId(2), number, "{}".to_owned());
+        relays.answered(NodeId(2), number, "{}");
         assert_eq!(asked(&relays, now), json!({"waits": true}), "that is another node");
         let late = now.plus(TIMEOUT_NS);
         assert!(asked(&relays, late)["error"].to_string().contains("node 1 did not answer"));
-        relays.answered(NodeId(1), number, "{\"number\":3}".to_owned());
+        relays.answered(NodeId(1), number, "{\"number\":3}");
         assert_eq!(asked(&relays, late), json!({"number": 3}));
         for _ in 0..RELAYS_MAX {
             relays.begin(now, NodeId(1));

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::client::{AdminClient, AdminError};
 use super::group::GroupStatus;
+use super::protocol::views::Accepted;
 use super::protocol::{Refusal, Request, Route};
 use quorate_base::frame::levels::LEVEL_5;
 
@@ -165,7 +166,7 @@ impl AdminClient<'_> {
 
     /// Asks the leader once. Returns the refusal if a later request may succeed.
     fn request_finalizing(self) -> Result<Option<AdminError>, AdminError> {
-        let Err(refusal) = self.reply(&Request::FinalizeUpgrade, Route::Leader)? else {
+        let Err(refusal) = self.reply::<Accepted>(&Request::FinalizeUpgrade, Route::Leader)? else {
             return Ok(None);
         };
         let is_temporary = match refusal {

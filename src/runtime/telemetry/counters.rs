@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use super::stages::summary;
@@ -199,7 +200,7 @@ pub fn rates(before: &Map<String, Value>, now: &Map<String, Value>) -> Map<Strin
 /// Prints the positions, followers, threads, events and all non-zero counters as text.
 ///
 /// # Errors
-/// Writing to `out` fails.
+/// Writing to `out` fails, or a table is not as [`describe`] returns it.
 pub fn print(
     out: &mut dyn Write,
     all: &Map<String, Value>,
@@ -213,10 +214,10 @@ pub fn print(
     for name in POSITIONS {
         writeln!(out, "{name:<24} {:>16}{}", all["words"][name], rate(name))?;
     }
-    print_followers(out, &all["followers"])?;
-    print_threads(out, &all["threads"])?;
-    print_stages(out, &all[STAGES_TABLE])?;
-    print_events(out, &all["events"])?;
+    print_followers(out, &read_rows(all, "followers")?)?;
+    print_threads(out, &read_rows(all, "threads")?)?;
+    print_stages(out, &read_rows(all, STAGES_TABLE)?)?;
+    print_events(out, &read_rows(all, "events")?)?;
     writeln!(out)?;
     let others = words.into_iter().flatten().filter(|(name, value)| {
         let known = POSITIONS.contains(&name.as_str()) || STATES.contains(&name.as_str());
@@ -228,12 +229,29 @@ pub fn print(
     Ok(())
 }
 
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
+/// The rows of a table. Another release may lack the table, or some of its columns.
+fn read_rows<'a, T: Deserialize<'a>>(
+    all: &'a Map<String, Value>,
+    table: &str,
+) -> io::Result<Vec<T>> {
+    let rows = all.get(table).and_then(Value::as_array).into_iter().flatten();
+    Ok(rows.map(T::deserialize).collect::<Result<_, _>>()?)
 }
 
-fn print_followers(out: &mut dyn Write, followers: &Value) -> io::Result<()> {
-    if list(followers).is_empty() {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct FollowerRow {
+    node: u64,
+    received: u64,
+    verified: u64,
+    durable: u64,
+    promised: u64,
+    behind: u64,
+    silent_ms: Option<u64>,
+}
+
+fn print_followers(out: &mut dyn Write, followers: &[FollowerRow]) -> io::Result<()> {
+    if followers.is_empty() {
         return Ok(());
     }
     let titles = ["follower", "received", "verified", "durable", "promised", "behind", "heard"];
@@ -242,12 +260,12 @@ fn print_followers(out: &mut dyn Write, followers: &Value) -> io::Result<()> {
     write!(out, "{node:<10}")?;
     rest.iter().try_for_each(|title| write!(out, " {title:>14}"))?;
     writeln!(out)?;
-    for row in list(followers) {
-        write!(out, "node {:<5}", row["node"].to_string())?;
-        for name in ["received", "verified", "durable", "promised", "behind"] {
-            write!(out, " {:>14}", row[name].to_string())?;
+    for row in followers {
+        write!(out, "node {:<5}", row.node)?;
+        for bytes in [row.received, row.verified, row.durable, row.promised, row.behind] {
+            write!(out, " {bytes:>14}")?;
         }
-        match row["silent_ms"].as_u64() {
+        match row.silent_ms {
             Some(ms) => writeln!(out, " {:>14}", format!("{ms} ms ago"))?,
             None => writeln!(out, " {:>14}", "never")?,
         }
@@ -255,60 +273,80 @@ fn print_followers(out: &mut dyn Write, followers: &Value) -> io::Result<()> {
     Ok(())
 }
 
-fn print_threads(out: &mut dyn Write, threads: &Value) -> io::Result<()> {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct ThreadRow {
+    name: String,
+    cycles: u64,
+    busy: u64,
+    longest_ns: u64,
+    over_100us: u64,
+    over_1ms: u64,
+    over_10ms: u64,
+    over_100ms: u64,
+}
+
+fn print_threads(out: &mut dyn Write, threads: &[ThreadRow]) -> io::Result<()> {
     let titles = ["cycles", "busy", "longest", "> 0.1 ms", "> 1 ms", "> 10 ms", "> 100 ms"];
     write!(out, "\n{:<10}", "thread")?;
     titles.iter().try_for_each(|title| write!(out, " {title:>14}"))?;
     writeln!(out)?;
-    for row in list(threads) {
-        let longest = Duration::from_nanos(row["longest_ns"].as_u64().unwrap_or(0));
-        write!(out, "{:<10} ", row["name"].as_str().unwrap_or_default())?;
-        write!(out, "{:>14} {:>14} ", row["cycles"].to_string(), row["busy"].to_string())?;
-        write!(out, "{:>14}", format!("{longest:.1?}"))?;
-        for name in ["over_100us", "over_1ms", "over_10ms", "over_100ms"] {
-            write!(out, " {:>14}", row[name].to_string())?;
+    for row in threads {
+        let longest = format!("{:.1?}", Duration::from_nanos(row.longest_ns));
+        write!(out, "{:<10} {:>14} {:>14} {longest:>14}", row.name, row.cycles, row.busy)?;
+        for cycles in [row.over_100us, row.over_1ms, row.over_10ms, row.over_100ms] {
+            write!(out, " {cycles:>14}")?;
         }
         writeln!(out)?;
     }
     Ok(())
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StageRow {
+    name: String,
+    count: u64,
+    p50_ns: u64,
+    p90_ns: u64,
+    p99_ns: u64,
+    longest_ns: u64,
 }
 
 /// Prints the latency summary, if any entries were traced.
-fn print_stages(out: &mut dyn Write, stages: &Value) -> io::Result<()> {
-    let columns = ["p50_ns", "p90_ns", "p99_ns", "longest_ns"];
-    for (place, row) in list(stages).iter().enumerate() {
-        if place == 0 {
-            let titles = ["entries", "50 %", "90 %", "99 %", "longest"];
-            write!(out, "\n{:<14}", "arrival to")?;
-            titles.iter().try_for_each(|title| write!(out, " {title:>12}"))?;
-            writeln!(out)?;
-        }
-        write!(
-            out,
-            "{:<14} {:>12}",
-            row["name"].as_str().unwrap_or_default(),
-            row["count"].to_string()
-        )?;
-        for name in columns {
-            let time = Duration::from_nanos(row[name].as_u64().unwrap_or(0));
-            write!(out, " {:>12}", format!("{time:.1?}"))?;
+fn print_stages(out: &mut dyn Write, stages: &[StageRow]) -> io::Result<()> {
+    if stages.is_empty() {
+        return Ok(());
+    }
+    let titles = ["entries", "50 %", "90 %", "99 %", "longest"];
+    write!(out, "\n{:<14}", "arrival to")?;
+    titles.iter().try_for_each(|title| write!(out, " {title:>12}"))?;
+    writeln!(out)?;
+    for row in stages {
+        write!(out, "{:<14} {:>12}", row.name, row.count)?;
+        for ns in [row.p50_ns, row.p90_ns, row.p99_ns, row.longest_ns] {
+            write!(out, " {:>12}", format!("{:.1?}", Duration::from_nanos(ns)))?;
         }
         writeln!(out)?;
     }
     Ok(())
 }
 
-fn print_events(out: &mut dyn Write, events: &Value) -> io::Result<()> {
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct EventRow {
+    code: String,
+    count: u64,
+    first: Option<String>,
+    last: Option<String>,
+    text: String,
+}
+
+fn print_events(out: &mut dyn Write, events: &[EventRow]) -> io::Result<()> {
     writeln!(out, "\n{:<7} {:>7}  {:<25} {:<25} the first one", "event", "times", "first", "last")?;
-    for row in list(events) {
-        let text = |name: &str| row[name].as_str().unwrap_or_default();
-        let count = row["count"].to_string();
-        let (code, first, last) = (text("code"), text("first"), text("last"));
-        writeln!(
-            out,
-            "{code:<7} {count:>7}  {first:<25} {last:<25} {}",
-            escape::text(text("text"))
-        )?;
+    for EventRow { code, count, first, last, text } in events {
+        let [first, last] = [first, last].map(|time| time.as_deref().unwrap_or_default());
+        writeln!(out, "{code:<7} {count:>7}  {first:<25} {last:<25} {}", escape::text(text))?;
     }
     Ok(())
 }

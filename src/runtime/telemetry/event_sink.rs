@@ -2,6 +2,7 @@
 //!
 //! Every output has a bounded queue, so a stalled output loses events and never blocks the node.
 
+use std::fmt::Display;
 use std::io;
 use std::path::Path;
 use std::time::{Instant, SystemTime};
@@ -29,6 +30,14 @@ use quorate_journal::sync::loss::Uncounted;
 pub const EVENTS_NAME: &str = host_files::EVENTS_NAME;
 /// The previous event file, after the node has rotated it.
 pub const EVENTS_ASIDE_NAME: &str = host_files::EVENTS_ASIDE_NAME;
+
+/// What a node has done with an admin command.
+#[derive(Clone, Copy)]
+pub(crate) enum AuditOutcome<'a> {
+    Accepted,
+    Forwarded,
+    Refused(&'a dyn Display),
+}
 
 /// Where a starting node sends its events, in addition to the event file.
 #[derive(Debug)]
@@ -184,20 +193,26 @@ impl EventSink {
         self.publish(None, event.event_code(), event.to_string(), event.fields());
     }
 
-    /// Publishes the audit record of an admin command and its answer.
+    /// Publishes the audit record of an admin command and its answer, as the admin socket sends it.
     pub fn order(&mut self, who: &str, order: &str, answer: &Value) {
-        self.order_with_note(who, order, answer, "");
+        let refusal = answer["error"].as_str();
+        let outcome = match &refusal {
+            Some(why) => AuditOutcome::Refused(why),
+            None if answer["relayed"].is_u64() => AuditOutcome::Forwarded,
+            None => AuditOutcome::Accepted,
+        };
+        self.audit(who, order, outcome, "");
     }
 
-    /// As [`EventSink::order`], with `note` at the end of the text. The fields stay the same.
-    pub(crate) fn order_with_note(&mut self, who: &str, order: &str, answer: &Value, note: &str) {
+    /// Publishes the audit record of an admin command. `note` ends its text, and is in no field.
+    pub(crate) fn audit(&mut self, who: &str, order: &str, outcome: AuditOutcome<'_>, note: &str) {
         // Programs read `outcome`, so its values are fixed.
-        let (outcome, result) = match answer["error"].as_str() {
-            Some(why) => (format!("refused: {why}"), None),
-            None if answer["relayed"].is_u64() => {
+        let (outcome, result) = match outcome {
+            AuditOutcome::Refused(why) => (format!("refused: {why}"), None),
+            AuditOutcome::Forwarded => {
                 ("passed on to the leader".to_owned(), Some("forwarded to the leader"))
             }
-            None => ("taken".to_owned(), Some("accepted")),
+            AuditOutcome::Accepted => ("taken".to_owned(), Some("accepted")),
         };
         let result = format!("{}{note}", result.unwrap_or(&outcome));
         self.admin_command(who, order, &outcome, &result);

@@ -1,6 +1,6 @@
 //! Latency traces as JSON: when a sampled entry reached each stage on a node.
 
-use serde::{Serialize, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value, json};
 
 use quorate_base::link::{EntryStages, Layout, Stage};
@@ -12,8 +12,7 @@ pub const TIME_KEY: &str = "time_ns";
 
 /// The answer to the admin command `stages`. It serializes as the object that [`told`] returns.
 #[doc(hidden)]
-#[derive(Clone, Debug)]
-#[non_exhaustive]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Trace {
     /// `received_ns` is the value of [`TIME_KEY`]. `stages` has the nanoseconds from then until each
     /// later stage that the entry has reached.
@@ -48,6 +47,24 @@ impl Serialize for Trace {
     }
 }
 
+impl<'de> Deserialize<'de> for Trace {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let object = Map::deserialize(input)?;
+        let number = |key: &str| object.get(key).and_then(Value::as_u64);
+        let latency = |stage: &Stage| Some((*stage, number(&format!("{}_ns", stage.name()))?));
+        Ok(if object.contains_key(TIME_KEY) {
+            let stages = Stage::ALL[1..].iter().filter_map(latency).collect();
+            Self::Recorded { received_ns: number(TIME_KEY), stages }
+        } else {
+            Self::Missing {
+                every: number("recorded_every").unwrap_or(0),
+                first: number("recorded_first"),
+                last: number("recorded_last"),
+            }
+        })
+    }
+}
+
 /// The latency trace of one entry, from a page of counters. It has [`TIME_KEY`], by the node's wall
 /// clock, and the nanoseconds from then until each later stage.
 ///
@@ -64,7 +81,9 @@ pub fn told(
 }
 
 /// Finds the latency trace of one entry in a page of counters.
-pub(crate) fn trace(layout: &Layout, values: &[u64], sequence: Sequence, chain: Chain) -> Trace {
+#[doc(hidden)]
+#[must_use]
+pub fn trace(layout: &Layout, values: &[u64], sequence: Sequence, chain: Chain) -> Trace {
     let word = |name: &str| {
         let number = layout.names().iter().position(|found| found == name)?;
         values.get(number).copied()
@@ -124,6 +143,17 @@ mod tests {
     use quorate_base::frame::Predecessor;
     use quorate_base::link::SharedWords;
     use quorate_base::types::{Position, Term};
+
+    #[test]
+    fn trace_is_read_as_it_was_written() {
+        for trace in [
+            Trace::Recorded { received_ns: Some(7), stages: vec![(Stage::Sent, 3)] },
+            Trace::Recorded { received_ns: None, stages: Vec::new() },
+            Trace::Missing { every: 64, first: Some(128), last: None },
+        ] {
+            assert_eq!(Trace::deserialize(json!(trace)).unwrap(), trace);
+        }
+    }
 
     #[test]
     fn an_entry_is_told_by_what_came_after_its_arrival_or_why_it_is_not() {

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::argument::Words;
 use super::request::{FORMS, Form, Request, Route};
-use super::response::{Answer, Refusal, Response};
+use super::response::{Answer, Refusal, Reply, Response};
 use crate::admin::authorization::Condition;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
@@ -178,6 +178,7 @@ fn encode_response(response: &Response) -> Value {
         Response::LocationChanged(entry) => json!({"entry": entry.0}),
         Response::Locations(list) => to_json(list),
         Response::LocationRecord(lookup) => to_json(lookup),
+        Response::Frame(frame) => to_json(frame),
         Response::Stages(trace) => to_json(trace),
         Response::RotationProgress(progress) => to_json(progress),
         Response::RelayedAnswer(answer) => answer.clone(),
@@ -206,11 +207,8 @@ pub(crate) fn encode_refusal(refusal: &Refusal) -> Value {
     }
 }
 
-/// An answer as a caller gets it. A response stays JSON, because only the request says which it is,
-/// and because the command line prints keys that only a newer node has.
-pub type Reply = Result<Value, Refusal>;
-
-pub(crate) fn decode(answer: Value) -> Reply {
+/// Separates a refusal from a response, whose type only the request determines.
+pub(crate) fn decode(answer: Value) -> Reply<Value> {
     let Some(text) = refusal_text(&answer) else { return Ok(answer) };
     let (why, flag) = (text.to_owned(), |key: &str| answer[key].as_bool());
     let silent = text.strip_prefix("node ").and_then(|rest| rest.strip_suffix(" did not answer"));
@@ -262,7 +260,6 @@ pub(crate) fn relay_number(answer: &Value) -> Option<u64> {
 }
 
 /// Whether this is a [`Response::Waiting`].
-#[must_use]
-pub fn is_waiting(answer: &Value) -> bool {
+pub(crate) fn is_waiting(answer: &Value) -> bool {
     answer["waits"] == true
 }

@@ -36,7 +36,7 @@ pub mod views;
 pub use self::request::{
     Addresses, Form, Hex, MemberAction, MemberRequest, Owner, Request, Route, Scope, Setting,
 };
-pub use self::response::{Answer, Refusal, Response};
+pub use self::response::{Answer, Refusal, Reply, Response};
 
 /// The path at which the HTTP server takes admin commands.
 #[cfg(feature = "http")]

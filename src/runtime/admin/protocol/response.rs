@@ -16,10 +16,25 @@ use crate::admin::rotation::MemberKeys;
 use crate::admin::sites::SiteList;
 use crate::admin::status::{Health, Status};
 use crate::admin::upgrade::UpgradeStatus;
+use crate::telemetry::event_sink::AuditOutcome;
 use crate::telemetry::stages::Trace;
+use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::types::{NodeId, Sequence};
 
+/// What a handler returns.
 pub type Answer = Result<Response, Refusal>;
+
+/// What a caller gets: the response `T` that belongs to its request, or a refusal.
+pub type Reply<T> = Result<T, Refusal>;
+
+/// How the audit trail records this answer.
+pub(crate) fn audit_outcome(answer: &Answer) -> AuditOutcome<'_> {
+    match answer {
+        Ok(Response::Relayed(_)) => AuditOutcome::Forwarded,
+        Ok(_) => AuditOutcome::Accepted,
+        Err(refusal) => AuditOutcome::Refused(refusal),
+    }
+}
 
 /// The answer to an accepted request. For a change it confirms only that the change has begun.
 #[derive(Clone, Debug)]
@@ -70,6 +85,7 @@ pub enum Response {
     LocationChanged(Sequence),
     Locations(LocationList),
     LocationRecord(Box<Lookup<Fields>>),
+    Frame(RemoteFrame),
     Stages(Trace),
     RotationProgress(RotationProgress),
     /// The answer of another node, which is passed on unread. It may be a refusal.
@@ -164,6 +180,41 @@ objects! {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RotationProgress(pub Option<String>);
+
+/// The answer to `frame`: what another member's log has at a position.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum RemoteFrame {
+    /// Retention has deleted the position. The log now begins at `begins`.
+    Purged { begins: u64 },
+    /// `frame` is `None` if no committed frame starts there.
+    Retained { frame: Option<FrameSummary>, end: u64 },
+}
+
+/// A frame's header without its flags and version.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct FrameSummary {
+    pub length: u32,
+    /// `None` if the node that relays the answer does not know the kind.
+    pub kind: Option<String>,
+    pub term: u32,
+    pub sequence: u64,
+    pub time_ns: u64,
+    pub chain: u32,
+}
+
+impl From<FrameHeader> for FrameSummary {
+    fn from(header: FrameHeader) -> Self {
+        Self {
+            length: header.length(),
+            kind: header.kind().map(Kind::name).map(str::to_owned),
+            term: header.term().0,
+            sequence: header.sequence().0,
+            time_ns: header.timestamp().0,
+            chain: header.chain().0,
+        }
+    }
+}
 
 /// One credential in the answer to `identity list`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

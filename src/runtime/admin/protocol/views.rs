@@ -9,6 +9,7 @@ use serde::de::{DeserializeOwned, Error, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Map, Value};
 
+use super::codec;
 use crate::admin::status::{Control, ServiceVersion};
 
 /// A `T` that serializes as the node sent it, so that `--json` prints the keys of a newer node.
@@ -50,6 +51,21 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Verbatim<T> {
     }
 }
 
+/// A response `T`, or `None` while the node answers with `Response::Waiting`.
+#[derive(Debug)]
+pub struct Awaited<T>(pub Option<T>);
+
+impl<'de, T: DeserializeOwned> Deserialize<'de> for Awaited<T> {
+    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
+        let json = Value::deserialize(input)?;
+        let response = (!codec::is_waiting(&json)).then(|| T::deserialize(&json));
+        response.transpose().map(Self).map_err(D::Error::custom)
+    }
+}
+
+/// A response whose content the caller does not need.
+pub type Accepted = IgnoredAny;
+
 /// The part of a status that `quorate set` changes.
 #[derive(Debug, Deserialize)]
 pub struct SettingsStatus {
@@ -58,7 +74,7 @@ pub struct SettingsStatus {
 }
 
 impl SettingsStatus {
-    /// The cluster settings by name, in the node's order. A newer node may add some.
+    /// Each cluster setting and its name, in the node's order. A newer node may add some.
     pub fn settings(&self) -> impl Iterator<Item = &(String, Control)> {
         self.controls.iter().flat_map(|list| &list.0)
     }
@@ -124,7 +140,7 @@ fn is_present<'de, D: Deserializer<'de>>(input: D) -> Result<bool, D::Error> {
     IgnoredAny::deserialize(input).map(|_| true)
 }
 
-/// The counters of a status that callers read by name.
+/// The part of a status with the counters that callers need.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct CounterStatus {
@@ -200,6 +216,14 @@ mod tests {
         let status = SettingsStatus::deserialize(json!({"controls": controls})).unwrap();
         assert_eq!(status.settings().count(), 1);
         assert_eq!(json!(status.controls), controls);
+    }
+
+    #[test]
+    fn waiting_differs_from_a_response_and_from_a_malformed_one() {
+        let read = |json: Value| Awaited::<Vec<u8>>::deserialize(json).map(|it| it.0).ok();
+        assert_eq!(read(json!({"waits": true})), Some(None));
+        assert_eq!(read(json!([1])), Some(Some(vec![1])));
+        assert_eq!(read(json!({"waits": false})), None);
     }
 
     #[test]

@@ -4,10 +4,11 @@
 use serde_json::{Value, json};
 
 use super::state::{CorePort, LocationHandler, PendingChange};
-use crate::admin::protocol::{self, Refusal, codec};
+use crate::admin::protocol::{self, Refusal};
 use crate::edge::api::fields::fields_of;
 use crate::edge::net::listener::ListenerCommand;
 use crate::edge::net::listener::reject_revoked;
+use crate::telemetry::event_sink::AuditOutcome;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::{RecordId, RecordKind};
 use quorate_base::types::Nanos;
@@ -116,7 +117,7 @@ impl LocationHandler {
             Ok(_) => None,
             Err(refusal) => {
                 let order = format!("module {} {}", change.target, change.fields);
-                events.order(&who, &order, &codec::encode_refusal(&refusal));
+                events.audit(&who, &order, AuditOutcome::Refused(&refusal), "");
                 Some(TaskEnd::Untaken(refusal.to_string()))
             }
         }

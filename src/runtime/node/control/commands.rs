@@ -15,7 +15,7 @@ use super::storage::disk_health;
 use super::thread::ControlThread;
 use crate::admin::authorization::{Condition, Role, short_name};
 use crate::admin::protocol::codec::{self, Forward};
-use crate::admin::protocol::response::Transferring;
+use crate::admin::protocol::response::{Transferring, audit_outcome};
 use crate::admin::protocol::{Answer, Form, Refusal, Request, Response, Route, Scope};
 use crate::admin::recovery::PlanRequest;
 use crate::node::catch_up::transport::{Passed, TransferCommand};
@@ -114,7 +114,7 @@ impl ControlThread {
                 Passed::Said { from, number, text } => {
                     self.admin.survey.answered(from, number, &text);
                     self.security.rotation.answered(from, number, &text);
-                    self.admin.forwarded.answered(from, number, text);
+                    self.admin.forwarded.answered(from, number, &text);
                 }
             }
         }
@@ -165,7 +165,7 @@ impl ControlThread {
             let is_take_over = matches!(line.parse(), Ok(Request::ConfirmRecovery(token))
                 if self.cluster.recovery.is_take_over(&token));
             let note = if is_take_over { " (site take-over)" } else { "" };
-            self.events.order_with_note(who, line, &codec::encode(&answer), note);
+            self.events.audit(who, line, audit_outcome(&answer), note);
         }
         answer
     }

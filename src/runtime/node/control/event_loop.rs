@@ -24,7 +24,8 @@ use super::permissions::Sender;
 use super::sources::Sources;
 use super::storage::restart;
 use super::thread::ControlThread;
-use crate::admin::protocol::{Request, codec};
+use crate::admin::protocol::Request;
+use crate::admin::protocol::response::audit_outcome;
 use crate::admin::vitals::Phase;
 use crate::erased::AnyControl;
 use crate::node::threads::cycle_timer::Cycles;
@@ -201,7 +202,7 @@ impl ControlThread {
         if self.cluster.levels.finalizes_automatically && self.upgrade(now).is_ready() {
             let answer = upgrade::finalize(&mut self.controller, true);
             let line = Request::FinalizeUpgrade.to_string();
-            self.events.order("node.auto_finalize", &line, &codec::encode(&answer));
+            self.events.audit("node.auto_finalize", &line, audit_outcome(&answer), "");
         }
     }
 
