@@ -61,8 +61,10 @@ fuzz_target!(|input: &[u8]| {
     for &stream in found.streams.keys() {
         let Ok((mut next, _)) = reader.bounds(stream) else { continue };
         let mut cursor = Cursor::new(stream, next);
-        let mut check =
-            |number, _: &[u8]| assert_eq!(number, std::mem::replace(&mut next, number + 1));
+        let mut check = |number: u64, _: &[u8]| {
+            assert_eq!(number, next);
+            next = number.wrapping_add(1);
+        };
         while reader.read(&mut cursor, 100, &mut check).is_ok_and(|count| count > 0) {}
     }
 });

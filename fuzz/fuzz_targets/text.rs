@@ -17,7 +17,7 @@ struct Trickle<'a>(&'a [u8]);
 
 impl Read for Trickle<'_> {
     fn read(&mut self, target: &mut [u8]) -> io::Result<usize> {
-        self.0.read(&mut target[..1])
+        (&mut self.0).take(1).read(target)
     }
 }
 
