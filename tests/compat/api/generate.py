@@ -1,18 +1,24 @@
 #!/usr/bin/env python3
 """Prints Rust code that compiles only while a release's public API is intact.
 
-Usage: generate.py DEFAULT.json FULL.json [EARLIER.rs.in ...] > COMMIT.rs.in
+Usage: generate.py DEFAULT FULL [EARLIER.rs.in ...] > COMMIT.rs.in
 
-The inputs are the rustdoc JSON of the release (Rust 1.95), without and with the features `fix` and `sim`:
+DEFAULT and FULL are folders with the rustdoc JSON (Rust 1.95) of the release's crates, without and with the features
+`fix` and `sim`. Run these commands in the root of the release:
 
-    RUSTC_BOOTSTRAP=1 cargo rustdoc --lib [--features fix,sim] -- -Zunstable-options --output-format json --document-hidden-items
+    export RUSTC_BOOTSTRAP=1 RUSTDOCFLAGS='-Zunstable-options --output-format json --document-hidden-items'
+    cargo doc --no-deps --lib --target-dir target/api && cp -r target/api/doc DEFAULT
+    cargo doc --no-deps --lib --target-dir target/api --features fix,sim && cp -r target/api/doc FULL
 
 Each output line is one check: a path, a signature, a field, a variant, a trait's required items or a type's traits.
-Checks that the files of earlier releases already have are left out.
+Checks that the files of earlier releases already have are left out. So are hidden items, because a new one is public only
+for the inner crates. It is an error if a path of an earlier release is not found.
 """
 
 import collections
+import gc
 import json
+import pathlib
 import re
 import sys
 
@@ -29,13 +35,15 @@ ROOT_MODULES = tuple(
 )
 # What the threads of a node say to each other may grow in place.
 INTERNAL_MODULE = "quorate::link::"
-# The features of FULL.json.
+# The features of FULL.
 OPTIONAL = 'feature = "fix", feature = "sim"'
 DERIVED = set("Clone Copy Debug Default Display Eq Error Hash Ord PartialEq PartialOrd".split())
 # Rustdoc names the module that defines an item, which may be private.
 FOREIGN = {"Receiver": "crossbeam_channel::Receiver", "Sender": "crossbeam_channel::Sender"}
 FOREIGN |= {"DeserializeOwned": "serde::de::DeserializeOwned"}
 FACADES = {"clap_builder": "clap", "serde_core": "serde"}
+# The keys under which rustdoc stores ids.
+ID_KEYS = {"id", "items", "impls", "implementations", "fields", "variants", "tuple"}
 STD_MODULES = {"core::sync::atomic", "std::sync::mpsc", "std::os::fd", "std::os::unix::net"}
 
 
@@ -51,54 +59,110 @@ def angled(parts):
     return f"<{', '.join(parts)}>" if parts else ""
 
 
+def is_hidden(item):
+    return {"other": "#[doc(hidden)]"} in item["attrs"]
+
+
+def load(folder):
+    """The items and summaries of all crates, and the id of the root module. An item has the same id in every crate."""
+    crates = {file.stem: json.loads(file.read_bytes()) for file in sorted(pathlib.Path(folder).glob("quorate*.json"))}
+    defined = {
+        (summary["kind"], *summary["path"]): (name, int(id))
+        for name, crate in crates.items()
+        for id, summary in crate["paths"].items()
+        if summary["crate_id"] == 0
+    }
+
+    def common_id(name, id):
+        summary = crates[name]["paths"].get(str(id))
+        if not summary or summary["crate_id"] == 0:
+            return (name, id)
+        return defined.get((summary["kind"], *summary["path"]), (name, id))
+
+    def renumbered(name, value, key=None):
+        if isinstance(value, dict):
+            return {key: renumbered(name, part, key) for key, part in value.items()}
+        if isinstance(value, list):
+            return [renumbered(name, part, key) for part in value]
+        return common_id(name, value) if key in ID_KEYS and isinstance(value, int) else value
+
+    items, summaries = {}, {}
+    for name, crate in crates.items():
+        summaries |= {(name, int(id)): summary for id, summary in crate["paths"].items()}
+        for item in crate["index"].values():
+            # Most items are copies of blanket implementations, which no check reads.
+            if not item["inner"].get("impl", {}).get("blanket_impl"):
+                items[name, item["id"]] = renumbered(name, item)
+    # A type's own crate does not know which traits of higher crates it implements.
+    for id, item in items.items():
+        target = item["inner"].get("impl", {}).get("for", {}).get("resolved_path", {}).get("id")
+        if target in items and target[0] != id[0] and item["crate_id"] == 0:
+            kind(items[target])[1].get("impls", []).append(id)
+    return items, summaries, ("quorate", crates["quorate"]["root"])
+
+
 class Api:
-    def __init__(self, file, earlier_paths):
+    def __init__(self, folder, earlier_paths):
         self.earlier_paths = earlier_paths
-        with open(file, encoding="utf-8") as text:
-            crate = json.load(text)
-        self.items = {int(id): item for id, item in crate["index"].items()}
-        self.summaries = {int(id): summary for id, summary in crate["paths"].items()}
+        self.items, self.summaries, root = load(folder)
         self.paths = collections.defaultdict(list)
-        self.walk(self.items[crate["root"]], "quorate")
+        self.documented = set()  # the paths that no `#[doc(hidden)]` hides
+        self.walk(root, "quorate", False)
         self.self_type = None  # what `Self` stands for
         self.self_trait = None
         self.elided = None  # the name of an elided lifetime
         self.closed = self.closure()
 
-    def walk(self, module, prefix):
-        for id in module["inner"]["module"]["items"]:
+    def exports(self, module):
+        """The name and id of each public item of a module, and whether it is hidden there."""
+        named, globbed = [], []
+        for id in self.items[module]["inner"]["module"]["items"]:
             item = self.items[id]
-            name = item["name"]
             if item["visibility"] != "public":
                 continue
-            if "use" in item["inner"]:
-                use = item["inner"]["use"]
-                name, id = use["name"], use["id"]
-                if use["is_glob"]:
-                    self.walk(self.items[id], prefix)
-                    continue
-            self.paths[id].append(f"{prefix}::{name}")
+            use = item["inner"].get("use")
+            if not use:
+                named.append((item["name"], id, is_hidden(item)))
+            elif use["is_glob"]:
+                globbed += [(name, id, hidden or is_hidden(item)) for name, id, hidden in self.exports(use["id"])]
+            else:
+                target = self.items.get(use["id"])
+                named.append((use["name"], use["id"], is_hidden(item) or bool(target and is_hidden(target))))
+        taken = {name for name, _, _ in named}
+        return named + [export for export in globbed if export[0] not in taken]
+
+    def walk(self, module, prefix, is_in_hidden):
+        for name, id, hidden in self.exports(module):
+            path, hidden = f"{prefix}::{name}", hidden or is_in_hidden
+            if id not in self.items and self.is_ours(id):
+                sys.exit(f"{path} is defined in a crate whose JSON is missing or does not have it")
+            self.paths[id].append(path)
+            if not hidden:
+                self.documented.add(path)
             if id in self.items and "module" in self.items[id]["inner"]:
-                self.walk(self.items[id], f"{prefix}::{name}")
+                self.walk(id, path, hidden)
+
+    def is_ours(self, id):
+        return id not in self.summaries or self.summaries[id]["path"][0].startswith("quorate")
 
     def impls(self, item):
-        impls = (self.items[id]["inner"]["impl"] for id in kind(item)[1].get("impls", []))
-        return [impl for impl in impls if not impl["blanket_impl"]]
+        blocks = (self.items[id] for id in kind(item)[1].get("impls", []) if id in self.items)
+        return [block["inner"]["impl"] for block in blocks if not is_hidden(block)]
 
     def members(self, item):
-        """Public inherent items with their impl blocks."""
+        """Documented inherent items with their impl blocks."""
         inherent = [impl for impl in self.impls(item) if not impl["trait"]]
         pairs = [(impl, self.items[id]) for impl in inherent for id in impl["items"]]
-        return [(impl, member) for impl, member in pairs if member["visibility"] == "public"]
+        return [(impl, member) for impl, member in pairs if member["visibility"] == "public" and not is_hidden(member)]
 
     def fields(self, shape):
-        """Public fields of a struct or variant, and whether it has no others."""
+        """Documented fields of a struct or variant, and whether it has no others."""
         if isinstance(shape, str):
             return [], True
         form, body = next(iter(shape.items()))
         ids = body if form == "tuple" else body["fields"]
-        hidden = None in ids if form == "tuple" else body["has_stripped_fields"]
-        return [self.items[id] for id in ids if id is not None], not hidden
+        fields = [self.items[id] for id in ids if id is not None and not is_hidden(self.items[id])]
+        return fields, len(fields) == len(ids) and (form == "tuple" or not body["has_stripped_fields"])
 
     def closure(self):
         def mentioned(value):
@@ -139,12 +203,19 @@ class Api:
         if id not in self.paths:
             raise Unnameable
         # An earlier release's path comes first, so that an unchanged check is the same line.
-        return min(self.paths[id], key=lambda path: (path not in self.earlier_paths, len(path), path))
+        return min(self.paths[id], key=lambda path: (self.rank(path), len(path), path))
+
+    def rank(self, path):
+        """0 for a path of an earlier release, 1 for a new documented one, and 2 for one that is not promised."""
+        return 0 if path in self.earlier_paths else 1 if path in self.documented else 2
+
+    def is_promised(self, id):
+        return any(self.rank(path) < 2 for path in self.paths.get(id, []))
 
     def name(self, id):
-        path = self.summaries.get(id, {"path": ["quorate"]})["path"]
-        if path[0] == "quorate":
+        if self.is_ours(id):
             return self.public_name(id)
+        path = self.summaries[id]["path"]
         if path[0] == "zerocopy" and "little_endian" in path:
             return f"zerocopy::little_endian::{path[-1]}"
         if path[0] not in ("std", "core", "alloc"):
@@ -318,7 +389,8 @@ class Api:
         else:
             variants = [self.items[variant] for variant in inner["variants"]]
             for variant in variants:
-                yield lambda: self.on_value(id, lambda: self.variant(id, variant))
+                if not is_hidden(variant):
+                    yield lambda: self.on_value(id, lambda: self.variant(id, variant))
             arms = [self.pattern(name, variant) for variant in variants]
             if closed and arms:
                 yield lambda: self.on_value(id, lambda: f"match v {{ {' | '.join(arms)} => {{}} }}")
@@ -327,7 +399,7 @@ class Api:
         if not any("type" in parameter["kind"] for parameter in inner["generics"]["params"]):
             wanted = DERIVED | ({"Send", "Sync"} if id in self.closed else set())
             traits = [impl["trait"] for impl in self.impls(item) if impl["trait"] and not impl["is_negative"]]
-            traits = [t for t in traits if t["path"].split("::")[-1] in wanted or t["id"] in self.paths]
+            traits = [t for t in traits if t["path"].split("::")[-1] in wanted or self.is_promised(t["id"])]
             traits = sorted({self.name(t["id"]) for t in traits if not t["args"]})
             if traits:
                 yield lambda: self.on_value(id, lambda: f"fn is(_: impl {' + '.join(traits)}) {{}} is(v);")
@@ -366,10 +438,11 @@ class Api:
             return self.call(callee, kind(member)[1], inner["generics"], [f"This: {name}"])
 
         # A trait with a blanket implementation is implemented through its supertraits.
-        if not any("generic" in self.items[one]["inner"]["impl"]["for"] for one in inner["implementations"]):
+        impls = [self.items[one]["inner"]["impl"] for one in inner["implementations"] if one in self.items]
+        if not any("generic" in impl["for"] for impl in impls):
             yield implementation
         for member in members:
-            if "function" in member["inner"]:
+            if "function" in member["inner"] and not is_hidden(member):
                 yield lambda: method(member)
 
     def checks(self, id):
@@ -385,9 +458,10 @@ class Api:
 
     def lines(self):
         for id in sorted(self.paths, key=self.public_name):
-            for path in sorted(self.paths[id]):
+            paths = sorted(self.documented.intersection(self.paths[id]))
+            for path in paths:
                 yield f"const _: () = {{ use {path}; }};"
-            for check in self.checks(id):
+            for check in self.checks(id) if paths else []:
                 self.self_type = self.elided = None
                 try:
                     yield f"const _: () = {{ {check()} }};"
@@ -396,12 +470,16 @@ class Api:
 
 
 def main():
+    gc.disable()  # it would scan the millions of loaded objects again and again
     earlier = set()
     for file in sys.argv[3:]:
         with open(file, encoding="utf-8") as text:
             earlier.update(text.read().splitlines())
     earlier_paths = {path for line in earlier for path in re.findall(r"\{ use (\S+); \}", line)}
-    default, full = (dict.fromkeys(Api(file, earlier_paths).lines()) for file in sys.argv[1:3])
+    apis = [Api(folder, earlier_paths) for folder in sys.argv[1:3]]
+    if missing := earlier_paths.difference(*(paths for api in apis for paths in api.paths.values())):
+        sys.exit(f"paths of earlier releases were not found: {', '.join(sorted(missing))}")
+    default, full = (dict.fromkeys(api.lines()) for api in apis)
     lines = [line if line in full else f"#[cfg(not(any({OPTIONAL})))] {line}" for line in default if line not in earlier]
     earlier_checks = {line[line.find("const _") :] for line in earlier}
     lines += [f"#[cfg(all({OPTIONAL}))] {line}" for line in full if line not in default and line not in earlier_checks]
