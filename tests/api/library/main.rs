@@ -39,6 +39,7 @@ mod help;
 mod lane_garbage;
 mod limits;
 mod loopback_net;
+mod path_dependency;
 mod quorums;
 mod recovery_table;
 mod service_rollback;
