@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use quorate::cli::failure::{Failure, Outcome, with_output};
 use quorate::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate::frame::{Kind, Predecessor};
+use quorate::io::disk::archive::other_histories;
 use quorate::io::disk::files::LOCK_NAME;
 use quorate::io::log_reader::{LogReader, ReadOptions, Tier, Tiers};
 use quorate::journal::backup::RESTORE_MARK;
@@ -19,7 +20,8 @@ use quorate::journal::segment::sync_marker::Seal;
 use quorate::journal::segment_name;
 use quorate::journal::state::node_state::NODE_STATE_NAME;
 use quorate::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
-use quorate::text::counted;
+use quorate::runtime::terminal::complain;
+use quorate::text::{counted, escape};
 use quorate::types::Position;
 
 use crate::args::Source;
@@ -63,6 +65,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return Err(Failure::failed(why).at(args.source.path()));
     }
     let reader = args.source.open()?;
+    let others = other_histories(args.source.path());
+    for folder in others.map_err(|error| Failure::failed(error).at(args.source.path()))? {
+        complain(&format_args!("not checked: {} is another history", escape::path(&folder)));
+    }
     // A running node is still writing above the commit position. A stopped node's log is checked to
     // its end.
     let uncommitted = args.source.options().uncommitted || !reader.is_live();

@@ -1,6 +1,6 @@
 //! `quorate backup`: copies the committed data of a running or stopped node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::thread::sleep;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -10,6 +10,7 @@ use quorate_base::text::counted;
 use quorate_base::types::{Generation, GroupId, Position, Timestamp};
 use quorate_host::config::{Settings, units};
 use quorate_io::LogReader;
+use quorate_io::disk::archive::history_of;
 use quorate_io::disk::backup_folder::{BackupFolder, BackupFolderError};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{OpenError, ReadOptions, Tiers};
@@ -78,14 +79,17 @@ impl PaceFlags {
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     background::enter();
     let settings = args.config.settings()?;
-    let extent = committed(&settings)?;
-    super::log_end::check(&settings.node.data_dir, extent.limit)?;
+    let directory = &settings.node.data_dir;
+    let directory = &history_of(directory, settings.group.id)
+        .map_err(|error| Failure::file(directory, error))?;
+    let extent = committed(&settings, directory)?;
+    super::log_end::check(directory, extent.limit)?;
     let folder = BackupFolder::begin(&args.to).map_err(|error| match error {
         BackupFolderError::NotEmpty { .. } => Failure::usage(error),
         _ => Failure::failed(error),
     })?;
-    let from = BesideDisk::new(&settings.node.data_dir);
-    let mut limit = || committed(&settings).ok().map(|extent| extent.limit);
+    let from = BesideDisk::new(directory);
+    let mut limit = || committed(&settings, directory).ok().map(|extent| extent.limit);
     if quorate_runtime::node::has_diverged(&settings) {
         complain(
             &"warning: this node's state has diverged (Q-1105 or Q-1106); its snapshots may be wrong",
@@ -156,16 +160,15 @@ fn output_holes(status: Status) -> Option<Flaw> {
 }
 
 /// The part of the log that is committed and on disk now.
-fn committed(settings: &Settings) -> Result<Taking, Failure> {
+fn committed(settings: &Settings, directory: &Path) -> Result<Taking, Failure> {
     let options = ReadOptions { uncommitted: false, tiers: Tiers::Durable };
-    let reader =
-        LogReader::open(&settings.node.data_dir, options).map_err(|error| match error {
-            OpenError::NoSegments { .. } => Failure::refused(error),
-            _ => Failure::failed(error),
-        })?;
+    let reader = LogReader::open(directory, options).map_err(|error| match error {
+        OpenError::NoSegments { .. } => Failure::refused(error),
+        _ => Failure::failed(error),
+    })?;
     if reader.group() != settings.group.id {
         let (found, expected) = (reader.group().0, settings.group.id.0);
-        let directory = settings.node.data_dir.display();
+        let directory = directory.display();
         return Err(Failure::usage(format!(
             "{directory} belongs to cluster {found:016x}, but group.id is {expected:016x}"
         )));

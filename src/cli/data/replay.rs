@@ -9,6 +9,7 @@ use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::limits::REPLY_BYTES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::{Position, Sequence};
+use quorate_io::disk::archive::history_of;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
 use quorate_machine::service::{MessageKind, Rejection, Reply};
@@ -59,6 +60,8 @@ struct Report {
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let settings = args.config.settings()?;
     let (group, directory) = (&settings.group, &settings.node.data_dir);
+    let directory =
+        &history_of(directory, group.id).map_err(|error| Failure::file(directory, error))?;
     let codec = program.codec(group);
     let queries = parse_queries(args, codec)?;
     let disk = BesideDisk::new(directory);

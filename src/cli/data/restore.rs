@@ -85,7 +85,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     };
 
     // The data directory is opened only after the confirmation, so a plan can be made beside a running node.
-    let sources = args.point.sources()?;
+    let sources = args.point.sources(&from)?;
     let mut plan = Plan::make(&from, &sources, target, restoring).map_err(|error| match error {
         PlanError::Backup(error) => failure(args, &settings, &error),
         PlanError::TooEarly { earliest } => restore_point::too_early(&args.from, earliest),

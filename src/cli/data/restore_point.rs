@@ -7,9 +7,10 @@ use serde_json::{Value, json};
 
 use quorate_base::text::{counted, escape};
 use quorate_base::types::{Sequence, Timestamp};
+use quorate_io::disk::archive::histories_after;
 use quorate_io::disk::read_only::BesideDisk;
-use quorate_journal::backup::Flaw;
 use quorate_journal::backup::point::{Entry, Gap, Plan, Source, Target};
+use quorate_journal::backup::{Flaw, read_manifest};
 use quorate_runtime::terminal::complain;
 
 use crate::failure::Failure;
@@ -41,14 +42,21 @@ impl PointFlags {
         entry.or(self.to_time.map(Target::Time)).or(end)
     }
 
-    pub(super) fn sources(&self) -> Result<Vec<Source<BesideDisk>>, Failure> {
-        let open = |path: &PathBuf| match path.read_dir() {
-            Ok(_) => Ok(source(path)),
-            Err(error) => {
-                Err(Failure::usage(format_args!("--archive {}: {error}", escape::path(path))))
-            }
-        };
-        self.archive.iter().map(open).collect()
+    /// The directories that may continue the backup in `from`.
+    pub(super) fn sources(&self, from: &BesideDisk) -> Result<Vec<Source<BesideDisk>>, Failure> {
+        // The plan reports a backup without a manifest.
+        let (backup, mut sources) = (read_manifest(from).ok(), Vec::new());
+        for path in &self.archive {
+            let histories = path.read_dir().and_then(|_| match &backup {
+                Some(backup) => histories_after(path, backup),
+                None => Ok(Vec::new()),
+            });
+            let histories = histories.map_err(|error| {
+                Failure::usage(format_args!("--archive {}: {error}", escape::path(path)))
+            })?;
+            sources.extend(histories.iter().map(|history| source(history)));
+        }
+        Ok(sources)
     }
 }
 

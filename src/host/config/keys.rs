@@ -590,7 +590,7 @@ pub const KEYS: &[Key] = &[
         "retention.archive_dir",
         ValueKind::Path,
         Default::Absent("segments are not archived"),
-        "Copy each segment to this directory before deleting it. A segment that cannot be copied is kept. Each node needs its own directory.",
+        "Copy each segment to this directory before deleting it. A segment that cannot be copied is kept. Nodes and clusters may share the directory.",
     ),
     key(
         "http.listen",

@@ -3,22 +3,35 @@
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
+use super::archive::SegmentPaths;
 use super::files::{DiskFile, list_directory};
 use super::recyclable::open_pinned;
-use quorate_journal::Disk;
+use quorate_journal::{Disk, parse_segment_name, segment_name};
 
 /// A read-only view of a directory. It takes no lock, and every attempt to change something fails.
+///
+/// The view of an archive with several histories has the segments of the current one.
 #[derive(Clone, Debug)]
 pub struct BesideDisk {
     directory: PathBuf,
+    segments: OnceLock<SegmentPaths>,
 }
 
 impl BesideDisk {
     /// Creates a view of `directory`, which need not exist.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
-        Self { directory: directory.to_owned() }
+        Self { directory: directory.to_owned(), segments: OnceLock::new() }
+    }
+
+    fn segments(&self) -> io::Result<&SegmentPaths> {
+        if let Some(known) = self.segments.get() {
+            return Ok(known);
+        }
+        let found = SegmentPaths::of(&self.directory)?;
+        Ok(self.segments.get_or_init(|| found))
     }
 }
 
@@ -30,7 +43,11 @@ impl Disk for BesideDisk {
     type File = DiskFile;
 
     fn open(&self, name: &str) -> io::Result<DiskFile> {
-        open_pinned(File::options().read(true), &self.directory.join(name)).map(DiskFile::of)
+        let path = match parse_segment_name(name) {
+            Some(base) => self.segments()?.path(base).ok_or(ErrorKind::NotFound)?,
+            None => self.directory.join(name),
+        };
+        open_pinned(File::options().read(true), &path).map(DiskFile::of)
     }
 
     fn create(&self, _: &str) -> io::Result<DiskFile> {
@@ -38,6 +55,10 @@ impl Disk for BesideDisk {
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
+        let segments = self.segments()?;
+        if segments.is_history() {
+            return Ok(segments.bases()?.into_iter().map(segment_name).collect());
+        }
         list_directory(&self.directory)
     }
 

@@ -9,15 +9,14 @@ use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
 use super::{Reads, Tier};
+use crate::disk::archive::SegmentPaths;
 use crate::disk::files::read_full;
 use crate::disk::recyclable::open_pinned;
-use crate::memory::hot_tier::list_segments;
 use quorate_base::frame::FrameHeader;
 use quorate_base::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
 use quorate_base::types::{Position, Timestamp};
 use quorate_journal::segment::header::SegmentHeader;
 use quorate_journal::segment::reader::LogBytes;
-use quorate_journal::segment_name;
 
 /// Presents segment files as one sequence of log bytes.
 #[derive(Debug)]
@@ -37,7 +36,7 @@ pub(super) enum Place {
     /// A single file, and the log position at which its payload starts.
     File(PathBuf, Position),
     /// Directories in which to look for a segment, best first.
-    Directories(Vec<(Tier, PathBuf)>),
+    Directories(Vec<(Tier, SegmentPaths)>),
 }
 
 impl Files {
@@ -55,7 +54,7 @@ impl Files {
         };
         let base = position.segment_base(self.segment_bytes);
         for (tier, directory) in directories {
-            let path = directory.join(segment_name(base));
+            let Some(path) = directory.path(base) else { continue };
             match open_pinned(File::options().read(true), &path) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
@@ -73,12 +72,14 @@ impl Files {
         let Place::Directories(directories) = &self.place else { return None };
         let base = position.segment_base(self.segment_bytes);
         let known = self.open.borrow().as_ref().is_some_and(|&(open, ..)| open == base);
-        let holds = |(_, directory): &(Tier, PathBuf)| directory.join(segment_name(base)).exists();
+        let holds = |(_, directory): &(Tier, SegmentPaths)| {
+            directory.path(base).is_some_and(|path| path.exists())
+        };
         if known || directories.iter().any(holds) {
             return None;
         }
         let lowest =
-            |(_, directory): &(Tier, PathBuf)| list_segments(directory).ok()?.first().copied();
+            |(_, directory): &(Tier, SegmentPaths)| directory.bases().ok()?.first().copied();
         directories.iter().filter_map(lowest).min().filter(|&first| first > position)
     }
 

@@ -12,15 +12,17 @@ use std::path::{Path, PathBuf};
 
 use self::files::{Files, Place};
 use self::runs::Runs;
+use super::disk::archive::SegmentPaths;
 use super::disk::files::read_full;
 use super::disk::read_only::BesideDisk;
-use super::memory::hot_tier::{list_segments, told_tier};
+use super::memory::hot_tier::told_tier;
 use super::memory::shared_page::SharedReader;
 use super::process::background::{self, Pace};
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::{FrameHeader, Predecessor, run};
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::{Commit, GroupId, Position, Sequence, Timestamp};
+use quorate_journal::Disk;
 use quorate_journal::segment::end_marker::Remainder;
 use quorate_journal::segment::header::{Content, HeaderError, SegmentHeader};
 use quorate_journal::segment::reader::{
@@ -29,7 +31,6 @@ use quorate_journal::segment::reader::{
 use quorate_journal::segment::sync_marker::Seal;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 use quorate_journal::state::recorded_end::{RecordedEnd, newest_state};
-use quorate_journal::{Disk, segment_name};
 
 pub use ignored::{Ignored, IgnoredCommands};
 pub use place::{Reads, Target};
@@ -176,28 +177,28 @@ pub struct LogReader {
 
 impl LogReader {
     /// Opens a data directory, a directory of copied segments, or a single segment or quarantine
-    /// file. Reading starts at the oldest entry. A single file is read to its end.
+    /// file. Reading starts at the oldest entry. A single file is read to its end. An archive with
+    /// several histories stands for the current one.
     ///
     /// # Errors
     /// The path is unreadable, or does not hold the log of exactly one group.
     pub fn open(path: &Path, options: ReadOptions) -> Result<Self, OpenError> {
         let single = fs::metadata(path).map_err(host(path))?.is_file();
         let tier = if single { None } else { told_tier(path).ok().filter(|tier| tier.is_dir()) };
-        let segments = if single {
+        let (segments, place) = if single {
             let (header, seal, bytes) = read_page(path, None).map_err(host(path))?;
             let found = header.map_err(|error| OpenError::Header { path: path.into(), error })?;
             let (path, base) = (path.to_path_buf(), found.before.position);
-            vec![SegmentFile { path, tier: Tier::Durable, base, bytes, header: Ok(found), seal }]
+            let place = Place::File(path.clone(), base);
+            let file =
+                SegmentFile { path, tier: Tier::Durable, base, bytes, header: Ok(found), seal };
+            (vec![file], place)
         } else {
-            list(path, tier.as_deref(), options)?
+            let places = directories(path, tier.as_deref(), options).map_err(host(path))?;
+            (list(&places)?, Place::Directories(places))
         };
         let first = segments.iter().find_map(|segment| segment.header.ok());
         let first = first.ok_or_else(|| OpenError::NoSegments { path: path.into() })?;
-        let place = if single {
-            Place::File(path.into(), first.before.position)
-        } else {
-            Place::Directories(directories(path, tier.as_deref(), options))
-        };
         let cut = first.content == Content::Quarantine;
         let files = Files { cut, ..Files::new(first.segment_bytes, place) };
         Ok(Self::over(path, options, segments, tier, first, files))
@@ -509,9 +510,10 @@ impl LogReader {
             return Ok(());
         }
         let tier = told_tier(&self.path).ok().filter(|tier| tier.is_dir());
-        self.segments = list(&self.path, tier.as_deref(), self.options)?;
+        let place = directories(&self.path, tier.as_deref(), self.options);
+        let place = place.map_err(host(&self.path))?;
+        self.segments = list(&place)?;
         self.tier = tier;
-        let place = directories(&self.path, self.tier.as_deref(), self.options);
         let files = self.walker.source_mut();
         files.place = Place::Directories(place);
         files.open.take();
@@ -673,23 +675,24 @@ fn clean_mark(data: &Path, group: GroupId) -> Option<Commit> {
     state.clean_mark.filter(|_| state.group == group).map(|mark| mark.commit)
 }
 
-fn directories(data: &Path, tier: Option<&Path>, options: ReadOptions) -> Vec<(Tier, PathBuf)> {
-    let hot = tier.filter(|_| options.tiers == Tiers::Both).map(|tier| (Tier::Hot, tier.into()));
-    hot.into_iter().chain([(Tier::Durable, data.into())]).collect()
-}
-
-/// Lists a node's segment files. Hot files of another cluster are ignored.
-fn list(
+fn directories(
     data: &Path,
     tier: Option<&Path>,
     options: ReadOptions,
-) -> Result<Vec<SegmentFile>, OpenError> {
+) -> io::Result<Vec<(Tier, SegmentPaths)>> {
+    let hot = tier.filter(|_| options.tiers == Tiers::Both);
+    let hot = hot.map(|tier| (Tier::Hot, SegmentPaths::plain(tier)));
+    Ok(hot.into_iter().chain([(Tier::Durable, SegmentPaths::of(data)?)]).collect())
+}
+
+/// Lists a node's segment files. Hot files of another cluster are ignored.
+fn list(directories: &[(Tier, SegmentPaths)]) -> Result<Vec<SegmentFile>, OpenError> {
     let mut found = Vec::new();
     let mut group = None;
-    for (tier, directory) in directories(data, tier, options).into_iter().rev() {
+    for &(tier, ref directory) in directories.iter().rev() {
         background::give_way();
-        for base in list_segments(&directory).map_err(host(&directory))? {
-            let path = directory.join(segment_name(base));
+        for base in directory.bases().map_err(host(directory.directory()))? {
+            let Some(path) = directory.path(base) else { continue };
             let (header, seal, bytes) = match read_page(&path, Some(base)) {
                 Ok(page) => page,
                 // The node has removed the file since it was listed.

@@ -6,13 +6,12 @@ use std::path::{Path, PathBuf};
 
 use super::{
     Files, LogReader, OpenError, Place, ReadOptions, SegmentFile, Tier, directories, host,
-    list_segments, read_page, told_tier,
+    read_page, told_tier,
 };
 use quorate_base::frame::{FrameHeader, Predecessor, run};
 use quorate_base::types::{Position, Sequence, Term, Timestamp};
 use quorate_journal::segment::reader::ReadFailure;
 use quorate_journal::segment::reader::proof::narrow;
-use quorate_journal::segment_name;
 
 /// Segments at the end of a log whose header pages are read: one of them has the newest seal.
 const LAST_SEGMENTS: usize = 4;
@@ -100,17 +99,17 @@ impl LogReader {
 
     fn open_few(path: &Path, options: ReadOptions, target: Target) -> io::Result<Option<Self>> {
         let tier = told_tier(path).ok().filter(|tier| tier.is_dir());
-        let places = directories(path, tier.as_deref(), options);
+        let places = directories(path, tier.as_deref(), options)?;
         let mut found: Vec<(Position, Tier, PathBuf)> = Vec::new();
         for (tier, directory) in &places {
-            let bases = list_segments(directory)?;
-            found.extend(bases.into_iter().map(|base| (base, *tier, directory.clone())));
+            let bases = directory.bases()?.into_iter();
+            found.extend(bases.filter_map(|base| Some((base, *tier, directory.path(base)?))));
         }
         found.sort_by_key(|&(base, tier, _)| (base, tier));
         let reads = Cell::new(Reads::default());
         let page = |index: usize| {
-            let (base, tier, directory): &(Position, Tier, PathBuf) = &found[index];
-            let path = directory.join(segment_name(*base));
+            let (base, tier, path): &(Position, Tier, PathBuf) = &found[index];
+            let path = path.clone();
             Reads::count(&reads, quorate_base::limits::SEGMENT_HEADER_BYTES);
             let (header, seal, bytes) = read_page(&path, Some(*base)).ok()?;
             Some(SegmentFile { path, tier: *tier, base: *base, bytes, header, seal })

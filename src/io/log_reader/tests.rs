@@ -16,9 +16,9 @@ use quorate_base::frame::{FrameError, Kind};
 use quorate_base::limits::SEGMENT_BYTES_MIN;
 use quorate_base::link::SharedPage;
 use quorate_base::types::{Chain, CutEpoch, Generation, Term};
-use quorate_journal::HotTier;
 use quorate_journal::hot::{HeaderPage, HotLog, HotSettings};
 use quorate_journal::segment::reader::Cause;
+use quorate_journal::{HotTier, segment_name};
 
 const SEGMENT: u64 = SEGMENT_BYTES_MIN;
 const GROUP: GroupId = GroupId(31);
