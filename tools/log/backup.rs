@@ -32,7 +32,8 @@ pub(crate) fn verify(path: &Path, json: bool) -> Outcome {
     // An unreadable description is among the flaws.
     let description =
         Description::of_backup(&BesideDisk::new(path)).ok().flatten().unwrap_or_default();
-    let holes = description.output_holes();
+    let holes =
+        description.output_holes().or_else(|| checked.manifest.missing_output().map(str::to_owned));
     let problems = checked.flaws.len() + checked.strays.len() + usize::from(holes.is_some());
     let (code, verdict) = match (checked.flaws.is_empty(), problems == 0) {
         (true, true) => (EXIT_DONE, "good"),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::manifest::{FileSum, MANIFEST_NAME, Manifest, ManifestError, read_manifest};
 use super::{FollowError, LOCK_NAME, Pace, SIDE_FILES, follow, sum};
+use crate::output::copy::lacks_segments;
 use crate::segment::header::SegmentHeader;
 use crate::snapshot::{SnapshotError, snapshot_name, verify};
 use crate::storage::{Disk, DurableFile, segment_name};
@@ -76,6 +77,16 @@ pub fn check<D: Disk>(disk: &D, pace: &mut Pace<'_>) -> Result<Checked, Manifest
 }
 
 impl Manifest {
+    /// Describes the output messages that the list of files shows to be missing. Releases up to 0.1.3
+    /// wrote such a backup if retention overtook them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn missing_output(&self) -> Option<&'static str> {
+        lacks_segments(self.files.iter().map(|file| file.name.as_str())).then_some(
+            "the backup has none of the output messages that the node retained; take it again",
+        )
+    }
+
     /// Whether the files that describe the service and its settings have the listed checksums.
     pub fn describing_files_are_intact(&self, disk: &impl Disk) -> bool {
         let mut files = self.files.iter().filter(|file| SIDE_FILES.contains(&file.name.as_str()));

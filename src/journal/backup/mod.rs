@@ -11,8 +11,9 @@
 //! ```
 //!
 //! A backup needs no cooperation from a running node, because the durable log and the snapshots do not
-//! change. Retention can delete them, however. The backup therefore holds the oldest files open until it
-//! has copied them, and starts again if a file disappears anyway.
+//! change. Retention can delete them and the output files, however. The backup therefore lists all files
+//! before it copies any, holds the oldest open until it has copied them, and starts again if a listed
+//! file disappears anyway.
 //!
 //! # Invariants
 //!
@@ -70,8 +71,8 @@ pub enum BackupError {
     Nothing,
     /// In every attempt, retention deleted files before they were copied.
     #[error(
-        "retention deleted segments faster than they were copied ({attempts} attempts); raise the \
-         copy rate, or retain more of the log"
+        "retention deleted files faster than they were copied ({attempts} attempts); raise the \
+         copy rate, or retain more of the log and the output"
     )]
     Left {
         /// The number of attempts.

@@ -10,10 +10,13 @@ use super::manifest::{FileSum, MANIFEST_NAME, Manifest};
 use super::{
     BackupError, FollowError, Pace, Place, SIDE_FILES, copy, failed, follow, seal_at, sum,
 };
-use crate::output::copy::{back_up, is_output_file};
+use crate::output::OUTPUT_FOLDER;
+use crate::output::copy::{Listed, is_output_file};
 use crate::segment::file::{file_bytes, file_offset, seal_base, write_seal};
 use crate::segment::header::{Content, SegmentHeader};
-use crate::snapshot::{SnapshotReader, parse_snapshot_name, snapshot_name, snapshots, verify};
+use crate::snapshot::{
+    SnapshotError, SnapshotReader, parse_snapshot_name, snapshot_name, snapshots, verify,
+};
 use crate::state::description::{Description, MISSING_MESSAGES, OF_BACKUP};
 use crate::state::replay_hashes::{HASHES_NAME, read_records};
 use crate::storage::small_file;
@@ -26,7 +29,8 @@ use quorate_base::types::{GroupId, NodeId, Position, Timestamp};
 
 /// The number of snapshots in a backup. The older one is a fallback if the newest gets corrupted.
 const SNAPSHOTS: usize = 2;
-/// The most segment files held open, oldest first, so that they stay readable if retention deletes them.
+/// The most log segments, and the most output files, that are held open, oldest first, so that they stay
+/// readable if retention deletes them.
 const HELD_MAX: usize = 256;
 /// The number of attempts before giving up because retention deletes files too fast.
 const ATTEMPTS_MAX: u32 = 8;
@@ -150,11 +154,21 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         bases.retain(|&base| base < limit);
         bases.sort_unstable();
         let Some(&lowest) = bases.first() else { return Err(BackupError::Nothing) };
+        let newest = seal_base(limit, lowest, segment_bytes);
+        if bases.last() != Some(&newest) {
+            let what = format!("it is missing, and the log reaches position {limit}");
+            return Err(BackupError::Damaged(vec![Flaw::new(&segment_name(newest), what)]));
+        }
         let Some(opened) = self.open_snapshots(lowest)? else { return Ok(None) };
         let base_of = |at| seal_base(at, lowest, segment_bytes).max(lowest);
         // Copying the snapshots takes time, so first open the segments that are needed if they are valid.
         let needed = opened.get(*self.snapshots_max - 1).map_or(lowest, |&(at, _)| base_of(at));
         let mut held = self.hold(bases.iter().copied().filter(|&base| base >= needed))?;
+        let output =
+            Listed::hold(self.from, HELD_MAX).map_err(failed("opening", "the output files"))?;
+        // A running node overwrites its oldest replay hashes in place, so a late or plain copy would
+        // lack some, or be torn.
+        let (hashes, _) = read_records(self.from).map_err(failed("reading", HASHES_NAME))?;
         let stamps = self.snapshots(opened)?;
         let oldest = stamps.first().filter(|_| stamps.len() == *self.snapshots_max);
         let first = oldest.map_or(lowest, |&at| base_of(at));
@@ -185,8 +199,10 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             let name = snapshot_name(position);
             manifest.files.push(self.summed(&name)?);
         }
-        let output = back_up(self.from, self.to, group, manifest.end.position, self.pace);
-        let mut output = output.map_err(failed("copying", "the output files"))?;
+        let output = output.copy(self.to, group, manifest.end.position, None, self.pace);
+        let Some(mut output) = output.map_err(failed("copying", "the output files"))? else {
+            return Ok(None);
+        };
         // The backup's log rebuilds the messages after this total.
         let start = stamps.first().filter(|_| first > Position(0));
         let rebuilds_after = start.and_then(|&at| (self.published)(at)).unwrap_or(0);
@@ -202,8 +218,12 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         for name in &output.files {
             manifest.files.push(self.summed(name)?);
         }
+        self.left_out.extend(manifest.missing_output().map(|what| Flaw::new(OUTPUT_FOLDER, what)));
         for &name in SIDE_FILES {
-            match self.side_file(name, description.as_ref()).map_err(failed("reading", name))? {
+            match self
+                .side_file(name, description.as_ref(), hashes.as_bytes())
+                .map_err(failed("reading", name))?
+            {
                 Some(bytes) => {
                     small_file::replace(self.to, name, &bytes).map_err(failed("writing", name))?;
                     manifest.files.push(self.summed(name)?);
@@ -221,6 +241,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         &self,
         name: &str,
         description: Option<&Description>,
+        hashes: &[u8],
     ) -> io::Result<Option<Vec<u8>>> {
         match name {
             OF_BACKUP => Ok(description.cloned().map(|mut description| {
@@ -229,11 +250,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             })),
             // The node's own marker may be newer than the end of the backup, or not stored yet.
             LEVEL_5_MARKER => Ok(self.needs_level_5.then(|| b"feature level 5\n".to_vec())),
-            // A running node overwrites this file in place, so a plain copy could be torn.
-            HASHES_NAME => {
-                let (records, _) = read_records(self.from)?;
-                Ok((!records.is_empty()).then(|| records.as_bytes().to_vec()))
-            }
+            HASHES_NAME => Ok((!hashes.is_empty()).then(|| hashes.to_vec())),
             _ => small_file::read(self.from, name),
         }
     }
@@ -308,6 +325,8 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
                 self.needs_level_5 |= image_needs_level_5(&start);
                 return Ok(true);
             }
+            // The snapshot itself may be intact.
+            Err(SnapshotError::Host(error)) => return Err(failed("verifying", &name)(error)),
             Err(error) => self.left_out.push(Flaw::new(&name, error)),
         }
         self.to.remove(&name).map_err(failed("removing", &name))?;

@@ -12,10 +12,10 @@ use crate::state::node_state::{BootId, NodeStateStore};
 use crate::state::recorded_end::RecordedEnd;
 use crate::storage::memory_disk::MemoryDisk;
 use crate::storage::{Disk, parse_segment_name, segment_name};
-use crate::{HeapHotTier, HeapMemory, HeapView};
+use crate::{HeapHotTier, HeapMemory, HeapView, output};
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
-use quorate_base::frame::output::LevelRecord;
+use quorate_base::frame::output::{LevelRecord, StreamName};
 use quorate_base::types::{Incarnation, NodeId, Sequence, Term, Timestamp};
 
 const NODE: NodeId = NodeId(3);
@@ -247,6 +247,68 @@ fn files_purged_during_a_backup_are_still_copied() {
         }
     }
     assert_eq!(begun_anew, 0, "all of it is held before any of it is copied");
+}
+
+/// A log with about `segments` output files.
+fn source_with_output(segments: usize) -> (Rig, Vec<String>) {
+    let rig = source(1, &[]);
+    let mut output = output::rig::Rig::new();
+    for _ in 0..segments {
+        output.publish(StreamName::public("trades"), &[7; 5000]);
+        output.settle();
+    }
+    let names = output.disk.list().unwrap();
+    for name in &names {
+        rig.disk.put(name, &output.disk.bytes(name).unwrap());
+    }
+    (rig, names.into_iter().filter(|name| name.contains(".qout")).collect())
+}
+
+#[test]
+fn output_that_is_purged_during_a_backup_is_still_copied() {
+    let (mut rig, outputs) = source_with_output(5);
+    let (disk, limit) = (rig.disk.clone(), rig.tail().position);
+    let mut pace = |_| {
+        if outputs.iter().all(|name| disk.remove(name).is_ok()) {
+            disk.put("output/0000000000000063.purged", &[]);
+        }
+        Ok(())
+    };
+    let taken = take(&rig.disk, &MemoryDisk::new(), &taking(limit), &mut || None, &mut pace);
+    let Taken { manifest, left_out } = taken.unwrap();
+    let names: Vec<_> = manifest.files.iter().map(|file| file.name.as_str()).collect();
+    assert!(outputs.iter().all(|name| names.contains(&name.as_str())), "{names:?}");
+    assert!(left_out.is_empty() && !names.iter().any(|name| name.contains("purged")));
+    assert_eq!(manifest.missing_output(), None);
+    // What an earlier release made of it.
+    let (to, limit) = (MemoryDisk::new(), taking(limit));
+    let overtaken = take(&rig.disk, &to, &limit, &mut || None, &mut |_| Ok(())).unwrap();
+    assert!(overtaken.manifest.missing_output().is_some() && !overtaken.left_out.is_empty());
+}
+
+#[test]
+fn backup_starts_again_if_output_that_it_could_not_hold_is_purged() {
+    let (mut rig, outputs) = source_with_output(300);
+    let (disk, limit, mut retries) = (rig.disk.clone(), rig.tail().position, 0);
+    let mut pace = |_| {
+        let _ = disk.remove(&outputs[280]);
+        Ok(())
+    };
+    let mut again = || {
+        retries += 1;
+        None
+    };
+    take(&rig.disk, &MemoryDisk::new(), &taking(limit), &mut again, &mut pace).unwrap();
+    assert_eq!(retries, 1);
+}
+
+#[test]
+fn backup_fails_without_the_newest_segment() {
+    let mut rig = source(2, &[]);
+    let limit = taking(rig.tail().position);
+    rig.disk.remove(&segment_name(Position(2 * SEGMENT))).unwrap();
+    let taken = take(&rig.disk, &MemoryDisk::new(), &limit, &mut || None, &mut |_| Ok(()));
+    assert!(matches!(taken, Err(BackupError::Damaged(_))), "{taken:?}");
 }
 
 #[test]

@@ -52,29 +52,89 @@ impl Copied {
     }
 }
 
-/// Whether `name` is a file that `back_up` may write.
+/// Whether `name` is a file that a copy of the output may have.
 #[must_use]
 pub fn is_output_file(name: &str) -> bool {
     let number = segment_number(name, ".qout").or_else(|| segment_number(name, ".qidx"));
     number.or_else(|| parse_purged_name(name)).is_some()
 }
 
-/// Copies the valid blocks of the entries up to `limit`, and indexes them. The node may be running.
-pub(crate) fn back_up(
-    from: &impl Disk,
-    to: &impl Disk,
-    group: GroupId,
-    limit: Position,
-    pace: &mut Pace<'_>,
-) -> io::Result<Copied> {
-    back_up_keeping(from, to, group, limit, None, pace)
-}
-
 /// An entry, and each stream's last message number there.
 type Streams<'a> = (Mark, &'a [u64]);
 
-/// As [`back_up`]. If the block that reaches beyond `limit` begins before the entry of `keeps`, its
-/// messages up to that entry are copied too.
+/// The output files that a node had at one moment.
+pub(crate) struct Listed<'a, D: Disk> {
+    disk: &'a D,
+    /// Fills, then segments, oldest first. An open file stays readable if retention deletes it.
+    files: Vec<(u64, Option<D::File>)>,
+    newest: Option<u64>,
+    /// The record of how far retention had come.
+    purged: Option<String>,
+}
+
+impl<'a, D: Disk> Listed<'a, D> {
+    /// Lists the files, and holds the oldest `held_max` open. The node may be running.
+    pub(crate) fn hold(disk: &'a D, held_max: usize) -> io::Result<Self> {
+        let (names, mut files) = (disk.list()?, Vec::new());
+        let segments = segments_among(&names);
+        for &number in fills_among(&names).iter().chain(&segments) {
+            let file = (files.len() < held_max).then(|| disk.open(&output_segment_name(number)));
+            match file.transpose() {
+                Err(error) if error.kind() == ErrorKind::NotFound => {} // `purged` covers it
+                file => files.push((number, file?)),
+            }
+        }
+        // Retention writes its record before it deletes a file.
+        let purged = disk.list()?.into_iter().rfind(|name| parse_purged_name(name).is_some());
+        Ok(Self { disk, files, newest: segments.last().copied(), purged })
+    }
+
+    /// Copies the valid blocks of the entries up to `limit`, and indexes them. If the block that
+    /// reaches beyond `limit` begins before the entry of `keeps`, its messages up to that entry are
+    /// copied too. Returns `None` if a listed file was deleted before it was opened.
+    pub(crate) fn copy(
+        self,
+        to: &impl Disk,
+        group: GroupId,
+        limit: Position,
+        keeps: Option<Streams<'_>>,
+        pace: &mut Pace<'_>,
+    ) -> io::Result<Option<Copied>> {
+        let mut copied = Copied::default();
+        for (number, held) in self.files {
+            let name = output_segment_name(number);
+            let source = match held.map_or_else(|| self.disk.open(&name), Ok) {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+                source => source?,
+            };
+            let keeps = keeps.filter(|_| number < FIRST_FILL);
+            let (scan, damage) = copy_blocks(&source, to, group, number, limit, keeps, pace)?;
+            // The newest segment ends within a block during a write, and after a crash.
+            let is_torn = |error: &io::Error| Some(number) == self.newest && is_cut_short(error);
+            if let Some(error) = damage.filter(|error| !is_torn(error)) {
+                copied
+                    .damaged
+                    .push((name.clone(), format!("from offset {}: {error}", scan.bytes())));
+            }
+            if scan.bytes() > 0 {
+                let mut index = to.create(&index_name(number))?;
+                index.write_at(&encode_index(&scan.spans, scan.mark().time), 0)?;
+                index.sync()?;
+                copied.held.push(Segment::scanned(number, &scan).totals);
+                copied.files.extend([name, index_name(number)]);
+            }
+        }
+        if let Some(name) = self.purged {
+            to.create(&name)?.sync()?;
+            copied.purged = parse_purged_name(&name).unwrap_or(0);
+            copied.files.push(name);
+        }
+        copied.held.sort_by_key(|totals| totals.start);
+        Ok(Some(copied))
+    }
+}
+
+/// [`Listed::copy`] for files that no node is changing.
 pub(crate) fn back_up_keeping(
     from: &impl Disk,
     to: &impl Disk,
@@ -83,36 +143,15 @@ pub(crate) fn back_up_keeping(
     keeps: Option<Streams<'_>>,
     pace: &mut Pace<'_>,
 ) -> io::Result<Copied> {
-    let (names, mut copied) = (from.list()?, Copied::default());
-    let segments = segments_among(&names);
-    for &number in fills_among(&names).iter().chain(&segments) {
-        let name = output_segment_name(number);
-        let source = match from.open(&name) {
-            Err(error) if error.kind() == ErrorKind::NotFound => continue, // purged meanwhile
-            source => source?,
-        };
-        let keeps = keeps.filter(|_| number < FIRST_FILL);
-        let (scan, damage) = copy_blocks(&source, to, group, number, limit, keeps, pace)?;
-        // The newest segment ends within a block during a write, and after a crash.
-        let is_torn = |error: &io::Error| Some(&number) == segments.last() && is_cut_short(error);
-        if let Some(error) = damage.filter(|error| !is_torn(error)) {
-            copied.damaged.push((name.clone(), format!("from offset {}: {error}", scan.bytes())));
-        }
-        if scan.bytes() > 0 {
-            let mut index = to.create(&index_name(number))?;
-            index.write_at(&encode_index(&scan.spans, scan.mark().time), 0)?;
-            index.sync()?;
-            copied.held.push(Segment::scanned(number, &scan).totals);
-            copied.files.extend([name, index_name(number)]);
-        }
-    }
-    if let Some(name) = from.list()?.into_iter().rfind(|name| parse_purged_name(name).is_some()) {
-        to.create(&name)?.sync()?;
-        copied.purged = parse_purged_name(&name).unwrap_or(0);
-        copied.files.push(name);
-    }
-    copied.held.sort_by_key(|totals| totals.start);
-    Ok(copied)
+    let copied = Listed::hold(from, 0)?.copy(to, group, limit, keeps, pace)?;
+    copied.ok_or_else(|| io::Error::new(ErrorKind::NotFound, "a file was deleted during the copy"))
+}
+
+/// Whether `names` record that retention has deleted messages, but include no segment. A node never
+/// deletes its newest one, so a copy with these files has missed messages that the node had.
+pub(crate) fn lacks_segments<'a>(mut names: impl Iterator<Item = &'a str> + Clone) -> bool {
+    names.clone().any(|name| parse_purged_name(name).is_some())
+        && !names.any(|name| segment_number(name, ".qout").is_some())
 }
 
 fn is_cut_short(error: &io::Error) -> bool {

@@ -236,8 +236,15 @@ fn the_oldest_message_is_unknown_while_an_earlier_hole_may_be_filled() {
 fn a_backup_reports_holes_but_not_purged_messages() {
     let flaws = |node: Node| {
         let to = MemoryDisk::new();
-        let mut copied =
-            copy::back_up(&node.rig.disk, &to, settings().group, END, &mut |_| Ok(())).unwrap();
+        let mut copied = copy::back_up_keeping(
+            &node.rig.disk,
+            &to,
+            settings().group,
+            END,
+            None,
+            &mut |_| Ok(()),
+        )
+        .unwrap();
         copied.note_holes(0);
         copied.damaged
     };
