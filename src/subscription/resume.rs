@@ -9,6 +9,7 @@
 //! * A resume is accepted only if all earlier messages are those of this history.
 //! * The number in a cut is certainly shared. It is lower than necessary where the node cannot tell.
 //!   A node that is still restoring the deciding messages reports no cut.
+//! * A subscriber that retention has overtaken is too old, unless it has certainly diverged.
 //! * Only a current node reports a cut, and never because it lags.
 //! * A node that is not current serves nobody who may know of a later history.
 //! * No node serves or cuts a subscriber that states a generation which supersedes the node's.
@@ -57,6 +58,8 @@ enum Comparison {
     Same,
     /// The histories are equal up to this number, and may differ after it.
     SharedTo(u64),
+    /// As `SharedTo`, but all that is known of the subscriber is that it read this earlier generation.
+    Ended(Generation, u64),
     /// The subscriber's history is either another one, or ahead of the node.
     Unknown,
 }
@@ -105,11 +108,16 @@ impl View {
                     return Ok((self.history.resolve(start, Claim::Current)?, fingerprint));
                 }
                 Comparison::Same => {}
-                Comparison::SharedTo(last) if wanted - 1 <= last => {}
-                Comparison::SharedTo(last) if standing != Certainty::Stale => {
+                Comparison::SharedTo(last) | Comparison::Ended(_, last) if wanted - 1 <= last => {}
+                Comparison::Ended(ended, _) if self.has_overtaken(ended, wanted) => {
+                    return Err(Refusal::too_old(self.history.oldest).into());
+                }
+                Comparison::SharedTo(last) | Comparison::Ended(_, last)
+                    if standing != Certainty::Stale =>
+                {
                     return Err(self.cut(last, claim).into());
                 }
-                Comparison::SharedTo(_) | Comparison::Unknown => {
+                Comparison::SharedTo(_) | Comparison::Ended(..) | Comparison::Unknown => {
                     return Err(NoStart::NotYet(Refusal::unavailable(format!(
                         "the node may lag, and cannot tell yet whether message {} is of its \
                          history; it is in generation {generation}",
@@ -120,6 +128,21 @@ impl View {
         }
         let next = self.history.resolve(start, Claim::Current)?;
         Ok((next, self.fingerprint_of(next - 1, stamps)))
+    }
+
+    /// Whether retention has deleted message `wanted`, and a reader of `generation` may have read only
+    /// messages of this history before it. The deleted messages would have shown that.
+    fn has_overtaken(&self, generation: Generation, wanted: u64) -> bool {
+        let survived = self.history.last_valid(Claim::Generation(generation)).unwrap_or(0);
+        wanted < self.history.oldest && wanted - 1 <= survived
+    }
+
+    /// The last message that a request in the session of `generation` may ask for. It covers the
+    /// deleted messages of that generation, so that a request for one of them is too old.
+    pub fn last_requestable(&self, generation: Generation, stamps: Stamps<'_>) -> io::Result<u64> {
+        let survived = self.history.last_valid(Claim::Generation(generation)).unwrap_or(0);
+        let deleted = survived.min(self.history.oldest.saturating_sub(1));
+        Ok(self.last_in(generation, stamps)?.max(deleted))
     }
 
     /// Whether `claimed`, whose last message read has the stamp `read`, supersedes this history.
@@ -205,7 +228,8 @@ impl View {
         let fork = self.lineage.end_of(generation);
         let precedes_fork = stamp.is_known() && fork.is_some_and(|at| stamp.sequence <= at.shared);
         Ok(match (is_current || precedes_fork, is_foreign) {
-            (false, _) => Comparison::SharedTo(self.last_in(generation, stamps)?),
+            (false, true) => Comparison::SharedTo(self.last_in(generation, stamps)?),
+            (false, false) => Comparison::Ended(generation, self.last_in(generation, stamps)?),
             (true, false) => Comparison::Same,
             // Files were rolled back unnoticed, so the generation proves nothing.
             (true, true) if has_passed => Comparison::SharedTo(0),

@@ -206,7 +206,7 @@ impl Publisher {
         let stream = self.cursor.stream();
         let view = stream_view(output, stream, 0).ok()?;
         let stamps = &mut |number| output.stamp_from(stream, number);
-        let last_valid = |claim| view.last_in(view.generation_of(claim)?, stamps).ok();
+        let last_valid = |claim| view.last_requestable(view.generation_of(claim)?, stamps).ok();
         let wanted = match mold::answer_within(request, &view.history, last_valid)? {
             Answer::Notice(header) => return Some(header.to_bytes().into()),
             Answer::Messages(header) => header,

@@ -148,6 +148,25 @@ fn node_that_restores_messages_answers_like_its_peers_or_not_at_all() {
 }
 
 #[test]
+fn subscriber_that_retention_has_overtaken_is_too_old_unless_it_has_diverged() {
+    // No message is lost, but the survivor did not know its last entries as committed.
+    let mut node = Node { missing: 1..60, ..Node::forked(403) };
+    node.view.history.oldest = 60;
+    for claim in [Claim::Generation(OLD), Claim::Tag(*b"1a"), Claim::Unstated] {
+        for read in [1, 20, 40] {
+            let answer = node.resume(Start::At(read + 1), claim, Fingerprint::default());
+            assert_eq!(answer, Err(Refusal::too_old(60).into()), "after {read}");
+        }
+        assert_eq!(node.claiming(41, claim), Answer::Cut(0));
+    }
+    let unknown =
+        Fingerprint { term: LOST_TERM, stamp: Stamp { sequence: Sequence(404), ..stamp(40) } };
+    assert_eq!(node.ask(40, Claim::Generation(OLD), unknown), Answer::Cut(0));
+    let stamps = &mut |from: u64| Ok(Some((from.max(60), stamp(from.max(60)))));
+    assert_eq!(node.view.last_requestable(OLD, stamps).unwrap(), 40);
+}
+
+#[test]
 fn node_that_may_lag_reports_no_cut() {
     let settled = Node { standing: Certainty::Settled, ..Node::new() };
     assert_eq!([settled.after(100, 2), settled.after(100, 3)], [Answer::NotYet, Answer::NotYet]);
