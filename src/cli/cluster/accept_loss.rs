@@ -13,8 +13,9 @@ use serde_json::json;
 
 use super::recover::{Args, confirm};
 use crate::failure::{Failure, Outcome};
+use crate::program::Program;
 
-pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
+pub(super) fn run(settings: &Settings, args: &Args, program: &dyn Program) -> Outcome {
     let directory = &settings.node.data_dir;
     // Opening must not create a data directory.
     std::fs::metadata(directory).map_err(|error| Failure::file(directory, error))?;
@@ -23,10 +24,11 @@ pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
             "this node lacks no synced entries, so there is no loss to accept; start it",
         )
     };
-    let planned = plan(settings)?.ok_or_else(nothing)?;
+    let service = || program.service(&settings.group);
+    let planned = plan(settings, service())?.ok_or_else(nothing)?;
     let done = confirm(args, &settings.own().name, |out| describe(out, &planned))?;
     let loss = if done {
-        accept(&Host, settings, &Peer::own().name())?.ok_or_else(nothing)?
+        accept(&Host, settings, Some(service()), &Peer::own().name())?.ok_or_else(nothing)?
     } else {
         planned
     };

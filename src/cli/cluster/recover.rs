@@ -77,7 +77,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         return super::rebuild::run(target.local_settings("--rebuild-state")?, args);
     }
     if args.accept_loss {
-        return super::accept_loss::run(target.local_settings("--accept-loss")?, args);
+        return super::accept_loss::run(target.local_settings("--accept-loss")?, args, program);
     }
     let runs = target.runs(&deadline)?;
     if args.discard {

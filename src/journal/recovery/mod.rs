@@ -39,6 +39,7 @@ mod members;
 #[cfg(test)]
 mod members_tests;
 pub mod new_generation;
+mod rebase;
 mod rebuild;
 mod report;
 mod rollback;
@@ -68,6 +69,8 @@ pub use by_hand::{
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
 pub use members::{is_logged_voter, readable_members};
+#[doc(hidden)]
+pub use rebase::Advance;
 pub use report::{RecoveryReport, TruncationReport};
 pub use rollback::Rollback;
 pub use sole_voter::accept_loss;

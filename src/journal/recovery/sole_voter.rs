@@ -10,11 +10,13 @@
 //! # Invariants
 //!
 //! * A refusal changes no file, so every further start finds the same evidence.
+//! * No entry that a valid snapshot covers is given up.
 //! * Accepting the loss is an ordinary recorded truncation. A crash leaves either the evidence, or a
 //!   truncation that the next start finishes. Nothing readable is deleted.
 
-use super::by_hand::{TruncationError, cut_and_report};
+use super::by_hand::{TruncationError, bring_in_order, cut_and_report};
 use super::members::readable_members;
+use super::rebase::{Advance, Rebase};
 use super::scan::{self, Scan};
 use super::{
     Boot, RecoveredOn, RecoveryError, RecoverySettings, Rollback, damage, io_error, is_same_tier,
@@ -189,12 +191,14 @@ fn is_sole_voter<D: Disk, M, V>(
 /// changes nothing if no synced entry is missing.
 ///
 /// `report` is called before entries are given up, so a crash can repeat the report but cannot lose it.
-pub fn accept_loss<D: Disk, H: HotTier>(
+/// Without `advance`, damage before a snapshot in its own segment costs the entries after the snapshot.
+pub fn accept_loss<D: Disk + Clone, H: HotTier>(
     disk: &D,
     hot: &mut H,
     settings: &RecoverySettings,
     store: &NodeStateStore<D::File>,
     (boot, hints): (Boot, VoterHints),
+    mut advance: Option<Advance<'_>>,
     report: impl FnOnce(&AcceptedLoss),
 ) -> Result<Option<AcceptedLoss>, AcceptError> {
     let previous = store.state();
@@ -231,6 +235,27 @@ pub fn accept_loss<D: Disk, H: HotTier>(
             loss.superseded_segments += covered.segments;
             superseded = Some(loss);
             continue;
+        }
+        if let Some(rebase) = Rebase::plan(disk, settings, state, &scan, advance.is_some())? {
+            loss.superseded_segments += rebase.segments(&scan);
+            (loss.last, loss.end) = (rebase.kept.sequence, rebase.start.position);
+            loss.truncated = rebase.may_lose(&scan);
+            drop(scan);
+            if !rebase.is_cut {
+                rebase.save_state(disk, settings, advance.take())?;
+                rebase.move_files(disk, settings)?;
+                superseded = Some(loss);
+                continue;
+            }
+            loss.kept_at = rebase.kept_at(disk, segment_bytes).filter(|_| loss.truncated);
+            report(&loss);
+            rebase.record_cut(disk, hot, settings, store, boot)?;
+            rebase.save_state(disk, settings, advance)?;
+            rebase.move_files(disk, settings)?;
+            if state.is_some() {
+                bring_in_order(disk, hot, settings, store, boot)?;
+            }
+            return Ok(Some(loss));
         }
         loss.truncated = true;
         if state.is_some() {

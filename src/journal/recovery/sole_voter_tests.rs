@@ -6,7 +6,7 @@ use super::tests::{PAGE, flip, name, written};
 use super::*;
 use crate::rig::{GENERATION, GROUP, Rig, SEGMENT, write_snapshot};
 use crate::segment::header::SEAL_OFFSETS;
-use crate::snapshot::SNAPSHOT_FOLDER;
+use crate::snapshot::{SNAPSHOT_FOLDER, SnapshotReader, SnapshotWriter, Stamp, snapshots};
 use crate::state::node_state::NODE_STATE_NAME;
 use quorate_base::frame::Kind;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
@@ -41,7 +41,15 @@ fn accept_and_report(
     report: impl FnOnce(&AcceptedLoss),
 ) -> Result<Option<AcceptedLoss>, AcceptError> {
     let (store, boot) = (NodeStateStore::open(&rig.disk, GROUP, NodeId(0)).unwrap(), boot(rig));
-    accept_loss(&rig.disk, &mut rig.tier, &rig.settings, &store, (boot, hints), report)
+    let disk = rig.disk.clone();
+    let mut advance = |_: &Stamp, _: Position, before: Predecessor| {
+        let mut pace = |_| Ok(());
+        let stamp = SnapshotReader::open(&disk, GROUP, *snapshots(&disk)?.last().unwrap());
+        let stamp = Stamp { before, ..stamp.map_err(io::Error::other)?.stamp().clone() };
+        SnapshotWriter::create(&disk, before, &mut pace)?.finish(stamp).map(drop)
+    };
+    let start = (boot, hints);
+    accept_loss(&rig.disk, &mut rig.tier, &rig.settings, &store, start, Some(&mut advance), report)
 }
 
 /// Grows the log into its second segment, in two batches, and cuts the power.
@@ -109,7 +117,12 @@ fn sole_voter_starts_only_after_the_loss_is_accepted() {
         assert!(matches!(accept(&mut rig, ONE_OF_MANY), Err(AcceptError::NotAlone)));
         assert_eq!(rig.disk.changes(), changes, "loss {number}: a refusal writes nothing");
         let loss = accept(&mut rig, ALONE).unwrap().unwrap();
-        assert!(loss.truncated && (SEGMENT..SEGMENT + 9001).contains(&loss.end.0), "{loss:?}");
+        assert!(loss.truncated, "{loss:?}");
+        if number == LOSSES.len() - 1 {
+            assert_eq!(loss.last, entry_below(&rig, SEGMENT + 15_000).sequence);
+        } else {
+            assert!((SEGMENT..SEGMENT + 9001).contains(&loss.end.0), "{loss:?}");
+        }
         assert_eq!(accept(&mut rig, ALONE).unwrap(), None);
         assert_eq!(start(&mut rig, ALONE).unwrap(), loss.end, "loss {number}");
     }
@@ -123,7 +136,7 @@ fn snapshot_shows_the_loss_without_a_node_state() {
     rig.disk.remove(NODE_STATE_NAME).unwrap();
     assert!(is_refused(&mut rig, ALONE));
     assert!(accept(&mut rig, ALONE).unwrap().unwrap().truncated);
-    assert_eq!(start(&mut rig, ALONE).unwrap().0, SEGMENT);
+    assert_eq!(start(&mut rig, ALONE).unwrap().0, 2 * SEGMENT);
 }
 
 #[test]
@@ -164,6 +177,43 @@ fn damage_that_a_snapshot_covers_costs_no_newer_entry() {
     let loss = accept(&mut rig, ALONE).unwrap().unwrap();
     assert_eq!((loss.truncated, loss.superseded_segments, loss.end), (false, 1, rig.reported));
     assert_eq!(start(&mut rig, ALONE).unwrap(), rig.reported);
+}
+
+#[test]
+fn damage_before_a_snapshot_in_its_own_segment_costs_no_entry_despite_interruptions() {
+    // The snapshot is in an old segment, or in the newest.
+    for base in [0, SEGMENT] {
+        for changes in 0.. {
+            let mut rig = stopped_in_second_segment(Rig::started());
+            let last = *rig.ends.last_key_value().unwrap().1;
+            write_snapshot(&rig.disk, entry_below(&rig, base + 1500));
+            flip(&rig, base, 200);
+            rig.disk.stop_after(changes);
+            let first = accept(&mut rig, ALONE);
+            rig.power_loss(changes);
+            accept(&mut rig, ALONE).unwrap();
+            let end = if base == 0 { last.position } else { Position(2 * SEGMENT) };
+            assert_eq!(start(&mut rig, ALONE).unwrap(), end, "after {changes} changes");
+            let kept = snapshots(&rig.disk).unwrap();
+            assert_eq!(kept, [Position(base + SEGMENT)], "after {changes} changes");
+            if let Ok(Some(loss)) = first {
+                assert_eq!((loss.truncated, loss.last), (false, last.sequence));
+                break;
+            }
+        }
+    }
+}
+
+#[test]
+fn snapshot_of_truncated_entries_is_not_brought_back() {
+    let mut rig = stopped_in_second_segment(Rig::started());
+    let discarded = entry_below(&rig, SEGMENT + 15_000);
+    flip(&rig, SEGMENT, 9000);
+    let end = accept(&mut rig, ALONE).unwrap().unwrap().end;
+    write_snapshot(&rig.disk, discarded);
+    rig.power_loss(2);
+    flip(&rig, SEGMENT, 3000);
+    assert!(accept(&mut rig, ALONE).unwrap().unwrap().end < end);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use quorate_base::types::{Commit, Generation, GroupId, Position, Sequence};
 use quorate_journal::Disk;
 use quorate_journal::segment::files::{LogFiles, Presence, gone_below};
 use quorate_journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
-use quorate_journal::snapshot::{SnapshotError, SnapshotReader, Stamp, snapshots};
+use quorate_journal::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter, Stamp, snapshots};
 use quorate_machine::service::Service;
 use quorate_machine::session::{Outcome, Reach, State};
 
@@ -272,9 +272,48 @@ impl<D: Disk> ReplayLog<'_, D> {
         position: Position,
         state: &mut State<S>,
     ) -> Result<Stamp, SnapshotError> {
-        let mut reader = SnapshotReader::open(self.disk, self.group, position)?;
+        let reader = SnapshotReader::open(self.disk, self.group, position)?;
+        self.confirm(reader.stamp())?;
+        self.load(reader, state)
+    }
+
+    /// Restores the snapshot with the stamp `from`, which the log need not confirm, applies the log
+    /// up to `limit`, and writes the state as a snapshot after `before`.
+    ///
+    /// # Errors
+    /// A file cannot be read or written, or this build must not apply the entries.
+    #[doc(hidden)]
+    pub fn advance_snapshot<S: Service>(
+        &self,
+        (from, limit, before): (&Stamp, Position, Predecessor),
+        state: &mut State<S>,
+    ) -> io::Result<()> {
+        let reader = SnapshotReader::open(self.disk, self.group, from.before.position);
+        reader.and_then(|reader| self.load(reader, state)).map_err(io::Error::other)?;
+        // A later record can skip one of these entries. The search ends where the log does.
+        let _ = self.find_skipped(Place::of(from), Position(u64::MAX), state.skipped_mut());
+        let at = self.apply(Place::of(from), limit, u64::MAX, state).map_err(io::Error::other)?;
+        let mut pace = |_| Ok(());
+        let mut writer = SnapshotWriter::create(self.disk, before, &mut pace)?;
+        state.snapshot(&mut writer)?;
+        let stamp = Stamp {
+            generation: at.generation,
+            before,
+            time: state.time(),
+            state_hash: state.state_hash(),
+            service_version: state.service_version(),
+            ..from.clone()
+        };
+        writer.finish(stamp).map(drop)
+    }
+
+    fn load<S: Service>(
+        &self,
+        mut reader: SnapshotReader<D::File>,
+        state: &mut State<S>,
+    ) -> Result<Stamp, SnapshotError> {
         let stamp = reader.stamp().clone();
-        self.confirm(&stamp)?;
+        let position = stamp.before.position;
         let runnable = state.check_version(stamp.service_version, stamp.before.sequence);
         runnable.map_err(SnapshotError::ServiceVersion)?;
         if let Err(error) = state.restore(&mut reader) {

@@ -242,9 +242,28 @@ impl<E: Environment> EngineBuilder<E> {
     /// --accept-loss` does, also on a custom storage. **Acknowledged commands are lost**, so make it only
     /// on an operator's decision, and never at every start.
     ///
+    /// Prefer [`accept_loss_with`](Self::accept_loss_with). Without the service, damage before a snapshot
+    /// in the same segment costs the entries after that snapshot.
+    ///
     /// # Errors
     /// As for [`open`](Self::open). It also fails if the cluster has other voters.
     pub fn accept_loss(&self) -> Result<Option<AcceptedLoss>, EngineError> {
+        self.accept(None::<quorate_machine::service::Echo>)
+    }
+
+    /// Like [`accept_loss`](Self::accept_loss), and also keeps the intact entries that follow a snapshot
+    /// in a damaged segment, by applying them to `service`. That must be in its initial state.
+    ///
+    /// # Errors
+    /// As for [`accept_loss`](Self::accept_loss).
+    pub fn accept_loss_with<S: Service>(
+        &self,
+        service: S,
+    ) -> Result<Option<AcceptedLoss>, EngineError> {
+        self.accept(Some(service))
+    }
+
+    fn accept(&self, service: Option<impl Service>) -> Result<Option<AcceptedLoss>, EngineError> {
         let layers = match &self.start.base {
             Base::Folder(folder) => {
                 let path = folder.join(ENGINE_FILE);
@@ -254,7 +273,7 @@ impl<E: Environment> EngineBuilder<E> {
             Base::Node(layers) => layers.clone(),
         };
         let settings = self.start.lay(layers).check().map_err(EngineError::Config)?;
-        accept_loss::accept(&self.environment, &settings, "the program").map_err(|error| {
+        accept_loss::accept(&self.environment, &settings, service, "the program").map_err(|error| {
             EngineError::Node(match error {
                 ForcedRecoveryError::Node(error) => *error,
                 other => {

@@ -7,7 +7,9 @@ use quorate::Engine;
 use quorate::service::Echo;
 
 use crate::group::{CALM, Folder, Group, PATIENCE, err, out};
-use crate::recovery::faults::{assert_nothing_lost, grown, reboot, segments, truncate, write};
+use crate::recovery::faults::{
+    assert_nothing_lost, flip, grown, reboot, segments, truncate, write,
+};
 
 /// Empties the newest segment of node 0, which must then refuse to start.
 fn lose_newest_segment(group: &mut Group) {
@@ -76,6 +78,35 @@ fn sole_voter_takes_the_lost_entries_from_an_observer() {
     group.settle();
     group.stop_all();
     group.replay(0).assert_holds(&caller);
+}
+
+#[test]
+fn damage_before_a_snapshot_in_its_own_segment_costs_no_command() {
+    let replay = |group: &Group, args: &[&str]| {
+        let replayed = group.run(0, "replay", &[&["--json"], args].concat());
+        assert!(replayed.status.success(), "{}", err(&replayed));
+        serde_json::from_slice::<serde_json::Value>(&replayed.stdout).unwrap()
+    };
+    let (mut group, _) = grown(1, &[]);
+    assert!(group.run(0, "snapshot", &[]).status.success());
+    write(&mut group, 1);
+    group.stop_all();
+    let whole = replay(&group, &[]);
+    let snapshot = replay(&group, &["--to", &whole["from_snapshot"].to_string()]);
+    let segment_bytes = fs::metadata(&segments(&group, 0)[0]).unwrap().len() - 4096;
+    let base = (snapshot["position"].as_u64().unwrap() - 1) / segment_bytes * segment_bytes;
+    flip(&group.data(0).join(format!("{base:016x}.qlog")), 4096 + 24);
+    if group.hot(0).exists() {
+        reboot(&group, 0);
+    }
+    accept(&group);
+    let kept = replay(&group, &[]);
+    for key in ["sequence", "state_hash"] {
+        assert_eq!(kept[key], whole[key]);
+    }
+    group.start_node(0);
+    write(&mut group, 1);
+    group.stop_all();
 }
 
 #[test]
