@@ -1,10 +1,13 @@
 //! Reading the project's own sources: files, code without comments and text, code without its tests.
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used)] // each test program uses a part of it
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 
 /// A file of the package.
+#[derive(Clone)]
 pub struct Source {
     /// Its path from the package's root, with `/`.
     pub path: String,
@@ -64,10 +67,12 @@ pub fn relative(path: &Path) -> String {
     path.iter().map(|part| part.to_string_lossy()).collect::<Vec<_>>().join("/")
 }
 
-/// All Rust sources below these folders.
+/// All Rust sources below these folders. The tests of one program share the work of blanking each file.
 pub fn sources(folders: &[&str]) -> Vec<Source> {
+    static READ: Mutex<BTreeMap<PathBuf, Source>> = Mutex::new(BTreeMap::new());
+    let read = |file: &PathBuf| Source::of(&relative(file), &fs::read_to_string(file).unwrap());
     let files = folders.iter().flat_map(|folder| files(folder, "rs"));
-    files.map(|file| Source::of(&relative(&file), &fs::read_to_string(&file).unwrap())).collect()
+    files.map(|file| READ.lock().unwrap().entry(file).or_insert_with_key(read).clone()).collect()
 }
 
 /// The line, from 1, of a byte offset.
@@ -81,6 +86,11 @@ pub fn code(text: &str) -> String {
     let mut out = bytes.to_vec();
     let mut at = 0;
     while at < bytes.len() {
+        // No other byte starts a comment or a literal.
+        if !matches!(bytes[at], b'/' | b'"' | b'\'' | b'r' | b'b') {
+            at += 1;
+            continue;
+        }
         let rest = &text[at..];
         let word_before =
             at > 0 && (bytes[at - 1].is_ascii_alphanumeric() || bytes[at - 1] == b'_');
@@ -97,7 +107,7 @@ pub fn code(text: &str) -> String {
         } else if let Some(end) = character(rest) {
             (1, end)
         } else {
-            at += rest.chars().next().unwrap().len_utf8();
+            at += 1;
             continue;
         };
         for byte in &mut out[at + skip..at + end] {

@@ -1,5 +1,6 @@
 //! Events and status as an embedding program sees them, and their reference pages.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -168,14 +169,18 @@ fn every_code_is_emitted_and_none_as_a_bare_number() {
             let text = fs::read_to_string(&path).unwrap();
             let text = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
             assert!(!text.contains("events.line("), "{}: declare the event", path.display());
-            code.extend(text.lines().filter(|line| !line.trim_start().starts_with("//")));
+            code.extend(
+                text.split_inclusive('\n').filter(|line| !line.trim_start().starts_with("//")),
+            );
         }
     }
     let names = EventCode::CATALOGUE.iter().map(|info| info.name);
     // A row of an event table ends in `=> CODE`. The compiler reports a row that nothing uses.
-    let is_used =
-        |name| ["EventCode::", "=> "].iter().any(|by| code.contains(&format!("{by}{name}")));
-    let unused: Vec<_> = names.filter(|name| !is_used(*name)).collect();
+    let uses = ["EventCode::", "=> "].into_iter().flat_map(|by| code.split(by).skip(1));
+    let used: BTreeSet<_> = uses
+        .filter_map(|rest| rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next())
+        .collect();
+    let unused: Vec<_> = names.filter(|name| !used.contains(name)).collect();
     assert_eq!(unused, [""; 0]);
 }
 

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::repo::source::{code, sources};
+use crate::repo::source::sources;
 
 use quorate::runtime::config::KEYS;
 
@@ -89,8 +89,7 @@ fn judge_with(tests: &BTreeSet<String>, keys: &[&str], elsewhere: &[(&str, &str)
 fn test_names() -> BTreeSet<String> {
     let mut names = BTreeSet::new();
     for source in sources(&["src", "tests", "tools"]) {
-        let code = code(&source.text);
-        let parts = code.split("#[test]").skip(1);
+        let parts = source.code.split("#[test]").skip(1);
         for part in parts {
             let Some(name) = part.split("fn ").nth(1) else { continue };
             let end = name.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(0);

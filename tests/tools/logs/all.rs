@@ -122,8 +122,10 @@ fn subcommands_handle_any_directory_without_writing() {
                 .collect();
             // What is torn stands above the commit position.
             let torn = if place == "torn" && selects { &["--uncommitted"][..] } else { &[] };
+            // Otherwise each call would wait until the other tests leave a core idle.
+            let hurry = if place == "live" { &["--hurry"][..] } else { &[] };
             for form in [&[][..], &["--json"]] {
-                let args = [&words(&verb)[..], &[&*path], &more[..], torn, form].concat();
+                let args = [&words(&verb)[..], &[&*path], &more[..], torn, hurry, form].concat();
                 let output = log(&args);
                 let _ = fs::remove_file(&new);
                 let said = format!("{args:?}: {}{}", out(&output), err(&output));

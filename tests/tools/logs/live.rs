@@ -91,8 +91,9 @@ fn slow_reader_stops_at_the_initial_end_of_the_log() {
     let (folder, made) = (Folder::new(), Log::with_commands(20_000));
     let words = live(&folder.0, &made, made.position_of(10_001));
     let mut dump = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
-    dump.args(["dump", "--json", &folder.file("")]).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = dump.spawn().unwrap();
+    // Otherwise it would wait until the other tests leave a core idle.
+    dump.args(["dump", "--hurry", "--json", &folder.file("")]);
+    let mut child = dump.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     // It has begun, and cannot get far: a pipe holds little.
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     lines.next();
