@@ -33,7 +33,9 @@ use self::cluster::{
     transfer, upgrade,
 };
 use self::data::codec::Codec;
-use self::data::{backup, events, query, replay, restore, schema, send, snapshot, subscribe, tail};
+use self::data::{
+    backup, events, query, replay, restore, schema, send, set_aside, snapshot, subscribe, tail,
+};
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::Failure;
 use self::program::Program;
@@ -60,7 +62,7 @@ const GROUPS: Groups = &[
     ("Configure", &["config", "set", "members", "member", "site", "readdress"]),
     ("Maintain", &["transfer", "step-down", "upgrade", "snapshot", "fix"]),
     ("Read the log", &["tail", "replay", "schema"]),
-    ("Recover", &["restore", "recover", "skip"]),
+    ("Recover", &["restore", "set-aside", "recover", "skip"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
@@ -91,6 +93,7 @@ enum Command {
     Snapshot(snapshot::Args),
     Backup(backup::Args),
     Restore(restore::Args),
+    SetAside(set_aside::Args),
     Recover(recover::Args),
     Status(status::Args),
     Health(health::Args),
@@ -184,6 +187,7 @@ fn run(
         Command::Snapshot(args) => snapshot::run(&args),
         Command::Backup(args) => backup::run(&args, program),
         Command::Restore(args) => restore::run(&args, program),
+        Command::SetAside(args) => set_aside::run(&args),
         Command::Recover(args) => recover::run(&args, program),
         Command::Status(args) => status::run(&args),
         Command::Health(args) => health::run(&args),

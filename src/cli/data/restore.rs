@@ -7,28 +7,40 @@ use serde_json::{Value, json};
 
 use quorate_base::error::EXIT_FINDINGS;
 use quorate_base::frame::members::MemberRole;
+use quorate_base::text::escape;
 use quorate_base::types::GroupId;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::read_only::BesideDisk;
-use quorate_journal::backup::point::{Plan, PlanError};
-use quorate_journal::backup::{BackupError, ManifestError, Restored, Restoring, restore};
+use quorate_io::disk::set_aside::{Successor, remove_staging, staging};
+use quorate_journal::backup::point::{Plan, PlanError, Revival, Source, Target};
+use quorate_journal::backup::{
+    BackupError, ManifestError, Restored, Restoring, SET_ASIDE_MARK, read_manifest, restore,
+};
+use quorate_journal::snapshot::SnapshotReader;
+use quorate_journal::state::recorded_end::newest_snapshot;
+use quorate_machine::service::Echo;
+use quorate_machine::session::State;
 use quorate_runtime::admin::members::Member;
 use quorate_runtime::node::recovery::stored_members::stored_members;
+use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
 
 use super::backup::{PaceFlags, streams_at};
+use super::restore_plan;
 use super::restore_point::{self, PointFlags};
+use super::set_aside::{OldData, move_data};
 use crate::cluster::recover::ask_operator;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
 
-/// Restore a backup into a node's empty data directory
+/// Restore a backup into a stopped node's data directory
 ///
-/// The restored node cannot vote until it has caught up with the leader. With --archive, --to-entry
-/// or --to-time, the command shows its plan and asks for confirmation. It then exits with 1 and
-/// changes nothing if the point cannot be reached, or if you do not confirm.
+/// Data that is already there moves to a folder of that directory, and supplies later entries. With
+/// such data, --archive, --to-entry or --to-time, the command shows what it undoes and asks for
+/// confirmation. It exits with 1 and changes nothing if the point cannot be reached, or if you do not
+/// confirm. The restored node cannot vote until it has caught up with the leader.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -71,23 +83,30 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         let fits = super::restore_check::check(&from, &settings, service, version);
         fits.map_err(|why| Failure::usage(format!("{}: {why}", args.from.display())))
     };
-    let open = || FileDisk::open_for_node(&settings.node.data_dir).map_err(Failure::failed);
-    let Some(target) = args.point.target() else {
+    let directory = &settings.node.data_dir;
+    let open = || FileDisk::open_for_node(directory).map_err(Failure::failed);
+    let failed = |error: BackupError| failure(args, &settings, &error);
+    if directory.join(SET_ASIDE_MARK).exists() {
+        // The operator has confirmed this move, and the plan needs the old data in one place.
+        move_data(&open()?, Successor::LaterRestore)?;
+    }
+    let old = OldData::find(&settings)?.filter(|old| !old.is_partial_restore);
+    let manifest = read_manifest(&from).ok();
+    let [sources, witnesses] = args.point.sources(directory, old.is_some(), manifest.as_ref())?;
+    let chosen = args.point.target();
+    if chosen.is_none() && old.is_none() && sources.is_empty() {
         let disk = open()?;
         check_fit(None)?;
-        let restored = restore(&from, &disk, &restoring, &mut args.pace.pace());
-        return Ok(report(
-            args,
-            &settings,
-            &restored.map_err(|error| failure(args, &settings, &error))?,
-            None,
-        ));
-    };
+        remove_staging(&disk).map_err(Failure::failed)?;
+        let restored = restore(&from, &disk, &restoring, &mut args.pace.pace()).map_err(failed)?;
+        return Ok(report(args, &settings, &restored, None));
+    }
 
-    // The data directory is opened only after the confirmation, so a plan can be made beside a running node.
-    let sources = args.point.sources(&from)?;
-    let mut plan = Plan::make(&from, &sources, target, restoring).map_err(|error| match error {
-        PlanError::Backup(error) => failure(args, &settings, &error),
+    // Without a manifest, the plan fails with the reason.
+    let whole = manifest.map_or(Target::End, |manifest| Target::Entry(manifest.end.sequence));
+    let plan = Plan::make_beside(&from, &sources, &witnesses, chosen.unwrap_or(whole), restoring);
+    let mut plan = plan.map_err(|error| match error {
+        PlanError::Backup(error) => failed(error),
         PlanError::TooEarly { earliest } => restore_point::too_early(&args.from, earliest),
         PlanError::TooLate { last, uncommitted, gap, flaws } => {
             restore_point::warn(&flaws);
@@ -95,49 +114,117 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         }
     })?;
     check_fit(Some(plan.contents.service_version))?;
-    if let Some(archive) = &settings.retention.archive {
-        plan.check_own_archive(&restore_point::source(archive));
-    }
-    restore_point::warn(&plan.log.flaws);
-    let is_confirmed =
-        ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {
-            let as_new_cluster = args.as_new_group.is_some();
-            restore_point::print(out, &plan, &args.from, &settings.node.data_dir, as_new_cluster)
-        })?;
-    let planned = restore_point::to_json(&plan);
-    if !is_confirmed {
+    let mut directories = witnesses.iter().chain(&sources);
+    let in_snapshot = directories.find_map(|source| revival_in_snapshot(&plan, source, &settings));
+    plan.undone.revival = in_snapshot.or(plan.undone.revival.take());
+    let planned = restore_plan::to_json(&plan, old.as_ref().map(|old| old.folder.as_path()));
+    if !confirm(args, &settings, &plan, old.as_ref())? {
         if args.json {
             print_line(json!({ "done": false, "plan": planned }));
         }
         return Ok(EXIT_FINDINGS);
     }
-    let disk = open()?;
     let streams = |position| streams_at(&from, &settings, plan.backup.group, position);
-    let restored = plan.restore(&disk, &streams, &mut args.pace.pace());
-    Ok(report(
-        args,
-        &settings,
-        &restored.map_err(|error| failure(args, &settings, &error))?,
-        Some(planned),
-    ))
+    let write = |disk: &FileDisk| {
+        let pace = &mut args.pace.pace();
+        let is_copy = chosen.is_none() && !plan.appends();
+        if is_copy {
+            restore(&from, disk, &restoring, pace)
+        } else {
+            plan.restore(disk, &streams, pace)
+        }
+        .map_err(failed)
+    };
+    let restored = if let Some(old) = old {
+        replace(&old.lock.map_err(Failure::failed)?, write)?
+    } else {
+        let disk = open()?;
+        remove_staging(&disk).map_err(Failure::failed)?;
+        write(&disk)?
+    };
+    Ok(report(args, &settings, &restored, Some(planned)))
 }
 
-/// Why empty nodes could not be relied on to elect this restored node.
+/// Looks for a revival in a directory's newest snapshot. The directory's log may begin too late to show it.
+fn revival_in_snapshot(
+    plan: &Plan<'_, BesideDisk>,
+    source: &Source<BesideDisk>,
+    settings: &Settings,
+) -> Option<Revival> {
+    let (disk, group) = (&source.disk, plan.backup.group);
+    let mut image = SnapshotReader::open(disk, group, newest_snapshot(disk, group)?).ok()?;
+    let terms = State::new(Echo::new(), state_limits(settings)).terms_in(&mut image).ok()?;
+    plan.contents.revival_in(&source.name, image.stamp(), &terms)
+}
+
+/// Shows the plan, and returns whether the operator agrees. A discarded history returns only if the
+/// operator names a point in it.
+fn confirm(
+    args: &Args,
+    settings: &Settings,
+    plan: &Plan<'_, BesideDisk>,
+    old: Option<&OldData>,
+) -> Result<bool, Failure> {
+    if let Some(revival) = &plan.undone.revival
+        && revival.generation.is_some()
+        && !args.point.names_a_point()
+    {
+        return Err(Failure::refused(revival).hint(format_args!(
+            "use a backup that ends by entry {} or has the later history. To return to the \
+             discarded history, add --to-entry {}",
+            revival.after, plan.contents.kept.sequence
+        )));
+    }
+    for warning in restore_plan::warnings(plan) {
+        complain(&format_args!("warning: {warning}"));
+    }
+    restore_point::warn(&plan.log.flaws);
+    ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {
+        let moves = old.map(|old| old.describe(settings));
+        restore_plan::print(out, plan, &args.from, &settings.node.data_dir, moves)
+    })
+}
+
+/// Writes the restore beside the old data, which stays in place and usable until that has succeeded.
+fn replace(
+    disk: &FileDisk,
+    write: impl FnOnce(&FileDisk) -> Result<Restored, Failure>,
+) -> Result<Restored, Failure> {
+    let written = staging(disk).map_err(Failure::failed).and_then(|staged| write(&staged));
+    let restored = written.map_err(|failure| {
+        let _ = remove_staging(disk); // the next attempt removes it otherwise
+        let directory = escape::path(disk.directory());
+        failure.hint(format_args!("the data in {directory} is unchanged"))
+    })?;
+    move_data(disk, Successor::StagedRestore)?;
+    Ok(restored)
+}
+
+/// Why a cluster cannot start from this restored node and empty ones.
 fn why_insufficient(settings: &Settings) -> Option<String> {
-    let voters = |members: Vec<Member>| -> BTreeSet<u16> {
-        let votes = |member: &Member| member.role.as_deref() == Some(MemberRole::Voter.name());
-        members.into_iter().filter(votes).map(|member| member.node).collect()
-    };
     let in_files = settings.members.iter().filter(|member| settings.starts_as_voter(member));
     let in_files: BTreeSet<_> = in_files.map(|member| member.id.0).collect();
-    let node = settings.node.id.0;
-    match stored_members(settings).map(voters) {
-        Err(error) => Some(format!("cannot read the backup's members: {error}")),
-        Ok(logged) if !logged.is_empty() && logged != in_files => Some(format!(
-            "the voters are {logged:?} in the backup, but {in_files:?} in the configuration"
-        )),
-        Ok(_) => (!in_files.contains(&node)).then(|| format!("node {node} does not vote")),
+    let logged = match stored_members(settings) {
+        Ok(members) => members,
+        Err(error) => return Some(format!("cannot read the restored members: {error}")),
+    };
+    let votes = |member: &&Member| member.role.as_deref() == Some(MemberRole::Voter.name());
+    let voters: BTreeSet<_> = logged.iter().filter(votes).map(|member| member.node).collect();
+    let (voters, node) = (if logged.is_empty() { &in_files } else { &voters }, settings.node.id.0);
+    if !voters.contains(&node) {
+        return Some(format!(
+            "node {node} does not vote. To start a cluster from this backup, restore one of the \
+             voters {voters:?}"
+        ));
     }
+    // Empty nodes know only their configuration files.
+    let is_member = |node: &u16| logged.iter().any(|member| member.node == *node);
+    (!in_files.contains(&node) && in_files.iter().all(is_member)).then(|| {
+        format!(
+            "the configuration's voters {in_files:?} can create an empty cluster without this node. \
+             To start a cluster from this backup, restore one of them too"
+        )
+    })
 }
 
 fn failure(args: &Args, settings: &Settings, error: &BackupError) -> Failure {
@@ -154,12 +241,10 @@ fn failure(args: &Args, settings: &Settings, error: &BackupError) -> Failure {
     }
 }
 
-/// Prints the result. `plan` is present after a restore to a chosen point.
+/// Prints the result. `plan` is present if the operator has confirmed one.
 fn report(args: &Args, settings: &Settings, restored: &Restored, plan: Option<Value>) -> u8 {
     if let Some(why) = why_insufficient(settings) {
-        complain(&format_args!(
-            "warning: {why}. To start a cluster from this backup, restore every node"
-        ));
+        complain(&format_args!("warning: {why}"));
     }
     let (manifest, end) = (&restored.manifest, restored.end);
     if args.json {

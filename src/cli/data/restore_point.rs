@@ -1,18 +1,18 @@
-//! The flags of `quorate restore` that choose a point, and the plan that an operator confirms.
+//! The flags of `quorate restore` that choose a point and its sources.
 
-use std::io::{self, Write};
 use std::path::{Path, PathBuf};
-
-use serde_json::{Value, json};
 
 use quorate_base::text::{counted, escape};
 use quorate_base::types::{Sequence, Timestamp};
 use quorate_io::disk::archive::histories_after;
 use quorate_io::disk::read_only::BesideDisk;
-use quorate_journal::backup::point::{Entry, Gap, Plan, Source, Target};
-use quorate_journal::backup::{Flaw, read_manifest};
+use quorate_io::disk::set_aside::folders;
+use quorate_journal::backup::{Flaw, Manifest};
+use quorate_journal::backup::point::{Entry, Gap, Source, Target};
+use quorate_journal::state::node_state::NODE_STATE_NAME;
 use quorate_runtime::terminal::complain;
 
+use super::set_aside::state_in;
 use crate::failure::Failure;
 
 /// The most files that warnings name.
@@ -20,7 +20,7 @@ const FLAWS_SHOWN: usize = 20;
 
 #[derive(clap::Args)]
 pub(super) struct PointFlags {
-    /// Also read later entries from this archive or data directory (repeatable)
+    /// Also read later entries from this archive or another node's data directory (repeatable)
     #[arg(long, value_name = "DIR")]
     archive: Vec<PathBuf>,
     /// Stop after this entry [default: the last committed entry]
@@ -42,12 +42,45 @@ impl PointFlags {
         entry.or(self.to_time.map(Target::Time)).or(end)
     }
 
-    /// The directories that may continue the backup in `from`.
-    pub(super) fn sources(&self, from: &BesideDisk) -> Result<Vec<Source<BesideDisk>>, Failure> {
-        // The plan reports a backup without a manifest.
-        let (backup, mut sources) = (read_manifest(from).ok(), Vec::new());
-        for path in &self.archive {
-            let histories = path.read_dir().and_then(|_| match &backup {
+    /// Whether the operator has named the last entry or its time.
+    pub(super) fn names_a_point(&self) -> bool {
+        self.to_entry.is_some() || self.to_time.is_some()
+    }
+
+    /// The directories that supply entries after `backup`, and those that only show what the restore undoes.
+    ///
+    /// The data on which the node last ran supplies entries, unless the operator has chosen a history
+    /// by naming a data directory. Without `has_old_data`, the restore clears `data_dir`.
+    pub(super) fn sources(
+        &self,
+        data_dir: &Path,
+        has_old_data: bool,
+        backup: Option<&Manifest>,
+    ) -> Result<[Vec<Source<BesideDisk>>; 2], Failure> {
+        let is_same = |one: &Path, other: &Path| {
+            one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+        };
+        let group = backup.map(|backup| backup.group);
+        let has_run = |path: &Path| path.join(NODE_STATE_NAME).exists();
+        let mut named = self.archive.clone();
+        named.retain(|path| has_old_data || !is_same(path, data_dir));
+        let mut own = folders(data_dir);
+        own.extend(has_old_data.then(|| data_dir.to_owned()));
+        let last_run = own.into_iter().rfind(|path| has_run(path));
+        let last_run =
+            last_run.filter(|path| state_in(path).is_none_or(|it| Some(it.group) == group));
+        let mut witnesses = Vec::new();
+        if named.iter().any(|path| has_run(path)) {
+            witnesses.extend(last_run);
+        } else {
+            named.extend(last_run);
+        }
+        witnesses.extend((has_old_data && !has_run(data_dir)).then(|| data_dir.to_owned()));
+        witnesses.retain(|path| !named.iter().any(|named| is_same(named, path)));
+        let mut sources = Vec::new();
+        for path in &named {
+            // The plan reports a backup without a manifest.
+            let histories = path.read_dir().and_then(|_| match backup {
                 Some(backup) => histories_after(path, backup),
                 None => Ok(Vec::new()),
             });
@@ -56,11 +89,11 @@ impl PointFlags {
             })?;
             sources.extend(histories.iter().map(|history| source(history)));
         }
-        Ok(sources)
+        Ok([sources, witnesses.iter().map(|path| source(path)).collect()])
     }
 }
 
-pub(super) fn source(path: &Path) -> Source<BesideDisk> {
+fn source(path: &Path) -> Source<BesideDisk> {
     Source { name: escape::path(path).into_owned(), disk: BesideDisk::new(path) }
 }
 
@@ -74,7 +107,7 @@ fn time(text: &str) -> Result<Timestamp, String> {
     nanoseconds.map(Timestamp).map_err(|_| "expected a time from 1970 to 2554".to_owned())
 }
 
-fn time_text(time: Timestamp) -> String {
+pub(super) fn time_text(time: Timestamp) -> String {
     format!("{:.9}", jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default())
 }
 
@@ -114,84 +147,6 @@ pub(super) fn too_late(last: Entry, uncommitted: u64, gap: Option<&Gap>) -> Fail
         "the sources reach only entry {sequence} of {time}{why}. Add another archive or a node's \
          data directory with --archive, or stop there with --to-entry {sequence}"
     ))
-}
-
-pub(super) fn print(
-    out: &mut dyn Write,
-    plan: &Plan<'_, BesideDisk>,
-    backup: &Path,
-    directory: &Path,
-    as_new_cluster: bool,
-) -> io::Result<()> {
-    let (contents, log) = (&plan.contents, &plan.log);
-    let (kept, last) = (contents.kept, contents.last);
-    let mut row = |key: &str, value: String| writeln!(out, "{key:<10} {value}");
-    row("directory", escape::path(directory).into_owned())?;
-    row("backup", format!("{}, up to entry {}", escape::path(backup), plan.backup.end.sequence))?;
-    for (name, segments) in log.usage() {
-        let usage = match segments {
-            0 if log.gap.is_none() && log.flaws.is_empty() => "not needed".to_owned(),
-            0 => "not used".to_owned(),
-            _ => format!("{} used", counted(segments, "segment")),
-        };
-        row("archive", format!("{name}, {usage}"))?;
-    }
-    let start = plan.snapshots.last().map_or_else(
-        || "the first entry".to_owned(),
-        |stamp| format!("the snapshot at entry {}", stamp.before.sequence),
-    );
-    row("replays", format!("from {start}"))?;
-    let (time, generation) = (time_text(kept.time), contents.generation);
-    row("keeps", format!("up to entry {} of {time}, in generation {generation}", kept.sequence))?;
-    if last.sequence > kept.sequence {
-        let entries = counted(last.sequence.0 - kept.sequence.0, "committed entry");
-        row(
-            "drops",
-            format!("{entries}, up to entry {} of {}", last.sequence, time_text(last.time)),
-        )?;
-    }
-    if log.end.sequence > last.sequence {
-        let entries = counted(log.end.sequence.0 - last.sequence.0, "entry");
-        row("ignores", format!("{entries} that no file records as committed"))?;
-    }
-    if !contents.skips.is_empty() {
-        let records = counted(contents.skips.len(), "later skip record");
-        row("appends", format!("{records} for the kept entries"))?;
-    }
-    if let Some(gap) = &log.gap {
-        row("gap", gap.to_string())?;
-    }
-    if as_new_cluster {
-        return writeln!(
-            out,
-            "\nThe new cluster starts without any later entry. The old cluster is not changed, \
-             and its nodes can\nkeep running."
-        );
-    }
-    writeln!(
-        out,
-        "\nThe cluster loses every later entry, including those that these sources lack. Before you \
-         start this\nnode, stop all nodes and move their data directories away. Otherwise they may \
-         bring the entries back."
-    )
-}
-
-pub(super) fn to_json(plan: &Plan<'_, BesideDisk>) -> Value {
-    let (contents, log) = (&plan.contents, &plan.log);
-    let archives = log.usage().map(|(name, count)| json!({ "directory": name, "segments": count }));
-    json!({
-        "backup_sequence": plan.backup.end.sequence.0,
-        "archives": archives.collect::<Vec<_>>(),
-        "from_snapshot": plan.snapshots.last().map(|stamp| stamp.before.sequence.0),
-        "sequence": contents.kept.sequence.0,
-        "time": time_text(contents.kept.time),
-        "generation": contents.generation.to_string(),
-        "dropped": contents.last.sequence.0 - contents.kept.sequence.0,
-        "uncommitted": log.end.sequence.0 - contents.last.sequence.0,
-        "skip_records": contents.skips.len(),
-        "gap": log.gap.as_ref().map(ToString::to_string),
-        "warnings": log.flaws.iter().map(ToString::to_string).collect::<Vec<_>>(),
-    })
 }
 
 #[cfg(test)]

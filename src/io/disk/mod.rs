@@ -8,5 +8,7 @@ pub mod host_files;
 pub mod ownership;
 pub mod read_only;
 pub(super) mod recyclable;
+#[doc(hidden)]
+pub mod set_aside;
 #[cfg(any(test, feature = "rigs"))]
 pub mod test_directory;

@@ -37,7 +37,7 @@ pub use check::{Checked, Flaw, check};
 pub use manifest::{
     FileSum, MANIFEST_NAME, MANIFEST_VERSION, Manifest, ManifestError, read_manifest,
 };
-pub use restore::{RESTORE_MARK, Restored, Restoring, restore};
+pub use restore::{RESTORE_MARK, Restored, Restoring, SET_ASIDE_MARK, restore};
 pub use take::{Context, take_with};
 pub use take::{Taken, Taking, take};
 

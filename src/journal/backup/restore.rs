@@ -43,6 +43,9 @@ use quorate_base::types::{Chain, CutEpoch, GroupId, Position, Sequence};
 
 /// The marker file of an unfinished restore. A node refuses to start while it exists.
 pub const RESTORE_MARK: &str = "restore.unfinished";
+/// The marker file of a data directory whose old data has only partly been moved aside.
+#[doc(hidden)]
+pub const SET_ASIDE_MARK: &str = "set-aside.unfinished";
 const CHANGED: &str = "the file changed after it was verified";
 
 /// The parameters of a restore.

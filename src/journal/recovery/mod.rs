@@ -68,18 +68,21 @@ pub use by_hand::{
 };
 pub use damage::DamagedRange;
 pub use give_up::give_up_all;
+pub(crate) use members::members_in_snapshot;
 pub use members::{is_logged_voter, readable_members};
 #[doc(hidden)]
 pub use rebase::Advance;
 pub use report::{RecoveryReport, TruncationReport};
 pub use rollback::Rollback;
+#[doc(hidden)]
+pub use scan::is_node_file;
 pub use sole_voter::accept_loss;
 pub use sole_voter::{AcceptedLoss, check_for_loss};
 pub use sole_voter::{VoterHints, recover_unless_lost};
 
 use self::interrupted::{OpeningProgress, finish_discard, opening_progress};
 use self::table::{Decision, Finding};
-use super::backup::RESTORE_MARK;
+use super::backup::{RESTORE_MARK, SET_ASIDE_MARK};
 use super::hot::terms::TermStartAt;
 use super::segment::header::HeaderError;
 use super::state::description::Description;
@@ -276,6 +279,8 @@ pub enum RecoveryError {
 fn foreign_file_advice(name: &str) -> &'static str {
     if name == RESTORE_MARK {
         "a restore into this directory was interrupted; run `quorate restore` again"
+    } else if name == SET_ASIDE_MARK {
+        "moving the old data aside was interrupted; run `quorate restore` or `quorate set-aside` again"
     } else {
         "not a file of this node; move it out of the data directory, or choose another directory"
     }

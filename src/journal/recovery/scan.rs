@@ -280,15 +280,23 @@ pub(super) fn find_files<D: Disk>(
     for name in disk.list().map_err(io_error("listing", "the data directory"))? {
         if let Some(base) = parse_segment_name(&name) {
             files.insert(base, look(disk, settings, &name, base)?);
-        } else if is_spare(&name)
-            || name.strip_suffix(NEW_SUFFIX).and_then(parse_segment_name).is_some()
-        {
+        } else if is_leftover(&name) {
             leftovers.push(name);
         } else if !is_known(&name, settings) {
             return Err(RecoveryError::ForeignFile { name });
         }
     }
     Ok((files, leftovers))
+}
+
+/// Whether a node can have written a file of this name.
+#[must_use]
+pub fn is_node_file(name: &str, settings: &RecoverySettings) -> bool {
+    parse_segment_name(name).is_some() || is_leftover(name) || is_known(name, settings)
+}
+
+fn is_leftover(name: &str) -> bool {
+    is_spare(name) || name.strip_suffix(NEW_SUFFIX).and_then(parse_segment_name).is_some()
 }
 
 fn is_known(name: &str, settings: &RecoverySettings) -> bool {

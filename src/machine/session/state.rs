@@ -41,6 +41,7 @@ use quorate_base::frame::identities::{Change, SessionCredential};
 use quorate_base::frame::levels::{
     IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, LEVEL_4, LEVEL_5, OUTPUT_LEVEL, switched_level,
 };
+use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::{LIST_IMAGE, ListImage, MemberList};
@@ -754,6 +755,13 @@ impl<S: Service> State<S> {
     pub fn streams_in(mut self, reader: &mut dyn Read) -> io::Result<(Generation, Vec<u64>)> {
         self.restore_engine(reader, false)?;
         Ok((self.output().generation(), self.output().streams().map(|(_, last)| last).collect()))
+    }
+
+    /// The recent terms in an image, which may be of any service.
+    #[doc(hidden)]
+    pub fn terms_in(mut self, reader: &mut dyn Read) -> io::Result<Vec<TermRecord>> {
+        self.restore_engine(reader, false)?;
+        Ok(self.output().lineage().terms().to_vec())
     }
 
     /// Reads an image up to the service's part. `checks_build` refuses what this build cannot run.

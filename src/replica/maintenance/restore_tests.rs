@@ -3,10 +3,17 @@
 use zerocopy::{FromZeros, IntoBytes};
 
 use crate::{Place, ReplayLog};
+use quorate_base::frame::capacity::LimitId;
+use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
+use quorate_base::frame::fix_operation::{self, Operation, Ticket};
+use quorate_base::frame::identities::{Action, Change};
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5_MARKER};
+use quorate_base::frame::lineage::TermRecord;
+use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::frame::output::IdentityName;
 use quorate_base::frame::output::LevelRecord;
 use quorate_base::frame::payload::{SessionOpen, TermStart};
 use quorate_base::frame::run::Unpacker;
@@ -21,7 +28,7 @@ use quorate_journal::backup::BackupError;
 use quorate_journal::backup::point::*;
 use quorate_journal::backup::restore::Restoring;
 use quorate_journal::backup::{RESTORE_MARK, Taking, take};
-use quorate_journal::recovery::{Boot, RecoverySettings, recover};
+use quorate_journal::recovery::{Boot, RecoverySettings, readable_members, recover};
 use quorate_journal::segment::file::{file_bytes, file_offset, seal_base, write_seal};
 use quorate_journal::segment::header::{Content, SegmentHeader};
 use quorate_journal::snapshot::Stamp;
@@ -300,7 +307,10 @@ fn hash_of(disk: &MemoryDisk, group: GroupId, end: Predecessor, last: u64) -> u6
 fn assert_restores(plan: &Plan<'_, MemoryDisk>, history: &History, last: u64) -> MemoryDisk {
     let to = MemoryDisk::new();
     let end = write(plan, &to).unwrap();
-    assert_eq!(end.sequence.0, last + plan.contents.skips.len() as u64);
+    assert_eq!(
+        end.sequence.0,
+        last + plan.contents.skips.len() as u64 + u64::from(plan.undone.members.is_some())
+    );
     let hash = hash_of(&to, plan.restoring.group, end, last);
     assert_eq!(hash, history.hashes[last as usize], "entry {last}");
     to
@@ -446,23 +456,6 @@ fn gap_is_named_and_only_the_entries_before_it_are_restored() {
 }
 
 #[test]
-fn plan_warns_if_the_restored_node_would_overwrite_its_archive() {
-    let (history, backup) = three_segments();
-    let sources = [history.source("old", [0, 1, 2])];
-    for (group, archived, overwritten) in
-        [(GROUP, 0..1, None), (GROUP, 0..3, Some(1)), (NEW_GROUP, 0..1, Some(0))]
-    {
-        let mut plan = plan(&backup, &sources, entry(history.boundaries[0] + 1), group).unwrap();
-        plan.check_own_archive(&history.source("own", archived));
-        let warning = plan.log.flaws.iter().find(|flaw| flaw.file == "own");
-        assert_eq!(warning.is_some(), overwritten.is_some(), "{warning:?}");
-        if let Some((warning, number)) = warning.zip(overwritten) {
-            assert!(warning.what.contains(&segment(number)), "{warning}");
-        }
-    }
-}
-
-#[test]
 fn half_copied_segment_is_used_as_far_as_it_goes_or_replaced_by_another_copy() {
     let (history, backup) = three_segments();
     let whole = history.disk.bytes(&segment(1)).unwrap();
@@ -598,4 +591,169 @@ fn power_loss_at_every_step_leaves_the_whole_restore_or_one_that_can_be_repeated
             break;
         }
     }
+}
+
+fn name(text: &str) -> IdentityName {
+    IdentityName::parse(text.as_bytes()).unwrap()
+}
+
+fn undone(plan: &Plan<'_, MemoryDisk>) -> Vec<&'static str> {
+    plan.undone.decisions.listed.iter().map(|decision| decision.kind).collect()
+}
+
+impl History {
+    fn decide(&mut self, record: &[u8]) {
+        self.append(Kind::GroupSetting, 1, record, None);
+    }
+
+    fn revoke(&mut self, identity: &str) {
+        let change = Change { name: name(identity), id: 7, action: Action::Revoke };
+        self.decide(&[change.record().as_bytes(), b"olga"].concat());
+    }
+
+    fn set_voters(&mut self, nodes: &[u16]) -> MemberList {
+        let voter = |node: &u16| ListedMember::new(NodeId(*node), MemberRole::Voter, 1, "node");
+        let list = MemberList::of(nodes.iter().map(voter)).unwrap();
+        self.append(Kind::Membership, 1, list.payload(), None);
+        list
+    }
+}
+
+#[test]
+fn plan_lists_the_decisions_after_the_point_even_beyond_a_gap() {
+    let (mut history, backup) = three_segments();
+    history.revoke("before");
+    let point = history.last();
+    history.revoke("mallory");
+    history.decide(LimitId::SESSIONS.entry(2).as_bytes());
+    history.fill_to(4 * SEGMENT + 100);
+    history.decide(GroupControl::Takeover.entry(1).as_bytes());
+    history.start_term(LATER);
+    let ticket = Ticket { id: 1, revision: 0, next_inbound: 0 };
+    let (party, action) = (name("alice"), fix_operation::Action::Kill);
+    history.decide(&Operation { party, action, ticket, by: Who::new(b"olga") }.payload());
+    history.commit();
+    for has_gap in [false, true] {
+        let archive = history.source("archive", 0..if has_gap { 3 } else { 4 });
+        let sources = [archive, history.source("node", [4])];
+        let plan = plan(&backup, &sources, entry(point), GROUP).unwrap();
+        assert_eq!(undone(&plan), ["revocation", "limit", "setting", "generation", "fix"]);
+        let first = plan.undone.decisions.listed.first().unwrap();
+        assert_eq!((first.what.as_str(), first.by.as_str()), ("the revocation of mallory", "olga"));
+        assert_eq!((plan.undone.newer_log.is_some(), &plan.undone.revival), (has_gap, &None));
+    }
+    let sources = [history.source("archive", 0..5)];
+    assert!(undone(&plan(&backup, &sources, Target::End, GROUP).unwrap()).is_empty());
+}
+
+#[test]
+fn frequent_kind_of_decision_does_not_hide_a_rare_one() {
+    let (mut history, backup) = three_segments();
+    let point = history.last();
+    for wait in 0..150 {
+        history.decide(GroupControl::StartWait.entry(wait).as_bytes());
+    }
+    history.revoke("mallory");
+    history.commit();
+    let sources = [history.source("node", 0..3)];
+    let plan = plan(&backup, &sources, entry(point), GROUP).unwrap();
+    assert_eq!(undone(&plan)[99..], ["setting", "revocation"]);
+    assert_eq!(Vec::from_iter(plan.undone.decisions.omitted), ["setting"]);
+}
+
+#[test]
+fn restored_log_ends_with_the_newest_members() {
+    let (mut history, backup) = three_segments();
+    history.set_voters(&[0, 1, 2]);
+    let point = history.last();
+    history.fill_to(3 * SEGMENT + 100);
+    let now = history.set_voters(&[0, 1, 3]);
+    history.fill_to(4 * SEGMENT + 100);
+    let snapshot = quorate_journal::snapshot::snapshot_name(history.end.position);
+    history.snapshot();
+    history.commit();
+    // Retention has deleted the node's entry with the list, which only its snapshot still has.
+    let trimmed = history.source("node", [4]);
+    trimmed.disk.put(&snapshot, &history.disk.bytes(&snapshot).unwrap());
+    for newest in [history.source("node", 3..5), trimmed] {
+        let sources = [history.source("archive", 0..3), newest];
+        let to = assert_restores(
+            &plan(&backup, &sources, entry(point), GROUP).unwrap(),
+            &history,
+            point,
+        );
+        let settings = RecoverySettings::new(GROUP, NodeId(0), SEGMENT);
+        let settings = RecoverySettings { known_names: vec!["snapshots/".to_owned()], ..settings };
+        assert_eq!(readable_members(&to, &settings, Position(u64::MAX)).unwrap(), now);
+        assert!(!plan(&backup, &sources, entry(point), NEW_GROUP).unwrap().appends());
+    }
+    let sources = [history.source("archive", 0..3)];
+    assert!(!plan(&backup, &sources, entry(point), GROUP).unwrap().appends());
+}
+
+#[test]
+fn plan_reports_that_it_brings_back_what_a_later_generation_discarded() {
+    let ((mut old, monday), (mut new, _)) = (three_segments(), three_segments());
+    let fork = old.last();
+    old.revoke("undone-before");
+    old.fill_to(3 * SEGMENT + 100);
+    old.commit();
+    let tuesday = old.backup();
+    new.start_term(LATER);
+    new.revoke("mallory");
+    new.commit();
+    let sources = [old.source("old", 0..4), new.source("new", 0..3)];
+    for (backup, target, revives) in [
+        (&tuesday, Target::End, true),
+        (&tuesday, entry(fork + 1), true),
+        (&tuesday, entry(fork), false),
+    ] {
+        let plan = plan(backup, &sources, target, GROUP).unwrap();
+        let revival = plan.undone.revival.as_ref().map(|it| (it.after.0, it.generation));
+        assert_eq!(revival, revives.then_some((fork, Some(LATER))));
+        assert!(undone(&plan).contains(&"generation") && undone(&plan).contains(&"revocation"));
+    }
+    let follows_the_later = plan(&monday, &sources, Target::End, GROUP).unwrap();
+    assert!(follows_the_later.undone.revival.is_none() && undone(&follows_the_later).is_empty());
+
+    // A snapshot remembers the fork after retention has deleted it from the log.
+    let contents = plan(&tuesday, &[], Target::End, GROUP).unwrap().contents;
+    new.snapshot();
+    let reader =
+        quorate_journal::snapshot::SnapshotReader::open(&new.disk, GROUP, new.end.position);
+    let mut reader = reader.unwrap();
+    let mut terms: Vec<TermRecord> = new_state().terms_in(&mut reader).unwrap();
+    let revival = contents.revival_in("new", reader.stamp(), &terms).unwrap();
+    assert_eq!(revival.after.0, fork);
+    terms.last_mut().unwrap().first = contents.kept.sequence.next();
+    assert_eq!(contents.revival_in("new", reader.stamp(), &terms), None);
+}
+
+#[test]
+fn clock_step_near_the_point_is_reported() {
+    let (mut history, backup) = three_segments();
+    let (early, before) = (history.time - 100, history.time);
+    history.time += 5000;
+    history.send(&[5], None);
+    history.send(&[5], None);
+    let first = Sequence(history.last());
+    for _ in 0..3 {
+        history.time -= 10;
+        history.send(&[5], None);
+    }
+    let (step, still) =
+        (ClockStep::StoodStill { first, last: Sequence(history.last()) }, history.time);
+    for _ in 0..4 {
+        history.send(&[5], None);
+    }
+    history.time -= 25;
+    history.send(&[5], None);
+    history.commit();
+    let sources = [history.source("archive", 0..3)];
+    let step_at = |time| {
+        plan(&backup, &sources, Target::Time(Timestamp(time)), GROUP).unwrap().contents.clock_step
+    };
+    assert_eq!([before + 1000, still].map(step_at), [Some(step); 2]);
+    assert_eq!([early, still + 10].map(step_at), [None; 2]);
+    assert_eq!(step_at(still + 30), Some(ClockStep::WentBack(Sequence(history.last()))));
 }

@@ -1,7 +1,8 @@
-//! A real node that is restored to a chosen entry: its state, its output stream and its subscribers.
+//! A real node that is restored to a chosen entry: its state, its members, its old data and its subscribers.
 
 use std::fs;
-use std::process::Output;
+use std::path::Path;
+use std::process::{Command, Output};
 
 use serde_json::Value;
 
@@ -74,4 +75,102 @@ fn restored_node_has_the_state_and_the_messages_up_to_the_point_and_cuts_later_s
         group.stop_all();
         fs::remove_dir_all(group.data(0)).unwrap();
     }
+}
+
+/// Runs a command that must end with `code`, and returns all that it has printed.
+#[track_caller]
+fn said(group: &Group, node: usize, command: &str, args: &[&str], code: i32) -> String {
+    let output = group.run(node, command, args);
+    let text = out(&output) + &err(&output);
+    assert_eq!(output.status.code(), Some(code), "{text}");
+    text
+}
+
+fn back_up(group: &Group, name: &str) -> String {
+    let path = group.path().join(name).display().to_string();
+    said(group, 0, "backup", &["--to", &path], 0);
+    path
+}
+
+fn has_command(directory: &Path, command: &str) -> bool {
+    let mut grep = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+    grep.arg("grep").arg(directory).arg(command).output().unwrap().status.success()
+}
+
+#[test]
+fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
+    let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
+    let data = group.data(0).to_owned();
+    let mut caller = group.client("first");
+    caller.call(b"first");
+    let monday = back_up(&group, "monday");
+    let point = caller.call(b"good").sequence.to_string();
+    caller.call(b"mistake");
+    said(&group, 0, "set", &["start-wait", "7s"], 0);
+    caller.close();
+    let restore = ["--from", &monday, "--to-entry", &point, "--yes"];
+    assert!(said(&group, 0, "restore", &restore, 3).contains("in use"));
+    assert!(said(&group, 0, "set-aside", &["--yes"], 3).contains("in use"));
+    group.stop_all();
+    let tuesday = back_up(&group, "tuesday");
+
+    fs::write(data.join("thesis.tex"), "").unwrap();
+    assert!(said(&group, 0, "restore", &restore, 2).contains("thesis.tex"));
+    assert!(said(&group, 0, "set-aside", &["--yes"], 2).contains("thesis.tex"));
+    fs::remove_file(data.join("thesis.tex")).unwrap();
+    said(&group, 0, "set-aside", &[], 1);
+    let plan = said(&group, 0, "restore", &restore[..2], 1);
+    assert!(plan.contains("undoes     setting start-wait to 7s"), "{plan}");
+    assert!(has_command(&data, "mistake") && !data.join(".set-aside-1").exists());
+
+    // A move that was interrupted keeps the node from starting, and the next restore finishes it.
+    fs::create_dir(data.join(".set-aside-1")).unwrap();
+    fs::write(data.join("set-aside.unfinished"), "").unwrap();
+    fs::rename(data.join("node.state"), data.join(".set-aside-1/node.state")).unwrap();
+    group.start_node(0);
+    assert_eq!(group.wait_end(0).code(), Some(3));
+    assert!(group.told(0).contains("`quorate set-aside` again"), "{}", group.told(0));
+    said(&group, 0, "restore", &[&restore[..], &["--archive", data.to_str().unwrap()]].concat(), 0);
+    assert!(has_command(&data, "good") && !has_command(&data, "mistake"));
+    assert!(has_command(&data.join(".set-aside-1"), "mistake"));
+    let plan = said(&group, 0, "restore", &["--from", &tuesday], 1);
+    assert!(plan.contains(&format!("brings back the entries after {point}")), "{plan}");
+
+    let mut group = group.start_all();
+    let paid = group.client("second").call(b"paid").sequence.to_string();
+    group.stop_all();
+    let refusal = said(&group, 0, "restore", &["--from", &tuesday, "--yes"], 1);
+    assert!(refusal.contains(&format!("brings back the entries after {point}")), "{refusal}");
+    said(&group, 0, "restore", &["--from", &monday, "--to-entry", &paid, "--yes"], 0);
+    assert!(has_command(&data, "paid") && !has_command(&data, "mistake"));
+    assert!(has_command(&data.join(".set-aside-2"), "paid"));
+}
+
+#[test]
+fn restored_cluster_starts_with_the_members_that_exist_now() {
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    group.lead(0);
+    let mut caller = group.client("first");
+    caller.call(b"good");
+    caller.close();
+    group.settle();
+    let backup = back_up(&group, "backup");
+    group.kill(2);
+    said(&group, 0, "member", &["remove", "2"], 0);
+    group.client("second").call(b"mistake");
+    group.settle();
+    group.kill(1);
+    group.stop(0);
+
+    let plan = said(&group, 0, "restore", &["--from", &backup, "--yes"], 0);
+    assert!(plan.contains("member list (voters 0, 1)") && !plan.contains("warning"), "{plan}");
+    said(&group, 1, "set-aside", &["--yes"], 0);
+    // Node 1 has crashed, so its newest entries may be only in memory.
+    assert!(group.data(1).join(".set-aside-1/.hot-tier/0000000000000000.qlog").exists());
+    group.start_node(0);
+    group.start_node(1);
+    group.client("third").call(b"later");
+    group.settle();
+    group.stop_all();
+    assert!(has_command(group.data(1), "good") && !has_command(group.data(1), "mistake"));
 }

@@ -128,13 +128,13 @@ archived() {
 }
 eventually archived";
 
-/// Kills a slow restore. On a busy host it may finish first, and its result is then removed.
+/// Kills a slow restore, which leaves the old data in place.
 const INTERRUPT_RESTORE: &str = r"
-quorate restore --config node-1.toml --from /backups/monday --archive archive/node-1.old \
-  --archive node-1.old --yes --bytes-per-second 65536 &
-eventually test -e node-1/0000000000000000.qlog
-kill -KILL $! || true; wait $! || true
-[ -e node-1/restore.unfinished ] || rm -r node-1";
+quorate restore --config node-1.toml --from /backups/monday --archive archive/node-1 \
+  --yes --bytes-per-second 65536 &
+eventually test -e node-1/.restoring/0000000000000000.qlog
+kill -KILL $!; wait $! || true
+quorate-log verify node-1";
 
 #[test]
 fn bad_command_is_undone() {
@@ -153,10 +153,11 @@ fn bad_command_is_undone() {
         .shell("abandon; mv good acknowledged")
         .follow(POINT, "Stop the cluster")
         .shell("wait")
-        .follow(POINT, "Set the old data aside")
         .shell(INTERRUPT_RESTORE)
         .follow(POINT, "Restore one voter")
+        .follow(POINT, "Set the old data aside")
         .follow(POINT, "Start the cluster")
+        .replace("set-aside --config", "set-aside --yes --config")
         .replace("--to-entry", "--yes --to-entry")
         .replace("41217", "$point")
         .replace("/backups/", "")

@@ -302,7 +302,7 @@ fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
         err(&output)
     };
     std::fs::remove_dir_all(old.data(0)).unwrap();
-    assert!(warning(&old, 0, &[]).contains("the voters are {1} in the backup, but {0} in the"));
+    assert!(warning(&old, 0, &[]).contains("restore one of the voters {1}"));
 
     let mut new = found("aaab", "sequencer");
     assert!(warning(&new, 3, &["--as-new-group"]).contains("node 3 does not vote"));

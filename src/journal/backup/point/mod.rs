@@ -2,33 +2,44 @@
 //! directories.
 //!
 //! `sources` joins the segments into one log. [`Plan::make`] finds the last entry to keep, and only
-//! reads. [`Plan::restore`] then writes the log up to that entry, as any other restore would.
+//! reads. `undone` finds what that loses. [`Plan::restore`] then writes the log up to that entry, as any other restore would.
 //!
 //! # Invariants
 //!
 //! * Only entries that some file records as committed are restored.
 //! * The restored state at the last entry is the one that the cluster had there. A run is therefore
 //!   shortened to that entry, and later skip records for the kept entries are appended after it.
+//! * The restored log ends with the newest member list at hand, which is appended if necessary.
 //! * No snapshot, replay hash, output message or feature level of a later entry is restored.
 
+mod clock;
+mod decisions;
 mod sources;
+mod undone;
 mod write;
 
 use std::io::{self, Read};
 
+use self::clock::ClockWatch;
+use self::undone::{Kept, Trace};
 use super::restore::{Restoring, verify_for};
 use super::{BackupError, Flaw, Manifest, failed};
+use crate::recovery::members_in_snapshot;
 use crate::segment::files::LogFiles;
 use crate::segment::reader::{Found, FrameWalker};
 use crate::snapshot::{SnapshotReader, Stamp, snapshot_name};
-use crate::storage::{Disk, parse_segment_name, segment_name};
+use crate::storage::{Disk, segment_name};
 use quorate_base::frame::levels::{LEVEL_5, image_needs_level_5, level_in};
+use quorate_base::frame::members::MemberList;
 use quorate_base::frame::skip::{Resolution, SKIPPED_MAX};
 use quorate_base::frame::versions::version_in;
 use quorate_base::frame::{Kind, Predecessor};
 use quorate_base::types::{Generation, Position, Sequence, Timestamp};
 
+pub use clock::ClockStep;
+pub use decisions::{Decision, Decisions};
 pub use sources::{Gap, JoinedLog, Source};
+pub use undone::{NewerLog, Revival, Undone};
 
 /// Where the restored log ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -79,6 +90,7 @@ pub struct Plan<'a, D> {
     /// The snapshots that stay, oldest first.
     pub snapshots: Vec<Stamp>,
     pub restoring: Restoring,
+    pub undone: Undone,
 }
 
 /// What the joined log holds before and after the target.
@@ -94,6 +106,10 @@ pub struct Contents {
     pub skips: Vec<Vec<u8>>,
     /// The highest version that the kept snapshots and entries use, or 0.
     pub service_version: u32,
+    /// The member list at `kept`, and the entry that set it.
+    pub members: Option<(Sequence, MemberList)>,
+    /// Why a target time may not be the time that the operator means.
+    pub clock_step: Option<ClockStep>,
     needs_level_5: bool,
     /// The end of the frame that holds `kept`, or of the padding after it.
     pub end: Predecessor,
@@ -111,9 +127,20 @@ impl<'a, D: Disk> Plan<'a, D> {
         target: Target,
         restoring: Restoring,
     ) -> Result<Self, PlanError> {
+        Self::make_beside(from, sources, &[], target, restoring)
+    }
+
+    /// As [`Plan::make`]. `witnesses` supply no entry, but show what the restore undoes.
+    pub fn make_beside(
+        from: &'a D,
+        sources: &'a [Source<D>],
+        witnesses: &[Source<D>],
+        target: Target,
+        restoring: Restoring,
+    ) -> Result<Self, PlanError> {
         let backup = verify_for(from, &restoring, &mut |_| Ok(()))?;
         let log = JoinedLog::join(from, &backup, sources)?;
-        let mut contents = Contents::read(&log, &backup, target)?;
+        let (mut contents, mut joined) = Contents::read(&log, &backup, target)?;
         let is_reached = match target {
             Target::End => log.gap.is_none(),
             Target::Entry(sequence) => sequence <= contents.last.sequence,
@@ -131,7 +158,10 @@ impl<'a, D: Disk> Plan<'a, D> {
             let (stamp, needs_level_5) = read_snapshot(from, &backup, position)
                 .map_err(failed("reading", snapshot_name(position)))?;
             earliest.get_or_insert(stamp.before.sequence);
+            let members = members_in_snapshot(from, backup.group, position);
+            joined.add_members(members);
             if stamp.before.sequence <= contents.kept.sequence {
+                contents.members = contents.members.or(members);
                 contents.add_snapshot(&stamp, needs_level_5);
                 snapshots.push(stamp);
             }
@@ -142,28 +172,16 @@ impl<'a, D: Disk> Plan<'a, D> {
         if contents.kept.sequence < earliest {
             return Err(PlanError::TooEarly { earliest });
         }
-        Ok(Self { backup, log, contents, snapshots, restoring })
+        let kept = Kept { log: &log, backup: &backup, contents: &contents };
+        let mut undone = kept.compare(joined, witnesses.iter().chain(sources))?;
+        // A new cluster takes its members from its configuration.
+        undone.members = undone.members.filter(|_| !restoring.as_new_group);
+        Ok(Self { backup, log, contents, snapshots, restoring, undone })
     }
 
-    /// Adds a warning if the restored node would replace segments in its own archive with others.
-    pub fn check_own_archive(&mut self, archive: &Source<D>) {
-        let from = if self.restoring.as_new_group {
-            self.backup.first
-        } else {
-            self.contents.unchanged_to.segment_base(self.backup.segment_bytes)
-        };
-        // The node creates a missing archive, and reports one that it cannot use.
-        let names = archive.disk.list().unwrap_or_default();
-        let bases = names.iter().filter_map(|name| parse_segment_name(name));
-        if let Some(base) = bases.filter(|base| *base >= from).min() {
-            let what = format!(
-                "this is retention.archive_dir, and the restored node will replace its segments \
-                 from {} on, and mix two histories there; move it away before you start the node",
-                segment_name(base)
-            );
-            // Only the first warnings are printed.
-            self.log.flaws.insert(0, Flaw::new(&archive.name, what));
-        }
+    /// Whether the restored log gets entries that the cluster's log does not have at that place.
+    pub fn appends(&self) -> bool {
+        !self.contents.skips.is_empty() || self.undone.members.is_some()
     }
 }
 
@@ -172,16 +190,24 @@ impl Contents {
         log: &JoinedLog<'_, D>,
         backup: &Manifest,
         target: Target,
-    ) -> Result<Self, BackupError> {
+    ) -> Result<(Self, Trace), BackupError> {
         let bytes = backup.segment_bytes;
         let mut walker = FrameWalker::new(LogFiles::new(log, bytes), bytes, log.start.before);
         let mut contents = Self { generation: log.start.generation, ..Self::default() };
+        let (mut trace, mut clock) =
+            (Trace::starting_in(log.start.generation), ClockWatch::default());
         loop {
             let before = walker.before();
             match walker.next_frame(log.committed) {
                 Ok(Some(found)) if found.header.kind() == Some(Kind::Padding) => {}
-                Ok(Some(found)) => contents.add_frame(before, &found, target, backup.first),
-                Ok(None) => return Ok(contents),
+                Ok(Some(found)) => {
+                    contents.add_frame(before, &found, target, backup.first);
+                    trace.add(&found, contents.is_past.then_some(contents.generation));
+                    if let Target::Time(time) = target {
+                        clock.add(&found, time, contents.is_past);
+                    }
+                }
+                Ok(None) => return Ok((Self { clock_step: clock.step, ..contents }, trace)),
                 Err(failure) => {
                     let name = segment_name(failure.position.segment_base(bytes));
                     let what = format!("it changed while it was read: {failure}");
@@ -224,6 +250,9 @@ impl Contents {
         }
         if let Some(opened) = found.leadership(self.generation) {
             self.generation = opened.generation;
+        }
+        if header.kind() == Some(Kind::Membership) {
+            self.members = Some((header.sequence(), MemberList::read(payload)));
         }
         self.service_version = self.service_version.max(version_in(header, payload).unwrap_or(0));
         self.needs_level_5 |= level_in(header, payload) >= Some(LEVEL_5);

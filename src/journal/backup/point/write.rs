@@ -17,6 +17,7 @@ use crate::state::replay_hashes::HASHES_NAME;
 use crate::state::service_name;
 use crate::storage::{Disk, DurableFile, segment_name, small_file};
 use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::skip::Resolution;
 use quorate_base::frame::{FrameHeader, Kind, Predecessor, crc, span};
 use quorate_base::limits::{FRAME_HEADER_BYTES, SEGMENT_HEADER_BYTES};
@@ -45,6 +46,9 @@ impl<D: Disk> Plan<'_, D> {
         let mut tail = Tail { disk: to, header, end, time: kept.time };
         for record in &self.contents.skips {
             tail.append_skip(record).map_err(failed("appending", "a skip record"))?;
+        }
+        if let Some(members) = &self.undone.members {
+            tail.append_members(members).map_err(failed("appending", "the member list"))?;
         }
         work.seal(tail.end, header.cut_epoch)?;
         for (position, before) in ends {
@@ -117,7 +121,17 @@ impl<T: Disk> Tail<'_, T> {
         let SegmentHeader { group, segment_bytes, .. } = self.header;
         let skip = Resolution::of_setting(record).ok_or(io::ErrorKind::InvalidData)?;
         let checksum = checksum_of(self.disk, group, segment_bytes, skip.entry)?;
-        let payload = Resolution::with_checksum(record, checksum);
+        self.append_entry(Kind::GroupSetting, &Resolution::with_checksum(record, checksum))
+    }
+
+    fn append_members(&mut self, list: &MemberList) -> io::Result<()> {
+        // Zeros encode an empty list, with which the configured members apply.
+        let nobody = [0; size_of::<ListedMember>()];
+        self.append_entry(Kind::Membership, if list.is_empty() { &nobody } else { list.payload() })
+    }
+
+    fn append_entry(&mut self, kind: Kind, payload: &[u8]) -> io::Result<()> {
+        let segment_bytes = self.header.segment_bytes;
         let length = (FRAME_HEADER_BYTES + payload.len()) as u32;
         let Predecessor { position, term, sequence, .. } = self.end;
         let room = segment_bytes - position.0 % segment_bytes;
@@ -127,8 +141,8 @@ impl<T: Disk> Tail<'_, T> {
                 &[],
             )?;
         }
-        let header = FrameHeader::new(length, Kind::GroupSetting, term, sequence.next(), self.time);
-        self.append(header, &payload)
+        let header = FrameHeader::new(length, kind, term, sequence.next(), self.time);
+        self.append(header, payload)
     }
 
     fn append(&mut self, mut header: FrameHeader, payload: &[u8]) -> io::Result<()> {

@@ -1,4 +1,4 @@
-//! Reads the member list in a data directory, without starting or locking the node.
+//! Reads the member list and judges the files in a data directory, without starting or locking the node.
 
 use crate::admin::members::Member;
 use crate::node::control::cluster::address_book::{READDRESS_MARKER, configured};
@@ -7,6 +7,12 @@ use quorate_base::types::Position;
 use quorate_host::config::Settings;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::recovery::{RecoveryError, readable_members};
+
+/// Returns a test for the names of the files that this node can have written.
+pub fn is_node_file(settings: &Settings) -> impl Fn(&str) -> bool {
+    let settings = recovery(settings);
+    move |name| quorate_journal::recovery::is_node_file(name, &settings)
+}
 
 /// The current members according to the node's log. Empty if the configured ones still apply.
 pub fn stored_members(settings: &Settings) -> Result<Vec<Member>, RecoveryError> {
