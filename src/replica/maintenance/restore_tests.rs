@@ -629,6 +629,7 @@ fn plan_lists_the_decisions_after_the_point_even_beyond_a_gap() {
     history.fill_to(4 * SEGMENT + 100);
     history.decide(GroupControl::Takeover.entry(1).as_bytes());
     history.start_term(LATER);
+    history.decide(GroupControl::Durability.entry(1).as_bytes());
     let ticket = Ticket { id: 1, revision: 0, next_inbound: 0 };
     let (party, action) = (name("alice"), fix_operation::Action::Kill);
     history.decide(&Operation { party, action, ticket, by: Who::new(b"olga") }.payload());

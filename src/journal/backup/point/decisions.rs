@@ -89,6 +89,10 @@ fn setting(payload: &[u8]) -> Option<(&'static str, String, Who)> {
         return Some(("limit", format!("raising the limit {} to {value}", limit.name()), by));
     }
     if let Some(control) = GroupControl::of_key(key) {
+        // A new leader records the configured durability, and names no operator.
+        if control == GroupControl::Durability && by.bytes().is_empty() {
+            return None;
+        }
         return Some((
             "setting",
             format!("setting {} to {}", control.name(), control.text(value)),
