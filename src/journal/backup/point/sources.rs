@@ -127,7 +127,7 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
         let listings = listings.collect::<Result<Vec<_>, _>>()?;
         let base = seal_base(manifest.end.position, manifest.first, manifest.segment_bytes);
         let Opened { file, header, .. } = own(base)?;
-        let mut before = header.before;
+        let (mut before, mut last_generation) = (header.before, manifest.generation);
         let mut best = Some(Candidate {
             source: None,
             name: segment_name(base),
@@ -145,7 +145,10 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
                     });
                 }
             }
-            let Some(Candidate { source, end, committed, .. }) = best.take() else { break };
+            let Some(Candidate { source, end, committed, generation, .. }) = best.take() else {
+                break;
+            };
+            last_generation = generation;
             log.chosen.extend(source.map(|source| (before.position, source)));
             (log.end, log.committed) = (end, log.committed.max(committed));
             if end.position < before.position.plus(manifest.segment_bytes) {
@@ -153,7 +156,7 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
             }
             before = end;
         }
-        log.gap = log.find_gap(&listings, manifest, before.position);
+        log.gap = log.find_gap(&listings, manifest, before.position, last_generation);
         Ok(log)
     }
 
@@ -253,11 +256,19 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
         winner
     }
 
-    /// The gap, if a source has a segment after the end of the log, which is in the segment `needed`.
-    fn find_gap(&self, listings: &[Listing], manifest: &Manifest, needed: Position) -> Option<Gap> {
+    /// The gap, if a source has a segment after the end of the log, which is in the segment `needed`
+    /// and in `generation`. An earlier generation may be longer, but it has been discarded.
+    fn find_gap(
+        &self,
+        listings: &[Listing],
+        manifest: &Manifest,
+        needed: Position,
+        generation: Generation,
+    ) -> Option<Gap> {
         let next_segments = self.sources.iter().zip(listings).filter_map(|(source, listing)| {
             listing.bases.range(needed.plus(1)..).find_map(|&base| {
-                Some((open(&source.disk, manifest, base).ok()??.header.before, &source.name))
+                let header = open(&source.disk, manifest, base).ok()??.header;
+                (header.generation >= generation).then_some((header.before, &source.name))
             })
         });
         let (before, source) = next_segments.min_by_key(|(before, _)| before.position)?;
