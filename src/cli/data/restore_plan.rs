@@ -128,7 +128,10 @@ pub(super) fn print(
 pub(super) fn to_json(plan: &Plan<'_, BesideDisk>, set_aside: Option<&Path>) -> Value {
     let (contents, log, undone) = (&plan.contents, &plan.log, &plan.undone);
     let flaws = log.flaws.iter().map(ToString::to_string);
-    let decision = |Decision { sequence, kind, what, by, .. }: &Decision| json!({ "sequence": sequence.0, "kind": kind, "what": what, "by": by });
+    let decision = |decision: &Decision| {
+        let Decision { sequence, kind, what, by, .. } = decision;
+        json!({ "sequence": sequence.0, "kind": kind, "what": what, "by": by })
+    };
     let newer_log = |NewerLog { source, last, generation, .. }: &NewerLog| {
         let generation = generation.to_string();
         json!({ "directory": source, "sequence": last.sequence.0, "generation": generation })
