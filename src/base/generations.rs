@@ -1,4 +1,5 @@
-//! How the id of a forced generation records who chose it and when.
+//! How the id of a forced generation records who chose it and when, and why a node
+//! does not serve its generation.
 
 use core::fmt;
 
@@ -16,7 +17,9 @@ const NODE_BASE: u32 = 18;
 const UNTIMED_TICKS: u32 = 1 << 16;
 /// The ticks start again after this many, which takes 15 years.
 const TIMED_TICKS: u32 = u32::MAX / NODE_BASE - UNTIMED_TICKS;
-const _: () = assert!(NODES_MAX <= NODE_BASE as usize);
+/// The digits from this one up are no node's id, and mark a restore.
+const RESTORED_DIGIT: u32 = NODES_MAX as u32;
+const _: () = assert!(RESTORED_DIGIT < NODE_BASE);
 
 /// The second part of a generation that an operator forces on `node` at `time`. `drawn` is random.
 #[must_use]
@@ -27,7 +30,12 @@ pub fn chosen(node: NodeId, time: Timestamp, drawn: u32) -> u32 {
 /// The second part of the generation of a cluster that starts from a backup at `time`.
 #[must_use]
 pub fn restored(time: Timestamp, drawn: u32) -> u32 {
-    timed(drawn / UNTIMED_TICKS, time, drawn)
+    timed(RESTORED_DIGIT + drawn / UNTIMED_TICKS % (NODE_BASE - RESTORED_DIGIT), time, drawn)
+}
+
+/// Whether `generation` has the mark of a restore. Releases before 0.1.4 did not set it.
+pub(crate) const fn is_restored(generation: Generation) -> bool {
+    generation.random % NODE_BASE >= RESTORED_DIGIT
 }
 
 /// The second part of a generation that a designated primary opens without an operator.
@@ -56,27 +64,47 @@ fn timed(digit: u32, time: Timestamp, drawn: u32) -> u32 {
     tick * NODE_BASE + digit % NODE_BASE
 }
 
-/// Why a node does not serve: `successor` supersedes the history in its log.
+/// Why a node does not serve the history in its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Superseded {
-    pub successor: Generation,
+pub enum Superseded {
+    /// It has entered this generation, and has taken no entry from it yet.
+    By(Generation),
+    /// It has given way to a history that it cannot join with its log. This is its generation now.
+    Abandoned(Generation),
+    /// It has no leader, and hears that of another history.
+    Waits { leader: NodeId, generation: Generation, has_shorter_log: bool },
+}
+
+impl Superseded {
+    #[must_use]
+    pub const fn generation(self) -> Generation {
+        let (Self::By(generation) | Self::Abandoned(generation) | Self::Waits { generation, .. }) =
+            self;
+        generation
+    }
 }
 
 impl fmt::Display for Superseded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.successor == Generation::ABANDONED {
-            return f.write_str(
-                "this node's cluster was bootstrapped a second time, and has stopped because the \
-                 members of the first one have data; run `quorate recover --discard` here, or \
-                 `quorate site rejoin` there",
-            );
+        match *self {
+            Self::By(successor) => write!(
+                f,
+                "generation {successor} has superseded this node's history; the node serves \
+                 nothing until it has joined that generation"
+            ),
+            Self::Abandoned(_) => f.write_str(
+                "this node has stopped, because another history of the cluster was already serving. \
+                 Its log is unchanged. If the other history is the real one, run `quorate recover \
+                 --discard` here, or `quorate site rejoin` there",
+            ),
+            Self::Waits { leader, generation, has_shorter_log } => write!(
+                f,
+                "this node waits, because node {leader} serves another history of the cluster, in \
+                 generation {generation}. That history has the {} log. If this node has the real \
+                 data, stop the nodes of that history. Otherwise run `quorate recover --discard` here",
+                if has_shorter_log { "shorter" } else { "longer" }
+            ),
         }
-        write!(
-            f,
-            "generation {} has superseded this node's history; the node serves nothing until it \
-             has joined that generation",
-            self.successor
-        )
     }
 }
 

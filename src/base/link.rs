@@ -131,6 +131,8 @@ pub enum ControlToCore {
     StopGroup(Who),
     /// The cluster stop in progress does not wait for this member.
     StopWithout(NodeId),
+    /// Whether to refuse local reads, because the node is removed or another history serves.
+    RefuseReads(bool),
     /// As [`ControlToCore::Set`], but dropped if it would lower a level that is in force or pending.
     RaiseDurability {
         /// The new policy.
@@ -468,6 +470,9 @@ pub enum CoreToControl {
         /// The entry.
         entry: Sequence,
     },
+    /// An applied entry has begun a generation.
+    #[doc(hidden)]
+    Succeeded(crate::frame::lineage::Succession),
     /// An applied entry has raised a limit.
     LimitRaised {
         /// The limit.

@@ -231,11 +231,11 @@ pub enum Mutant {
     OutliveSuccessor,
     /// A node does not store that its generation is superseded.
     ForgetSuccessor,
-    /// A cluster that was bootstrapped a second time keeps serving beside the first.
+    /// A cluster that starts from empty or restored disks serves beside the one that was there.
     KeepSecondBootstrap,
     /// A node answers local reads from a superseded history.
     ReadSuperseded,
-    /// Of two forced generations with the same counter, the earlier one ranks higher.
+    /// A forced generation does not replace the one that it was made from.
     PreferEarlierChoice,
     /// A client's new session does not know which generation the last one has seen.
     ForgetSeenHistory,
@@ -243,6 +243,12 @@ pub enum Mutant {
     RaiseWithoutRoom,
     /// A node that has more room uses it before an entry has raised the limit.
     RoomAsLimit,
+    /// A generation replaces every lower one, even if no operator has chosen between them.
+    HighestGenerationWins,
+    /// A node gives way to a history that has no leader.
+    YieldToLeaderless,
+    /// A node gives way to the history of a member that was removed.
+    YieldToRemoved,
 }
 
 impl Mutant {
@@ -371,6 +377,9 @@ impl Mutant {
         (Self::ForgetSeenHistory, "forget-seen-history", &["client_history"]),
         (Self::RaiseWithoutRoom, "raise-without-room", &["limits"]),
         (Self::RoomAsLimit, "room-as-limit", &["limits"]),
+        (Self::HighestGenerationWins, "highest-generation-wins", &["keeps_serving"]),
+        (Self::YieldToLeaderless, "yield-to-leaderless", &["keeps_serving"]),
+        (Self::YieldToRemoved, "yield-to-removed", &["keeps_serving"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

@@ -59,27 +59,44 @@ pub struct Generation {
     /// Increases with each forced recovery. It is compared first.
     pub counter: u32,
     /// Tells independent generations with the same counter apart. It is random after a bootstrap.
-    /// After a forced recovery or a restore it grows with the time, so the later one is the higher.
+    /// After a forced recovery or a restore it grows with the time.
     pub random: u32,
 }
 
 impl Generation {
-    /// The generation of a node that has left a bootstrapped history because another one came first.
-    /// It never has a leader, and only forced generations are higher.
+    /// The generation of a node that has given up a bootstrapped history.
     #[doc(hidden)]
     pub const ABANDONED: Self = Self { counter: 1, random: u32::MAX };
 
+    /// The generation of a node that has given up this one for a history that it cannot join with
+    /// its log. It never has a leader.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn abandoned(self) -> Self {
+        Self { random: u32::MAX, ..self }.max(Self::ABANDONED)
+    }
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_abandoned(self) -> bool {
+        self == self.abandoned()
+    }
     /// Whether nodes with empty disks have bootstrapped this generation.
     #[doc(hidden)]
     #[must_use]
     pub fn is_first(self) -> bool {
-        self.counter == 1 && self != Self::ABANDONED
+        self.counter == 1 && !self.is_abandoned()
     }
-    /// Whether this generation supersedes `other`. Two bootstrapped ones have no order.
+    /// Whether an operator or a designated primary has forced this generation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_forced(self) -> bool {
+        self.counter > 1 && !self.is_abandoned() && !crate::generations::is_restored(self)
+    }
+    /// Whether a node in `other` can enter this generation. Two bootstrapped ones have no order.
     #[doc(hidden)]
     #[must_use]
     pub fn outranks(self, other: Self) -> bool {
-        self.counter > 1 && self > other
+        self.counter > 1 && !self.is_abandoned() && self > other
     }
     /// Returns the encoding used on disk and on the wire.
     #[must_use]

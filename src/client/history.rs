@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use quorate_base::types::{Generation, Nanos};
 
-/// How long a client ignores another bootstrapped generation while its own one is silent. The ids
-/// of those have no order, and an operator may have created the cluster anew.
+/// How long a client ignores a generation that no operator has chosen, while its own one is silent.
+/// An operator may have restored the cluster, or created it anew.
 const PATIENCE_NS: u64 = 5 * Nanos::SECOND;
 
 /// The newest generation that has served a client. Clones share it, and must use the same clock.
@@ -20,7 +20,7 @@ pub struct SeenHistory(Arc<Seen>);
 #[derive(Debug, Default)]
 struct Seen {
     generation: AtomicU64,
-    /// Until when another bootstrapped generation is ignored; 0 if none has answered since this one.
+    /// Until when such a generation is ignored; 0 if none has answered since this one.
     ignores_until: AtomicU64,
 }
 
@@ -30,34 +30,47 @@ impl SeenHistory {
         let seen = Generation::from_u64(self.0.generation.load(Relaxed));
         if generation == seen {
             self.0.ignores_until.store(0, Relaxed);
+        } else if generation == seen.abandoned() && seen.is_forced() {
+            // The generation that has served this client may have given way to a lower one.
+            let _ = self.0.generation.compare_exchange(seen.to_u64(), 0, Relaxed, Relaxed);
+        }
+        // A node without state is in no history, and one that has abandoned its own serves nothing.
+        if generation == seen || seen.counter == 0 || !is_history(generation) {
             true
-        } else if generation.is_first() && seen.is_first() {
+        } else if seen.is_forced() && seen.outranks(generation) {
+            false
+        } else if generation.is_forced() && generation.outranks(seen) {
+            true
+        } else {
             let until = now.plus(PATIENCE_NS).0;
             let earlier = self.0.ignores_until.compare_exchange(0, until, Relaxed, Relaxed);
             earlier.is_err_and(|until| now.0 >= until)
-        } else {
-            // A node without state is in no history.
-            generation.counter == 0 || !seen.outranks(generation)
         }
     }
 
     /// Records that an allowed `generation` has served the client.
     pub(super) fn record(&self, generation: Generation) {
-        let newer = |seen| {
+        let next = |seen| {
             let seen = Generation::from_u64(seen);
-            let is_history = generation.counter > 0 && generation != Generation::ABANDONED;
-            (is_history && seen != generation && !seen.outranks(generation))
+            let is_replaced = seen.is_forced() && seen.outranks(generation);
+            (is_history(generation) && seen != generation && !is_replaced)
                 .then_some(generation.to_u64())
         };
-        if self.0.generation.fetch_update(Relaxed, Relaxed, newer).is_ok() {
+        if self.0.generation.fetch_update(Relaxed, Relaxed, next).is_ok() {
             self.0.ignores_until.store(0, Relaxed);
         }
     }
 }
 
+fn is_history(generation: Generation) -> bool {
+    generation.counter > 0 && !generation.is_abandoned()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_base::generations;
+    use quorate_base::types::Timestamp;
 
     const fn generation(counter: u32, random: u32) -> Generation {
         Generation { counter, random }
@@ -78,14 +91,28 @@ mod tests {
     }
 
     #[test]
-    fn second_bootstrap_is_allowed_only_after_the_first_has_been_silent() {
-        let (seen, first, second) = (SeenHistory::default(), generation(1, 5), generation(1, 9));
+    fn client_of_a_generation_that_was_given_up_accepts_a_lower_one() {
+        let (seen, lower, own) = (SeenHistory::default(), generation(1, 9), generation(2, 5));
+        seen.record(own);
+        assert!(seen.allows(Nanos(0), lower.abandoned()) && !seen.allows(Nanos(0), lower));
+        assert!(seen.allows(Nanos(0), own.abandoned()) && seen.allows(Nanos(0), lower));
+    }
+
+    #[test]
+    fn bootstrap_or_restore_is_allowed_only_after_the_known_history_has_been_silent() {
+        let restored = generation(2, generations::restored(Timestamp(0), 0));
+        assert_patient(generation(1, 5), generation(1, 9));
+        assert_patient(generation(1, 5), restored);
+    }
+
+    fn assert_patient(first: Generation, second: Generation) {
+        let seen = SeenHistory::default();
         let at = |waits| Nanos(waits * PATIENCE_NS);
         seen.record(first);
         assert!(!seen.allows(at(1), second) && seen.allows(at(1), first));
         assert!(!seen.allows(at(2), second));
         assert!(seen.allows(at(3), second));
         seen.record(second);
-        assert!(!seen.allows(at(3), first));
+        assert!(!seen.allows(at(3), first) && seen.allows(at(4), first));
     }
 }

@@ -95,7 +95,7 @@ impl Datagram {
             finalizing: ControlDatagram::is_finalizing(bytes),
         });
         let (skipped, notice) = (skip_count(bytes), Notice::read(&envelope.message, bytes));
-        let history = HistoryNotice::read(&envelope, bytes);
+        let history = HistoryNotice::read(&envelope.message, bytes);
         Ok(Self::Election(envelope, Sender { constants, skipped, release, notice, history }))
     }
 

@@ -222,7 +222,7 @@ pub struct ControlDatagram {
     pub node: U16,
     /// 1 stateless, 2 provisional, 4 hears a leader (announce: is finalizing an upgrade), 8 has seen one, 16 granted,
     /// 32 transfer; 64 and 128 the disk: 0 good, 1 low, 2 full, 3 stalled; 256 lead: the sender continued alone as the
-    /// designated primary. Announcements use 8, and a leader's also `first`, to rank their history.
+    /// designated primary. A leader's announcement uses 4, `first`, `instance` and `round` to describe its history.
     /// From 512 up: the number of skipped entries that the sender knows.
     pub flags: U16,
     /// The cluster's group id.

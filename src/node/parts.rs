@@ -8,20 +8,23 @@ use super::CoreParts;
 use super::settings::{LevelMarkers, NodeSettings};
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::lineage::{Succession, generation_begun};
 use quorate_base::frame::members::MemberList;
 use quorate_base::generations;
 use quorate_base::link::{ControlLink, CoreWakers, EventSender, ListInForce, Shared};
-use quorate_base::types::{Applied, Commit, Nanos};
+use quorate_base::types::{Applied, Commit, Nanos, Position};
 use quorate_control::changes::Changes;
 use quorate_control::cluster::limits::{Limit, Limits};
 use quorate_control::cluster::skips::Skips;
 use quorate_control::controller::{Controller, ControllerSettings};
+use quorate_control::forced_recovery::ancestry::Ancestry;
 use quorate_control::forced_recovery::overwrite::Modes;
+use quorate_journal::hot::HotLog;
 use quorate_journal::recovery::Recovered;
 use quorate_journal::segment::allocator::SegmentAllocator;
 use quorate_journal::state::node_state::NodeStateStore;
 use quorate_journal::sync::Syncer;
-use quorate_journal::{Disk, HotTier};
+use quorate_journal::{Disk, HotTier, SegmentMemory};
 use quorate_machine::service::{Capacity, Service};
 use quorate_machine::session::{Checkpoint, State};
 use quorate_replica::alone::agreed;
@@ -107,6 +110,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
             controller.members.grant();
         }
         let logged = in_force(&log, &state, applied.0).list;
+        controller.ancestry = ancestry(&log, &state, applied.0);
 
         let start = Start {
             fence: recovered.state.leadership,
@@ -163,6 +167,19 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
     }
 }
 
+/// The changes of generation in the applied entries, and in the log after `applied`.
+fn ancestry<M: SegmentMemory, S: Service>(
+    log: &HotLog<M>,
+    state: &State<S>,
+    applied: Position,
+) -> Ancestry {
+    let unapplied = log.frames(applied, log.tail().position);
+    let unapplied = unapplied.filter_map(|(_, header, payload)| generation_begun(&header, payload));
+    let output = state.output();
+    let terms = output.lineage().terms().iter().map(|term| term.generation);
+    Succession::between(terms.chain(unapplied)).collect()
+}
+
 fn controller_settings<M, V, S: Service>(
     settings: &NodeSettings,
     recovered: &Recovered<M, V>,
@@ -200,6 +217,7 @@ fn controller_settings<M, V, S: Service>(
         service_version: state.service_version(),
         skips,
         modes: Modes::default(),
+        ancestry: Ancestry::default(),
         disk: settings.disk,
     }
 }

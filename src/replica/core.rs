@@ -395,6 +395,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::KeepLead => self.resume_leading(),
             ControlToCore::StopGroup(by) => self.stop_group(by, now),
             ControlToCore::StopWithout(node) => self.stop_without(node),
+            ControlToCore::RefuseReads(refuses) => self.notifier.refuses_reads = refuses,
             ControlToCore::RaiseDurability { to, by } => self.raise_durability(to, by, now),
             ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
             ControlToCore::Resolve(record) => self.resolve(record),

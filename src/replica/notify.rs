@@ -34,6 +34,8 @@ pub(super) struct Notifier {
     foreign_group_reported: bool,
     /// The log conflicts with the cluster's, and the node has not entered a term since that was found.
     pub(super) diverged: bool,
+    /// Control has found that the node's state is no longer the cluster's.
+    pub(super) refuses_reads: bool,
 }
 
 impl Notifier {
@@ -48,6 +50,7 @@ impl Notifier {
             foreign_version_reported: false,
             foreign_group_reported: false,
             diverged: false,
+            refuses_reads: false,
         }
     }
 
@@ -87,6 +90,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 | CoreToControl::GroupStops { .. }
                 | CoreToControl::ServiceVersion { .. }
                 | CoreToControl::LimitRaised { .. }
+                | CoreToControl::Succeeded(_)
                 | CoreToControl::ApplyStopped(_)
                 | CoreToControl::Stopped { .. }
                 | CoreToControl::Event(

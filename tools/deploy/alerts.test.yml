@@ -73,7 +73,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: quorate, instance: a}
             exp_annotations:
-              summary: "The log of a contradicts the cluster. Run quorate site rejoin after a take-over, or else quorate recover."
+              summary: "The log of a contradicts the cluster. Find out which history is the real one before you discard anything."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratediverged"
   - name: SplitBrain
     interval: 10s

@@ -38,7 +38,7 @@ groups:
         expr: quorate_diverged == 1
         labels: {severity: critical}
         annotations:
-          summary: "The log of {{ $labels.instance }} contradicts the cluster. Run quorate site rejoin after a take-over, or else quorate recover."
+          summary: "The log of {{ $labels.instance }} contradicts the cluster. Find out which history is the real one before you discard anything."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratediverged"
       - alert: QuorateSplitBrain
         expr: quorate_split_brain == 1

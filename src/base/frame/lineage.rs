@@ -10,8 +10,8 @@
 use zerocopy::little_endian::U32;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-use super::Predecessor;
 use super::payload::TermStart;
+use super::{FrameHeader, Kind, Predecessor};
 use crate::limits::{FRAME_HEADER_BYTES, GENERATIONS_KEPT};
 use crate::types::{Generation, Position, Sequence, Timestamp};
 
@@ -122,6 +122,30 @@ impl TermRecord {
     }
 }
 
+/// The generation of a term start, or `None` for any other entry.
+#[must_use]
+pub fn generation_begun(header: &FrameHeader, payload: &[u8]) -> Option<Generation> {
+    let (start, _) = TermStart::ref_from_prefix(payload).ok()?;
+    (header.kind() == Some(Kind::TermStart)).then(|| Generation::from_u64(start.generation.get()))
+}
+
+/// A change of the log's generation.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Succession {
+    pub from: Generation,
+    pub to: Generation,
+}
+
+impl Succession {
+    /// The changes between the generations of consecutive terms.
+    pub fn between(mut terms: impl Iterator<Item = Generation>) -> impl Iterator<Item = Self> {
+        let mut last = terms.next();
+        terms.filter_map(move |to| {
+            last.replace(to).filter(|it| *it != to).map(|from| Self { from, to })
+        })
+    }
+}
+
 /// A change of the streams' generation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Fork {
@@ -190,6 +214,12 @@ impl Lineage {
     #[must_use]
     pub fn forks(&self) -> &[Fork] {
         &self.forks
+    }
+
+    /// The change of generation with which the newest term began, if it did so.
+    #[must_use]
+    pub fn last_succession(&self) -> Option<Succession> {
+        Succession::between(self.terms.last_chunk::<2>()?.iter().map(|it| it.generation)).next()
     }
 
     /// The entry at which feature level 4 began. `None` before that, or if it is forgotten.

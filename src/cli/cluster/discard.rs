@@ -13,6 +13,10 @@ use quorate_runtime::terminal::with_stdout;
 use super::recover::{Args, confirm};
 use crate::failure::Outcome;
 
+pub(super) const LONGER_LOG: &str = "warning: this node has a longer log than the history that it \
+    would join. If that history began with empty disks or a backup, this node may have the only \
+    copy of the real data.";
+
 pub(super) fn run<S: Service>(
     settings: &Settings,
     args: &Args,
@@ -56,6 +60,9 @@ fn show(out: &mut dyn Write, settings: &Settings, found: &DiscardPlan) -> io::Re
     }
     let uncounted = found.uncounted().map(|why| format!("; {why}")).unwrap_or_default();
     writeln!(out, "discarded {}{uncounted}\n", found.loss)?;
+    if found.is_longer() {
+        writeln!(out, "{LONGER_LOG}\n")?;
+    }
     writeln!(
         out,
         "Discarded entries are moved to quarantine/. The node cannot vote until a leader has readmitted it."

@@ -11,6 +11,7 @@ use quorate_runtime::admin::recovery::SurplusState;
 use quorate_runtime::terminal::with_stdout;
 use serde_json::{Value, json};
 
+use super::discard::LONGER_LOG;
 use super::recover::{Args, confirm};
 use crate::admin::Admin;
 use crate::failure::{Failure, Outcome};
@@ -88,6 +89,9 @@ fn show(
             "discarded the entries that the leader lacks, even acknowledged ones; the whole log if \
              no snapshot precedes them"
         )?;
+    }
+    if found.is_longer {
+        writeln!(out, "\n{LONGER_LOG}")?;
     }
     writeln!(
         out,

@@ -34,7 +34,7 @@ mod sites;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
-pub use self::histories::Surplus;
+pub use self::histories::{Resistance, Surplus};
 pub use self::peers::Admission;
 pub use self::requests::{ClusterStopRefusal, Resolved};
 
@@ -48,6 +48,7 @@ use crate::cluster::skips::Skips;
 use crate::cluster::stop::{Closing, Ending, Surroundings};
 use crate::datagram::Datagram;
 use crate::election::{self, CoreStatus, Election, ElectionSettings};
+use crate::forced_recovery::ancestry::Ancestry;
 use crate::forced_recovery::former_voters;
 use crate::forced_recovery::online::Order;
 use crate::forced_recovery::overwrite::{Modes, Overwrite};
@@ -93,6 +94,7 @@ pub struct ControllerSettings {
     pub limits: Limits,
     pub skips: Skips,
     pub modes: Modes,
+    pub ancestry: Ancestry,
     pub disk: DiskSettings,
 }
 
@@ -155,6 +157,9 @@ pub struct Controller {
     disk: DiskWatch,
     view: View,
     histories: Histories,
+    ancestry: Ancestry,
+    /// The core has been told to refuse local reads.
+    is_outside: bool,
     primary_second_ns: u64,
     few_voters_report_at: Nanos,
     outputs: Outputs,
@@ -198,7 +203,9 @@ impl Controller {
             take_over_syncs: 0,
             disk: DiskWatch::new(settings.disk),
             view: View::new(now),
-            histories: Histories::new(leader_timeout_ns),
+            histories: Histories::new(leader_timeout_ns, settings.modes.served),
+            ancestry: settings.ancestry,
+            is_outside: false,
             primary_second_ns: settings.primary_second_ns,
             few_voters_report_at: Nanos(0),
             outputs: Outputs::default(),
@@ -324,6 +331,7 @@ impl Controller {
                 }
             }
             CoreToControl::LimitRaised { id, to, .. } => self.limits.raised(id, to),
+            CoreToControl::Succeeded(succession) => self.ancestry.add(succession),
             CoreToControl::ApplyStopped(_) => self.request_stop(Stop::CannotApply),
             _ => {}
         }
@@ -386,14 +394,15 @@ impl Controller {
 
     fn tick_forced_recovery(&mut self, now: Nanos) {
         self.overwrite.tick(now, &self.election, &self.view);
+        self.tick_history(now);
         let (from, leadership) = (self.own, self.election.promised());
         let led = self.view.quorum().then_some(leadership.generation);
         if let Some(report) = self.histories.tick(now, led) {
             self.outputs.report(report);
         }
         // A diverged node has its own report.
-        let successor = self.election.superseded_by().filter(|_| !self.histories.has_diverged());
-        if let Some(report) = self.histories.report_superseded(now, successor) {
+        let why = self.superseded().filter(|_| !self.histories.has_diverged());
+        if let Some(report) = self.histories.report_superseded(now, why) {
             self.outputs.report(report);
         }
         for (node, message) in self.recovery.questions(now, self.members.list()) {

@@ -7,7 +7,7 @@
 //! 2. The sender's release supports the feature level that the log uses.
 //! 3. The sender reports no more skipped entries than this node knows.
 //!
-//! A message that passes the first check can already show that this node's history is superseded.
+//! A message that passes the first check can already show that this node's history must give way.
 
 use core::net::SocketAddr;
 
@@ -16,14 +16,14 @@ use crate::datagram::{Datagram, Release, Sender};
 use crate::election::{CoreStatus, Input};
 use crate::forced_recovery::online::{Notice, Order, Reaction};
 use crate::forced_recovery::overwrite::Situation;
-use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
+use crate::message::{Envelope, Message};
 use crate::output::{Output, Record, Report};
 use quorate_base::frame::levels::OUTPUT_LEVEL;
-use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
+use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Nanos, NodeId};
 
-/// Least time between two notices to removed nodes that still send messages, ns.
-const REMOVAL_NOTICE_NS: u64 = 100 * Nanos::MILLISECOND;
+/// Least time between two notices of one kind to nodes that are not members, ns.
+const NOTICE_NS: u64 = 100 * Nanos::MILLISECOND;
 
 /// What became of a datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -45,11 +45,18 @@ pub(super) struct Addresses {
     /// A peer has reported that this node was removed.
     removed: bool,
     removal_notice_at: Nanos,
+    outsider_notice_at: Nanos,
 }
 
 impl Addresses {
     pub(super) const fn new(members: &MemberList) -> Self {
-        Self { members: *members, unlisted: None, removed: false, removal_notice_at: Nanos(0) }
+        Self {
+            members: *members,
+            unlisted: None,
+            removed: false,
+            removal_notice_at: Nanos(0),
+            outsider_notice_at: Nanos(0),
+        }
     }
 
     pub(super) const fn adopt(&mut self, members: &MemberList) {
@@ -144,7 +151,7 @@ impl Controller {
             }
             return Admission::Rejected;
         }
-        self.yield_to_peer(now, &envelope, sender.history);
+        self.yield_to_peer(now, &envelope, sender);
         if !self.levels.admit(node, &mut self.outputs) {
             self.election.handle(now, Input::Refused(node));
             return Admission::Rejected;
@@ -171,29 +178,23 @@ impl Controller {
     fn compare_histories(&mut self, now: Nanos, envelope: &Envelope, sender: &Sender) {
         let leadership = self.election.promised();
         let diverged = sender.notice.is_some_and(|notice| notice.diverged);
-        self.histories.hear(now, leadership.generation, envelope, diverged);
-        // This generation's leader does not announce itself to an unlisted rival.
-        if matches!(envelope.message, Message::Lead { .. })
+        self.histories.hear(now, leadership.generation, envelope, diverged, sender.history.end);
+        // A leader announces itself only to its members, so it must answer the others.
+        if self.election.leads()
             && self.addresses.listed(envelope.from).is_none()
-            && self.histories.rival().is_some_and(|rival| rival.node == envelope.from)
+            && self.histories.encountered(now, envelope.from).is_some()
+            && now >= self.addresses.outsider_notice_at
         {
-            let message = Message::Opinion(PreVoteReply {
-                round: 0,
-                hears: true,
-                seen_leader: true,
-                standing: VoterStatus::Provisional,
-                recency: CoreStatus::of(self.shared.words()).recency,
-                disk: self.election.disk(),
-            });
+            self.addresses.outsider_notice_at = now.plus(NOTICE_NS);
+            let message = Message::Lead { founder: None, covers: false };
             self.send_envelope(envelope.from, Envelope { from: self.own, leadership, message });
         }
     }
 
     /// A removed node may never have received the list that removes it.
     fn notify_if_removed(&mut self, now: Nanos, node: NodeId, at: SocketAddr) {
-        let role = self.members.list().find(node).and_then(ListedMember::role);
-        if role == Some(MemberRole::Removed) && now >= self.addresses.removal_notice_at {
-            self.addresses.removal_notice_at = now.plus(REMOVAL_NOTICE_NS);
+        if self.has_removed(node) && now >= self.addresses.removal_notice_at {
+            self.addresses.removal_notice_at = now.plus(NOTICE_NS);
             let message = Message::Gone { list: self.members.sequence() };
             let envelope =
                 Envelope { from: self.own, leadership: self.election.promised(), message };
@@ -260,7 +261,7 @@ impl Controller {
         let sender = Sender {
             constants: *self.validator.constants(),
             skipped: self.skips.count(),
-            history: self.history_notice(envelope.leadership.generation),
+            history: self.history_notice(to),
             release: Some(release),
             notice: Some(Notice {
                 diverged: self.histories.has_diverged(),

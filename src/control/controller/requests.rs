@@ -8,7 +8,7 @@ use crate::cluster::service_version::VersionRefusal;
 use crate::cluster::skip::SkipRefusal;
 use crate::election::{CoreStatus, NotLeading, TransferRefusal};
 use crate::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_voter};
-use crate::forced_recovery::rules::as_survivor;
+use crate::forced_recovery::rules::{as_survivor, next_generation};
 use crate::forced_recovery::survivor::Plan;
 use crate::membership::changes::{Changes, MembershipChange};
 use crate::message::PreVoteReply;
@@ -231,7 +231,11 @@ impl Controller {
         if tail != self.tail() {
             return Err(Refusal::LogChanged);
         }
-        let above = self.histories.highest();
+        let mut above = self.histories.highest();
+        if request.overwrite {
+            // The others may have forced a generation without this node, and may not answer now.
+            above = above.max(next_generation(self.election.promised().generation, 0));
+        }
         self.order = Some(Order::Recover { by: by.to_owned(), request, tail, above });
         self.recovery.restart_soon(now);
         Ok(())

@@ -40,7 +40,7 @@ impl Election {
         // A node that is not clean may lack committed entries.
         let able =
             self.voter_status == VoterStatus::Clean && self.is_electable() && !self.is_outlived();
-        let alone = !self.hears(now) && now.since(self.led_at) >= wait_ns;
+        let alone = !self.hears(now) && now >= self.held_until && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
             self.solo.asked = true;
             self.transition(Phase::Waiting { until: Nanos(u64::MAX) }, Reason::ContinuingAlone);

@@ -232,6 +232,8 @@ pub struct Election {
     has_sites: bool,
     /// The highest generation that is known to supersede the one in which this node started.
     successor: Generation,
+    /// Until when another history is known to serve, so that this node does not campaign.
+    held_until: Nanos,
     /// The log with which this node entered its generation or started, if that ended in an older one.
     left_with: Option<Recency>,
     round: u64,
@@ -301,6 +303,7 @@ impl Election {
             seen_leader: false,
             has_sites: false,
             successor: Generation::default(),
+            held_until: Nanos(0),
             left_with: None,
             // Each process instance starts at another round, so that replies to an earlier one do not match.
             round: settings.instance >> 1,
@@ -551,6 +554,7 @@ impl Election {
             | CoreToControl::Weighed(_)
             | CoreToControl::ServiceVersion { .. }
             | CoreToControl::LimitRaised { .. }
+            | CoreToControl::Succeeded(_)
             | CoreToControl::ApplyStopped(_)
             | CoreToControl::Paused { .. }
             | CoreToControl::Resolved(_)
@@ -779,7 +783,7 @@ impl Election {
 
     fn on_message(&mut self, now: Nanos, envelope: Envelope) {
         let Envelope { from, leadership, message } = envelope;
-        if leadership.generation == Generation::ABANDONED {
+        if leadership.generation.is_abandoned() {
             // The sender belongs to no cluster, but an operator's command may poll from there.
             if let Message::Canvass { round } = message {
                 self.answer_poll(now, from, round);

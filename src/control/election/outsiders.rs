@@ -32,9 +32,7 @@ impl Election {
             return;
         }
         match message {
-            // The sender gets no periodic announcements, and its history may be superseded.
-            Message::Lead { .. } if !same => self.announce_to(from),
-            Message::Lead { .. } => {
+            Message::Lead { .. } if same => {
                 self.on_leader_announcement(now, Target { leadership, leader: from }, None);
             }
             // By its own member list, the sender may depend on this node's vote.
@@ -59,10 +57,15 @@ impl Election {
     /// leave, and follows whichever leader announces itself.
     pub(crate) fn leave_for(&mut self, now: Nanos, successor: Generation) {
         let serves_on = self.has(Mutant::OutliveSuccessor) && self.hears(now);
-        if (self.is_founded() || successor == Generation::ABANDONED) && !serves_on {
+        if (self.is_founded() || successor.is_abandoned()) && !serves_on {
             self.successor = self.successor.max(successor);
             self.enter_successor();
         }
+    }
+
+    /// Keeps this node from campaigning before `until`, because another history serves.
+    pub(crate) const fn hold(&mut self, until: Nanos) {
+        self.held_until = until;
     }
 
     /// Fences the core at the superseding generation, unless another fence or write must end first.
@@ -76,7 +79,7 @@ impl Election {
     }
 
     /// Whether this node knows of a superseding generation that it has not entered yet.
-    pub(super) fn is_outlived(&self) -> bool {
+    pub(crate) fn is_outlived(&self) -> bool {
         self.successor > self.current_term.generation
     }
 
@@ -94,9 +97,9 @@ impl Election {
         (self.has_abandoned() || (has_left && has_old_log)).then_some(own)
     }
 
-    /// Whether this node has given up a bootstrapped history for one that it cannot join with its log.
-    pub(crate) fn has_abandoned(&self) -> bool {
-        self.current_term.generation == Generation::ABANDONED
+    /// Whether this node has given up its history for one that it cannot join with its log.
+    pub(super) fn has_abandoned(&self) -> bool {
+        self.current_term.generation.is_abandoned()
     }
 
     /// Whether entering `leadership` ends this node's clean status. The voters of another generation are listed
@@ -110,7 +113,7 @@ impl Election {
     pub(super) fn leave(&mut self, leadership: Leadership) -> bool {
         let (from, to) = (self.current_term.generation, leadership.generation);
         if from != to && self.voter_status != VoterStatus::Stateless {
-            if to != Generation::ABANDONED {
+            if !to.is_abandoned() {
                 self.event(Event::GenerationLeft { from, to });
             }
             self.settings.left = true;

@@ -276,7 +276,8 @@ impl Election {
     pub(super) fn evaluate_pre_vote(&mut self, now: Nanos) {
         self.ask(now);
         let starting = self.is_group_start(now);
-        let outlived = self.is_outlived() || self.would_bootstrap_forced_generation();
+        let outlived =
+            self.is_outlived() || now < self.held_until || self.would_bootstrap_forced_generation();
         let own = self.own_pre_vote_response(now, self.round);
         // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may
         // know that the cluster has continued.

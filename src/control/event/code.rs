@@ -178,7 +178,7 @@ catalogue! {
     1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
     1121 CATCH_UP_FAILED Warning
         "Catch-up from one node failed and is retried with the others. Each reason is reported once."
-        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: run `quorate recover --discard --all`. Log could not be used: harmless if the node then catches up. Otherwise check that there is a leader, and look for Q-1103 or Q-1182.",
+        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate recover --discard --all`. Log could not be used: harmless if the node then catches up. Otherwise check that there is a leader, and look for Q-1103 or Q-1182.",
     1122 TRUNCATION_REPORT Warning
         "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
         "If `promised_entries` is not 0, inspect the named file with `quorate-log dump`.",
@@ -262,7 +262,7 @@ catalogue! {
         "",
     1172 REPAIR_FAILED Error
         "A corrupt segment could not be repaired. The node retries, backing off to every 5 seconds."
-        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start, empty its data directory. A sole voter needs a backup, or `quorate recover --accept-loss`.",
+        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start and the others have a leader, move its data directory aside. A sole voter needs a backup, or `quorate recover --accept-loss`.",
     1173 REPAIR_DEFERRED Info
         "The corruption is in the newest data. The repair starts once a sync marker covers it."
         "",
@@ -283,7 +283,7 @@ catalogue! {
         "Run `quorate member promote` once it has caught up. This is not needed after `quorate site take-over`.",
     1182 GENERATION_CONFLICT Error
         "The new generation lacks entries that this node may have reported as committed. The node does not follow."
-        "Decide which history to keep. `quorate recover --discard` discards this node's entries. After a site take-over, run `quorate site rejoin` at the site that took over instead.",
+        "Decide which history is the real one. To give up this node's entries, run `quorate recover --discard`, or `quorate site rejoin` at the site that took over. To keep them, stop the other history and run `quorate recover --overwrite`.",
     1183 FEW_VOTERS Warning
         "The current voters are not a majority of the former voters. Repeated every minute."
         "Run `quorate member promote` for the other nodes. After `quorate site take-over`, only start the other members of this site, which are promoted automatically.",
@@ -472,14 +472,14 @@ catalogue! {
         "The leader packs commands into runs, and a connected edge runs an older release. It stops copying the log at the first run that it cannot read."
         "Upgrade the edge.",
     1420 SPLIT_BRAIN Error
-        "Two generations each have a leader and accept commands, because one side runs an older release or has other `[group]` settings. The node is not ready. Repeated every minute."
-        "Run `quorate stop --cluster` on one side, and choose a history.",
+        "Two generations each have a leader and accept commands, because the nodes cannot tell which is the real one, or one side runs an older release or has other `[group]` settings. The node is not ready. Repeated every minute."
+        "Find out which side has the real data, and run `quorate stop --cluster` on the other.",
     1421 SPLIT_BRAIN_ENDED Info
         "The node no longer hears two leaders."
         "Check that one has stopped.",
     1422 HISTORY_SUPERSEDED Error
-        "Another history has superseded this node's, and the node has not joined it. It refuses commands, queries and subscribers, also after a restart. Repeated every minute."
-        "Make sure that it reaches the other history's leader. If its standing is `diverged`, run `quorate recover --discard` or `quorate site rejoin`.",
+        "Another history serves in place of this node's, and the node has not joined it. It refuses commands, queries and subscribers. Repeated every minute."
+        "If this node has the real data, stop the other history. Otherwise let the node reach that history's leader, and run `quorate recover --discard` if it does not join.",
     1460 SITE_SWITCH_BEGUN Info
         "A site switch has begun."
         "",

@@ -99,9 +99,10 @@ describe! { Event:
     Self::KeepsLog { position, sequence, bound } => GENERATION_CONFLICT
         { position: position, entry: sequence, to: bound }
         "the cluster continued without this node's entries after {sequence}, at position {position}. \
-         This node may have reported them as committed up to {bound}, so it does not follow. To \
-         discard them, run `quorate recover --discard` here. After a site take-over, run \
-         `quorate site rejoin` at the site that took over instead";
+         This node may have reported them as committed up to {bound}, so it does not follow. If \
+         the cluster's history is the real one, run `quorate recover --discard` here, or `quorate \
+         site rejoin` at the site that took over. If it came from a mistake, stop it and run \
+         `quorate recover --overwrite` here";
     Self::StateHashMismatch { sequence, own, majority } => STATE_HASH_MISMATCH {
         entry: sequence, state_hash: format!("{own:016x}"), majority_hash: format!("{majority:016x}")
     } "the state hash after entry {sequence} is {own:016x}, but the majority has {majority:016x}; \

@@ -384,7 +384,8 @@ impl fmt::Display for CatchUpFailure {
             Self::Damaged => "that node's snapshot is corrupt",
             Self::OtherGeneration => {
                 "this node's log is from another generation, and retention has deleted the point \
-                 where the logs diverge. Stop the node and run `quorate recover --discard --all`"
+                 where the logs diverge. If the leader's history is the real one, run `quorate \
+                 recover --discard --all`"
             }
             Self::Refused => {
                 "that node's log could not be used, for example because it is empty or from \

@@ -206,6 +206,8 @@ pub enum Conflict {
     ExtraEntries,
     /// No divergence point is known. If retention has deleted it, the node may be merely far behind.
     UnknownPoint,
+    /// The node cannot enter the leader's generation, so it must give up its term and vote too.
+    OtherHistory,
 }
 
 /// A member's message, and this node's situation when it arrives.
@@ -221,6 +223,8 @@ pub(crate) struct Encounter {
     pub(crate) armed: bool,
     /// Its generation has no other voter, or has long had no leader.
     pub(crate) isolated: bool,
+    /// It is about to enter another generation.
+    pub(crate) is_leaving: bool,
     /// The sender's generation.
     pub(crate) theirs: Generation,
     /// The message is a leader's announcement.
@@ -256,11 +260,11 @@ impl Encounter {
             let conflict = self.conflict.filter(|_| from_leader && self.log < self.theirs);
             return conflict.map(Reaction::Discard);
         }
-        if self.own == Generation::ABANDONED && self.overwrites && self.calls {
-            return Some(Reaction::Discard(Conflict::UnknownPoint));
+        if self.own.is_abandoned() && self.overwrites && self.calls {
+            return Some(Reaction::Discard(Conflict::OtherHistory));
         }
         let keeps_log = from_leader && self.conflict == Some(Conflict::ExtraEntries);
-        let never_joins = self.calls && self.theirs != self.own && !self.theirs.outranks(self.own);
+        let never_joins = self.calls && self.theirs != self.own && !self.is_leaving;
         // The older generation may have given way before its leader was heard.
         let is_refused = self.diverged && self.theirs == self.own && self.log == self.own;
         let refuses = keeps_log || (self.isolated && (never_joins || is_refused));

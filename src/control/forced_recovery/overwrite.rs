@@ -10,6 +10,7 @@ use crate::election::{Election, Member};
 use crate::event::{CatchUpFailure, Event};
 use crate::forced_recovery::online::{Conflict, Encounter, Notice, Reaction, is_only_voter};
 use crate::message::{Envelope, Message, VoterStatus};
+use crate::monitor::histories::Served;
 use crate::monitor::view::View;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::limits::NODES_MAX;
@@ -32,6 +33,8 @@ pub struct Modes {
     pub supervised: bool,
     /// The last generation for which a discard was ordered. A failure must not repeat forever.
     pub discarded_for: Option<Generation>,
+    /// How long the node's history has served. A forced recovery continues that history.
+    pub served: Option<Served>,
 }
 
 /// The node's state when a message arrives.
@@ -151,6 +154,7 @@ impl Overwrite {
             conflict: self.conflict,
             armed: self.modes.armed,
             isolated: has_history && (leaderless || is_only_voter(list, self.own)),
+            is_leaving: election.is_outlived(),
             theirs,
             calls: matches!(envelope.message, Message::Lead { .. }),
             from_leader: election.is_led_by(from),

@@ -1,119 +1,142 @@
-//! Decides which of two histories continues when they meet. The nodes of the other one leave it.
+//! Decides what a node does when it hears the leader of another history.
 //!
-//! Forced generations are ordered by their ids alone, so nodes and clients agree without talking:
-//! first by counter, and then by the time of the operator's choice. A node gives its generation a
-//! higher counter than any that it has heard of. The clock therefore decides only between two
-//! choices that knew nothing of each other, and a bootstrapped cluster never beats a forced one.
-//!
-//! No operator has chosen between two bootstrapped generations. The one with the lower `Weight`
-//! is abandoned, which needs no clock.
+//! 1. Only a leader speaks for a history, and only if it has not been removed from the listener's.
+//! 2. A history gives way to one that an operator has put in its place (`ancestry.rs`).
+//! 3. Otherwise nobody has chosen. A history gives way only if it has both served for less time and
+//!    the shorter log. A node that has had no leader since it started elects none meanwhile.
 //!
 //! # Invariants
 //!
-//! * Only a generation that has entries supersedes another. A vote or a poll in it does not.
-//! * Only a clean voter weighs its own history, because another node may have just a part of it.
-//! * Only a leader compares the lengths of the logs. A voter that lags would give up the longer
-//!   history, and the other nodes would follow it.
+//! * Two leaders never both give way. A reported log is never longer than it is by now, and a leader
+//!   that has given way appends nothing more.
+//! * A node that follows a leader leaves rule 3 to that leader, because its own log may lag.
 
 use zerocopy::FromBytes;
 
-use crate::message::{ControlDatagram, Envelope, Message};
+use crate::message::{ControlDatagram, Message};
 use quorate_base::types::{Generation, Position};
 
-/// Ranks two bootstrapped histories.
-///
-/// A second bootstrap needs every configured voter with an empty disk. So the first history can
-/// still have a leader only if an operator has moved its votes to other nodes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(crate) struct Weight {
-    /// The voters are not the configured ones.
-    pub(crate) voters_changed: bool,
-    /// The end of the log.
-    pub(crate) end: Position,
-}
-
-/// What a message says about its sender's history. Older releases send zeros, and ignore it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+/// What a leader's announcement says about its history. Releases before 0.1.4 ignore all but `end`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
 pub struct HistoryNotice {
-    /// The generation in the header has entries, on the sender or on a node that it has heard.
-    pub(crate) established: bool,
-    /// Exact from a leader, and a lower bound from other nodes.
-    pub(crate) weight: Weight,
-    /// The generation of the sender's log, if the sender has abandoned it.
-    pub(crate) abandoned: Option<Generation>,
+    /// The end of the log.
+    pub end: Position,
+    /// For how long the history has served, ns. Releases before 0.1.4 do not report it.
+    pub served_ns: Option<u64>,
+    /// The receiver's generation, if an operator has put the sender's in its place.
+    pub replaces: Option<Generation>,
+    /// The sender's member list has the receiver as removed.
+    pub has_removed: bool,
 }
 
 impl HistoryNotice {
-    /// `established` in an announcement, and `voters_changed` in that of a leader.
-    const FLAG: u16 = 8;
+    const HAS_REMOVED: u16 = 4;
 
-    /// Adds the notice to the encoding of `message`, as far as that kind of message has room.
+    /// Adds the notice to the encoding of `message`, if that is a leader's announcement.
     pub fn write(self, message: &Message, datagram: &mut ControlDatagram) {
-        let (flag, first) = match message {
-            Message::Announce(_) => (self.established, self.abandoned.map(Generation::to_u64)),
-            Message::Lead { .. } => (self.weight.voters_changed, Some(self.weight.end.0)),
-            _ => return,
-        };
-        datagram.flags.set(datagram.flags.get() | (u16::from(flag) * Self::FLAG));
-        datagram.first.set(first.unwrap_or(datagram.first.get()));
+        if let Message::Lead { .. } = message {
+            let flag = u16::from(self.has_removed) * Self::HAS_REMOVED;
+            datagram.flags.set(datagram.flags.get() | flag);
+            datagram.first.set(self.end.0);
+            datagram.instance.set(self.served_ns.map_or(0, |ns| ns.saturating_add(1)));
+            datagram.round.set(self.replaces.map_or(0, Generation::to_u64));
+        }
     }
 
-    /// The notice in `bytes`, which encode `envelope`.
-    pub(crate) fn read(envelope: &Envelope, bytes: &[u8]) -> Self {
-        let Ok(wire) = ControlDatagram::ref_from_bytes(bytes) else { return Self::default() };
-        let (flag, first) = (wire.flags.get() & Self::FLAG != 0, wire.first.get());
-        let weight = |voters_changed| Weight { voters_changed, end: Position(first) };
-        let generation = envelope.leadership.generation;
-        match envelope.message {
-            Message::Announce(_) if generation == Generation::ABANDONED => {
-                Self { abandoned: Some(Generation::from_u64(first)), ..Self::default() }
-            }
-            Message::Announce(_) => {
-                Self { established: flag, weight: weight(false), abandoned: None }
-            }
-            Message::Lead { .. } => {
-                Self { established: true, weight: weight(flag), abandoned: None }
-            }
-            Message::Opinion(pre_vote) => Self {
-                established: pre_vote.hears || pre_vote.recency.last.generation == generation,
-                ..Self::default()
-            },
-            _ => Self::default(),
+    /// The notice in `bytes`, which encode `message`.
+    pub(crate) fn read(message: &Message, bytes: &[u8]) -> Self {
+        let (Message::Lead { .. }, Ok(wire)) = (message, ControlDatagram::ref_from_bytes(bytes))
+        else {
+            return Self::default();
+        };
+        let replaces = wire.round.get();
+        Self {
+            end: Position(wire.first.get()),
+            served_ns: wire.instance.get().checked_sub(1),
+            replaces: (replaces != 0).then(|| Generation::from_u64(replaces)),
+            has_removed: wire.flags.get() & Self::HAS_REMOVED != 0,
         }
     }
 }
 
-/// A node that hears a peer.
+/// The leader of another history, as a listener hears it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub struct Caller {
+    pub generation: Generation,
+    pub notice: HistoryNotice,
+    /// An operator has told the listener to rejoin the caller's history.
+    pub recalls: bool,
+}
+
+/// What a node does in its own history.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub enum Role {
+    Leads,
+    Follows,
+    Leaderless,
+}
+
+/// A node that hears a [`Caller`].
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Listener {
-    pub(crate) generation: Generation,
-    /// The weight of that generation, if this node is a clean voter with entries of it.
-    pub(crate) weight: Option<Weight>,
-    /// This node leads, so its log is the whole history.
-    pub(crate) leads: bool,
-    /// The peer is a voter by this node's member list.
-    pub(crate) peer_votes: bool,
+pub struct Listener {
+    pub generation: Generation,
+    pub role: Role,
+    /// The end of its log.
+    pub end: Position,
+    /// `None` if it has had no leader since it started.
+    pub served_ns: Option<u64>,
+    /// Its log has entries of its generation.
+    pub has_entries: bool,
+    /// An operator has put its history in the place of the caller's.
+    pub replaces: bool,
+    /// Its member list has the caller as removed.
+    pub has_removed: bool,
+}
+
+/// What a [`Listener`] does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Verdict {
+    GoOn,
+    /// It elects no leader while it hears the caller.
+    Wait,
+    /// It leaves its history for good, by entering this generation.
+    Leave(Generation),
 }
 
 impl Listener {
-    /// The generation that this node must enter, if the peer's history supersedes its own.
-    pub(crate) fn successor(&self, peer: &Envelope, notice: HistoryNotice) -> Option<Generation> {
-        let (own, theirs) = (self.generation, peer.leadership.generation);
-        if notice.established && theirs.outranks(own) {
-            return Some(theirs);
+    #[must_use]
+    pub fn verdict(&self, caller: &Caller) -> Verdict {
+        let (own, theirs, notice) = (self.generation, caller.generation, caller.notice);
+        if self.has_removed {
+            return Verdict::GoOn;
         }
-        let is_rival = notice.established && theirs.is_first() && theirs != own;
-        // A voter without a leader and with another log has merely been given a wrong disk.
-        let counts = matches!(peer.message, Message::Lead { .. }) || !self.peer_votes;
-        let is_heavier = self.weight.is_some_and(|weight| {
-            if self.leads {
-                (notice.weight, theirs) > (weight, own)
-            } else {
-                notice.weight.voters_changed && !weight.voters_changed
-            }
-        });
-        let loses = (is_rival && counts && is_heavier) || notice.abandoned == Some(own);
-        (own.is_first() && loses).then_some(Generation::ABANDONED)
+        // A node's generation never decreases, so it can join only a higher one with its log.
+        let can_join = theirs.outranks(own);
+        let leave = Verdict::Leave(if can_join { theirs } else { own.abandoned() });
+        // An older release does not say what it replaces, and expects the higher generation to win.
+        let is_assumed = can_join && (notice.served_ns.is_none() || own.is_abandoned());
+        if notice.replaces == Some(own) || is_assumed || (self.replaces && notice.has_removed) {
+            return leave;
+        }
+        let is_newcomer = !self.replaces && self.served_ns < notice.served_ns;
+        let loses = match self.role {
+            Role::Follows => false,
+            Role::Leads => is_newcomer,
+            Role::Leaderless => caller.recalls || (is_newcomer && (can_join || self.has_entries)),
+        };
+        if loses && self.end < notice.end {
+            leave
+        } else if self.waits() {
+            Verdict::Wait
+        } else {
+            Verdict::GoOn
+        }
+    }
+
+    /// Whether the node elects no leader while it knows that the other history has one.
+    #[must_use]
+    pub const fn waits(&self) -> bool {
+        self.served_ns.is_none() && !self.replaces && !self.has_removed
     }
 }
 
@@ -121,107 +144,100 @@ impl Listener {
 mod tests {
     use zerocopy::IntoBytes;
 
+    use super::Verdict::{GoOn, Leave, Wait};
     use super::*;
     use crate::admission::GroupConstants;
-    use crate::message::{Announce, VoterStatus};
-    use crate::monitor::disk::DiskState;
-    use quorate_base::types::{GroupId, Leadership, NodeId, Term};
+    use crate::message::Envelope;
+    use quorate_base::types::{GroupId, Leadership, NodeId};
 
-    const LEAD: Message = Message::Lead { founder: None, covers: false };
-    const ABANDONED: Option<Generation> = Some(Generation::ABANDONED);
+    const LOWER: Generation = Generation { counter: 2, random: 1 };
+    const OWN: Generation = Generation { counter: 2, random: 2 };
+    const HIGHER: Generation = Generation { counter: 2, random: 3 };
+    const ABANDON: Verdict = Leave(Generation { counter: 2, random: u32::MAX });
 
-    const fn generation(counter: u32, random: u32) -> Generation {
-        Generation { counter, random }
-    }
+    const LEADER: Listener = Listener {
+        generation: OWN,
+        role: Role::Leads,
+        end: Position(640),
+        served_ns: Some(50),
+        has_entries: true,
+        replaces: false,
+        has_removed: false,
+    };
+    const STARTER: Listener = Listener { role: Role::Leaderless, served_ns: None, ..LEADER };
 
-    const fn weight(voters_changed: bool, end: u64) -> Weight {
-        Weight { voters_changed, end: Position(end) }
-    }
-
-    fn announce(end: u64) -> Message {
-        let (standing, disk) = (VoterStatus::Clean, DiskState::Good);
-        Message::Announce(Announce { standing, instance: 1, holds: Position(end), disk })
-    }
-
-    /// What `listener` concludes from a message that has crossed the wire.
-    fn verdict(
-        listener: Listener,
-        generation: Generation,
-        message: Message,
-        notice: HistoryNotice,
-    ) -> Option<Generation> {
-        let leadership = Leadership { generation, term: Term(1) };
-        let envelope = Envelope { from: NodeId(1), leadership, message };
-        let mut wire = envelope.encode(GroupId(1), &GroupConstants::from_fn(|_| 0));
-        notice.write(&message, &mut wire);
-        let (received, _) = Envelope::decode(wire.as_bytes(), GroupId(1)).unwrap();
-        listener.successor(&received, HistoryNotice::read(&received, wire.as_bytes()))
-    }
-
-    fn voter(generation: Generation, weight: Weight) -> Listener {
-        Listener { generation, weight: Some(weight), leads: true, peer_votes: false }
-    }
-
-    fn notice(weight: Weight) -> HistoryNotice {
-        HistoryNotice { established: true, weight, abandoned: None }
+    fn caller(generation: Generation, served_ns: u64, end: u64) -> Caller {
+        let (end, served_ns) = (Position(end), Some(served_ns));
+        let notice = HistoryNotice { end, served_ns, ..HistoryNotice::default() };
+        Caller { generation, notice, recalls: false }
     }
 
     #[test]
-    fn exactly_one_of_two_leaders_gives_way() {
-        let histories = [
-            (generation(1, 9), weight(false, 64)),
-            (generation(1, 8), weight(false, 640)),
-            (generation(1, 6), weight(true, 96)),
-            (generation(1, 7), weight(true, 96)),
-            (generation(2, 1), weight(false, 32)),
-            (generation(2, 2), weight(false, 32)),
-            (generation(3, 0), weight(false, 32)),
-        ];
-        for (rank, (own, mine)) in histories.into_iter().enumerate() {
-            for (other, (theirs, weight)) in histories.into_iter().enumerate() {
-                let successor = if theirs.is_first() { Generation::ABANDONED } else { theirs };
-                let found = verdict(voter(own, mine), theirs, LEAD, notice(weight));
-                assert_eq!(found, (other > rank).then_some(successor), "{own} hears {theirs}");
-            }
+    fn notice_crosses_the_wire_and_leaves_the_message_as_it_is() {
+        let message = Message::Lead { founder: None, covers: true };
+        let envelope = Envelope { from: NodeId(1), leadership: Leadership::default(), message };
+        let full =
+            HistoryNotice { replaces: Some(OWN), has_removed: true, ..caller(OWN, 0, 64).notice };
+        for notice in [full, HistoryNotice::default()] {
+            let mut wire = envelope.encode(GroupId(1), &GroupConstants::from_fn(|_| 0));
+            notice.write(&message, &mut wire);
+            assert_eq!(HistoryNotice::read(&message, wire.as_bytes()), notice);
+            assert_eq!(Envelope::decode(wire.as_bytes(), GroupId(1)).unwrap().0, envelope);
         }
     }
 
     #[test]
-    fn generation_without_entries_supersedes_nothing() {
-        let (own, newer) = (voter(generation(1, 1), weight(false, 64)), generation(2, 1));
-        let known = notice(Weight::default());
-        assert_eq!(verdict(own, newer, announce(64), known), Some(newer));
-        assert_eq!(verdict(own, newer, announce(64), HistoryNotice::default()), None);
-        assert_eq!(verdict(own, newer, Message::Canvass { round: 1 }, known), None);
-        assert_eq!(verdict(own, newer, LEAD, HistoryNotice::default()), Some(newer), "0.1.2");
-    }
-
-    #[test]
-    fn empty_cluster_yields_to_a_standby_with_data_but_not_to_a_voter_with_a_wrong_disk() {
-        let (own, other) = (voter(generation(1, 9), weight(false, 64)), generation(1, 1));
-        let heard = |own, end| verdict(own, other, announce(end), notice(weight(true, end)));
-        assert_eq!([heard(own, 640), heard(own, 32)], [ABANDONED, None]);
-        assert_eq!(heard(Listener { peer_votes: true, ..own }, 640), None);
-        assert_eq!(heard(Listener { weight: None, ..own }, 640), None);
-        assert_eq!(heard(Listener { weight: Some(weight(true, 64)), ..own }, 640), None);
-    }
-
-    #[test]
-    fn voter_that_does_not_lead_yields_to_changed_voters_but_not_to_a_longer_log() {
-        let own = Listener { leads: false, ..voter(generation(1, 1), weight(false, 64)) };
-        let heard = |message, weight| verdict(own, generation(1, 9), message, notice(weight));
-        assert_eq!(heard(announce(640), weight(false, 640)), None);
-        assert_eq!(heard(LEAD, weight(false, 640)), None);
-        assert_eq!(heard(LEAD, weight(true, 32)), ABANDONED);
-    }
-
-    #[test]
-    fn abandonment_spreads_only_within_its_history() {
-        let (own, other) = (generation(1, 1), generation(1, 2));
-        let listener = Listener { generation: own, weight: None, leads: false, peer_votes: true };
-        for (abandoned, expected) in [(own, ABANDONED), (other, None)] {
-            let notice = HistoryNotice { abandoned: Some(abandoned), ..notice(weight(true, 640)) };
-            assert_eq!(verdict(listener, Generation::ABANDONED, announce(640), notice), expected);
+    fn leader_gives_way_unasked_only_if_it_is_newer_and_has_the_shorter_log() {
+        for (generation, leave) in [(LOWER, ABANDON), (HIGHER, Leave(HIGHER))] {
+            let all = [(99, 999), (99, 64), (9, 999), (9, 64)];
+            let found = all.map(|(ns, end)| LEADER.verdict(&caller(generation, ns, end)));
+            assert_eq!(found, [leave, GoOn, GoOn, GoOn]);
         }
+        let follower = Listener { role: Role::Follows, ..LEADER };
+        assert_eq!(follower.verdict(&caller(HIGHER, 99, 999)), GoOn);
+    }
+
+    #[test]
+    fn starting_node_waits_and_leaves_for_good_only_with_the_shorter_log() {
+        assert_eq!(STARTER.verdict(&caller(LOWER, 0, 999)), ABANDON);
+        assert_eq!(STARTER.verdict(&caller(HIGHER, 0, 64)), Wait);
+        assert_eq!(
+            Listener { has_entries: false, ..STARTER }.verdict(&caller(LOWER, 0, 999)),
+            Wait
+        );
+    }
+
+    #[test]
+    fn operator_decides_whatever_the_logs_and_times_are() {
+        let mut successor = caller(HIGHER, 0, 64);
+        successor.notice.replaces = Some(OWN);
+        assert_eq!(LEADER.verdict(&successor), Leave(HIGHER));
+        assert_eq!(Listener { replaces: true, ..STARTER }.verdict(&caller(LOWER, 99, 999)), GoOn);
+        successor.notice.replaces = Some(LOWER);
+        assert_eq!(LEADER.verdict(&successor), GoOn, "it replaces another history");
+        successor.notice.served_ns = None;
+        assert_eq!(LEADER.verdict(&successor), Leave(HIGHER), "an older release");
+    }
+
+    #[test]
+    fn removed_member_stops_nobody_and_gives_way_to_the_history_that_removed_it() {
+        let mut other = caller(HIGHER, 99, 999);
+        other.notice.replaces = Some(OWN);
+        assert_eq!(Listener { has_removed: true, ..STARTER }.verdict(&other), GoOn);
+        let mut other = caller(LOWER, 0, 64);
+        other.notice.has_removed = true;
+        assert_eq!(Listener { replaces: true, ..LEADER }.verdict(&other), ABANDON);
+        assert_eq!(LEADER.verdict(&other), GoOn, "that list is of an unrelated history");
+    }
+
+    #[test]
+    fn recall_moves_only_a_node_without_a_leader_and_with_the_shorter_log() {
+        let recall = |end| Caller { recalls: true, ..caller(LOWER, 0, end) };
+        let left_over = Listener { replaces: true, ..STARTER };
+        assert_eq!(
+            [left_over.verdict(&recall(999)), left_over.verdict(&recall(64))],
+            [ABANDON, GoOn]
+        );
+        assert_eq!(LEADER.verdict(&recall(999)), GoOn);
     }
 }

@@ -48,8 +48,8 @@ pub enum OverrideRefusal {
     /// The named peer has a leader that this node cannot follow: an interrupted recovery left it in an unopened generation.
     #[error(
         "node {0} is in contact with a leader, but this node cannot rejoin because an earlier \
-         recovery was interrupted here; empty its data directory and start it to copy everything \
-         from the cluster"
+         recovery was interrupted here. If that leader has the real history, run `quorate recover \
+         --discard --all` here"
     )]
     Astray(NodeId),
     /// The named peer is reachable but sends no valid response.
@@ -105,6 +105,12 @@ pub enum OverrideRefusal {
          be behind a firewall for UDP. Stop it or, if it is certainly down, pass --assume-down {0}"
     )]
     Listening(NodeId),
+    /// The named peer has the leader of a history that this node cannot join with any of its log.
+    #[error(
+        "node {0} is in contact with the leader of another history, which this node can join only \
+         without its log. If that history is the real one, repeat the command with --all"
+    )]
+    OtherHistory(NodeId),
 }
 
 /// The member list of a generation that is forced on `own`. The `named` survivors are its voters. All other

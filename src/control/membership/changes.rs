@@ -301,13 +301,6 @@ impl Changes {
         !self.now.list.is_empty()
     }
 
-    /// Whether the voters differ from the configured ones.
-    pub(crate) fn has_changed_voters(&self) -> bool {
-        let mut all =
-            self.list().members().chain(self.configured.members()).map(ListedMember::node);
-        all.any(|node| self.list().votes(node) != self.configured.votes(node))
-    }
-
     /// The designation of a primary, if any. This node's own counts from its commit until a list without it
     /// is appended.
     pub fn pact(&mut self, commit: Commit) -> Option<DesignatedPrimary> {

@@ -1,9 +1,9 @@
-//! Tracks the members that do not share this node's history, and detects a split brain: two
-//! generations that both have a leader.
+//! Tracks the nodes that do not share this node's history and how long that history has served, and
+//! detects a split brain: two generations that both have a leader.
 //!
 //! A leader keeps announcing itself to every member that does not follow it, so each side hears the
-//! other as soon as they are connected, and one of them stops (`forced_recovery/precedence.rs`). A
-//! split brain lasts only if that side runs an older release, or has other `[group]` settings.
+//! other as soon as they are connected. A split brain lasts only if neither side has to give way
+//! (`forced_recovery/precedence.rs`), or if they have different `[group]` settings.
 
 use crate::event::{CatchUpFailure, Event};
 use crate::message::{Envelope, Message, PreVoteReply};
@@ -11,7 +11,7 @@ use crate::output::Report;
 use quorate_base::generations::Superseded;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::CoreToControl;
-use quorate_base::types::{Generation, Nanos, NodeId};
+use quorate_base::types::{Generation, Nanos, NodeId, Position};
 
 /// How long two leaders must overlap, beyond the leader timeout in which a cut-off one steps down.
 const OVERLAP_NS: u64 = Nanos::SECOND;
@@ -24,7 +24,7 @@ const REPORT_NS: u64 = 60 * Nanos::SECOND;
 pub enum Apart {
     Diverged,
     OtherGeneration,
-    /// It has given up a bootstrapped history, and waits for an operator.
+    /// It has given up its history, and waits for an operator.
     Abandoned,
 }
 
@@ -33,6 +33,23 @@ pub enum Apart {
 pub struct Rival {
     pub node: NodeId,
     pub(crate) generation: Generation,
+}
+
+/// What a node in another generation has reported last.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Encountered {
+    pub(crate) generation: Generation,
+    /// The end of its log.
+    pub(crate) end: Position,
+    at: Nanos,
+}
+
+/// How long a history had served at a time on this node's monotonic clock. Followers adopt it from
+/// their leader, so it starts again only when all nodes do.
+#[derive(Clone, Copy, Debug)]
+pub struct Served {
+    ns: u64,
+    at: Nanos,
 }
 
 /// The time during which a rival has been heard.
@@ -49,19 +66,53 @@ pub struct Histories {
     diverged: bool,
     /// By node id, with the time of the message.
     apart: [Option<(Apart, Nanos)>; NODES_MAX],
+    /// By node id.
+    encountered: [Option<Encountered>; NODES_MAX],
+    served: Option<Served>,
     overlap: Option<Overlap>,
     reported: Option<Nanos>,
     /// The highest generation in any message, even if it has no entries yet.
     highest: Generation,
-    /// The last leader of another generation, and when it announced itself.
-    other_leader: Option<(NodeId, Nanos)>,
+    /// The last leader of another generation.
+    other_leader: Option<(NodeId, Encountered)>,
     /// When to report next that this node's history is superseded.
     superseded_report_at: Option<Nanos>,
 }
 
 impl Histories {
-    pub(crate) fn new(leader_timeout_ns: u64) -> Self {
-        Self { leader_timeout_ns, ..Self::default() }
+    pub(crate) fn new(leader_timeout_ns: u64, served: Option<Served>) -> Self {
+        Self { leader_timeout_ns, served, ..Self::default() }
+    }
+
+    pub(crate) const fn served(&self) -> Option<Served> {
+        self.served
+    }
+
+    /// `None` if this node has had no leader since it started.
+    pub(crate) fn served_ns(&self, now: Nanos) -> Option<u64> {
+        self.served.map(|served| served.ns.saturating_add(now.since(served.at)))
+    }
+
+    /// Records that this node's history has served for at least `ns`.
+    pub(crate) fn serve(&mut self, now: Nanos, ns: u64) {
+        if self.served_ns(now) < Some(ns) {
+            self.served = Some(Served { ns, at: now });
+        }
+    }
+
+    /// This node leaves its history.
+    pub(crate) const fn leave(&mut self) {
+        self.served = None;
+    }
+
+    /// What is known of `node`, if it is in another generation.
+    pub(crate) fn encountered(&self, now: Nanos, node: NodeId) -> Option<Encountered> {
+        self.encountered.get(usize::from(node.0))?.filter(|it| self.is_recent(now, it.at))
+    }
+
+    /// Whether `node` leads another generation.
+    pub(crate) fn leads(&self, now: Nanos, node: NodeId) -> bool {
+        self.other_leader(now).is_some_and(|(leader, _)| leader == node)
     }
 
     /// Whether this node cannot follow its leader until an operator acts.
@@ -82,8 +133,8 @@ impl Histories {
     }
 
     /// A node that leads another generation.
-    pub(crate) fn other_leader(&self, now: Nanos) -> Option<NodeId> {
-        self.other_leader.filter(|(_, at)| self.is_recent(now, *at)).map(|(node, _)| node)
+    pub(crate) fn other_leader(&self, now: Nanos) -> Option<(NodeId, Encountered)> {
+        self.other_leader.filter(|(_, it)| self.is_recent(now, it.at))
     }
 
     /// The other side of a split brain.
@@ -107,28 +158,37 @@ impl Histories {
         }
     }
 
-    /// Records a peer's message. `diverged` is the flag of an announcement.
+    /// Records a peer's message. `diverged` is the flag of an announcement, and `end` that of a
+    /// leader's log.
     pub(crate) fn hear(
         &mut self,
         now: Nanos,
         own: Generation,
         envelope: &Envelope,
         diverged: bool,
+        end: Position,
     ) {
         let (node, generation) = (envelope.from, envelope.leadership.generation);
         let Some(apart) = self.apart.get_mut(usize::from(node.0)) else { return };
+        let encountered = &mut self.encountered[usize::from(node.0)];
         self.highest = self.highest.max(generation);
         // A node without state has no generation yet.
         if generation == own || generation.counter == 0 || own.counter == 0 {
             if let Message::Announce(_) = envelope.message {
-                *apart = diverged.then_some((Apart::Diverged, now));
+                (*apart, *encountered) = (diverged.then_some((Apart::Diverged, now)), None);
             }
             return;
         }
-        let is_abandoned = generation == Generation::ABANDONED;
+        let is_abandoned = generation.is_abandoned();
         *apart = Some((if is_abandoned { Apart::Abandoned } else { Apart::OtherGeneration }, now));
+        let end = match envelope.message {
+            Message::Lead { .. } => end,
+            Message::Announce(announce) => announce.holds,
+            _ => encountered.map_or(end, |before| before.end),
+        };
+        let heard = *encountered.insert(Encountered { generation, end, at: now });
         if let Message::Lead { .. } = envelope.message {
-            self.other_leader = Some((node, now));
+            self.other_leader = Some((node, heard));
         }
         if let Message::Lead { .. } | Message::Opinion(PreVoteReply { hears: true, .. }) =
             envelope.message
@@ -153,28 +213,32 @@ impl Histories {
         })
     }
 
-    /// Reports every minute that `successor` has superseded this node's history. Most nodes join it
-    /// within a moment, and need no report.
+    /// Reports every minute why this node does not serve. Most nodes join the other history, or elect
+    /// their own leader, within a moment, and need no report.
     pub(crate) fn report_superseded(
         &mut self,
         now: Nanos,
-        successor: Option<Generation>,
+        why: Option<Superseded>,
     ) -> Option<Report> {
-        let Some(successor) = successor else {
+        let Some(why) = why else {
             self.superseded_report_at = None;
             return None;
         };
-        let can_join = successor != Generation::ABANDONED;
-        let wait_ns = if can_join { MEMORY_NS + self.leader_timeout_ns } else { 0 };
+        let wait_ns = if why.generation().is_abandoned() { 0 } else { self.memory_ns() };
         let at = self.superseded_report_at.get_or_insert(now.plus(wait_ns));
         (now >= *at).then(|| {
             *at = now.plus(REPORT_NS);
-            Report::Superseded(Superseded { successor })
+            Report::Superseded(why)
         })
     }
 
+    /// How long a message counts.
+    pub(crate) const fn memory_ns(&self) -> u64 {
+        MEMORY_NS + self.leader_timeout_ns
+    }
+
     fn is_recent(&self, now: Nanos, at: Nanos) -> bool {
-        now.since(at) <= MEMORY_NS + self.leader_timeout_ns
+        now.since(at) <= self.memory_ns()
     }
 }
 
@@ -194,12 +258,18 @@ mod tests {
         seconds: u64,
         led: bool,
     ) -> Vec<(u64, Report)> {
-        let mut histories = Histories::new(Nanos::SECOND);
+        let mut histories = Histories::new(Nanos::SECOND, None);
         let leadership = Leadership { generation, term: Term(1) };
         let step = |second| {
             let now = Nanos(second * Nanos::SECOND);
             if second < seconds {
-                histories.hear(now, OWN, &Envelope { from: NodeId(1), leadership, message }, false);
+                histories.hear(
+                    now,
+                    OWN,
+                    &Envelope { from: NodeId(1), leadership, message },
+                    false,
+                    Position(0),
+                );
             }
             Some((second, histories.tick(now, led.then_some(OWN))?))
         };

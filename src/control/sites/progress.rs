@@ -3,8 +3,6 @@
 //!
 //! Times are measured on this node's clock alone.
 
-use core::cmp::Ordering;
-
 use zerocopy::{FromBytes, FromZeros};
 
 use crate::message::{CONTROL_MAGIC, CONTROL_VERSION, ControlDatagram, is_ours};
@@ -188,13 +186,6 @@ impl Progress {
     pub fn has_other_history(&self, now: Nanos, node: NodeId) -> bool {
         let known = [self.own.generation, Generation::default()];
         self.fresh(now, node).is_some_and(|heard| !known.contains(&heard.report.generation))
-    }
-
-    /// How the member's other generation compares with this node's. Two bootstrapped ones are equal.
-    pub fn compare_history(&self, now: Nanos, node: NodeId) -> Option<Ordering> {
-        let heard = self.last(node).filter(|_| self.has_other_history(now, node))?;
-        let (theirs, own) = (heard.report.generation, self.own.generation);
-        Some(if theirs.is_first() && own.is_first() { Ordering::Equal } else { theirs.cmp(&own) })
     }
 
     pub(crate) fn cannot_write(&self, now: Nanos, node: NodeId) -> bool {

@@ -51,8 +51,8 @@ pub enum SwitchRefusal {
     #[error("site {site} lacks a majority: {answering} of its voters answer, and {needed} must")]
     NoMajority { site: SiteName, answering: usize, needed: usize },
     #[error(
-        "node {1} of site {0} has not joined this generation. If it reports Q-1182 or still has \
-         its own leader, run `quorate site rejoin {0}`"
+        "node {1} of site {0} has not joined this generation. If this site has the real \
+         history, run `quorate site rejoin {0}`"
     )]
     OtherHistory(SiteName, NodeId),
     #[error("the disk of node {0} is full or stalled; free space there, or repair the disk")]

@@ -38,8 +38,7 @@ use quorate_base::frame::Predecessor;
 use quorate_base::link::HardState;
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{
-    Commit, CutEpoch, Durable, Generation, GroupId, Incarnation, Leadership, NodeId, Position,
-    Tail, Term,
+    Commit, CutEpoch, Durable, GroupId, Incarnation, Leadership, NodeId, Position, Tail, Term,
 };
 
 /// The vote of a node that is opening a generation. No member has this id, so the vote reserves
@@ -248,7 +247,7 @@ impl NodeState {
     fn without_abandoned_history(&self, input: StartInput) -> Option<Self> {
         // A loss may be the first step of a discard, whose files are still there.
         let is_empty = input.tail == Position(0) && !input.promise_lost;
-        (self.leadership.generation == Generation::ABANDONED && is_empty).then(|| Self {
+        (self.leadership.generation.is_abandoned() && is_empty).then(|| Self {
             incarnation: Incarnation(self.incarnation.0 + 1).max(input.first_incarnation),
             truncation: self.truncation,
             mutants: self.mutants,
@@ -256,9 +255,10 @@ impl NodeState {
         })
     }
 
-    /// Records that the node's bootstrapped history is superseded by another one.
+    /// Records that the node gives up its history for one that it cannot join with its log.
     pub fn abandon(&mut self) -> Result<(), Refused> {
-        let abandoned = Leadership { generation: Generation::ABANDONED, ..Leadership::default() };
+        let generation = self.leadership.generation.abandoned();
+        let abandoned = Leadership { generation, ..Leadership::default() };
         self.raise(self.leadership.max(abandoned))
     }
 
@@ -533,7 +533,7 @@ impl fmt::Display for BootId {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_base::types::{Chain, Sequence};
+    use quorate_base::types::{Chain, Generation, Sequence};
 
     fn input() -> StartInput {
         StartInput {

@@ -23,7 +23,7 @@ use super::core::{Core, Now, Work};
 use super::leader::cluster_stop::stops_group;
 use quorate_base::frame::{Kind, run};
 use quorate_base::limits::RUN_COMMANDS_MAX;
-use quorate_base::link::Stage;
+use quorate_base::link::{CoreToControl, Stage};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Applied, Chain, Position, Sequence};
 use quorate_journal::SegmentMemory;
@@ -68,7 +68,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (mut at, mut run_start) = (self.applied.0, self.applied.0);
         let (mut hash, mut shown) = (None, None);
         let mut session_outcome = None;
-        let (mut set, mut last) = (false, None);
+        let (mut set, mut last, mut succession) = (false, None, None);
         let mut term = self.serving.locals.applied_term;
         let (version, mut chain) = (self.state.service_version(), Chain::default());
         let mut pause_at = self.state.next_checkpoint();
@@ -153,6 +153,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 {
                     pause_at = at;
                 }
+                if kind == Kind::TermStart {
+                    succession = self.state.output().lineage().last_succession();
+                    pause_at = if succession.is_some() { at } else { pause_at };
+                }
                 if kind == Kind::GroupSetting {
                     set = true;
                     last = stops_group(payload).then_some((sequence, term));
@@ -189,6 +193,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if self.state.service_version() != version {
             self.version_changed(version);
+        }
+        if let Some(succession) = succession {
+            self.notify_control(CoreToControl::Succeeded(succession));
         }
         if set {
             self.announce_identities();

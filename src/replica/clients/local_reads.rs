@@ -346,7 +346,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.notifier.diverged {
             return Some(LocalOutcome::Rejected);
         }
-        if self.is_superseded() && !self.planted(Mutant::ReadSuperseded) {
+        let is_outside = self.notifier.refuses_reads || self.is_superseded();
+        if is_outside && !self.planted(Mutant::ReadSuperseded) {
             // The node may be about to join the new generation.
             return (now.at >= waiting.until).then_some(LocalOutcome::Rejected);
         }

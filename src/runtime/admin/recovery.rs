@@ -24,6 +24,7 @@ pub struct PlanRequest {
 
 /// The answer to `recover surplus`: whether a running node has entries to discard.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct SurplusState {
     /// The node does not share the cluster's history.
     pub is_apart: bool,
@@ -31,6 +32,9 @@ pub struct SurplusState {
     pub is_known: bool,
     /// No part of its log is known to be the cluster's.
     pub is_whole_log: bool,
+    /// Its log is longer than that of the other history's leader.
+    #[serde(default)]
+    pub is_longer: bool,
     /// The leader that it would follow after a discard.
     pub leader: Option<u16>,
 }

@@ -111,7 +111,7 @@ events! {
         "the switch to site {site} makes no progress; check `quorate site list`";
     peer_too_old(peer: NodeId, feature_level: u64, in_use: u64) => PEER_REJECTED
         "ignoring node {peer}: its release supports feature level {feature_level}, but the log \
-         uses level {in_use}. Stop it, empty its data directory, and start it with this release";
+         uses level {in_use}. Stop it, move its data directory aside, and start it with this release";
     feature_level_raised(level: u64) => FEATURE_LEVEL_RAISED
         "feature level {level} is in force: releases without it cannot join";
     upgrade_finalizing(level: u64) => UPGRADE_FINALIZING

@@ -8,7 +8,6 @@ use crate::host::machine::{Alone, Machine, Opened};
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
 use quorate_base::generations;
-use quorate_base::mutants::Mutant;
 use quorate_base::types::{Leadership, Nanos, NodeId, Term};
 use quorate_control::changes::MembershipChange;
 use quorate_control::rejoin::next_generation;
@@ -61,9 +60,6 @@ impl Machine {
             let (time, drawn) = (self.clock.choice_time(now), self.life as u32);
             let rank = match why {
                 Alone::Agreed => generations::automatic(own, drawn),
-                _ if plan.mutants().has(Mutant::PreferEarlierChoice) => {
-                    !generations::chosen(own, time, drawn)
-                }
                 _ => generations::chosen(own, time, drawn),
             };
             let generation = next_generation(newest, rank);

@@ -179,7 +179,10 @@ impl World {
                 self.checks.rest(node);
                 self.lost().overwritten_by(node, entries);
             }
-            Order::Discard { by: Some(_), .. } => return self.discard_log(node, None),
+            Order::Discard { by: Some(_), conflict, .. } => {
+                self.machines[node].abandons = conflict == Conflict::OtherHistory;
+                return self.discard_log(node, None);
+            }
             Order::Discard { conflict, .. } => return self.discard_overwritten(node, conflict),
         }
         Ok(())

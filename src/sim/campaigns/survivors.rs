@@ -458,11 +458,15 @@ impl Machine {
         plan: &Plan,
         at: Option<Predecessor>,
     ) -> Result<(), RecoveryError> {
+        let abandons = core::mem::take(&mut self.abandons);
         let store = NodeStateStore::open(&self.disk, GROUP, NodeId(self.node as u16));
         let store = store.map_err(RecoveryError::NodeState)?;
         let (boot, settings) = (self.boot(), self.recovery_settings(plan));
         recover(&self.disk, &mut self.tier, &settings, &store, boot)?;
         store.update(NodeState::renounce).map_err(RecoveryError::NodeState)?;
+        if abandons {
+            store.update(NodeState::abandon).map_err(RecoveryError::NodeState)?;
+        }
         if let Some(at) = at {
             match cut_by_hand(&self.disk, &mut self.tier, &settings, &store, boot, at) {
                 Ok(_) => return Ok(()),

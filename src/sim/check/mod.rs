@@ -149,6 +149,7 @@ pub const CHECKERS: &[&str] = &[
     "forced_needlessly",
     "overwrite",
     "one_history",
+    "keeps_serving",
     "client_history",
     "backlog",
     "feature_level",

@@ -278,6 +278,8 @@ pub(crate) struct Machine {
     /// The output store has dropped messages, or its files are corrupt.
     pub(crate) output_lost: bool,
     pub(crate) files: SkipFiles<Markers>,
+    /// Its next discard also gives up its term and vote.
+    pub(crate) abandons: bool,
     /// The modes of a process that is restarting its node.
     pub(crate) modes: Option<Modes>,
     /// Processes start with the variable of the start-up overwrite set.
@@ -322,6 +324,7 @@ impl Machine {
             opening: None,
             output_lost: false,
             files: SkipFiles(Markers::default()),
+            abandons: false,
             modes: None,
             wants_overwrite: false,
             old_release_until: None,

@@ -210,7 +210,7 @@ impl World {
         self.renew(node, tail);
         let Process { controller, restart, core, .. } = self.process(node);
         let restarts = is_marked && restart.is_some();
-        let modes = restarts.then(|| controller.overwrite().modes());
+        let modes = restarts.then(|| controller.modes());
         let order = controller.order().filter(|_| restarts);
         let order = order.map(|order| (order.clone(), core.state().service().entries().to_vec()));
         self.end(node, if is_marked { ORDERLY } else { "stopped" });

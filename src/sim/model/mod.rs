@@ -10,6 +10,7 @@ mod generations;
 mod group;
 mod log;
 mod node_state;
+mod precedence;
 mod small;
 mod solo;
 mod sync;
@@ -21,6 +22,7 @@ use explore::{Found, Model, explore, long};
 use generations::Histories;
 use group::{CoreRules, Group};
 use node_state::Writes;
+use precedence::{Flaw, Meetings, STOPPED, TWO_SERVE};
 use quorate_control::election::{Mutant, Mutants};
 use solo::Pair;
 use sync::{Before, Sync};
@@ -599,6 +601,31 @@ fn without_its_rule_who_is_not_named_votes_at_once() {
     let world =
         Histories { observers: false, entries: 3, overrides: 1, restarts: 0, ..Histories::ON };
     breaks("forced recovery, planted: who is not named observes", &world, TWO_HISTORIES);
+}
+
+#[test]
+fn any_history_starts_beside_a_cluster_that_serves() {
+    holds("two histories: one other, two appends, two restarts", &Meetings::ONE);
+    let world = Meetings { cluster_restarts: true, ..Meetings::ONE };
+    holds("two histories: the cluster restarts too", &world);
+    let world = Meetings { others: 2, appends: 1, restarts: either(0, 1), ..Meetings::ONE };
+    holds_so_far("two histories: two others, one append, no restart (one)", &world);
+}
+
+#[test]
+fn without_its_rules_a_cluster_stops_or_two_histories_serve() {
+    for (flaw, rule) in [
+        (Flaw::HighestGenerationWins, STOPPED),
+        (Flaw::LeaderlessSpeaks, STOPPED),
+        (Flaw::RemovedSpeaks, STOPPED),
+        (Flaw::LongerLogWins, STOPPED),
+        (Flaw::NobodyWaits, TWO_SERVE),
+        (Flaw::NewcomerStays, TWO_SERVE),
+        (Flaw::NothingIsReplaced, TWO_SERVE),
+    ] {
+        let world = Meetings { flaw: Some(flaw), ..Meetings::ONE };
+        breaks(&format!("two histories, planted: {flaw:?}"), &world, &[rule]);
+    }
 }
 
 const TWO: &[&str] = &["two committed histories"];

@@ -32,10 +32,21 @@ fn stop_group(group: &mut Group, node: usize) -> Value {
     serde_json::from_str::<Value>(&out(&output)).unwrap()["left_out"].clone()
 }
 
+fn with_observer() -> Group {
+    Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat())
+}
+
+fn assert_refuses_reads(group: &Group, node: usize) {
+    let input = group.path().join("query");
+    std::fs::write(&input, "\n").unwrap();
+    let output = group.run(node, "query", &["--input", input.to_str().unwrap()]);
+    let text = out(&output) + &err(&output);
+    assert!(!output.status.success() && text.contains("has diverged"), "{text}");
+}
+
 #[test]
 fn old_leader_stops_for_good_even_if_the_new_one_has_removed_it() {
-    let mut group =
-        Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
+    let mut group = with_observer();
     commit(&group, 1);
     group.settle();
     group.stop_all();
@@ -69,35 +80,93 @@ fn old_leader_stops_for_good_even_if_the_new_one_has_removed_it() {
     assert!(out(&group.run(0, "status", &[])).starts_with("SUPERSEDED "));
 }
 
+/// Node 0 is forced last, and so has the higher generation.
 #[test]
-fn later_of_two_independent_recoveries_wins_and_the_other_node_rejoins_while_it_runs() {
+fn of_two_independent_recoveries_the_one_that_serves_goes_on_and_the_other_rejoins() {
     let mut group = Group::start(2, "echo", &[SMALL, STEADY].concat());
     group.settle();
     group.stop_all();
-    let mut kept = None;
-    for node in [1, 0] {
+    let [kept, _] = [(1, 20), (0, 3)].map(|(node, commands)| {
         succeeds(&group, node, "recover", &["--yes"]);
         group.start_node(node);
-        kept = Some(commit(&group, 3));
+        let caller = commit(&group, commands);
         group.stop(node);
-    }
+        caller
+    });
     group.start_node(1);
     leader(&mut group);
     group.start_node(0);
-    group.wait_for_event(1, "Q-1182");
-    refused(&group, 1, "recover", &["--discard"], "nothing was changed");
-    succeeds(&group, 1, "recover", &["--discard", "--yes"]);
-    assert_eq!((leader(&mut group), lost_commands(&group, 1)), (0, 3));
+    group.wait_for_event(0, "Q-1422");
+    refused(&group, 0, "recover", &["--discard"], "nothing was changed");
+    succeeds(&group, 0, "recover", &["--discard", "--yes"]);
+    assert_eq!((leader(&mut group), lost_commands(&group, 0)), (1, 3));
     group.settle();
     group.stop_all();
-    group.replay_all().assert_holds(&kept.unwrap());
+    group.replay_all().assert_holds(&kept);
+}
+
+#[test]
+fn observer_of_a_test_cluster_waits_and_its_discard_warns_of_the_longer_log() {
+    let mut group = with_observer();
+    commit(&group, 50);
+    group.settle();
+    group.stop_all();
+    std::fs::remove_dir_all(group.data(0)).unwrap();
+    group.start_node(0);
+    leader(&mut group);
+    group.start_node(1);
+    group.wait_until("the observer waits", |all| all[1]["histories"]["superseded"].is_string());
+    assert_refuses_reads(&group, 1);
+    let kept = commit(&group, 1);
+    let plan = out(&group.run(1, "recover", &["--discard"]));
+    assert!(plan.contains("warning: this node has a longer log"), "{plan}");
+    succeeds(&group, 1, "recover", &["--discard", "--yes"]);
+    group.settle();
+    group.stop_all();
+    group.replay_all().assert_holds(&kept);
+}
+
+#[test]
+fn node_that_was_forced_by_mistake_rejoins_after_a_discard_of_its_whole_log() {
+    let mut group = with_observer();
+    group.settle();
+    group.stop_all();
+    succeeds(&group, 1, "recover", &["--yes"]);
+    group.start_node(0);
+    let kept = commit(&group, 1);
+    refused(&group, 1, "recover", &["--discard", "--yes"], "repeat the command with --all");
+    succeeds(&group, 1, "recover", &["--discard", "--all", "--yes"]);
+    group.start_node(1);
+    group.settle();
+    assert_eq!(leader(&mut group), 0);
+    group.stop_all();
+    group.replay_all().assert_holds(&kept);
+}
+
+#[test]
+fn removed_member_refuses_reads_and_stops_nobody_even_if_it_is_forced() {
+    let mut group = with_observer();
+    group.settle();
+    group.stop(1);
+    succeeds(&group, 0, "member", &["remove", "1"]);
+    group.start_node(1);
+    group.wait_until("it knows", |all| all[1]["standing"] == "removed");
+    assert_refuses_reads(&group, 1);
+    group.stop(1);
+    group.stop(0);
+    succeeds(&group, 1, "recover", &["--yes"]);
+    group.start_node(0);
+    leader(&mut group);
+    group.start_node(1);
+    group.wait_for_event(1, "Q-1422");
+    assert_eq!((leader(&mut group), group.events_with(0, "Q-1181")), (0, 0));
+    commit(&group, 1);
 }
 
 /// Nodes with different settings accept nothing from each other, so neither side can give way.
 #[test]
 fn split_brain_between_different_settings_raises_the_alarm() {
-    let mut group =
-        Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
+    let mut group = with_observer();
     commit(&group, 1);
     group.settle();
     group.stop_all();

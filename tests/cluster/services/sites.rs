@@ -324,11 +324,14 @@ fn site_that_started_empty_stops_and_rejoins() {
     let mut group = found("ab", "echo").start_all();
     wait_for_voters(&mut group, &json!([[0], []]));
     succeeds(&group, 0, "site", &["switch", "b"]);
-    group.stop_all();
+    commit(&group, 20);
+    group.stop(0);
     std::fs::remove_dir_all(group.data(0)).unwrap();
+    // The active site cannot answer, as if the link were down.
+    group.signal(1, "STOP");
     group.start_node(0);
-    leader(&mut group);
-    group.start_node(1);
+    group.wait_for_event(0, "Q-1101");
+    group.signal(1, "CONT");
     group.wait_for_event(0, "Q-1422");
     group.wait_until("it has stopped", |all| {
         all[0]["standing"] == "diverged" && all[1]["quorum"] == true
@@ -349,7 +352,10 @@ fn node_that_died_in_its_take_over_rejoins_its_own_site() {
     }
     group.start_node(2);
     commit(&group, 2);
+    group.stop(2);
     group.start_node(1);
+    commit(&group, 20);
+    group.start_node(2);
     group.wait_for_event(2, "Q-1182");
     assert_eq!(leader(&mut group), 1);
     succeeds(&group, 1, "site", &["rejoin", "b", "--yes"]);

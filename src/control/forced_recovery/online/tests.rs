@@ -142,7 +142,7 @@ fn notices_do_not_change_the_message() {
 
 #[test]
 fn a_node_overwrites_only_where_it_would_refuse_and_yields_to_another_overwrite() {
-    use Conflict::{ExtraEntries, UnknownPoint};
+    use Conflict::{ExtraEntries, OtherHistory, UnknownPoint};
     use Reaction::{Discard, Overwrite};
     let generation = |counter, random| Generation { counter, random };
     let (older, own, newer) = (generation(1, 9), generation(2, 5), generation(3, 1));
@@ -152,6 +152,7 @@ fn a_node_overwrites_only_where_it_would_refuse_and_yields_to_another_overwrite(
         conflict: None,
         armed: true,
         isolated: false,
+        is_leaving: false,
         theirs: own,
         calls: true,
         from_leader: true,
@@ -165,7 +166,7 @@ fn a_node_overwrites_only_where_it_would_refuse_and_yields_to_another_overwrite(
     let abandoned = Encounter { own: Generation::ABANDONED, theirs: older, armed: false, ..called };
     let refused = Encounter { theirs: own, log: own, calls: false, diverged: true, ..ahead };
     for (encounter, reaction) in [
-        (abandoned, Some(Discard(UnknownPoint))),
+        (abandoned, Some(Discard(OtherHistory))),
         (Encounter { overwrites: false, ..abandoned }, None),
         (Encounter { own: generation(1, 3), ..abandoned }, None),
         (refused, Some(Overwrite)),
@@ -177,7 +178,8 @@ fn a_node_overwrites_only_where_it_would_refuse_and_yields_to_another_overwrite(
         (Encounter { conflict: Some(UnknownPoint), ..joining }, None),
         (ahead, Some(Overwrite)),
         (Encounter { theirs: generation(2, 1), ..ahead }, Some(Overwrite)),
-        (Encounter { theirs: newer, ..ahead }, None),
+        (Encounter { theirs: newer, is_leaving: true, ..ahead }, None),
+        (Encounter { theirs: newer, ..ahead }, Some(Overwrite)),
         (Encounter { isolated: false, ..ahead }, None),
         (Encounter { calls: false, ..ahead }, None),
         (Encounter { armed: false, ..ahead }, None),

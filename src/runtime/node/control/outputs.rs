@@ -101,7 +101,7 @@ impl ControlThread {
             Report::FewVoters { voters, configured } => events.few_voters(voters, configured),
             Report::SplitBrain { node, generation } => events.split_brain(node, generation),
             Report::SplitBrainEnded => events.split_brain_ended(),
-            Report::Superseded(why) => events.history_superseded(why.successor, &why),
+            Report::Superseded(why) => events.history_superseded(why.generation(), &why),
             Report::PeerExcluded { node, level, in_use } => {
                 events.peer_too_old(node, level, in_use);
             }

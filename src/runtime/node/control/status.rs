@@ -112,8 +112,7 @@ impl ControlThread {
 
     /// Why the node cannot follow a leader until an operator acts.
     fn divergence(&self) -> Option<Divergence> {
-        let abandoned =
-            self.controller.superseded().filter(|why| why.successor == Generation::ABANDONED);
+        let abandoned = self.controller.superseded().filter(|why| why.generation().is_abandoned());
         let (code, text) = match (self.monitor.view.divergence(), abandoned) {
             (Some(event), _) => (event.event_code(), event.text().to_string()),
             (None, why) => (EventCode::HISTORY_SUPERSEDED, why?.to_string()),

@@ -11,7 +11,7 @@ use crate::node::{NodeError, host};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::loss::Loss;
-use quorate_base::types::{Generation, NodeId, Position};
+use quorate_base::types::{NodeId, Position};
 use quorate_control::event::Event;
 use quorate_control::rejoin::{OverrideRefusal, may_give_up};
 use quorate_host::config::Settings;
@@ -45,12 +45,19 @@ pub struct DiscardPlan {
     promised_bytes: u64,
     /// End of the log.
     tail: Predecessor,
-    /// The leader's cluster was bootstrapped separately, so the node must drop its term and vote to
-    /// join it.
-    abandons: bool,
+    /// The node cannot enter the leader's generation, so it must drop its term and vote to join it.
+    pub(super) abandons: bool,
+    /// The log is of another history than the leader's, and is the longer one.
+    is_longer: bool,
 }
 
 impl DiscardPlan {
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn is_longer(&self) -> bool {
+        self.is_longer
+    }
+
     /// What `loss` leaves out of a whole log whose start retention has deleted.
     #[must_use]
     pub fn uncounted(&self) -> Option<Uncounted> {
@@ -73,17 +80,26 @@ pub fn look<S: Service>(
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let promised = recovered.state.leadership;
-    let (own, mut abandons) = (promised.generation, false);
-    let surplus = measure(settings, &stopped, all || own == Generation::ABANDONED, || {
-        // Only an answer allows a discard, so it does not matter why a member gives none.
-        let all: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
-        let said = ask_peers(&Host, settings, &name, &stopped.list, promised, &all)?;
-        let led = said.iter().filter(|(_, pre_vote)| pre_vote.hears);
-        let mut generations = led.map(|(_, pre_vote)| pre_vote.recency.last.generation);
-        abandons = own.is_first() && generations.all(|theirs| theirs.is_first() && theirs != own);
-        Ok(may_give_up(&said)?)
-    })?;
-    Ok(DiscardPlan { abandons: abandons && all, ..surplus })
+    let own = promised.generation;
+    // Only an answer allows a discard, so it does not matter why a member gives none.
+    let members: Vec<_> = stopped.list.members().map(|member| member.node().0).collect();
+    let said = ask_peers(&Host, settings, &name, &stopped.list, promised, &members)?;
+    let led = said.iter().filter(|(_, pre_vote)| pre_vote.hears);
+    let newest = led.map(|(node, pre_vote)| (pre_vote.recency, *node)).max();
+    let other = newest.filter(|(log, _)| own.counter > 0 && log.last.generation != own);
+    let unjoinable = other.filter(|(log, _)| !log.last.generation.outranks(own));
+    let all = all || own.is_abandoned();
+    let has_point = DivergencePoint::noted(&stopped.opened.disk).is_ok_and(|it| it.is_some());
+    if let Some((_, node)) = unjoinable.filter(|_| !all && !has_point) {
+        return Err(OverrideRefusal::OtherHistory(node).into());
+    }
+    let surplus = measure(settings, &stopped, all, || Ok(may_give_up(&said)?))?;
+    let is_longer = other.is_some_and(|(log, _)| log.tail.0 < recovered.tail.position);
+    Ok(DiscardPlan {
+        abandons: all && unjoinable.is_some(),
+        is_longer: all && is_longer,
+        ..surplus
+    })
 }
 
 /// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
@@ -111,7 +127,7 @@ pub(super) fn measure(
         bound,
     )?;
     let promised_bytes = bound.min(tail.position).0.saturating_sub(at.position.0);
-    Ok(DiscardPlan { at, all, loss, by, promised_bytes, tail, abandons: false })
+    Ok(DiscardPlan { at, all, loss, by, promised_bytes, tail, abandons: false, is_longer: false })
 }
 
 /// Counts the entries between `from` and `tail`. Those below `bound` were acknowledged.

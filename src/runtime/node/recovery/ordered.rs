@@ -139,10 +139,11 @@ impl Stopped<'_> {
         }
         let mut attempt = |all| -> Result<(), ForcedRecoveryError> {
             let node = self.open()?;
-            let surplus = measure(self.settings, &node, all, || Ok(leader))?;
+            let mut surplus = measure(self.settings, &node, all, || Ok(leader))?;
+            surplus.abandons = conflict == Conflict::OtherHistory;
             discard(self.settings, node, &surplus, by.unwrap_or("an overwrite"), &mut events)
         };
-        match attempt(conflict == Conflict::UnknownPoint) {
+        match attempt(conflict != Conflict::ExtraEntries) {
             Err(ForcedRecoveryError::Log(error)) if error.is::<NeedsAll>() => Ok(attempt(true)?),
             result => Ok(result?),
         }

@@ -1,11 +1,11 @@
-//! Checks the histories against the order in which the simulated operator chose them. It does not
-//! use the order of their generations, which is what the nodes and clients go by.
+//! Checks the histories against the simulated operator's knowledge of which one is the real one. It
+//! does not use their generations, logs or times of service, which is what the nodes go by.
 //!
 //! # Invariants
 //!
 //! * `one_history`: once the sides have met, no node takes commands or answers local reads in any
-//!   history but the last chosen one, whatever restarts or is cut off later. That history keeps
-//!   every command that it has acknowledged.
+//!   history but the real one. That history keeps every command that it has acknowledged.
+//! * `keeps_serving`: no node of the real history leaves it, unless an operator replaces it.
 //! * `client_history`: a client never opens a session in an earlier history than it has used.
 
 use core::sync::atomic::Ordering::Relaxed;
@@ -40,9 +40,11 @@ pub(super) fn logged(machine: &Machine) -> Option<Generation> {
 }
 
 pub(super) struct Watch {
-    /// The real histories, in the order in which they were chosen. An empty cluster is none of them.
+    /// The histories that have been the real one, in order.
     chosen: Vec<Generation>,
-    /// The last chosen history when the sides met, as an index into `chosen`, and that time.
+    /// Bit mask of the nodes that must stay in the real history.
+    guarded: u32,
+    /// The real history when the sides met, as an index into `chosen`, and that time.
     met: Option<(usize, Nanos)>,
     /// By client: the latest history that it has used.
     used: Vec<Option<usize>>,
@@ -56,12 +58,19 @@ pub(super) struct Watch {
 impl Watch {
     pub(super) fn new(plan: &Plan) -> Self {
         let (used, allowed_reads) = (vec![None; plan.clients], vec![None; plan.nodes]);
-        Self { chosen: Vec::new(), met: None, used, allowed_reads, applied: Vec::new() }
+        Self { chosen: Vec::new(), guarded: 0, met: None, used, allowed_reads, applied: Vec::new() }
     }
 
     pub(super) fn choose(&mut self, generation: Generation) {
         self.chosen.push(generation);
         self.applied.push(Vec::new());
+        self.guarded = 0;
+    }
+
+    /// From now on, these nodes must stay in the real history once they are in it.
+    pub(super) fn guard(&mut self, world: &World, nodes: &[usize]) {
+        let is_in = |node: &&usize| logged(&world.machines[**node]) == Some(self.winner());
+        self.guarded = nodes.iter().filter(is_in).fold(0, |mask, node| mask | 1 << node);
     }
 
     pub(super) fn winner(&self) -> Generation {
@@ -84,8 +93,8 @@ impl Watch {
         for (number, client) in world.clients.iter().enumerate() {
             let Some(generation) = client.generation() else { continue };
             let rank = self.rank(generation);
-            // The operator learns a restored generation only once it has a leader.
-            if rank < self.used[number] && (rank.is_some() || generation.is_first()) {
+            // A client cannot tell a forced generation from one that was never the real one.
+            if rank < self.used[number] && (rank.is_some() || !generation.is_forced()) {
                 let text = format!("client {number} goes back to {generation}: {:?}", self.chosen);
                 return Err(Violation::new("client_history", text));
             }
@@ -97,6 +106,12 @@ impl Watch {
     fn look_at(&mut self, machine: &Machine) -> Checked {
         let (node, Some(process)) = (machine.node, &machine.process) else { return Ok(()) };
         let allowed = self.allowed_reads[node].take();
+        if let Some(other) =
+            entered(machine).filter(|it| self.guarded >> node & 1 == 1 && *it != self.winner())
+        {
+            let text = format!("node {node} has left {} for {other}", self.winner());
+            return Err(Violation::new("keeps_serving", text));
+        }
         if let Some(rank) = serves(machine).and_then(|generation| self.rank(generation)) {
             let entries = process.core.state().service().entries();
             let known = &mut self.applied[rank];
@@ -125,10 +140,10 @@ impl Watch {
         Ok(())
     }
 
-    /// Checks that all nodes have every command of the last chosen history, once.
+    /// Checks that all members have every command of the real history, once.
     pub(super) fn finish(&self, world: &World) -> Checked {
         let acknowledged = self.applied.last().expect("the cluster has bootstrapped");
-        for machine in &world.machines {
+        for machine in world.machines.iter().filter(|machine| world.belongs(machine.node)) {
             let process = machine.process.as_ref().expect("all agree");
             let entries = process.core.state().service().entries();
             let distinct: BTreeSet<_> = entries.iter().collect();

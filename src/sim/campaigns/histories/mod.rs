@@ -5,6 +5,7 @@
 //! lists the invariants.
 
 mod checks;
+mod leftovers;
 mod stories;
 
 use self::checks::Watch;
@@ -33,6 +34,11 @@ pub const HISTORY_STATES: &[&str] = &[
     "empty-site-after-switch",
     "empty-site-beside-standby",
     "restored-beside-survivor",
+    "forgotten-drill-node",
+    "stale-observer",
+    "stale-forced-node",
+    "removed-node-forced",
+    "split-brain-reported",
     "two-leaders",
     "client-kept-history",
     "superseded-node-restarted",
@@ -44,6 +50,9 @@ const MS: u64 = Nanos::MILLISECOND;
 const TURN_NS: u64 = 5 * MS;
 /// The time in which a node must have heard a connected peer and have given way, ns.
 const MEETING_NS: u64 = Nanos::SECOND;
+
+/// By how much a log is clearly longer than another.
+const LEAD_BYTES: u64 = 4096;
 
 type Checked = Result<(), Violation>;
 
@@ -98,6 +107,9 @@ impl Plan {
                 | Mutant::ReadSuperseded
                 | Mutant::PreferEarlierChoice
                 | Mutant::ForgetSeenHistory
+                | Mutant::HighestGenerationWins
+                | Mutant::YieldToLeaderless
+                | Mutant::YieldToRemoved
         )
     }
 }
@@ -112,7 +124,8 @@ pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
     world.phase = Phase::Calm;
     world.faults.interruptions.when = Interrupt::AtRandom;
     let random = Prng::new(plan.seed ^ 0x5249_5641);
-    let mut campaign = Campaign { world, random, watch: Watch::new(plan), apart: 0 };
+    let mut campaign =
+        Campaign { world, random, watch: Watch::new(plan), apart: 0, is_replaced: true };
     let result = campaign.play();
     let mut world = campaign.world;
     if let Err(broken) = &result {
@@ -129,6 +142,8 @@ struct Campaign {
     watch: Watch,
     /// Bit mask of the nodes on the losing side of the partition.
     apart: u32,
+    /// An operator has put the real history in the place of the other one.
+    is_replaced: bool,
 }
 
 impl Campaign {
@@ -136,10 +151,14 @@ impl Campaign {
         let first = self.leader_among(0..self.world.plan.nodes)?;
         self.require("commands", |it| it.world.checks.totals().0 > 20 && it.is_whole(first))?;
         self.watch.choose(first);
-        self.tell(Story::of(self.world.plan.seed))?;
-        self.tempt_client()?;
-        self.meet()?;
-        self.restart_losers()?;
+        let story = Story::of(self.world.plan.seed);
+        self.tell(story)?;
+        self.watch.guard(&self.world, &self.side(false));
+        if story.leaves_two_sides() {
+            self.tempt_client()?;
+            self.meet()?;
+            self.restart_losers()?;
+        }
         self.rejoin()?;
         self.watch.finish(&self.world)
     }
@@ -155,6 +174,10 @@ impl Campaign {
         self.attach_client(1, true);
         self.attach_client(0, false);
         self.require("a session", |it| it.world.clients[0].generation() == Some(winner))?;
+        let mut served = losers.iter().filter_map(|node| self.serves(*node));
+        if served.any(|other| other.is_forced() && other.outranks(winner)) {
+            return Ok(());
+        }
         self.confine_client(0, true);
         if self.random.below(2) == 0 {
             // The same program opens a new session.
@@ -169,16 +192,33 @@ impl Campaign {
     fn meet(&mut self) -> Checked {
         self.note("the sides meet");
         let nodes = self.world.plan.nodes;
-        for node in 0..nodes {
+        if !self.is_replaced {
+            self.outgrow_losers()?;
+        }
+        // Where nobody has chosen, the real history must go on serving to be recognised.
+        for node in if self.is_replaced { (0..nodes).collect() } else { self.side(true) } {
             if self.random.below(4) == 0 {
                 self.world.crash(node);
             }
         }
         self.world.paths.heal();
         self.start(&(0..nodes).collect::<Vec<_>>())?;
+        self.leader_among(self.side(false))?;
         self.wait(MEETING_NS)?;
         self.watch.have_met(self.world.now);
         self.pause(300 * MS)
+    }
+
+    /// Sends all clients to the real history, until its log is clearly the longest.
+    fn outgrow_losers(&mut self) -> Checked {
+        for client in 0..self.world.plan.clients {
+            self.attach_client(client, false);
+        }
+        self.start(&self.side(true))?;
+        self.require("a longer log", |it| {
+            let longest = |loses| it.side(loses).into_iter().map(|node| it.log_end(node)).max();
+            longest(false) > longest(true).map(|end| end + LEAD_BYTES)
+        })
     }
 
     /// Cuts the link again, and restarts the losing side. It must remember that it has lost.
@@ -195,11 +235,7 @@ impl Campaign {
         }
         self.start(&losers)?;
         self.wait(600 * MS)?;
-        let is_superseded = |node: &usize| {
-            let process = self.world.machines[*node].process.as_ref();
-            process.is_some_and(|process| process.controller.superseded().is_some())
-        };
-        let count = losers.iter().filter(|node| is_superseded(node)).count();
+        let count = losers.iter().filter(|node| self.waits(**node)).count();
         self.world.coverage.hit("superseded-node-restarted", count as u64);
         self.world.paths.heal();
         Ok(())
@@ -207,18 +243,17 @@ impl Campaign {
 
     /// Runs `recover --discard` on every node that needs it, until all have the winner's log.
     fn rejoin(&mut self) -> Checked {
-        if Story::of(self.world.plan.seed) == Story::EmptySiteBesideStandby {
-            self.take_over_at_standby()?;
-        }
         let (winner, deadline) = (self.watch.winner(), self.world.now.plus(2 * AGREE_NS));
         while !self.is_whole(winner) {
             if self.world.now >= deadline {
                 return Err(Violation::liveness(format!("no rejoin: {}", self.world.describe())));
             }
             for node in 0..self.world.plan.nodes {
+                let is_member = self.world.belongs(node);
                 let machine = &mut self.world.machines[node];
                 let local = machine.clock.local(self.world.now);
                 if let Some(process) = &mut machine.process
+                    && is_member
                     && matches!(process.controller.surplus(), Surplus::Found(_))
                     && process.controller.discard(local, false, "").is_ok()
                 {
@@ -253,9 +288,16 @@ impl Campaign {
         Ok(served(self).expect("it was just seen"))
     }
 
-    /// Whether every node runs, and has a log that ends in `generation`.
+    /// Whether every member runs, and has a log that ends in `generation`.
     fn is_whole(&self, generation: Generation) -> bool {
-        self.world.machines.iter().all(|machine| checks::logged(machine) == Some(generation))
+        let mut members = self.world.machines.iter().filter(|it| self.world.belongs(it.node));
+        members.all(|machine| checks::logged(machine) == Some(generation))
+    }
+
+    /// The end of a node's log, or 0 while it is down.
+    fn log_end(&self, node: usize) -> u64 {
+        let process = self.world.machines[node].process.as_ref();
+        process.map_or(0, |process| process.core.log().tail().position.0)
     }
 
     /// The nodes of the losing side, or of the other.
@@ -281,6 +323,11 @@ impl Campaign {
             self.world.paths.cut_client(client, node, false);
             self.world.paths.cut_client(client, node, !reached.contains(&node));
         }
+    }
+
+    /// Lets all clients reach only the real history.
+    fn confine_clients(&mut self) {
+        (0..self.world.plan.clients).for_each(|client| self.confine_client(client, false));
     }
 
     /// Replaces a client by a new program that reaches only one side.

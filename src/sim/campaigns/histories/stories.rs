@@ -1,5 +1,5 @@
-//! The ways in which a cluster gets a second history. Each story ends with the sides still apart,
-//! and has told the checkers which history the operator chose last.
+//! The ways in which a cluster gets a second history. Each story tells the checkers which history is
+//! the real one. Most end with the sides still apart; those in `leftovers.rs` end after they have met.
 
 use super::{Campaign, Checked, MS, checks};
 use crate::campaigns::sites;
@@ -18,20 +18,28 @@ pub(super) enum Story {
     OldSideReturns,
     /// The node that takes over dies, its neighbour takes over, and the first one returns.
     SecondTakeOver,
-    /// Operators force a node on each side, one after the other.
+    /// Operators force a node on each side, and start one of them first.
     BothSidesForced,
     /// The lost site is rebuilt with empty disks, and bootstraps.
     EmptySiteAfterTakeOver,
     /// The same after a switch, so that both generations have the first counter.
     EmptySiteAfterSwitch,
-    /// The same before anyone has taken over, so that the history with the data has no leader.
+    /// The same before anyone has taken over. The operator stops the empty cluster, and takes over.
     EmptySiteBesideStandby,
     /// The first site is restored from a backup while the second one is active.
     RestoreBesideSurvivor,
+    /// A take-over is rehearsed, and one host keeps its data afterwards.
+    ForgottenDrillNode,
+    /// A test cluster is emptied, except for an observer, which may have been forced.
+    StaleNode,
+    /// A member is removed, and is forced later.
+    RemovedNodeForced,
+    /// The active site restarts while it is cut off from a site that was rebuilt.
+    RestartBesideEmptySite,
 }
 
 impl Story {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 11] = [
         Self::OldSideReturns,
         Self::SecondTakeOver,
         Self::BothSidesForced,
@@ -39,6 +47,10 @@ impl Story {
         Self::EmptySiteAfterSwitch,
         Self::EmptySiteBesideStandby,
         Self::RestoreBesideSurvivor,
+        Self::ForgottenDrillNode,
+        Self::StaleNode,
+        Self::RemovedNodeForced,
+        Self::RestartBesideEmptySite,
     ];
 
     pub(super) const fn of(seed: u64) -> Self {
@@ -47,6 +59,11 @@ impl Story {
 
     pub(super) const fn needs_sites(self) -> bool {
         !matches!(self, Self::OldSideReturns | Self::BothSidesForced)
+    }
+
+    pub(super) const fn leaves_two_sides(self) -> bool {
+        use Story::{ForgottenDrillNode, RemovedNodeForced, RestartBesideEmptySite, StaleNode};
+        !matches!(self, ForgottenDrillNode | StaleNode | RemovedNodeForced | RestartBesideEmptySite)
     }
 }
 
@@ -63,6 +80,7 @@ impl Campaign {
         self.world.checks.suspend();
         self.partition();
         self.pause(200 * MS)?;
+        self.is_replaced = story == Story::OldSideReturns;
         let state = match story {
             Story::OldSideReturns => {
                 if self.random.below(2) == 0 {
@@ -76,8 +94,16 @@ impl Campaign {
             Story::SecondTakeOver => self.take_over_twice(&old, &new)?,
             Story::BothSidesForced => {
                 let (first, last) = (self.any(&old), self.any(&new));
-                self.take_over(first)?;
+                self.confine_clients();
+                let is_lower = self.random.below(2) == 0;
+                if is_lower {
+                    self.force(first)?;
+                }
                 self.take_over(last)?;
+                if !is_lower {
+                    self.force(first)?;
+                }
+                self.world.start(first)?;
                 "both-sides-forced"
             }
             Story::EmptySiteAfterTakeOver => {
@@ -91,18 +117,17 @@ impl Campaign {
                 "empty-site-after-switch"
             }
             Story::EmptySiteBesideStandby => {
-                // The clients stay away, or the empty cluster would soon have the longer log.
-                (0..self.world.plan.clients).for_each(|client| self.confine_client(client, false));
-                self.world.clients.iter_mut().for_each(|client| client.budget = 0);
-                self.rebuild(&old, None)?;
+                self.stop_empty_site_and_take_over(&old, &new)?;
                 "empty-site-beside-standby"
             }
             Story::RestoreBesideSurvivor => {
-                let restored = self.rebuild(&old, backup.as_ref())?;
-                self.watch.choose(restored);
-                self.apart = !self.apart;
+                self.rebuild(&old, backup.as_ref())?;
                 "restored-beside-survivor"
             }
+            Story::ForgottenDrillNode => self.forget_drill_node(&new)?,
+            Story::StaleNode => self.keep_stale_node(new[0])?,
+            Story::RemovedNodeForced => self.force_removed_node(new[0])?,
+            Story::RestartBesideEmptySite => self.restart_beside_empty_site(&old, &new)?,
         };
         self.world.coverage.hit(state, 1);
         Ok(())
@@ -119,6 +144,7 @@ impl Campaign {
         self.world.machines[first].clock.step_wall(error_ns);
         let generation = self.force(first)?;
         self.world.machines[first].clock.step_wall(-error_ns);
+        self.is_replaced = is_heard;
         if is_heard {
             self.world.start(first)?;
             self.require("the news", |it| {
@@ -137,29 +163,50 @@ impl Campaign {
         Ok(if is_ahead { "wrong-clock-overruled" } else { "taken-over-twice" })
     }
 
-    /// The standby site continues, once the empty cluster has stopped.
-    pub(super) fn take_over_at_standby(&mut self) -> Checked {
+    /// The standby site waits beside the empty cluster, until the operator has stopped that.
+    fn stop_empty_site_and_take_over(&mut self, old: &[usize], new: &[usize]) -> Checked {
+        self.world.clients.iter_mut().for_each(|client| client.budget = 0);
+        let empty = self.rebuild(old, None)?;
+        self.world.paths.heal();
+        self.confine_clients();
+        self.require("a waiting standby site", |it| new.iter().all(|node| it.waits(*node)))?;
+        self.wait(300 * MS)?;
+        if self.leader_among(old.iter().copied())? != empty {
+            return Err(Violation::new(
+                "keeps_serving",
+                "the standby site stops a cluster".to_owned(),
+            ));
+        }
+        self.crash(old);
+        self.partition();
         self.world.clients.iter_mut().for_each(|client| client.budget = u32::MAX.into());
-        let node = self.any(&self.side(false));
+        let node = self.any(new);
         self.take_over(node)
     }
 
-    fn take_over(&mut self, node: usize) -> Checked {
-        self.force(node)?;
+    /// Whether a node reports that it does not serve because of another history.
+    pub(super) fn waits(&self, node: usize) -> bool {
+        let process = self.world.machines[node].process.as_ref();
+        process.is_some_and(|process| process.controller.superseded().is_some())
+    }
+
+    /// Forces and starts `node`, whose history is then the real one.
+    pub(super) fn take_over(&mut self, node: usize) -> Checked {
+        let generation = self.force(node)?;
+        self.watch.choose(generation);
         self.world.start(node)?;
         self.leader_among([node])?;
         self.wait(100 * MS)
     }
 
     /// Forces a generation on `node`, which stays down.
-    fn force(&mut self, node: usize) -> Result<Generation, Violation> {
+    pub(super) fn force(&mut self, node: usize) -> Result<Generation, Violation> {
         self.note(&format!("node {node} is forced"));
         self.world.crash(node);
         self.world.machines[node].alone = Some(Alone::Survivor);
         self.world.start(node)?;
         let generation = checks::entered(&self.world.machines[node]).expect("it has just started");
         self.world.crash(node);
-        self.watch.choose(generation);
         Ok(generation)
     }
 
@@ -183,12 +230,13 @@ impl Campaign {
     }
 
     /// Starts `nodes` with new disks, and returns the generation that they bootstrap.
-    fn rebuild(
+    pub(super) fn rebuild(
         &mut self,
         nodes: &[usize],
         backup: Option<&MemoryDisk>,
     ) -> Result<Generation, Violation> {
         let segment_bytes = self.world.plan.segment_bytes;
+        self.confine_clients();
         let restoring = Restoring { group: GROUP, segment_bytes, as_new_group: false };
         for &node in nodes {
             self.world.wipe(node);
@@ -215,7 +263,7 @@ impl Campaign {
         Ok(backup)
     }
 
-    fn crash(&mut self, nodes: &[usize]) {
+    pub(super) fn crash(&mut self, nodes: &[usize]) {
         for node in nodes {
             self.world.crash(*node);
         }

@@ -69,6 +69,6 @@ impl OverwriteHandler {
     /// Saves for the restart loop the state that must outlive the controller.
     pub(crate) fn hand_over(&self, controller: &Controller) {
         let mut state = self.state.lock();
-        (state.modes, state.order) = (controller.overwrite().modes(), controller.order().cloned());
+        (state.modes, state.order) = (controller.modes(), controller.order().cloned());
     }
 }

@@ -192,7 +192,8 @@ pub(crate) fn surplus(now: Nanos, controller: &Controller) -> SurplusState {
     SurplusState {
         is_apart: surplus != Surplus::None,
         is_known: surplus != Surplus::Unknown,
-        is_whole_log: surplus == Surplus::Found(Conflict::UnknownPoint),
+        is_whole_log: matches!(surplus, Surplus::Found(it) if it != Conflict::ExtraEntries),
+        is_longer: controller.has_longer_log(now),
         leader: controller.leader_to_rejoin(now).map(|node| node.0),
     }
 }

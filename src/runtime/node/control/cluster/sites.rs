@@ -1,7 +1,5 @@
 //! The admin commands `sites`, `site` and `site-rejoin`.
 
-use core::cmp::Ordering;
-
 use crate::admin::members::ChangeAccepted;
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::admin::sites::{Site, SiteList};
@@ -10,8 +8,7 @@ use quorate_base::frame::members::MemberList;
 use quorate_base::frame::members::sites::{SiteName, Sites};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::MembershipChange;
-use quorate_control::controller::Controller;
-use quorate_control::monitor::histories::Apart;
+use quorate_control::controller::{Controller, Resistance};
 use quorate_control::sites::edit::SiteEdit;
 
 /// How long a change of the site record may take to commit.
@@ -90,21 +87,19 @@ fn propose(now: Nanos, edit: SiteEdit, controller: &mut Controller) -> Answer {
 
 pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) -> Answer {
     let members = controller.members().list().sites().into_iter().flat_map(|all| all.members(site));
-    let rivals =
-        members.filter(|node| controller.histories().apart(now, *node) != Some(Apart::Abandoned));
-    let histories = rivals.filter_map(|node| controller.site_progress().compare_history(now, node));
-    let newest = histories.max();
-    match newest {
-        None | Some(Ordering::Less) => propose(now, SiteEdit::Rejoin(site), controller),
-        Some(Ordering::Equal) => Err(Refusal::Declined(format!(
-            "site {site} has a separate history, and either site may have the right one; compare \
-             them with `quorate-log info`. Stop the nodes of the one to give up, and run `quorate \
-             recover --discard --all` on each"
+    let resistance = members.filter_map(|node| Some((controller.resistance(now, node)?, node)));
+    match resistance.min_by_key(|(why, _)| *why != Resistance::Leads) {
+        None => propose(now, SiteEdit::Rejoin(site), controller),
+        Some((Resistance::Leads, node)) => Err(Refusal::Declined(format!(
+            "node {node} of site {site} leads a separate history, and either site may have the \
+             real one; compare them with `quorate-log info`. Stop the nodes of the one to give up, \
+             and run `quorate recover --discard --all` on each"
         ))),
-        Some(Ordering::Greater) => Err(Refusal::Declined(format!(
-            "site {site} has taken over, and cannot rejoin this history. Run `quorate site \
-             rejoin` there for this site; or, to keep this one, stop both sites and run \
-             `quorate recover --overwrite` here"
+        Some((Resistance::LongerLog, node)) => Err(Refusal::Declined(format!(
+            "node {node} of site {site} has a separate history with a longer log, which may be the \
+             real one; compare them with `quorate-log info`. To give it up, run `quorate recover \
+             --discard` on that node. To keep it, stop this site and run `quorate site take-over` \
+             there"
         ))),
     }
 }
