@@ -8,7 +8,7 @@ use quorate_host::config::{
 use quorate_runtime::ClientConfig;
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
-#[derive(clap::Args)]
+#[derive(clap::Args, Default)]
 pub(crate) struct ConfigFlags {
     /// A node's configuration file, or a directory that holds it [default: `QUORATE_CONFIG`]
     #[arg(long, value_name = "FILE", global = true)]

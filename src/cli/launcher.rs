@@ -24,6 +24,11 @@ pub fn command(program: impl AsRef<OsStr>) -> Command {
     command
 }
 
+/// A [`command`] that runs this program.
+pub(crate) fn this_program() -> Result<Command, Failure> {
+    std::env::current_exe().map(command).map_err(Failure::host("finding this program"))
+}
+
 /// Like [`command`], in a network namespace. `ip` executes the program in place, so the process id
 /// is the program's.
 pub fn command_in(namespace: &str, program: impl AsRef<OsStr>) -> Command {

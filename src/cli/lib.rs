@@ -8,6 +8,7 @@ mod cluster;
 pub mod custom;
 mod data;
 mod demo;
+mod drill;
 mod edge;
 pub mod failure;
 mod fix;
@@ -62,7 +63,7 @@ const GROUPS: Groups = &[
     ("Configure", &["config", "set", "members", "member", "site", "readdress"]),
     ("Maintain", &["transfer", "step-down", "upgrade", "snapshot", "fix"]),
     ("Read the log", &["tail", "replay", "schema"]),
-    ("Recover", &["restore", "set-aside", "recover", "skip"]),
+    ("Recover", &["restore", "set-aside", "recover", "skip", "drill"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
@@ -95,6 +96,8 @@ enum Command {
     Restore(restore::Args),
     SetAside(set_aside::Args),
     Recover(recover::Args),
+    #[command(subcommand)]
+    Drill(drill::Args),
     Status(status::Args),
     Health(health::Args),
     Doctor(doctor::Args),
@@ -189,6 +192,7 @@ fn run(
         Command::Restore(args) => restore::run(&args, program),
         Command::SetAside(args) => set_aside::run(&args),
         Command::Recover(args) => recover::run(&args, program),
+        Command::Drill(args) => drill::run(&args, program),
         Command::Status(args) => status::run(&args),
         Command::Health(args) => health::run(&args),
         Command::Doctor(args) => doctor::run(&args),

@@ -22,7 +22,7 @@ const PROFILE_NAME: &str = "delta.profile";
 const LIST_NAME: &str = "failover.csv";
 const PROFILE_BYTES_MAX: usize = 1 << 20;
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Modes {
     pub(crate) always_follower: bool,
     pub(crate) overwrite: bool,

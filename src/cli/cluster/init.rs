@@ -76,7 +76,7 @@ pub(crate) struct Args {
     set: SetFlags,
 }
 
-const KEY_FILE: &str = "group.key";
+pub(crate) const KEY_FILE: &str = "group.key";
 const AUTHORITY_FILE: &str = "authority.pem";
 
 pub(crate) fn run(args: &Args) -> Outcome {
@@ -137,7 +137,7 @@ fn with_certificate(args: &Args, dir: &Path, founding: &Bootstrap, node: usize) 
 }
 
 /// A setting for a literal path, in which `$` does not start a variable.
-fn path_setting(key: &str, path: &Path) -> (String, String) {
+pub(crate) fn path_setting(key: &str, path: &Path) -> (String, String) {
     (key.to_owned(), path.to_string_lossy().replace('$', "$$"))
 }
 
@@ -156,13 +156,19 @@ fn new_keys(encrypt: bool) -> Result<String, Failure> {
     Ok(keys.text(&KeyKind::ALL))
 }
 
-/// The files of an authority, and of a certificate for each node.
-fn new_certificates(dir: &Path, founding: &Bootstrap) -> Result<Vec<(PathBuf, String)>, Failure> {
+/// The path and text of a new key file, an authority, and a certificate for each node.
+pub(crate) fn new_secrets(
+    dir: &Path,
+    group: GroupId,
+    nodes: impl Iterator<Item = NodeId>,
+    encrypt: bool,
+) -> Result<Vec<(PathBuf, String)>, Failure> {
     let path = dir.join(AUTHORITY_FILE);
     let failed = |why| Failure::file(&path, why);
-    let authority = Authority::new(founding.group).map_err(failed)?;
-    let mut files = vec![(path.clone(), authority.text())];
-    for node in (0..founding.members.len()).map(|node| NodeId(node as u16)) {
+    let authority = Authority::new(group).map_err(failed)?;
+    let mut files =
+        vec![(dir.join(KEY_FILE), new_keys(encrypt)?), (path.clone(), authority.text())];
+    for node in nodes {
         let text = authority.certify(node, SystemTime::now(), DAYS).map_err(failed)?;
         files.push((dir.join(certificate_name(node)), text));
     }
@@ -242,18 +248,18 @@ fn first_port(ports: &Range<u16>) -> u16 {
     ports.start + (random_u64() % u64::from(ports.end - ports.start)) as u16 / 2 * 2
 }
 
-/// Finds a free loopback address for the edge listener of each node.
-pub(crate) fn free_doors(nodes: u16) -> io::Result<Vec<SocketAddr>> {
+/// Finds free loopback addresses for TCP listeners, such as those for edges.
+pub(crate) fn free_doors(count: u16) -> io::Result<Vec<SocketAddr>> {
     let mut next = first_port(&EDGE_PORTS);
     let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
     // All are held until the last one is known, so that they differ.
-    let held = (0..nodes).map(|_| hold(&mut next, &EDGE_PORTS, bind));
+    let held = (0..count).map(|_| hold(&mut next, &EDGE_PORTS, bind));
     let held: Vec<_> = held.collect::<io::Result<_>>()?;
     held.iter().map(TcpListener::local_addr).collect()
 }
 
 /// Ports that are free now on loopback. All are held until the last one is known, so that they differ.
-fn free_ports(nodes: u16) -> Result<(Vec<BootstrapMember>, u16), Failure> {
+pub(crate) fn free_ports(nodes: u16) -> Result<(Vec<BootstrapMember>, u16), Failure> {
     let fail =
         |error: io::Error| Failure::failed(format!("cannot find free ports on loopback: {error}"));
     let mut next = first_port(&PORTS);
@@ -321,7 +327,7 @@ fn listed(path: &Path) -> Result<Listed, Failure> {
     Ok(Listed { members, named, observers, multicast_port })
 }
 
-fn member_key(place: usize, field: &str) -> String {
+pub(crate) fn member_key(place: usize, field: &str) -> String {
     format!("members.{place}.{field}")
 }
 
@@ -355,13 +361,19 @@ fn write_all(
         files.push((dir.join(Bootstrap::file_name(node)), text));
     }
     if !args.no_keys {
-        files.push((dir.join(KEY_FILE), new_keys(args.encrypt)?));
-        files.extend(new_certificates(dir, founding)?);
+        let nodes = (0..founding.members.len()).map(|node| NodeId(node as u16));
+        files.extend(new_secrets(dir, founding.group, nodes, args.encrypt)?);
     }
     let list = dir.join("failover.csv");
     if !member_list(args).is_some_and(|given| same_file(&given, &list)) {
         files.push((list, list_text(founding)));
     }
+    write_new(dir, &files)?;
+    Ok((files.into_iter().map(|(path, _)| path).collect(), voters))
+}
+
+/// Creates all `files` in `dir`, or none. Only their owner can read keys and certificates.
+pub(crate) fn write_new(dir: &Path, files: &[(PathBuf, String)]) -> Result<(), Failure> {
     if let Some((path, _)) = files.iter().find(|(path, _)| path.exists()) {
         let message = format!("{} already exists; nothing was written", path.display());
         return Err(Failure::usage(message));
@@ -380,7 +392,7 @@ fn write_all(
             return Err(Failure::file(path, error));
         }
     }
-    Ok((files.into_iter().map(|(path, _)| path).collect(), voters))
+    Ok(())
 }
 
 fn same_file(one: &Path, other: &Path) -> bool {

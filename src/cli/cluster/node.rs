@@ -16,6 +16,7 @@ use quorate_runtime::{Ended, Host, Node, NodeOptions};
 
 use super::systemd::Notifier;
 use super::{delta_control, service_events};
+use crate::drill;
 use crate::failure::{Failure, Outcome};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
@@ -44,7 +45,13 @@ pub(crate) fn run(
     if let Some(warning) = settings.sites_in_other_case() {
         complain(&format_args!("warning: {warning}"));
     }
-    let modes = delta_control::load(&settings).map_err(Failure::usage)?;
+    // A drill takes nothing from the environment, which describes the real cluster.
+    let drill = settings.group.drill.as_deref().map(drill::Membership::join).transpose()?;
+    let modes = match drill {
+        Some(_) => delta_control::Modes::default(),
+        None => delta_control::load(&settings).map_err(Failure::usage)?,
+    };
+    let notify_socket = std::env::var_os("NOTIFY_SOCKET").filter(|_| drill.is_none());
     let stop = Arc::new(AtomicBool::new(false));
     stop_on_signals(&stop)?;
     end_with(args.with_parent)?;
@@ -55,7 +62,10 @@ pub(crate) fn run(
     let is_custom = handler.is_some() || service.name().parse::<ServiceKind>().is_err();
     let consume_events = || {
         let _background = Placement::enter(&settings.threads);
-        let handler = handler.map(|new| new(ClientConfig::of(&settings))).transpose()?;
+        let handler = match &drill {
+            Some(drill) => Some(service_events::recorder(service.clone(), drill.event_file()?)),
+            None => handler.map(|new| new(ClientConfig::of(&settings))).transpose()?,
+        };
         service_events::start(service.clone(), handler)
     };
     let outlet = is_custom.then(consume_events).transpose();
@@ -68,7 +78,7 @@ pub(crate) fn run(
         .map_err(Failure::host("installing signal handlers"))?;
     let notifier = {
         let _background = Placement::enter(&settings.threads);
-        Notifier::start(Arc::clone(&options.stop))
+        Notifier::start(notify_socket, Arc::clone(&options.stop))
     };
     let notifier = notifier.map_err(Failure::host("starting the thread that notifies systemd"))?;
     let watch = |node: Option<&Node>| notifier.watch(node);

@@ -75,7 +75,22 @@ fn handle(mut handler: Handler, mut shield: Shield, event_receiver: &EventReceiv
     }
 }
 
-/// Prints each event as `NUMBER TEXT`, and acknowledges it once the whole line has been read.
+/// A handler that only appends each event to `file`. `service` supplies the text form.
+pub(super) fn recorder(service: impl Service + 'static, mut file: File) -> Handler {
+    Box::new(move |event: &ServiceEvent| {
+        file.write_all(line_of(&service, event).as_bytes()).map_err(|error| error.to_string())
+    })
+}
+
+/// An event as `NUMBER TEXT`, with a line end.
+fn line_of(service: &dyn Service, event: &ServiceEvent) -> String {
+    let text =
+        service.text_form().and_then(|form| form.describe(MessageKind::Event, event.bytes()));
+    let text = text.as_ref().map_or(event.bytes(), String::as_bytes);
+    format!("{} {}\n", event.number(), escape::text(text))
+}
+
+/// Prints each event, and acknowledges it once the whole line has been read.
 fn print(service: &dyn Service, event_receiver: &EventReceiver) -> io::Result<()> {
     let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     // The end of each unread line. The capacity of the pipe bounds their number.
@@ -88,11 +103,7 @@ fn print(service: &dyn Service, event_receiver: &EventReceiver) -> io::Result<()
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
-            let text = service
-                .text_form()
-                .and_then(|form| form.describe(MessageKind::Event, event.bytes()));
-            let text = text.as_ref().map_or(event.bytes(), String::as_bytes);
-            let line = format!("{} {}\n", event.number(), escape::text(text));
+            let line = line_of(service, &event);
             io::stdout().write_all(line.as_bytes())?;
             written += line.len() as u64;
             unread.push_back((written, delivery));

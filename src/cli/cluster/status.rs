@@ -185,6 +185,9 @@ fn line(out: &mut dyn Write, key: &str, value: &str) -> io::Result<()> {
 
 /// Prints the `key value` lines. Scripts parse them, so their keys and order are fixed.
 fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io::Result<()> {
+    if status.identity.drill {
+        line(out, "DRILL", "this cluster is a copy for rehearsals, and serves no real client")?;
+    }
     if let Some(event) = &status.diverged {
         line(out, "DIVERGED", &format!("{} {}", event.code, event.text))?;
     }

@@ -1,6 +1,6 @@
 //! Tells systemd when a node is ready, and feeds its watchdog while the core and control threads run.
 
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -29,10 +29,10 @@ enum Phase {
 pub(super) struct Notifier(Arc<Mutex<Phase>>);
 
 impl Notifier {
-    /// Starts no thread unless `NOTIFY_SOCKET` is set.
-    pub(super) fn start(stop: Arc<AtomicBool>) -> io::Result<Self> {
+    /// `socket` is the value of `NOTIFY_SOCKET`. Without one, no thread is started.
+    pub(super) fn start(socket: Option<OsString>, stop: Arc<AtomicBool>) -> io::Result<Self> {
         let phase = Arc::new(Mutex::new(Phase::Starting));
-        if let Some(socket) = std::env::var_os("NOTIFY_SOCKET").filter(|name| !name.is_empty()) {
+        if let Some(socket) = socket.filter(|name| !name.is_empty()) {
             let phase = Arc::downgrade(&phase);
             thread::Builder::new()
                 .name("quorate-notify".into())

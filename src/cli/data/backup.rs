@@ -59,7 +59,7 @@ pub(crate) struct PaceFlags {
     /// Limit the copy rate, such as 200MiB
     #[arg(long, value_name = "BYTES", default_value_t = BYTES_PER_SECOND,
           value_parser = units::within(units::size, 65_536..=u64::MAX))]
-    bytes_per_second: u64,
+    pub(crate) bytes_per_second: u64,
 }
 
 impl PaceFlags {

@@ -15,12 +15,12 @@ use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::{ConnectOptions, UdpClient};
 use serde_json::json;
 
-use super::group::{ASK_INTERVAL, Group, PATIENCE, this_program};
+use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::kill::leader;
 use super::load::Source;
 use super::{Args, check};
 use crate::failure::{Failure, Outcome};
-use crate::launcher::{self, Process};
+use crate::launcher::{self, Process, this_program};
 
 const LOCATION: &str = "london";
 /// How long a node that has exited stays down.

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
@@ -19,7 +19,7 @@ use super::{Args, check};
 use crate::cluster::init::free_doors;
 use crate::cluster::status::request;
 use crate::failure::Failure;
-use crate::launcher::{self, Process};
+use crate::launcher::{self, Process, this_program};
 
 /// How long nodes may take to start, to settle, and to stop.
 pub(super) const PATIENCE: Duration = Duration::from_secs(30);
@@ -256,9 +256,4 @@ impl Drop for Group {
             let _ = fs::remove_dir_all(&self.folder);
         }
     }
-}
-
-/// A command that runs this program.
-pub(super) fn this_program() -> Result<Command, Failure> {
-    std::env::current_exe().map(launcher::command).map_err(Failure::host("finding this program"))
 }

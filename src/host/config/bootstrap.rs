@@ -98,7 +98,8 @@ impl Bootstrap {
     pub fn file(&self, folder: &Path, node: usize) -> Result<String, ConfigErrors> {
         let settings = self.settings(folder, node)?;
         let head = format!(
-            "# Node {node} of {}. `quorate config reference` describes all keys; `quorate config show` prints their values.\n\n",
+            "# Node {} of {}. `quorate config reference` describes all keys; `quorate config show` prints their values.\n\n",
+            settings.node.id,
             self.members.len(),
         );
         Ok(head + &chosen_toml(&settings, folder))

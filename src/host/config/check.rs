@@ -183,7 +183,7 @@ fn fit(layers: &ConfigBuilder, values: &Values, errors: &mut Vec<ConfigError>) {
         wrong(name, rule);
     }
     let rules = member_rules(values).into_iter().chain(address_rules(layers, values));
-    for (name, rule) in rules {
+    for (name, rule) in rules.chain(super::drill::rules(layers, values)) {
         wrong(&name, rule);
     }
 }
@@ -328,6 +328,7 @@ impl Reader<'_> {
         GroupSettings {
             id: GroupId(self.identity("group.id")),
             name: self.text("group.name"),
+            drill: self.path("group.drill"),
             service: self.word("group.service", |name| name.parse().ok()),
             book: BookLimits {
                 orders_max: self.number("group.book.orders_max") as usize,

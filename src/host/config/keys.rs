@@ -113,6 +113,12 @@ pub const KEYS: &[Key] = &[
         "Display name of the cluster, shown by `quorate status`.",
     ),
     key(
+        "group.drill",
+        ValueKind::Path,
+        Default::Absent("the cluster is not a drill"),
+        "Marker file of a drill, set by `quorate drill start`. The node then ignores the environment, runs no event handler, and accepts only loopback addresses and data paths in that file's directory.",
+    ),
+    key(
         "group.service",
         ValueKind::Word(SERVICES),
         Default::Text("echo"),

@@ -92,11 +92,16 @@ impl ConfigBuilder {
     ///
     /// Empty variables are ignored, as are those that Kubernetes sets for a Service. An unknown
     /// variable is an error only if it starts with a section's name, such as `QUORATE_NODE_`.
+    ///
+    /// The configuration of a drill ignores all variables, because they describe the real cluster.
     #[must_use]
     pub fn environment(
         mut self,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Self {
+        if self.values.contains_key("group.drill") {
+            return self;
+        }
         let mut variables: Vec<_> = variables
             .into_iter()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value)))

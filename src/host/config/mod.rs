@@ -21,6 +21,7 @@ mod bootstrap;
 mod capacity;
 mod check;
 mod cpu_list;
+mod drill;
 mod enums;
 mod error;
 pub mod http;

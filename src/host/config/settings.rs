@@ -80,6 +80,8 @@ pub struct GroupSettings {
     pub id: GroupId,
     /// The display name.
     pub name: String,
+    /// The marker file of the drill that this group is; `None` for any other group.
+    pub drill: Option<PathBuf>,
     /// The built-in state machine that `quorate node` runs.
     pub service: ServiceKind,
     /// The limits of the `book` service.

@@ -188,6 +188,8 @@ objects! {
         group: String,
         /// The cluster's name.
         group_name: String,
+        /// Whether the cluster is a copy that `quorate drill start` has made.
+        drill: bool,
         /// The name of the service.
         service: String,
         /// `multicast` or `unicast`.

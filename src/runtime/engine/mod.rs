@@ -296,6 +296,11 @@ impl<E: Environment> EngineBuilder<E> {
             }
             Base::Node(layers) => start.lay(layers.clone()).check().map_err(EngineError::Config)?,
         };
+        if settings.group.drill.is_some() {
+            // The program would receive the service's events, and run the locations' modules.
+            let error = io::Error::other("group.drill is set; use the subcommand `node`");
+            return Err(EngineError::Node(NodeError::Host { action: "embedding a node", error }));
+        }
         let (listener, events) = bounded(EVENTS_MAX);
         let (outlet, service_events) = outlet();
         let options = NodeOptions {

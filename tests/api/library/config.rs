@@ -114,6 +114,10 @@ fn every_key_can_be_set_by_its_variable() {
         let layers = good().environment([(name.clone().into(), "\u{1}".into())]);
         // No key takes a control character, but for paths, which the host judges.
         match layers.check() {
+            // The path is accepted, and the other keys then break the rules of a drill.
+            Err(errors) if key.name == "group.drill" => {
+                assert!(errors.to_string().contains("the drill's directory"), "{errors}");
+            }
             Err(errors) => {
                 assert!(errors.to_string().starts_with(&format!("${name}: ")), "{errors}");
             }

@@ -7,6 +7,7 @@ mod clients;
 mod console;
 mod consumers;
 mod delta_control;
+mod drill;
 mod encryption;
 #[allow(dead_code)]
 mod example;

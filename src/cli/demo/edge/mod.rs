@@ -20,12 +20,12 @@ use quorate_runtime::terminal::with_stdout;
 
 use self::devices::{Devices, drivers};
 use self::wire::wire;
-use super::group::{ASK_INTERVAL, Group, PATIENCE, this_program};
+use super::group::{ASK_INTERVAL, Group, PATIENCE};
 use super::kill::leader;
 use super::{Args, check};
 use crate::cluster::status::request;
 use crate::failure::{Failure, Outcome};
-use crate::launcher::{self, Process};
+use crate::launcher::{self, Process, this_program};
 
 /// The silence after which the cluster takes a location over. This is the shortest that is allowed.
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -224,7 +224,12 @@ impl ControlThread {
                 controller.step_down(now).map(transferring).map_err(Refusal::declined)
             }
             Request::Transfer(to) => self.transfer(to, now),
-            Request::Member(change) => member_request::request(now, &change, controller),
+            Request::Member(change) => {
+                if self.monitor.identity.drill {
+                    member_request::check_for_drill(&change.action)?;
+                }
+                member_request::request(now, &change, controller)
+            }
             Request::SetServiceVersion(version) => {
                 service_version::request(controller, version, by)
             }

@@ -175,6 +175,7 @@ pub(crate) fn identity(settings: &Settings, service: &str, multicast: bool) -> I
         name: settings.own().name.clone(),
         group: format!("{:016x}", settings.group.id.0),
         group_name: settings.group.name.clone(),
+        drill: settings.group.drill.is_some(),
         service: service.to_owned(),
         transport: if multicast { "multicast" } else { "unicast" }.to_owned(),
         process: std::process::id(),

@@ -187,6 +187,7 @@ fn setting_sync_group_delay_us() {
 const NOT_COMPARED: &[&str] = &[
     "group.id",
     "group.name",
+    "group.drill",
     "members.*.id",
     "members.*.name",
     "members.*.site",

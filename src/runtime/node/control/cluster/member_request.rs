@@ -53,6 +53,15 @@ pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Cont
     Ok(Response::ChangeAccepted(ChangeAccepted { number, node: change.node().0 }))
 }
 
+/// Refuses a change that would make the nodes of a drill send to another host.
+pub(crate) fn check_for_drill(action: &MemberAction) -> Result<(), Refusal> {
+    let (MemberAction::Add { at, .. } | MemberAction::Move(_, at)) = action else { return Ok(()) };
+    if sockets(at).iter().all(|address| address.ip().is_loopback()) {
+        return Ok(());
+    }
+    Err(Refusal::invalid("the members of a drill need loopback addresses, such as 127.0.0.1:7000"))
+}
+
 fn change_of(action: &MemberAction, list: &MemberList) -> Result<MembershipChange, Refusal> {
     Ok(match *action {
         MemberAction::Add { node, ref name, priority, ref at, again, .. } => {
