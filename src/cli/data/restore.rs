@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-use quorate_base::error::EXIT_FINDINGS;
+use quorate_base::error::{EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::frame::members::MemberRole;
 use quorate_base::text::escape;
 use quorate_base::types::GroupId;
@@ -39,8 +39,8 @@ use crate::program::Program;
 ///
 /// Data that is already there moves to a folder of that directory, and supplies later entries. With
 /// such data, --archive, --to-entry or --to-time, the command shows what it undoes and asks for
-/// confirmation. It exits with 1 and changes nothing if the point cannot be reached, or if you do not
-/// confirm. The restored node cannot vote until it has caught up with the leader.
+/// confirmation. It changes nothing if the point cannot be reached, or if you do not confirm, and then
+/// exits with 1, or with 2 without those flags. The restored node cannot vote until it has caught up with the leader.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -122,7 +122,8 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         if args.json {
             print_line(json!({ "done": false, "plan": planned }));
         }
-        return Ok(EXIT_FINDINGS);
+        // Scripts rely on this code for a plain restore into a directory that is not empty.
+        return Ok(if chosen.is_none() { EXIT_USAGE } else { EXIT_FINDINGS });
     }
     let streams = |position| streams_at(&from, &settings, plan.backup.group, position);
     let write = |disk: &FileDisk| {

@@ -7,8 +7,8 @@ use quorate_base::types::{Sequence, Timestamp};
 use quorate_io::disk::archive::histories_after;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::folders;
-use quorate_journal::backup::{Flaw, Manifest};
 use quorate_journal::backup::point::{Entry, Gap, Source, Target};
+use quorate_journal::backup::{Flaw, Manifest};
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 use quorate_runtime::terminal::complain;
 

@@ -798,6 +798,8 @@ impl Election {
             return; // this node's own message
         }
         if let Some(why) = self.generation_mismatch(leadership, message) {
+            // A leader must announce itself again, because only that ends the other history.
+            self.known[index].following = None;
             if !core::mem::replace(&mut self.known[index].intruder_reported, true) {
                 self.event(Event::Intruder { node: from, why });
             }

@@ -135,7 +135,7 @@ fn a_backup_under_load_while_segments_leave_brings_a_lost_node_back() {
     let names: Vec<_> = fs::read_dir(group.data(2)).unwrap().map(|e| e.unwrap().path()).collect();
     assert!(!names.iter().any(|name| name.ends_with("node.state")), "{names:?}");
     let full = restore(&group, 2, &to, &[]);
-    assert_eq!(full.status.code(), Some(1), "it needs a confirmation: {}", err(&full));
+    assert_eq!(full.status.code(), Some(2), "it needs a confirmation: {}", err(&full));
     group.start_node(2);
     agree(&mut group);
     assert!(group.told(2).contains("provisional=true"), "{}", group.told(2));

@@ -84,6 +84,7 @@ impl Campaign {
         self.require("the removal", |it| it.side(false).iter().all(|node| knows(it, node)))?;
         self.force(removed)?;
         self.start_beside(removed)?;
+        self.world.crash(removed);
         Ok("removed-node-forced")
     }
 
