@@ -209,8 +209,8 @@ fn why_insufficient(settings: &Settings) -> Option<String> {
         Ok(members) => members,
         Err(error) => return Some(format!("cannot read the restored members: {error}")),
     };
-    let votes = |member: &&Member| member.role.as_deref() == Some(MemberRole::Voter.name());
-    let voters: BTreeSet<_> = logged.iter().filter(votes).map(|member| member.node).collect();
+    let is_voter = |member: &&Member| member.role.as_deref() == Some(MemberRole::Voter.name());
+    let voters: BTreeSet<_> = logged.iter().filter(is_voter).map(|member| member.node).collect();
     let (voters, node) = (if logged.is_empty() { &in_files } else { &voters }, settings.node.id.0);
     if !voters.contains(&node) {
         return Some(format!(

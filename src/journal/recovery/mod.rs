@@ -360,9 +360,10 @@ fn recover_log<D: Disk, H: HotTier>(
     let previous = node_state.state();
     let (scan, start, rollback) = judge(disk, hot, settings, previous.as_ref(), boot)?;
     check(&scan)?;
-    if previous.is_none() {
-        // The hot tier may still hold the log of a data directory that was moved away. Once the node
-        // state names that tier, a start after a crash would take its entries for the end of this log.
+    if previous.as_ref().is_none_or(|state| start.state.leadership < state.leadership) {
+        // The node is stateless, but the hot tier may still hold a log that was moved away or
+        // abandoned. Once the node state names that tier, a start after a crash would take those
+        // entries for the end of this log.
         for base in hot.list().map_err(io_error("listing", "the hot tier"))? {
             hot.remove(base).map_err(io_error("removing hot segment", base))?;
         }

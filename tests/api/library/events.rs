@@ -176,8 +176,8 @@ fn every_code_is_emitted_and_none_as_a_bare_number() {
     }
     let names = EventCode::CATALOGUE.iter().map(|info| info.name);
     // A row of an event table ends in `=> CODE`. The compiler reports a row that nothing uses.
-    let uses = ["EventCode::", "=> "].into_iter().flat_map(|by| code.split(by).skip(1));
-    let used: BTreeSet<_> = uses
+    let mentions = ["EventCode::", "=> "].into_iter().flat_map(|by| code.split(by).skip(1));
+    let used: BTreeSet<_> = mentions
         .filter_map(|rest| rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next())
         .collect();
     let unused: Vec<_> = names.filter(|name| !used.contains(name)).collect();

@@ -119,7 +119,7 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
     assert!(said(&group, 0, "set-aside", &["--yes"], 2).contains("thesis.tex"));
     fs::remove_file(data.join("thesis.tex")).unwrap();
     said(&group, 0, "set-aside", &[], 1);
-    let plan = said(&group, 0, "restore", &restore[..2], 1);
+    let plan = said(&group, 0, "restore", &restore[..2], 2);
     assert!(plan.contains("undoes     setting start-wait to 7s"), "{plan}");
     assert!(has_command(&data, "mistake") && !data.join(".set-aside-1").exists());
 
@@ -133,7 +133,7 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
     said(&group, 0, "restore", &[&restore[..], &["--archive", data.to_str().unwrap()]].concat(), 0);
     assert!(has_command(&data, "good") && !has_command(&data, "mistake"));
     assert!(has_command(&data.join(".set-aside-1"), "mistake"));
-    let plan = said(&group, 0, "restore", &["--from", &tuesday], 1);
+    let plan = said(&group, 0, "restore", &["--from", &tuesday], 2);
     assert!(plan.contains(&format!("brings back the entries after {point}")), "{plan}");
 
     let mut group = group.start_all();

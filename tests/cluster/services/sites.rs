@@ -330,7 +330,7 @@ fn site_that_started_empty_stops_and_rejoins() {
     // The active site cannot answer, as if the link were down.
     group.signal(1, "STOP");
     group.start_node(0);
-    group.wait_for_event(0, "Q-1101");
+    assert!(group.run(0, "health", &["--wait", "60"]).status.success());
     group.signal(1, "CONT");
     group.wait_for_event(0, "Q-1422");
     group.wait_until("it has stopped", |all| {

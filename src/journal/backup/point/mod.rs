@@ -180,6 +180,7 @@ impl<'a, D: Disk> Plan<'a, D> {
     }
 
     /// Whether the restored log gets entries that the cluster's log does not have at that place.
+    #[must_use]
     pub fn appends(&self) -> bool {
         !self.contents.skips.is_empty() || self.undone.members.is_some()
     }

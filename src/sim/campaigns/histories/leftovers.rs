@@ -28,7 +28,9 @@ impl Campaign {
         self.crash(standby);
         let forgotten = standby[self.random.below(standby.len() as u64) as usize];
         let emptied: Vec<_> = standby.iter().copied().filter(|node| *node != forgotten).collect();
-        emptied.iter().for_each(|node| self.world.wipe(*node));
+        for node in &emptied {
+            self.world.wipe(*node);
+        }
         self.wait(100 * MS)?;
         self.world.paths.heal();
         self.start(&emptied)?;
@@ -108,7 +110,9 @@ impl Campaign {
             };
             old.iter().any(is_alarmed) && new.iter().any(is_alarmed)
         })?;
-        old.iter().for_each(|node| self.world.wipe(*node));
+        for node in old {
+            self.world.wipe(*node);
+        }
         self.wait(100 * MS)?;
         self.start(old)?;
         Ok("split-brain-reported")
