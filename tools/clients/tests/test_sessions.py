@@ -1,9 +1,12 @@
 """Takeovers, session events and back-pressure in Python."""
 
 import asyncio
+import inspect
 import os
 import signal
 import subprocess
+import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from conftest import eventually, frozen, python, start, start_example
@@ -133,6 +136,75 @@ def test_cancelled_send_stops_a_client_with_strict_order(fresh):
         assert number(await client.query()) == 18
 
     asyncio.run(main())
+
+
+def test_tasks_that_send_keep_the_order_of_their_calls(sequencer):
+    async def main():
+        async with await quorate.AsyncClient.connect(patient(sequencer, in_flight_max=1, strict_order=True)) as client:
+            with frozen(sequencer):
+                tasks = [asyncio.create_task(client.send(LARGE)) for _ in range(40)]
+                await asyncio.sleep(0.05)
+                assert not tasks[-1].done() and client.queued_bytes < 2 << 20
+            while not tasks[39].done():
+                tasks.append(asyncio.create_task(client.send(b"later")))
+                await asyncio.sleep(0.001)
+            sequences = [number(await (await task)) for task in tasks]
+            assert sequences == sorted(sequences)
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("call", ["submit", "submit_many", "submit_batch", "send", "close"])
+def test_later_call_does_not_pass_a_send_whose_task_has_not_started(call, sequencer):
+    async def main():
+        async with await quorate.AsyncClient.connect(patient(sequencer, strict_order=True)) as client:
+            assert inspect.iscoroutinefunction(client.send)
+            earlier = asyncio.create_task(client.send(b"earlier"))
+            if call == "close":
+                await client.close()
+                assert await (await earlier)
+                return
+            later = await client.send(b"x") if call == "send" else getattr(client, call)([b"x"] if "_" in call else b"x")
+            later = later[0] if call == "submit_many" else later
+            await later
+            assert number(await (await earlier)) < later.sequence()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_no_command_follows_a_cancelled_send(has_started, sequencer):
+    async def main():
+        async with await quorate.AsyncClient.connect(patient(sequencer, in_flight_max=1, strict_order=True)) as client:
+            with frozen(sequencer):
+                earlier = [client.submit(LARGE) for _ in range(18)]
+                task = asyncio.create_task(client.send(b"cancelled"))
+                if has_started:
+                    await asyncio.sleep(0)
+                task.cancel()
+                if not has_started:
+                    await asyncio.sleep(0)
+                later = client.submit(b"later")
+            await asyncio.gather(*earlier)
+            with pytest.raises(quorate.StoppedError):
+                await later
+
+    asyncio.run(main())
+
+
+def test_threads_that_wait_for_room_keep_their_places(sequencer):
+    with quorate.Client(patient(sequencer, in_flight_max=1, strict_order=True)) as client, ThreadPoolExecutor(6) as pool:
+        with frozen(sequencer):
+            client.submit_many([LARGE] * 18)
+            sends = []
+            for index in range(6):
+                sends.append(pool.submit(client.send, b"waits"))
+                time.sleep(0.2)
+                if index == 1:
+                    third = client.submit(b"third")
+        sequences = [send.result().sequence() for send in sends]
+        sequences.insert(2, third.sequence())
+        assert sequences == sorted(sequences)
 
 
 @pytest.mark.parametrize("call", ["execute", "submit", "submit_many", "submit_batch"])

@@ -2,14 +2,15 @@
 
 import asyncio
 import weakref
-from collections.abc import Generator, Iterable
+from collections.abc import Coroutine, Generator, Iterable
 from ctypes import c_int
 from typing import Any
 
 from ._client import GRACE_S, Client, unavailable, warn_of_open_requests
-from ._config import Config, load
+from ._config import Config
 from ._errors import Error, InvalidError, NotSentError
 from ._events import AsyncEvents
+from ._line import AsyncLine, AsyncPlace, coroutine_method
 from ._native import FilePath, Handle, Kind, check, lib
 from ._pending import Pending, Results
 from ._requests import LocalRead, Request, listed, local_query, takeover
@@ -45,6 +46,7 @@ class AsyncClient:
     """`Client` for the tasks of one event loop. Create it with `await AsyncClient.connect(...)`.
 
     Each call but `send` queues its request at once, so commands are applied in the order of the calls.
+    Under `strict_order` that includes the calls of `send`.
     Cancelling a future does not recall its command.
     """
 
@@ -52,16 +54,17 @@ class AsyncClient:
         """Takes over a connected client, on the running event loop."""
         self._client = client
         self._inbox = Inbox.of_running_loop()
+        self._line = client._line = AsyncLine()
 
     @classmethod
     async def connect(cls, config: Config | FilePath) -> "AsyncClient":
         """Finds the leader and opens a session. Raises UnavailableError after the configured timeout."""
-        return await cls(Client._of(Handle("shared", "shared_new", load(config))))._open()
+        return await cls(Client._unconnected(config))._open()
 
     @classmethod
     async def take_over(cls, config: Config | FilePath, ticket: str) -> tuple["AsyncClient", Takeover]:
         """See `Client.take_over`."""
-        return await cls(Client._of(Handle("shared", "shared_new", load(config))))._take_over(ticket)
+        return await cls(Client._unconnected(config))._take_over(ticket)
 
     def execute(self, command: object, *, timeout: float | None = None) -> asyncio.Future[Any]:
         """Sends a command. The future raises as `Pending.result` does."""
@@ -69,14 +72,28 @@ class AsyncClient:
 
     def submit(self, command: object, *, timeout: float | None = None) -> AsyncPending:
         """Like `execute`, for a reply that must survive a cancellation or a timeout of the wait."""
-        return self._client._send(self._inbox.watched(), AsyncPending, command, timeout)
+        self._flush()
+        return self._submit(command, timeout)
 
-    async def send(self, command: object, *, timeout: float | None = None) -> AsyncPending:
+    @coroutine_method
+    def send(self, command: object, *, timeout: float | None = None) -> Coroutine[Any, Any, AsyncPending]:
         """Like `submit`, but first waits until less than 1 MiB is queued, so that a loop never overflows the queue.
 
         It returns once the command is queued; await the result for the reply. It raises NotSentError if there is
         no room within `timeout`, which then applies to the command afresh. If it is cancelled, nothing was queued.
+
+        Under `strict_order` the command has its place from this call on. A later call that does not wait, such as
+        `execute`, therefore queues it first, and a cancellation then no longer recalls it.
         """
+        client = self._client
+        if not client._is_strict:
+            return self._send_unordered(command, timeout)
+        place = AsyncPlace(lambda: self._submit(command, timeout))
+        return self._line.enter(
+            place, client._has_room, lambda: self._call(Request(Kind.ROOM, timeout=timeout)), client._report_unsent
+        )
+
+    async def _send_unordered(self, command: object, timeout: float | None) -> AsyncPending:
         with self._client._sending:
             while not self._client._has_room():
                 await self._call(Request(Kind.ROOM, timeout=timeout))
@@ -84,6 +101,7 @@ class AsyncClient:
 
     def submit_many(self, commands: Iterable[object], *, timeout: float | None = None) -> list[AsyncPending]:
         """Like `submit` for each command, but faster. Commands beyond the queue's 64 MiB end as not sent."""
+        self._flush()
         with self._client._sending:
             request = Request(Kind.COMMANDS, listed(commands), timeout)
         return self._enqueue(request)
@@ -94,6 +112,7 @@ class AsyncClient:
 
     def submit_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> AsyncPending:
         """Queues a transaction, as `submit` queues a command."""
+        self._flush()
         with self._client._sending:
             request = Request(Kind.BATCH, listed(commands), timeout)
         return self._enqueue(request)[0]
@@ -135,6 +154,8 @@ class AsyncClient:
 
     def ticket(self) -> asyncio.Future[str]:
         """See `Client.ticket`."""
+        self._inbox.check_loop()
+        self._client._flush()
         return self._call(Request(Kind.TICKET))
 
     async def detach(self) -> str:
@@ -170,10 +191,21 @@ class AsyncClient:
         return self
 
     async def _take_over(self, ticket: str) -> tuple["AsyncClient", Takeover]:
+        self._client._is_strict = True
         try:
             return self, await self._call(takeover(ticket))
         except NotSentError as error:
             raise unavailable(error) from None
+
+    def _flush(self) -> None:
+        """Precedes a command. One from another event loop is refused, which leaves a gap."""
+        if self._client._is_strict:
+            with self._client._sending:
+                self._inbox.check_loop()
+            self._client._flush()
+
+    def _submit(self, command: object, timeout: float | None) -> AsyncPending:
+        return self._client._send(self._inbox.watched(), AsyncPending, command, timeout)
 
     def _enqueue(self, request: Request, handle: Handle | None = None) -> list[AsyncPending]:
         return self._client._enqueue(self._inbox.watched(), AsyncPending, request, handle)

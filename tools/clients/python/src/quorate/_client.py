@@ -10,6 +10,7 @@ from . import _native
 from ._config import Config, load
 from ._errors import Error, NotSentError, UnavailableError
 from ._events import Events
+from ._line import Line, Place
 from ._native import Data, FilePath, Handle, Kind, Status, check, lib, usable
 from ._pending import BYTES, Pending, Results
 from ._requests import Form, LocalRead, Request, listed, local_query, schema_probe, takeover
@@ -45,7 +46,7 @@ class Client:
 
     def __init__(self, config: Config | FilePath) -> None:
         """Finds the leader and opens a session. Raises UnavailableError after the configured timeout."""
-        self._adopt(Handle("shared", "shared_new", load(config)))._open()
+        self._adopt(Handle("shared", "shared_new", load(config)), config)._open()
 
     @classmethod
     def take_over(cls, config: Config | FilePath, ticket: str) -> tuple["Client", Takeover]:
@@ -58,13 +59,14 @@ class Client:
         Raises SessionExpiredError if the session no longer exists. After UnavailableError the other client may have
         been replaced all the same, and the call can be repeated.
         """
-        return cls._of(Handle("shared", "shared_new", load(config)))._take_over(ticket)
+        return cls._unconnected(config)._take_over(ticket)
 
     def execute(self, command: object, *, timeout: float | None = None) -> Any:
         """Sends a command and returns the service's reply. Raises as `Pending.result` does.
 
         To get the reply after an interruption, use `submit`.
         """
+        self._flush()
         if type(command) is bytes and timeout is None:
             return BYTES.result(Handle("pending", "shared_send", usable(self._handle, "client"), command, len(command), 0))
         with self._sending:
@@ -75,7 +77,16 @@ class Client:
         """Like `submit`, but first waits until less than 1 MiB is queued, so that a loop never overflows the queue.
 
         Raises NotSentError if there is no room within `timeout`, which then applies to the command afresh.
+        Under `strict_order` it keeps its place while it waits: another thread's later command queues it first.
         """
+        if self._is_strict:
+            usable(self._handle, "client")
+            self._prepare(command, timeout)
+            place = Place(lambda: self._send(self._results, Pending, command, timeout))
+            pending: Pending = self._line.send(
+                place, self._has_room, lambda: self._call(Request(Kind.ROOM, timeout=timeout)), self._report_unsent
+            )
+            return pending
         with self._sending:
             while not self._has_room():
                 self._call(Request(Kind.ROOM, timeout=timeout))
@@ -83,15 +94,13 @@ class Client:
 
     def submit(self, command: object, *, timeout: float | None = None) -> Pending:
         """Queues a command, so that many can be in flight. It waits only while a backlog of 32 MiB shrinks."""
-        if type(command) is not bytes and not isinstance(command, Data):
-            with self._sending:
-                self._require_schema(type(command), timeout)
-        if self._credit < 0:
-            self._catch_up()
+        self._flush()
+        self._prepare(command, timeout)
         return self._send(self._results, Pending, command, timeout)
 
     def submit_many(self, commands: Iterable[object], *, timeout: float | None = None) -> list[Pending]:
         """Like `submit` for each command, but faster. Each succeeds or fails alone. An invalid list queues nothing."""
+        self._flush()
         with self._sending:
             values = listed(commands)
             request = Request(Kind.COMMANDS, values, timeout)
@@ -111,6 +120,7 @@ class Client:
 
     def submit_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> Pending:
         """Queues a transaction, as `submit` queues a command."""
+        self._flush()
         with self._sending:
             request = Request(Kind.BATCH, listed(commands), timeout)
             self._require_schema(request.form.json_type, timeout)
@@ -164,6 +174,7 @@ class Client:
 
         From then on, only `close` closes the session. It outlives the process by `Config.session_timeout`.
         """
+        self._flush()
         return str(self._call(Request(Kind.TICKET)))
 
     def detach(self) -> str:
@@ -192,10 +203,14 @@ class Client:
             warn_of_open_requests()
 
     @classmethod
-    def _of(cls, handle: Handle) -> "Client":
-        return cls.__new__(cls)._adopt(handle)
+    def _unconnected(cls, config: Config | FilePath) -> "Client":
+        return cls._of(Handle("shared", "shared_new", load(config)), config)
 
-    def _adopt(self, handle: Handle) -> "Client":
+    @classmethod
+    def _of(cls, handle: Handle, config: Config | FilePath) -> "Client":
+        return cls.__new__(cls)._adopt(handle, config)
+
+    def _adopt(self, handle: Handle, config: Config | FilePath) -> "Client":
         _native.finish_before_worker_exits()
         self._handle = handle
         self._closing: Handle | None = None
@@ -203,6 +218,8 @@ class Client:
         self._credit = _CREDIT_BYTES
         self._stalled_at = -1
         self._takes_json = False
+        self._is_strict = isinstance(config, Config) and config.strict_order
+        self._line = Line()
         return self
 
     def _open(self) -> "Client":
@@ -213,6 +230,7 @@ class Client:
         return self
 
     def _take_over(self, ticket: str) -> tuple["Client", Takeover]:
+        self._is_strict = True
         try:
             return self, self._call(takeover(ticket))
         except NotSentError as error:
@@ -221,6 +239,23 @@ class Client:
     @property
     def _sending(self) -> "_Sending":
         return _Sending(self)
+
+    def _report_unsent(self) -> None:
+        if (handle := self._handle) is not None:
+            lib.quorate_shared_report_unsent(handle)
+
+    def _flush(self) -> None:
+        """Queues the commands that wait for room, so that the caller's request does not pass them."""
+        if self._line.places and (handle := self._handle) is not None and not handle.is_inherited():
+            with self._sending:
+                self._line.flush(self._report_unsent)
+
+    def _prepare(self, command: object, timeout: float | None) -> None:
+        if type(command) is not bytes and not isinstance(command, Data):
+            with self._sending:
+                self._require_schema(type(command), timeout)
+        if self._credit < 0:
+            self._catch_up()
 
     def _has_room(self) -> bool:
         return bool(_native.quick.quorate_shared_wait_room(usable(self._handle, "client"), 0) == Status.OK)
@@ -290,6 +325,7 @@ class Client:
 
     def _start_closing(self) -> Handle | None:
         """Refuses further requests. Returns the handle, unless there is nothing to wait for."""
+        self._flush()
         handle = self._handle or self._closing
         self._closing, self._handle = handle, None
         return None if handle is None or handle.is_inherited() else handle
@@ -305,8 +341,8 @@ class _Sending:
         pass
 
     def __exit__(self, failure: object, *details: object) -> None:
-        if failure is not None and (handle := self._client._handle) is not None:
-            lib.quorate_shared_report_unsent(handle)
+        if failure is not None:
+            self._client._report_unsent()
 
 
 def unavailable(error: NotSentError) -> UnavailableError:

@@ -60,4 +60,4 @@ class Gateway:
             credential_file=self._config.credential_file if credential_file is None else credential_file,
             ticket=ticket,
         )
-        return Client._of(Handle("shared", "gateway_session", usable(self._handle, "gateway"), load(config)))
+        return Client._of(Handle("shared", "gateway_session", usable(self._handle, "gateway"), load(config)), config)

@@ -44,8 +44,10 @@ public final class Client implements AutoCloseable {
 
   private static final class Owner {
     final Cleaner.Cleanable release;
+    final SendLine line;
 
-    Owner(Session session) {
+    Owner(Session session, boolean isStrict) {
+      line = new SendLine(session, isStrict);
       release = Native.CLEANER.register(this, session::release);
     }
   }
@@ -68,7 +70,7 @@ public final class Client implements AutoCloseable {
   }
 
   static Client connect(Config config, Function<Long, Session> start) throws InterruptedException {
-    Client client = create(config, start);
+    Client client = create(config, start, config.isStrict());
     client.open(Native.OPEN, new byte[0]);
     return client;
   }
@@ -94,14 +96,14 @@ public final class Client implements AutoCloseable {
   static Takeover<Client> takeOver(Config config, String ticket, Function<Long, Session> start)
       throws InterruptedException {
     byte[] text = Bytes.utf8(ticket.strip());
-    Client client = create(config, start);
+    Client client = create(config, start, true);
     return new Takeover<>(client, client.open(Native.TAKE_OVER, text));
   }
 
-  private static Client create(Config config, Function<Long, Session> start)
+  private static Client create(Config config, Function<Long, Session> start, boolean isStrict)
       throws InterruptedException {
     Session session = config.create(start, Session::release);
-    return new Client(session, config.timeoutNanos(), new Owner(session));
+    return new Client(session, config.timeoutNanos(), new Owner(session, isStrict));
   }
 
   /** Makes the first request, and releases the client if that fails. */
@@ -146,14 +148,13 @@ public final class Client implements AutoCloseable {
 
   /** A command that cannot be encoded leaves a gap, as any other unsent command does. */
   CompletableFuture<Reply> execute(int operation, Supplier<byte[]> encoder, boolean isJson) {
-    byte[] bytes;
     try {
-      bytes = Objects.requireNonNull(encoder.get(), "the request is null");
-    } catch (RuntimeException | Error notEncoded) {
+      owner.line.flush();
+      return submit(operation, encoder.get(), isJson, Demand.ANY);
+    } catch (RuntimeException | Error notSent) {
       session.reportUnsent();
-      throw notEncoded;
+      throw notSent;
     }
-    return submit(operation, bytes, isJson, Demand.ANY);
   }
 
   /** Sends commands that are applied atomically. See {@link Reply#items}. */
@@ -164,39 +165,36 @@ public final class Client implements AutoCloseable {
   /**
    * Like {@link #execute(byte[])}, but first waits until less than 1 MiB is queued, so that a loop
    * never overflows the queue. The timeout applies to that wait, and then to the command afresh.
+   * Under strict order the command keeps its place while it waits: another thread's later command
+   * queues it first.
    *
    * @throws NotSentException if the queue has no room within the timeout
    * @throws InterruptedException if the wait is interrupted; the command was not queued
    */
   public CompletableFuture<Reply> send(byte[] command) throws InterruptedException {
-    awaitRoom();
-    return execute(command);
+    return send(Native.COMMAND, () -> command, false);
   }
 
   /** Like {@link #send(byte[])}, for a buffer's remaining bytes. Its position does not change. */
   public CompletableFuture<Reply> send(ByteBuffer command) throws InterruptedException {
-    awaitRoom();
-    return execute(command);
+    return send(Native.COMMAND, () -> Bytes.copy(command), false);
+  }
+
+  CompletableFuture<Reply> send(int operation, Supplier<byte[]> encoder, boolean isJson)
+      throws InterruptedException {
+    try {
+      return owner.line.send(
+          () -> submit(operation, encoder.get(), isJson, Demand.ANY),
+          () -> submit(Native.ROOM, new byte[0]));
+    } catch (RuntimeException | Error notSent) {
+      session.reportUnsent();
+      throw notSent;
+    }
   }
 
   /** Like {@link #executeBatch}, but waits for room as {@link #send(byte[])} does. */
   public CompletableFuture<Reply> sendBatch(List<byte[]> commands) throws InterruptedException {
-    awaitRoom();
-    return executeBatch(commands);
-  }
-
-  void awaitRoom() throws InterruptedException {
-    try {
-      while (!session.hasRoom()) {
-        submit(Native.ROOM, new byte[0]).get();
-      }
-    } catch (InterruptedException | RuntimeException | Error failure) {
-      session.reportUnsent();
-      throw failure;
-    } catch (ExecutionException failure) {
-      session.reportUnsent();
-      throw new NotSentException(failure.getCause().getMessage());
-    }
+    return send(Native.BATCH, () -> Bytes.join(commands), false);
   }
 
   /** Returns how many requests wait to be sent. Requests in flight do not count. */
@@ -243,6 +241,7 @@ public final class Client implements AutoCloseable {
    * first command that is queued after this call. Anyone who has it can act as this session.
    */
   public CompletableFuture<String> ticket() {
+    owner.line.flush();
     return submit(Native.TICKET, new byte[0]).thenApply(Reply::text);
   }
 
@@ -258,12 +257,14 @@ public final class Client implements AutoCloseable {
    */
   @Override
   public void close() {
+    owner.line.flush();
     session.close();
     detach();
   }
 
   /** Like {@link #close}, but leaves the session open if a {@link #ticket} was taken. */
   public void detach() {
+    owner.line.flush();
     owner.release.clean();
     try {
       session.awaitEnd();

@@ -123,6 +123,10 @@ public final class Config {
     return path.toFile().getAbsolutePath().getBytes(fileNames);
   }
 
+  boolean isStrict() {
+    return strictOrder;
+  }
+
   long timeoutNanos() {
     return timeoutNanos;
   }

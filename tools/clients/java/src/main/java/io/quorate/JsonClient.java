@@ -25,20 +25,21 @@ public final class JsonClient {
 
   /** Sends commands that are applied atomically. The reply is an array. */
   public CompletableFuture<Reply> executeBatch(List<String> commands) {
-    Supplier<byte[]> batch = () -> Bytes.join(commands.stream().map(Bytes::utf8).toList());
-    return client.execute(Native.BATCH, batch, true);
+    return client.execute(Native.BATCH, batch(commands), true);
   }
 
   /** Like {@link #execute}, but waits for room as {@link Client#send(byte[])} does. */
   public CompletableFuture<Reply> send(String command) throws InterruptedException {
-    client.awaitRoom();
-    return execute(command);
+    return client.send(Native.COMMAND, () -> Bytes.utf8(command), true);
   }
 
   /** Like {@link #executeBatch}, but waits for room as {@link Client#send(byte[])} does. */
   public CompletableFuture<Reply> sendBatch(List<String> commands) throws InterruptedException {
-    client.awaitRoom();
-    return executeBatch(commands);
+    return client.send(Native.BATCH, batch(commands), true);
+  }
+
+  private static Supplier<byte[]> batch(List<String> commands) {
+    return () -> Bytes.join(commands.stream().map(Bytes::utf8).toList());
   }
 
   /** Makes a linearizable read, as {@link Client#query} does. */

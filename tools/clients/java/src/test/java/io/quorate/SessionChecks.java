@@ -140,4 +140,29 @@ class SessionChecks {
       assertEquals(StoppedException.class, client.stopped().orElseThrow().getClass());
     }
   }
+
+  @Test
+  void strictOrderKeepsThePlaceOfWaitingSends() throws Throwable {
+    try (Client client = Client.connect(config().withInFlightMax(1).withStrictOrder(true))) {
+      List<Fixture.Waiter> senders = new ArrayList<>();
+      List<CompletableFuture<Reply>> later = new ArrayList<>();
+      whileFrozen(() -> {
+        while (client.queuedBytes() < (1 << 20) + 2 * LARGE.length) {
+          client.execute(LARGE);
+        }
+        for (int number = 0; number < 12; number++) {
+          senders.add(waiting("Stage.get", () -> client.send(COMMAND).get()));
+          if (number == 2) {
+            later.add(client.execute(COMMAND));
+          }
+        }
+      });
+      List<Long> sequences = new ArrayList<>();
+      for (Fixture.Waiter sender : senders) {
+        sequences.add(((Reply) sender.result().get()).sequence());
+      }
+      sequences.add(3, later.get(0).get().sequence());
+      assertEquals(sequences.stream().sorted().toList(), sequences);
+    }
+  }
 }
