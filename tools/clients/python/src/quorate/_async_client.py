@@ -103,7 +103,8 @@ class AsyncClient:
         """Like `submit` for each command, but faster. Commands beyond the queue's 64 MiB end as not sent."""
         self._flush()
         with self._client._sending:
-            request = Request(Kind.COMMANDS, listed(commands), timeout)
+            convert = self._client._converter("command", timeout)
+            request = Request(Kind.COMMANDS, listed(commands, convert), timeout, convert)
         return self._enqueue(request)
 
     def execute_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> asyncio.Future[list[Any]]:
@@ -114,12 +115,13 @@ class AsyncClient:
         """Queues a transaction, as `submit` queues a command."""
         self._flush()
         with self._client._sending:
-            request = Request(Kind.BATCH, listed(commands), timeout)
+            convert = self._client._converter("command", timeout)
+            request = Request(Kind.BATCH, listed(commands, convert), timeout, convert)
         return self._enqueue(request)[0]
 
     def query(self, query: object = b"", *, timeout: float | None = None) -> asyncio.Future[Any]:
         """Makes a linearizable read. It is not ordered with commands that are in flight."""
-        return self._call(Request(Kind.QUERY, [query], timeout))
+        return self._call(Request(Kind.QUERY, [query], timeout, self._client._converter("query", timeout)))
 
     def query_local(
         self,
@@ -132,7 +134,8 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> asyncio.Future[LocalRead]:
         """See `Client.query_local`."""
-        return self._call(local_query(query, at_least, within, wait, node, timeout))
+        convert = self._client._converter("query", timeout)
+        return self._call(local_query(query, at_least, within, wait, node, timeout, convert))
 
     @property
     def queued_requests(self) -> int:

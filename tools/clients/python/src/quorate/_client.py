@@ -8,13 +8,14 @@ from typing import Any, TypeVar
 
 from . import _native
 from ._config import Config, load
-from ._errors import Error, NotSentError, UnavailableError
+from ._errors import Error, NotSentError, RejectedError, ReplacedError, UnavailableError, UnknownOutcomeError
 from ._events import Events
 from ._line import Line, Place
 from ._native import Data, FilePath, Handle, Kind, Status, check, lib, usable
 from ._pending import BYTES, Pending, Results
-from ._requests import Form, LocalRead, Request, listed, local_query, schema_probe, takeover
+from ._requests import Convert, Form, LocalRead, Request, listed, local_query, schema_probe, takeover
 from ._takeover import Takeover
+from ._values import Layouts
 
 P = TypeVar("P", bound=Pending)
 
@@ -37,9 +38,9 @@ class Client:
     Commands are applied exactly once, in the order of the calls, through failovers. A `timeout` is in
     seconds, and None selects the one in the configuration.
 
-    Bytes are sent as they are, and get bytes back. Any other value, such as a dictionary, is converted by the
-    schema of a typed service, and so is its reply. Submitting the first such value waits for the schema, and
-    raises TypeError if there is none.
+    Bytes are sent as they are, and get bytes back. Any other value, such as a dictionary or a dataclass, is
+    converted by the schema of a typed service, and so is its reply. Submitting the first such value waits for the
+    schema, and raises TypeError if there is none.
     """
 
     _handle: Handle | None
@@ -70,7 +71,7 @@ class Client:
         if type(command) is bytes and timeout is None:
             return BYTES.result(Handle("pending", "shared_send", usable(self._handle, "client"), command, len(command), 0))
         with self._sending:
-            request = Request(Kind.COMMAND, [command], timeout)
+            request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout))
         return self._call(request)
 
     def send(self, command: object, *, timeout: float | None = None) -> Pending:
@@ -102,8 +103,9 @@ class Client:
         """Like `submit` for each command, but faster. Each succeeds or fails alone. An invalid list queues nothing."""
         self._flush()
         with self._sending:
-            values = listed(commands)
-            request = Request(Kind.COMMANDS, values, timeout)
+            convert = self._converter("command", timeout)
+            values = listed(commands, convert)
+            request = Request(Kind.COMMANDS, values, timeout, convert)
             self._require_schema(request.form.json_type, timeout)
             if is_split := len(values) > 1 and _size(request) > _CALL_BYTES_MAX:
                 request.check_lengths()
@@ -122,7 +124,8 @@ class Client:
         """Queues a transaction, as `submit` queues a command."""
         self._flush()
         with self._sending:
-            request = Request(Kind.BATCH, listed(commands), timeout)
+            convert = self._converter("command", timeout)
+            request = Request(Kind.BATCH, listed(commands, convert), timeout, convert)
             self._require_schema(request.form.json_type, timeout)
         if self._credit < 0:
             self._catch_up()
@@ -130,7 +133,7 @@ class Client:
 
     def query(self, query: object = b"", *, timeout: float | None = None) -> Any:
         """Makes a linearizable read. It is not ordered with commands that are in flight."""
-        return self._call(Request(Kind.QUERY, [query], timeout))
+        return self._call(Request(Kind.QUERY, [query], timeout, self._converter("query", timeout)))
 
     def query_local(
         self,
@@ -147,7 +150,8 @@ class Client:
         The state must include the log entry `at_least`, and be at most `within` seconds stale. A node may take
         `wait` seconds to get there. Raises UnavailableError if none does.
         """
-        read: LocalRead = self._call(local_query(query, at_least, within, wait, node, timeout))
+        convert = self._converter("query", timeout)
+        read: LocalRead = self._call(local_query(query, at_least, within, wait, node, timeout, convert))
         return read
 
     @property
@@ -220,6 +224,7 @@ class Client:
         self._takes_json = False
         self._is_strict = isinstance(config, Config) and config.strict_order
         self._line = Line()
+        self._layouts = Layouts()
         return self
 
     def _open(self) -> "Client":
@@ -268,6 +273,19 @@ class Client:
     def _call(self, request: Request) -> Any:
         return request.form.result(Handle("pending", "shared_request", usable(self._handle, "client"), request.native))
 
+    def _converter(self, part: str, timeout: float | None) -> Convert:
+        return lambda value: self._layouts.convert(value, part, lambda: self._fetch_schema(timeout))
+
+    def _fetch_schema(self, timeout: float | None) -> bytes:
+        try:
+            return bytes(self._call(Request(Kind.SCHEMA, timeout=timeout)))
+        except RejectedError:
+            return b""
+        except ReplacedError:
+            raise
+        except UnknownOutcomeError:
+            raise NotSentError("the request was not sent: the service's schema did not arrive in time") from None
+
     def _require_schema(self, json_type: type | None, timeout: float | None) -> None:
         """Raises TypeError now, because the program may never read the result."""
         if json_type is not None and not self._takes_json:
@@ -281,7 +299,7 @@ class Client:
         handle = self._handle
         if type(command) is not bytes or timeout is not None or handle is None:
             with self._sending:
-                request = Request(Kind.COMMAND, [command], timeout)
+                request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout))
             return self._enqueue(results, make, request)[0]
         token, length = next(results.tokens), len(command)
         self._credit -= length + _OVERHEAD_BYTES

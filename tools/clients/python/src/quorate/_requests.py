@@ -3,7 +3,7 @@
 import ctypes
 import json
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -14,6 +14,9 @@ from ._takeover import takeover_of
 
 _REQUEST_BYTES_MAX = 1 << 20
 _JSON_BYTES_MAX = 16 << 20
+
+Convert = Callable[[object], object]
+"""Replaces the types that JSON lacks, by the service's schema."""
 
 
 @dataclass(frozen=True)
@@ -47,11 +50,13 @@ class _Encoded:
     of: type
 
 
-def encode(value: object) -> bytes:
+def encode(value: object, convert: Convert | None = None) -> bytes:
     if isinstance(value, _Encoded):
         return value.json
     if isinstance(value, Data):
         return bytes(value)
+    if convert is not None:
+        value = convert(value)
     try:
         return _to_json(value).encode()
     except ValueError:
@@ -59,28 +64,30 @@ def encode(value: object) -> bytes:
         return _to_json(json.loads(json.dumps(value, default=_jsonable), parse_constant=str)).encode()
 
 
-def listed(commands: Iterable[object]) -> list[object]:
+def listed(commands: Iterable[object], convert: Convert) -> list[object]:
     """Copies each command as it is produced, because a generator may reuse one buffer or dictionary."""
     if isinstance(commands, Data | str | dict):
         raise TypeError(f"expected a list of commands, found {type(commands).__name__}")
     if type(commands) in (list, tuple):
         return list(commands)
-    return [command if type(command) is bytes else _copy(command) for command in commands]
+    return [command if type(command) is bytes else _copy(command, convert) for command in commands]
 
 
-def _copy(value: object) -> bytes | _Encoded:
-    return bytes(value) if isinstance(value, Data) else _Encoded(encode(value), type(value))
+def _copy(value: object, convert: Convert) -> bytes | _Encoded:
+    return bytes(value) if isinstance(value, Data) else _Encoded(encode(value, convert), type(value))
 
 
 class Request:
     """The native form of a request. Values other than bytes travel as JSON."""
 
-    def __init__(self, kind: Kind, values: Sequence[object] = (), timeout: float | None = None) -> None:
+    def __init__(
+        self, kind: Kind, values: Sequence[object] = (), timeout: float | None = None, convert: Convert | None = None
+    ) -> None:
         types = set(map(type, values))
         typed = [one for one in types if not issubclass(one, Data)]
         if 0 < len(typed) < len(types):
             raise TypeError("one call cannot mix bytes with other values")
-        parts: Sequence[Any] = values if types == {bytes} else list(map(encode, values))
+        parts: Sequence[Any] = values if types == {bytes} else [encode(value, convert) for value in values]
         data, self._lengths = b"".join(parts), array("L", map(len, parts))
         timeout_ns = 0 if timeout is None else _native.timeout_ns(timeout)
         self.native = _native.Request(kind, bool(typed), data, len(data), *self._lengths.buffer_info(), timeout_ns)
@@ -105,9 +112,15 @@ def takeover(ticket: str) -> Request:
 
 
 def local_query(
-    query: object, at_least: int, within: float | None, wait: float, node: int | None, timeout: float | None
+    query: object,
+    at_least: int,
+    within: float | None,
+    wait: float,
+    node: int | None,
+    timeout: float | None,
+    convert: Convert,
 ) -> Request:
-    request = Request(Kind.LOCAL_QUERY, [query], timeout)
+    request = Request(Kind.LOCAL_QUERY, [query], timeout, convert)
     if node is not None and _native.number(node, "node") > 0xFFFF:
         raise InvalidError(f"node is {node}; expected a node's id")
     demand = _native.Demand(

@@ -11,6 +11,7 @@ from ._errors import NotSentError, UndecodableError
 from ._native import Data, FilePath, Handle, Status, check, lib
 from ._pending import BYTES
 from ._requests import encode
+from ._values import Layouts
 
 
 class Schema:
@@ -23,10 +24,11 @@ class Schema:
     def __init__(self, config: Config | FilePath) -> None:
         self._config = for_later(config)
         self._handle: Handle | None = None
+        self._layouts = Layouts()
 
     def encode(self, part: str, value: object) -> bytes:
         """Returns the bytes of a message. Raises InvalidError, with the path of a wrong field."""
-        return self._convert("encode", part, encode([value])[1:-1])
+        return self._convert("encode", part, encode([self._layouts.convert(value, part, self._request)])[1:-1])
 
     def decode(self, part: str, message: Data) -> Any:
         """Returns the value of a message. Raises UndecodableError."""
@@ -55,10 +57,13 @@ class Schema:
                 # The service may have been upgraded.
                 handle, is_fresh = self._fetch(), True
 
-    def _fetch(self) -> Handle:
+    def _request(self) -> bytes:
         try:
-            reply = BYTES.result(Handle("pending", "schema_request", load(self._config)))
+            return bytes(BYTES.result(Handle("pending", "schema_request", load(self._config))))
         except NotSentError as error:
             raise unavailable(error) from None
+
+    def _fetch(self) -> Handle:
+        reply = self._request()
         self._handle = Handle("schema", "schema_new", _native.Bytes.of(reply))
         return self._handle
