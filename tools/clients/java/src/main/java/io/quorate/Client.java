@@ -254,6 +254,9 @@ public final class Client implements AutoCloseable {
    * Waits for the queued requests, closes the session, and ends the client's threads. Later
    * requests throw {@link IllegalStateException}. After an interrupt it returns with the thread's
    * flag set, and the requests still complete.
+   *
+   * <p>It also returns, with a warning on standard error, once one dependent action has run for the
+   * timeout, and for at least 1 s. The requests are still sent, and their futures complete later.
    */
   @Override
   public void close() {
@@ -267,7 +270,7 @@ public final class Client implements AutoCloseable {
     owner.line.flush();
     owner.release.clean();
     try {
-      session.awaitEnd();
+      session.awaitEnd(timeoutNanos);
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
     }

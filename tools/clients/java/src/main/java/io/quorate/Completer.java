@@ -5,6 +5,7 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture.AsynchronousCompletionTask;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.atomic.AtomicReference;
@@ -30,6 +31,9 @@ final class Completer {
 
   /** Each failed allocation costs a full collection, so attempts are spaced out. */
   private static final long RETRY_NANOS = 50_000_000;
+
+  /** The least time that closing gives one action, however short the client's timeout is. */
+  private static final long ACTION_NANOS_MIN = 1_000_000_000;
 
   /** What to do when a token arrives. The thread repeats a method that has thrown. */
   interface Task {
@@ -62,6 +66,11 @@ final class Completer {
   private volatile boolean isStopping;
   private volatile Thread current;
 
+  /** The last task that a closing thread saw running, and since when. */
+  private Task watched;
+
+  private long watchedSince;
+
   private Completer() {}
 
   /** Starts the threads. The caller is the first user. */
@@ -92,13 +101,41 @@ final class Completer {
   }
 
   /** Waits for the threads to end, unless they still have a user. */
-  void awaitEndIfUnused() throws InterruptedException {
-    if (isStopping) {
-      beforeBlocking();
-      ended.await();
+  void awaitEndIfUnused(long timeoutNanos) throws InterruptedException {
+    if (isStopping && await(ended, timeoutNanos)) {
       current.join();
       watcher.join();
     }
+  }
+
+  /**
+   * Waits for something that this thread must do. Returns false if one action has held it up for
+   * the timeout, because that action may be waiting for the caller.
+   */
+  boolean await(CountDownLatch done, long timeoutNanos) throws InterruptedException {
+    if (done.getCount() > 0) {
+      beforeBlocking();
+    }
+    while (done.getCount() > 0) {
+      if (actionNanos() > Math.max(timeoutNanos, ACTION_NANOS_MIN)) {
+        System.err.println(
+            "quorate: warning: closing no longer waits for a dependent action that has run for"
+                + " longer than the timeout; the remaining futures complete after it returns");
+        return false;
+      }
+      done.await(WAIT_NANOS, TimeUnit.NANOSECONDS);
+    }
+    return true;
+  }
+
+  /** It is shared, so that the clients of a gateway do not each wait for the same action. */
+  private synchronized long actionNanos() {
+    Task task = acting.get();
+    if (task == null || task != watched) {
+      watched = task;
+      watchedSince = System.nanoTime();
+    }
+    return System.nanoTime() - watchedSince;
   }
 
   /** Returns the token boxed, so that {@link #forget} works while the heap is full. */

@@ -13,6 +13,7 @@ import java.lang.ref.Reference;
 public final class Gateway implements AutoCloseable {
   private final Channel channel;
   private final Cleaner.Cleanable release;
+  private final long timeoutNanos;
 
   /** What must be freed if the program drops the gateway without closing it. */
   private static final class Channel {
@@ -43,7 +44,8 @@ public final class Gateway implements AutoCloseable {
     }
   }
 
-  private Gateway(Channel channel) {
+  private Gateway(Channel channel, long timeoutNanos) {
+    this.timeoutNanos = timeoutNanos;
     this.channel = channel;
     this.release = Native.CLEANER.register(this, channel::release);
   }
@@ -54,7 +56,7 @@ public final class Gateway implements AutoCloseable {
    * @throws ConfigException if the client file or its key is unusable
    */
   public static Gateway open(Config config) throws InterruptedException {
-    return new Gateway(config.create(Channel::new, Channel::release));
+    return new Gateway(config.create(Channel::new, Channel::release), config.timeoutNanos());
   }
 
   /**
@@ -89,7 +91,7 @@ public final class Gateway implements AutoCloseable {
   public void close() {
     release.clean();
     try {
-      channel.completer.awaitEndIfUnused();
+      channel.completer.awaitEndIfUnused(timeoutNanos);
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
     }

@@ -186,12 +186,10 @@ final class Session {
     freeIfDone();
   }
 
-  void awaitEnd() throws InterruptedException {
-    if (ended.getCount() > 0) {
-      completer.beforeBlocking();
-      ended.await();
+  void awaitEnd(long timeoutNanos) throws InterruptedException {
+    if (completer.await(ended, timeoutNanos)) {
+      completer.awaitEndIfUnused(timeoutNanos);
     }
-    completer.awaitEndIfUnused();
   }
 
   /** Counts a request that has ended. Call {@link #freeIfDone} next. */

@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTimeoutPreemptively;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.quorate.SessionEvent.Kind;
@@ -106,6 +107,27 @@ class SessionChecks {
         kind = kinds.take();
       }
     }
+  }
+
+  @Test
+  void closeDoesNotWaitForAnActionThatWaitsForTheCaller() throws Throwable {
+    Client client = Client.connect(config());
+    Object monitor = new Object();
+    List<CompletableFuture<Void>> actions = new ArrayList<>();
+    Runnable action = () -> {
+      synchronized (monitor) {
+        monitor.notifyAll();
+      }
+    };
+    synchronized (monitor) {
+      whileFrozen(() -> {
+        actions.add(client.execute(COMMAND).thenRun(action));
+        actions.add(client.execute(COMMAND).thenRun(action));
+      });
+      assertTimeoutPreemptively(PATIENCE, client.withTimeout(Duration.ofMillis(1))::close);
+    }
+    actions.forEach(CompletableFuture::join);
+    client.close();
   }
 
   @Test
