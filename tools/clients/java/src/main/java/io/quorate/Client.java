@@ -85,6 +85,7 @@ public final class Client implements AutoCloseable {
    * consecutive numbers. Only {@link #close} closes its session.
    *
    * @throws SessionExpiredException if the session no longer exists
+   * @throws ReplacedException if yet another client has taken the session over meanwhile
    * @throws UnavailableException if no leader completes the takeover; the other client may have
    *     been replaced all the same, and the call can be repeated
    */
@@ -98,6 +99,40 @@ public final class Client implements AutoCloseable {
     byte[] text = Bytes.utf8(ticket.strip());
     Client client = create(config, start, true);
     return new Takeover<>(client, client.open(Native.TAKE_OVER, text));
+  }
+
+  /**
+   * Like {@link #takeOver}, but waits only until the client file has been read. The future fails
+   * with the exceptions that {@code takeOver} throws for the cluster's answer. Cancelling it does
+   * not recall the takeover, but detaches the new client.
+   */
+  public static CompletableFuture<Takeover<Client>> takeOverAsync(Config config, String ticket)
+      throws InterruptedException {
+    return takeOverAsync(config, ticket, Session::alone);
+  }
+
+  static CompletableFuture<Takeover<Client>> takeOverAsync(
+      Config config, String ticket, Function<Long, Session> start) throws InterruptedException {
+    byte[] text = Bytes.utf8(ticket.strip());
+    Client client = create(config, start, true);
+    try {
+      CompletableFuture<Takeover<Client>> takeover =
+          client.submit(Native.TAKE_OVER, text).handle((reply, failure) -> {
+            if (failure != null) {
+              throw openingFailure(Native.TAKE_OVER, failure);
+            }
+            return new Takeover<>(client, reply.bytes());
+          });
+      takeover.whenComplete((result, failure) -> {
+        if (failure != null) {
+          client.owner.release.clean();
+        }
+      });
+      return takeover;
+    } catch (RuntimeException | Error failure) {
+      client.owner.release.clean();
+      throw failure;
+    }
   }
 
   private static Client create(Config config, Function<Long, Session> start, boolean isStrict)
@@ -115,15 +150,21 @@ public final class Client implements AutoCloseable {
       throw failure;
     } catch (ExecutionException failure) {
       detach();
-      Throwable cause = failure.getCause();
-      if (cause.getCause() instanceof DeniedException denied) {
-        throw new DeniedException(denied.getMessage());
-      }
-      if (operation == Native.TAKE_OVER && cause instanceof SessionExpiredException) {
-        throw new SessionExpiredException(cause.getMessage());
-      }
-      throw new UnavailableException(cause.getMessage());
+      throw openingFailure(operation, failure.getCause());
     }
+  }
+
+  private static QuorateException openingFailure(int operation, Throwable cause) {
+    if (cause.getCause() instanceof DeniedException denied) {
+      return new DeniedException(denied.getMessage());
+    }
+    if (operation == Native.TAKE_OVER && cause instanceof SessionExpiredException) {
+      return new SessionExpiredException(cause.getMessage());
+    }
+    if (operation == Native.TAKE_OVER && cause instanceof ReplacedException) {
+      return new ReplacedException(cause.getMessage(), 0);
+    }
+    return new UnavailableException(cause.getMessage());
   }
 
   /** Returns a view of the same session with another timeout. Closing either closes both. */

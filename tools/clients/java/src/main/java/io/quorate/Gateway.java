@@ -2,6 +2,7 @@ package io.quorate;
 
 import java.lang.ref.Cleaner;
 import java.lang.ref.Reference;
+import java.util.concurrent.CompletableFuture;
 
 /**
  * Creates {@link Client}s that share one socket and one set of threads, for a program that serves
@@ -78,6 +79,19 @@ public final class Gateway implements AutoCloseable {
   public Takeover<Client> takeOver(Config config, String ticket) throws InterruptedException {
     try {
       return Client.takeOver(config, ticket, channel::newSession);
+    } finally {
+      Reference.reachabilityFence(this);
+    }
+  }
+
+  /**
+   * Starts a takeover, as {@link Client#takeOverAsync} does. To take over many sessions before they
+   * expire, start all takeovers before you wait for the first.
+   */
+  public CompletableFuture<Takeover<Client>> takeOverAsync(Config config, String ticket)
+      throws InterruptedException {
+    try {
+      return Client.takeOverAsync(config, ticket, channel::newSession);
     } finally {
       Reference.reachabilityFence(this);
     }

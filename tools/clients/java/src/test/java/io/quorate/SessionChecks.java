@@ -19,10 +19,17 @@ import java.nio.ByteBuffer;
 import java.nio.ByteOrder;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Collections;
 import java.util.List;
 import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.stream.IntStream;
 import org.junit.jupiter.api.Test;
 
 /** Takeovers, events and back-pressure. */
@@ -76,6 +83,61 @@ class SessionChecks {
     assertThrows(SessionExpiredException.class, () -> PolledClient.takeOver(config(), gone));
     assertThrows(IllegalArgumentException.class, () -> Client.takeOver(config(), "1-2"));
     assertThrows(IllegalArgumentException.class, () -> PolledClient.takeOver(config(), "1-2"));
+  }
+
+  @Test
+  void manyTakeoversRunAtOnce() throws Throwable {
+    try (Gateway old = Gateway.open(config());
+        Gateway gateway = Gateway.open(config())) {
+      List<Client> primaries = new ArrayList<>();
+      List<String> tickets = new ArrayList<>();
+      for (int number = 0; number < 10; number++) {
+        primaries.add(old.connect(config()));
+        primaries.get(number).execute(COMMAND);
+        tickets.add(primaries.get(number).ticket().get());
+      }
+      List<CompletableFuture<Takeover<Client>>> takeovers = new ArrayList<>();
+      whileFrozen(() -> {
+        for (String ticket : tickets) {
+          takeovers.add(gateway.takeOverAsync(config(), ticket));
+        }
+      });
+      for (CompletableFuture<Takeover<Client>> takeover : takeovers) {
+        try (Client standby = takeover.get().client()) {
+          assertEquals(1, takeover.get().lastApplied());
+          assertTrue(standby.execute(COMMAND).get().sequence() > 0);
+        }
+      }
+      primaries.forEach(Client::close);
+      failure(SessionExpiredException.class, Client.takeOverAsync(config(), "fffff-1-1-1"));
+      assertThrows(IllegalArgumentException.class, () -> gateway.takeOverAsync(config(), "1-2"));
+    }
+  }
+
+  @Test
+  void lostTakeoverIsReportedAsReplaced() throws Exception {
+    ExecutorService threads = Executors.newCachedThreadPool();
+    try (Client primary = Client.connect(config())) {
+      String ticket = primary.ticket().get();
+      // A takeover is lost if a rival arrives while it fetches these replies.
+      IntStream.range(0, 200).mapToObj(number -> primary.execute(COMMAND)).toList()
+          .forEach(CompletableFuture::join);
+      Callable<Client> rival = () -> Client.takeOver(config(), ticket).client();
+      int losses = 0;
+      for (int round = 0; round < 50 && losses == 0; round++) {
+        for (Future<Client> result : threads.invokeAll(Collections.nCopies(8, rival))) {
+          try {
+            result.get().detach();
+          } catch (ExecutionException lost) {
+            assertInstanceOf(ReplacedException.class, lost.getCause());
+            losses++;
+          }
+        }
+      }
+      rival.call().close();
+    } finally {
+      threads.shutdown();
+    }
   }
 
   @Test
