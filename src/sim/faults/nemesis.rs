@@ -534,7 +534,12 @@ impl World {
         let turn = (sides >> 8) as usize % order.len();
         order.rotate_left(turn);
         order.truncate(self.plan.majority());
-        if !order.iter().any(electable) {
+        // Until one of them has an entry, an election needs every voter.
+        let has_entry = |node: &usize| {
+            let process = self.machines[*node].process.as_ref();
+            process.is_some_and(|process| process.core.observe().tail.position.0 > 0)
+        };
+        if !order.iter().any(electable) || !order.iter().any(has_entry) {
             return;
         }
         let rest: Vec<_> = (0..self.plan.nodes).filter(|node| !order.contains(node)).collect();

@@ -7,12 +7,12 @@ use crate::host::machine::Part;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::MembershipChange;
 
-type Told = Result<&'static str, Violation>;
+type Reached = Result<&'static str, Violation>;
 
 impl Campaign {
     /// The standby site takes over while the active one serves. It is emptied except for one host,
     /// which then has no quorum.
-    pub(super) fn forget_drill_node(&mut self, standby: &[usize]) -> Told {
+    pub(super) fn forget_drill_node(&mut self, standby: &[usize]) -> Reached {
         self.apart = !self.apart;
         self.confine_clients();
         self.force(standby[0])?;
@@ -39,7 +39,7 @@ impl Campaign {
     }
 
     /// All other nodes are emptied, and bootstrap again. A forced node has a quorum of its own.
-    pub(super) fn keep_stale_node(&mut self, stale: usize) -> Told {
+    pub(super) fn keep_stale_node(&mut self, stale: usize) -> Reached {
         let is_forced = self.random.below(2) == 0;
         if is_forced {
             self.force(stale)?;
@@ -61,7 +61,7 @@ impl Campaign {
     }
 
     /// The node is down when the cluster removes it, so its own list still has it.
-    pub(super) fn force_removed_node(&mut self, removed: usize) -> Told {
+    pub(super) fn force_removed_node(&mut self, removed: usize) -> Reached {
         self.world.crash(removed);
         self.apart = 1 << removed;
         self.world.paths.heal();
@@ -92,7 +92,7 @@ impl Campaign {
 
     /// The real history has the longer log, and the other one has served longer. Neither may stop,
     /// and both must raise the alarm. The operator then empties the rebuilt site again.
-    pub(super) fn restart_beside_empty_site(&mut self, old: &[usize], new: &[usize]) -> Told {
+    pub(super) fn restart_beside_empty_site(&mut self, old: &[usize], new: &[usize]) -> Reached {
         self.crash(old);
         self.take_over(new[0])?;
         self.rebuild(old, None)?;
