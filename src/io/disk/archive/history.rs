@@ -88,23 +88,35 @@ pub fn history_of(directory: &Path, group: GroupId) -> io::Result<PathBuf> {
 }
 
 /// The directories from which to continue a backup: the current history of its cluster in
-/// `directory`, and the backup's own history if the cluster has left that.
+/// `directory`. If that does not continue the backup, as after a start from empty disks, also the
+/// backup's own history and all that do.
 ///
 /// # Errors
 /// The archive cannot be read.
 pub fn histories_after(directory: &Path, backup: &Manifest) -> io::Result<Vec<PathBuf>> {
+    let continues = |history: &Path| -> io::Result<bool> {
+        let disk = BesideDisk::new(history);
+        let files = LogFiles::new(&disk, backup.segment_bytes);
+        // The backup may also end before the first archived segment.
+        let first = SegmentPaths::of(history)?.bases()?.first().copied();
+        Ok(first.is_some_and(|first| first > backup.end.position)
+            || files.predecessor_at(backup.group, backup.end.position)? == Some(backup.end))
+    };
     let current = history_of(directory, backup.group)?;
     let own = Label::new(backup.group, backup.generation).path_in(directory);
-    if !own.is_dir() || !other_histories(&current)?.contains(&own) {
-        return Ok(vec![current]);
+    // The operator has chosen a history by naming its folder.
+    let is_named = Pool::open(directory, None)?.is_none_or(|pool| pool.named.is_some());
+    let mut found = vec![current.clone()];
+    if !is_named && !continues(&current)? {
+        for other in other_histories(&current)? {
+            let label = other.file_name().and_then(|name| Label::parse(name.to_str()?));
+            let is_of_cluster = label.is_some_and(|label| label.group == backup.group);
+            if other == own || (is_of_cluster && continues(&other)?) {
+                found.push(other);
+            }
+        }
     }
-    let disk = BesideDisk::new(&current);
-    let files = LogFiles::new(&disk, backup.segment_bytes);
-    let is_shared = files.predecessor_at(backup.group, backup.end.position)? == Some(backup.end);
-    // The backup may also end before the first archived segment.
-    let paths = SegmentPaths::of(&current)?;
-    let is_older = paths.bases()?.first().is_some_and(|&first| first > backup.end.position);
-    Ok(if is_shared || is_older { vec![current] } else { vec![current, own] })
+    Ok(found)
 }
 
 /// The folders of the histories in the same archive that have segments which a reader of

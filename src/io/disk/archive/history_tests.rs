@@ -198,6 +198,12 @@ fn backup_of_a_discarded_history_is_continued_with_that_history_too() {
     };
     assert_eq!(after(1), [archive]);
     assert_eq!(after(2), [archive, &old.folder(archive)]);
+    keep(archive, &old.fork(0, 1, 40, 4), 0..4);
+    let found = after(1);
+    assert!(
+        found.contains(&old.fork(2, 2, 20, 4).folder(archive)),
+        "an unrelated history: {found:?}"
+    );
 }
 
 #[test]
