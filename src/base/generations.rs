@@ -90,7 +90,8 @@ impl fmt::Display for Superseded {
             Self::By(successor) => write!(
                 f,
                 "generation {successor} has superseded this node's history; the node serves \
-                 nothing until it has joined that generation"
+                 nothing until it has joined that generation. If it reaches the leader and does not \
+                 join, and that history is the real one, run `quorate recover --discard` here"
             ),
             Self::Abandoned(_) => f.write_str(
                 "this node has stopped, because another history of the cluster was already serving. \

@@ -56,7 +56,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         writeln!(
             out,
             "\nThe node forgets its log and its votes. It needs a restored node, or a cluster that has \
-             a quorum\nwithout it. If all voters start empty, they create a new, empty cluster."
+             a quorum\nwithout it. It creates no empty cluster while that folder exists."
         )
     };
     if !ask_operator(args.yes, args.json, "node", &settings.own().name, print)? {

@@ -48,6 +48,7 @@ use crate::cluster::skips::Skips;
 use crate::cluster::stop::{Closing, Ending, Surroundings};
 use crate::datagram::Datagram;
 use crate::election::{self, CoreStatus, Election, ElectionSettings};
+use crate::event::{CatchUpFailure, Event};
 use crate::forced_recovery::ancestry::Ancestry;
 use crate::forced_recovery::former_voters;
 use crate::forced_recovery::online::Order;
@@ -175,7 +176,8 @@ impl Controller {
         let nodes = settings.members.list().members().map(ListedMember::node);
         let mut version_reports = VersionReports::default();
         version_reports.hear(own, Some(settings.service_versions));
-        let election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
+        let mut election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
+        election.set_was_set_aside(settings.modes.was_set_aside);
         let mut controller = Self {
             own,
             shared,
@@ -537,6 +539,13 @@ impl Controller {
                 self.election.handle(self.now, election::Input::Pulled(complete));
             }
             CatchUpOutput::Event(event) => {
+                // A restore can end a term with entries of its own, which the search cannot see.
+                if let Event::CatchUpFailed { from, why: CatchUpFailure::Refused } = event
+                    && self.election.is_led_by(from)
+                    && self.election.superseded_by().is_some_and(|it| !it.is_forced())
+                {
+                    self.overwrite.on_unusable_log();
+                }
                 self.overwrite.on_catch_up(&event);
                 self.histories.on_catch_up(&event);
                 self.outputs.report(Report::Event(event));

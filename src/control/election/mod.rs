@@ -234,6 +234,8 @@ pub struct Election {
     successor: Generation,
     /// Until when another history is known to serve, so that this node does not campaign.
     held_until: Nanos,
+    /// With an empty log this node only votes, because the cluster's data is elsewhere.
+    was_set_aside: bool,
     /// The log with which this node entered its generation or started, if that ended in an older one.
     left_with: Option<Recency>,
     round: u64,
@@ -304,6 +306,7 @@ impl Election {
             has_sites: false,
             successor: Generation::default(),
             held_until: Nanos(0),
+            was_set_aside: false,
             left_with: None,
             // Each process instance starts at another round, so that replies to an earlier one do not match.
             round: settings.instance >> 1,

@@ -272,6 +272,10 @@ impl Election {
         self.has_sites = has_sites;
     }
 
+    pub(crate) const fn set_was_set_aside(&mut self, was_set_aside: bool) {
+        self.was_set_aside = was_set_aside;
+    }
+
     /// Repeats the pre-vote requests, and campaigns when it is this node's turn.
     pub(super) fn evaluate_pre_vote(&mut self, now: Nanos) {
         self.ask(now);
@@ -285,6 +289,7 @@ impl Election {
         let asks_all = self.voter_status == VoterStatus::Stateless || self.waits_for_observers();
         // After `sync_log_from`, the pre-vote only makes a returning leader announce itself.
         let stands_by = self.has_sites && !self.is_electable();
+        let only_votes = self.was_set_aside && self.is_empty();
         let Phase::PreCandidate(pre_candidate) = &mut self.phase else { return };
         pre_candidate.responses[self.own] = Some(own);
         let members = &self.settings.members;
@@ -301,6 +306,7 @@ impl Election {
             discount_founders(members, &pre_candidate.responses, self.current_term.generation);
         let advice = advise(members, self.own, &responses, mutants);
         let place = match advice {
+            _ if only_votes => return self.report_cannot_campaign(true),
             Advice::Wait => {
                 pre_candidate.campaign_at = None;
                 let mut others = pre_candidate.responses.iter().flatten();
@@ -328,8 +334,11 @@ impl Election {
 
     /// Whether this empty node has heard of a forced generation. A bootstrap would reuse its id.
     fn would_bootstrap_forced_generation(&self) -> bool {
-        let is_empty = !self.is_founded() && self.core_status.recency == Recency::default();
-        is_empty && self.highest.max(self.current_term).generation.counter > 1
+        self.is_empty() && self.highest.max(self.current_term).generation.counter > 1
+    }
+
+    fn is_empty(&self) -> bool {
+        !self.is_founded() && self.core_status.recency == Recency::default()
     }
 
     /// Reports, once, that this node's voter status keeps it from campaigning.

@@ -279,7 +279,7 @@ catalogue! {
         "An operator forced a new generation in which this node is the only voter."
         "Start or add the other nodes, then run `quorate member promote`. After `quorate site take-over`, the members of this site are promoted automatically.",
     1181 GENERATION_JOINED Warning
-        "A generation that was forced on another node supersedes this node's. The node stops serving its old history, and joins as an observer. A voter restarts to do so."
+        "A forced or restored generation supersedes this node's. The node stops serving its old history, and joins as an observer. A voter restarts to do so."
         "Run `quorate member promote` once it has caught up. This is not needed after `quorate site take-over`.",
     1182 GENERATION_CONFLICT Error
         "The new generation lacks entries that this node may have reported as committed. The node does not follow."

@@ -62,9 +62,13 @@ describe! { Event:
         "this leader lost its quorum; refusing commands (NO_QUORUM)";
     Self::QuorumRegained => QUORUM_REACHED {} "this leader has a quorum";
     Self::MayNotLead { stateless } => NODE_RECOVERING { stateless: stateless }
-        "this node {}; if there is no leader, start all voters to elect one",
-        if *stateless { "has no stored state, but other nodes do" }
-        else { "may have lost acknowledged entries" };
+        "this node {}; if there is no leader, start all voters to elect one{}",
+        if *stateless { "has no stored state, but other nodes do, or its own was set aside" }
+        else { "may have lost acknowledged entries" },
+        if *stateless {
+            ". After a restore, every voter must be restored or set aside, and a voter in this \
+             node's configuration file must be restored"
+        } else { "" };
     Self::Readmitted => NODE_READMITTED {} "this node was readmitted as a voter";
     Self::Updated { control, before, now } => SETTING_CHANGED {
         setting: control.name(), value: control.text(now.value), before: control.text(*before),
@@ -94,7 +98,7 @@ describe! { Event:
         "this node's log contradicts the leader's at committed position {position}; not following. \
          Keep both logs and report this";
     Self::GenerationLeft { from, to } => GENERATION_JOINED { generation: to, before: from }
-        "leaving generation {from} for the forced generation {to}, which supersedes it; this node \
+        "leaving generation {from} for generation {to}, which supersedes it; this node \
          is an observer until it is promoted";
     Self::KeepsLog { position, sequence, bound } => GENERATION_CONFLICT
         { position: position, entry: sequence, to: bound }

@@ -24,6 +24,7 @@ const SETTLE_NS_MIN: u64 = 5 * Nanos::SECOND;
 
 /// The state that outlives the restarts within a process.
 #[derive(Clone, Copy, Debug, Default)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct Modes {
     /// `DELTACONTROL_ALWAYS_SLAVE`.
     pub always_follower: bool,
@@ -33,6 +34,8 @@ pub struct Modes {
     pub supervised: bool,
     /// The last generation for which a discard was ordered. A failure must not repeat forever.
     pub discarded_for: Option<Generation>,
+    /// An operator has set data of this node aside, so it never creates an empty cluster.
+    pub was_set_aside: bool,
     /// How long the node's history has served. A forced recovery continues that history.
     pub served: Option<Served>,
 }
@@ -128,6 +131,11 @@ impl Overwrite {
         if let Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } = event {
             self.conflict.get_or_insert(Conflict::UnknownPoint);
         }
+    }
+
+    /// The leader cannot continue this node's log, although the search has found no divergence.
+    pub(crate) fn on_unusable_log(&mut self) {
+        self.conflict.get_or_insert(Conflict::UnknownPoint);
     }
 
     /// Ends the start of a node that has led for a while without meeting another cluster.

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 
-use crate::group::{CALM, Group, SMALL, err, out};
+use crate::group::{CALM, Group, SMALL, STEADY, err, out};
 
 fn lines(output: &Output) -> Vec<Value> {
     assert!(output.status.success(), "{}{}", out(output), err(output));
@@ -144,6 +144,16 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
     said(&group, 0, "restore", &["--from", &monday, "--to-entry", &paid, "--yes"], 0);
     assert!(has_command(&data, "paid") && !has_command(&data, "mistake"));
     assert!(has_command(&data.join(".set-aside-2"), "paid"));
+}
+
+#[test]
+fn node_whose_data_was_set_aside_creates_no_empty_cluster() {
+    let mut group = Group::start(1, "echo", &[SMALL, STEADY].concat());
+    group.stop_all();
+    said(&group, 0, "set-aside", &["--yes"], 0);
+    group.start_node(0);
+    group.wait_for_event(0, "Q-1112");
+    assert_eq!(group.status(0).unwrap()["standing"], "stateless");
 }
 
 #[test]

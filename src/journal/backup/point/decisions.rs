@@ -13,7 +13,6 @@ use quorate_base::frame::identities::{Action, Change};
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::output::{IdentityName, SETTING_FEATURE_LEVEL};
 use quorate_base::frame::payload::GroupSetting;
-use quorate_base::frame::schema::SchemaPart;
 use quorate_base::frame::versions::SETTING_SERVICE_VERSION;
 use quorate_base::text::escape;
 use quorate_base::types::{Generation, Sequence};
@@ -78,10 +77,6 @@ fn setting(payload: &[u8]) -> Option<(&'static str, String, Who)> {
             matches!(action, fix_operation::Action::Suspend | fix_operation::Action::Kill);
         let effect = if suspends { ", which suspended that FIX session" } else { "" };
         return Some(("fix", format!("`fix {} {party}`{effect}", action.name()), by));
-    }
-    if let Some(part) = SchemaPart::read(payload) {
-        let what = "a change of the service's types".to_owned();
-        return (part.offset == 0).then_some(("schema", what, Who::default()));
     }
     let (setting, by) = GroupSetting::ref_from_prefix(payload).ok()?;
     let (key, value, by) = (setting.key.get(), setting.value.get(), Who::new(by));

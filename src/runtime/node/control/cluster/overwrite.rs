@@ -12,6 +12,7 @@ use quorate_control::controller::Controller;
 use quorate_control::forced_recovery::online::{Startup, startup};
 use quorate_control::forced_recovery::overwrite::Modes;
 use quorate_host::config::Settings;
+use quorate_io::disk::set_aside::folders;
 
 pub(crate) struct OverwriteHandler {
     state: SharedForced,
@@ -56,7 +57,7 @@ impl OverwriteHandler {
     }
 
     pub(crate) fn modes(&self) -> Modes {
-        self.state.lock().modes
+        Modes { was_set_aside: !folders(&self.data_dir).is_empty(), ..self.state.lock().modes }
     }
 
     /// Returns whether the record is durable.
