@@ -81,8 +81,9 @@ fn version_names_the_commit_if_it_is_known() {
         let prefix = format!("{name} {} (", env!("CARGO_PKG_VERSION"));
         let commit = text.strip_prefix(&prefix).and_then(|rest| rest.strip_suffix(")\n"));
         let commit = commit.expect(&text).trim_end_matches("-dirty");
-        // A development build withholds the commit once HEAD has moved, which it does not in CI.
-        let is_known = commit != "unknown commit" || std::env::var_os("CI").is_some();
+        // A development build withholds the commit once HEAD has moved, which a fresh build rules out.
+        let is_fresh = std::env::var_os("FRESH_BUILD").is_some();
+        let is_known = commit != "unknown commit" || is_fresh;
         if is_known && option_env!("QUORATE_CHECKOUT").is_some() {
             let head = output("git", &["-C", env!("CARGO_MANIFEST_DIR"), "rev-parse", "HEAD"]);
             assert!(commit.len() >= 10 && head.starts_with(commit), "{text}");
