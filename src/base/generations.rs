@@ -69,7 +69,7 @@ fn timed(digit: u32, time: Timestamp, drawn: u32) -> u32 {
 pub enum Superseded {
     /// It has entered this generation, and has taken no entry from it yet.
     By(Generation),
-    /// It has given way to a history that it cannot join with its log. This is its generation now.
+    /// It has left its history for one that it cannot join with its log. This is its generation now.
     Abandoned(Generation),
     /// It has no leader, and hears that of another history.
     Waits { leader: NodeId, generation: Generation, has_shorter_log: bool },

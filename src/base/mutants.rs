@@ -245,9 +245,9 @@ pub enum Mutant {
     RoomAsLimit,
     /// A generation replaces every lower one, even if no operator has chosen between them.
     HighestGenerationWins,
-    /// A node gives way to a history that has no leader.
+    /// A node leaves its history for one that has no leader.
     YieldToLeaderless,
-    /// A node gives way to the history of a member that was removed.
+    /// A node leaves its history for that of a member that was removed.
     YieldToRemoved,
 }
 

@@ -31,7 +31,7 @@ impl SeenHistory {
         if generation == seen {
             self.0.ignores_until.store(0, Relaxed);
         } else if generation == seen.abandoned() && seen.is_forced() {
-            // The generation that has served this client may have given way to a lower one.
+            // The generation that has served this client may have stopped in favour of a lower one.
             let _ = self.0.generation.compare_exchange(seen.to_u64(), 0, Relaxed, Relaxed);
         }
         // A node without state is in no history, and one that has abandoned its own serves nothing.

@@ -109,7 +109,7 @@ impl Controller {
         Modes { served: self.histories.served().filter(|_| !discards), ..self.overwrite.modes() }
     }
 
-    /// Lets this node's history wait or give way, if the sender's has a better claim.
+    /// Makes this node wait, or leave its history, if the sender's history takes precedence.
     pub(super) fn yield_to_peer(&mut self, now: Nanos, envelope: &Envelope, sender: &Sender) {
         let (own, theirs) = (self.election.promised().generation, envelope.leadership.generation);
         let leads = matches!(envelope.message, Message::Lead { .. });

@@ -7,7 +7,7 @@
 //! 2. The sender's release supports the feature level that the log uses.
 //! 3. The sender reports no more skipped entries than this node knows.
 //!
-//! A message that passes the first check can already show that this node's history must give way.
+//! A message that passes the first check can already show that this node must leave its history.
 
 use core::net::SocketAddr;
 

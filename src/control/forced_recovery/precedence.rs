@@ -1,14 +1,15 @@
 //! Decides what a node does when it hears the leader of another history.
 //!
 //! 1. Only a leader speaks for a history, and only if it has not been removed from the listener's.
-//! 2. A history gives way to one that an operator has put in its place (`ancestry.rs`).
-//! 3. Otherwise nobody has chosen. A history gives way only if it has both served for less time and
-//!    the shorter log. A node that has had no leader since it started elects none meanwhile.
+//! 2. A history stops for good if an operator has put the other in its place (`ancestry.rs`).
+//! 3. Otherwise nobody has chosen. A history stops only if it has served for less time and also has
+//!    the shorter log. A node that has had no leader since it started elects none while it hears the
+//!    other leader.
 //!
 //! # Invariants
 //!
-//! * Two leaders never both give way. A reported log is never longer than it is by now, and a leader
-//!   that has given way appends nothing more.
+//! * Two leaders never stop each other. A delayed report can only understate the length of a log,
+//!   and a leader that has stopped appends nothing more.
 //! * A node that follows a leader leaves rule 3 to that leader, because its own log may lag.
 
 use zerocopy::FromBytes;
@@ -187,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn leader_gives_way_unasked_only_if_it_is_newer_and_has_the_shorter_log() {
+    fn leader_stops_unasked_only_if_it_is_newer_and_has_the_shorter_log() {
         for (generation, leave) in [(LOWER, ABANDON), (HIGHER, Leave(HIGHER))] {
             let all = [(99, 999), (99, 64), (9, 999), (9, 64)];
             let found = all.map(|(ns, end)| LEADER.verdict(&caller(generation, ns, end)));
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn removed_member_stops_nobody_and_gives_way_to_the_history_that_removed_it() {
+    fn removed_member_stops_nobody_and_is_stopped_by_the_history_that_removed_it() {
         let mut other = caller(HIGHER, 99, 999);
         other.notice.replaces = Some(OWN);
         assert_eq!(Listener { has_removed: true, ..STARTER }.verdict(&other), GoOn);

@@ -2,7 +2,7 @@
 //! detects a split brain: two generations that both have a leader.
 //!
 //! A leader keeps announcing itself to every member that does not follow it, so each side hears the
-//! other as soon as they are connected. A split brain lasts only if neither side has to give way
+//! other as soon as they are connected. A split brain lasts only if neither side has to stop
 //! (`forced_recovery/precedence.rs`), or if they have different `[group]` settings.
 
 use crate::event::{CatchUpFailure, Event};

@@ -1,5 +1,5 @@
 //! A cluster that serves, and two other histories that start beside it at any time. The shipped
-//! `Listener::verdict` and `Ancestry` decide who gives way.
+//! `Listener::verdict` and `Ancestry` decide which history stops.
 //!
 //! A history is one participant here, because the elections within it are explored elsewhere. Its
 //! announcements may be delayed or lost, which also stands for a partition. The checks use what the
@@ -17,7 +17,7 @@ use crate::model::explore::Model;
 
 pub(crate) const STOPPED: &str = "the cluster has stopped although no operator chose against it";
 pub(crate) const TWO_SERVE: &str = "two histories serve although they have met";
-pub(crate) const NONE_SERVES: &str = "two histories have given way to each other";
+pub(crate) const NONE_SERVES: &str = "two histories have stopped each other";
 
 const SIDES: usize = 3;
 const CLUSTER: usize = 0;
@@ -114,7 +114,7 @@ struct Side {
     /// Since it started, it has heard the cluster's leader.
     has_heard_cluster: bool,
     waits: bool,
-    /// The side to which it has given way.
+    /// The side that has stopped it.
     left_for: Option<usize>,
 }
 
