@@ -249,6 +249,10 @@ pub enum Mutant {
     YieldToLeaderless,
     /// A node leaves its history for that of a member that was removed.
     YieldToRemoved,
+    /// A gateway lets two clients of one session send, and its envelopes do not tell them apart.
+    ShareGatewaySession,
+    /// A leader welcomes a client that opens a session by its name, without a holder record.
+    NameWithoutFence,
 }
 
 impl Mutant {
@@ -380,6 +384,8 @@ impl Mutant {
         (Self::HighestGenerationWins, "highest-generation-wins", &["keeps_serving"]),
         (Self::YieldToLeaderless, "yield-to-leaderless", &["keeps_serving"]),
         (Self::YieldToRemoved, "yield-to-removed", &["keeps_serving"]),
+        (Self::ShareGatewaySession, "share-gateway-session", &["fenced", "same_bytes"]),
+        (Self::NameWithoutFence, "name-without-fence", &["fenced"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

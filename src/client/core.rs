@@ -70,7 +70,26 @@ impl<N: Network> Client<N> {
         client.session.protocol.hold.take_over();
         Ok(client)
     }
-    /// Returns the result of [`Client::take_over`], once the client has been open.
+    /// Creates a client that opens the session `name`, or takes it over from the client that has it,
+    /// as [`Client::take_over`] does. Each identity has its own names, and anonymous clients share theirs.
+    /// [`ClientSettings::resume`] and [`ClientSettings::name`] are ignored.
+    ///
+    /// [`Client::close`] ends the session. Dropping the client leaves it open until its timeout.
+    ///
+    /// # Errors
+    /// If the settings are invalid, or the name does not have 1 to 64 bytes.
+    pub fn open_session(
+        settings: ClientSettings,
+        name: &str,
+        network: N,
+    ) -> Result<Self, ClientSettingsError> {
+        super::check_session_name(name)?;
+        let settings = ClientSettings { resume: None, name: name.to_owned(), ..settings };
+        let mut client = Self::new(settings, network)?;
+        client.session.claim_name(name);
+        Ok(client)
+    }
+    /// Returns the result of [`Client::open_session`] or [`Client::take_over`], once the client has been open.
     #[must_use]
     pub fn takeover(&self) -> Option<&Takeover> {
         self.session.protocol.hold.takeover()
@@ -98,7 +117,7 @@ impl<N: Network> Client<N> {
     /// Authenticates the session. Call it before the first [`Client::poll`].
     #[doc(hidden)]
     pub fn set_prover(&mut self, prover: quorate_stream::auth::proof::Prover) {
-        self.session.protocol.prover = Some(prover);
+        self.session.protocol.set_prover(Some(prover));
     }
     /// Shares what earlier clients have seen. Call it before the first [`Client::poll`].
     #[doc(hidden)]

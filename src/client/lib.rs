@@ -9,6 +9,7 @@ mod core;
 mod gateway;
 mod gather;
 mod history;
+mod name;
 mod obstacle;
 mod outbox;
 mod protocol;
@@ -30,7 +31,7 @@ pub use settings::{CLIENT_NAME_BYTES_MAX, FORWARD_AFTER_NS_DEFAULT, SESSION_TIME
 pub use takeover::{StoredReply, Takeover};
 pub use ticket::{BadTicket, SessionTicket};
 #[doc(hidden)]
-pub use {raw::*, reader::ReaderCounters};
+pub use {gateway::Safeguards, name::check_session_name, raw::*, reader::ReaderCounters};
 
 use quorate_base::types::{ClientSequence, Sequence};
 

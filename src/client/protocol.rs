@@ -12,6 +12,7 @@
 
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::name;
 use super::takeover::Hold;
 use super::{CloseCause, Obstacle, Request, SessionTicket};
 use quorate_base::prng::Prng;
@@ -35,6 +36,8 @@ pub(super) struct Protocol {
     pub(super) hold: Hold,
     /// Only an authenticated session has one.
     pub(super) prover: Option<Prover>,
+    /// Only a named session has one. With `prover`, it decides the nonce.
+    name: Option<Box<str>>,
     /// The challenge that the next hello must repeat; 0 if there is none.
     pub(super) invitation: u64,
     /// Why the last hello was refused.
@@ -83,11 +86,29 @@ impl Protocol {
             epoch: ticket.epoch,
             hold: Hold::new(nonce, resume),
             prover: None,
+            name: None,
             invitation: 0,
             obstacle: None,
             next_command: ticket.next,
             next_query: 1,
             answered_through: ClientSequence(ticket.next.0 - 1),
+        }
+    }
+
+    /// Makes a new client open the session with this name, or take it over.
+    pub(super) fn claim_name(&mut self, name: &str) {
+        // So low that a delayed first hello replaces nobody. The leader says how far to raise it.
+        self.epoch >>= 32;
+        self.name = Some(name.into());
+        self.hold.take_over();
+        self.set_prover(self.prover);
+    }
+
+    /// Call it before the first hello.
+    pub(super) fn set_prover(&mut self, prover: Option<Prover>) {
+        self.prover = prover;
+        if let Some(name) = &self.name {
+            self.nonce = name::nonce(name, prover.as_ref());
         }
     }
 

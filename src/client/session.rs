@@ -139,6 +139,11 @@ impl Session {
             settings,
         }
     }
+    /// See [`Protocol::claim_name`].
+    pub(super) fn claim_name(&mut self, name: &str) {
+        self.protocol.claim_name(name);
+        self.search(Nanos(0), None);
+    }
     pub(super) fn set_members(&mut self, members: impl IntoIterator<Item = SocketAddr>) {
         self.settings.members.clear();
         self.settings.members.extend(members);

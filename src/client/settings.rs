@@ -137,6 +137,12 @@ pub enum ClientSettingsError {
     /// The heartbeat or the window is 0.
     #[error("the heartbeat interval and the window must not be 0")]
     Zero,
+    /// The name of a named session is empty, or longer than [`CLIENT_NAME_BYTES_MAX`].
+    #[error("the session's name has {bytes} bytes; it must have 1 to {CLIENT_NAME_BYTES_MAX}")]
+    SessionName {
+        /// Its length, in bytes.
+        bytes: usize,
+    },
 }
 
 #[cfg(test)]

@@ -14,7 +14,8 @@ use quorate_stream::transport::datagram::FLAG_FENCED;
 #[non_exhaustive]
 pub struct Takeover {
     /// The number of the last command that the cluster applied or rejected, or 0 if there was none.
-    /// The next command gets the following number.
+    /// The next command gets the following number. A name whose session has expired or was ended
+    /// gets a new session, so this is 0 then too.
     pub last_applied: ClientSequence,
     /// The replies that the cluster still stores, in order and ending with that to `last_applied`.
     /// They include those that the previous client had not received.
@@ -60,16 +61,16 @@ impl Hold {
         }
     }
 
-    /// Makes a client that has a ticket ask for the stored replies, instead of resending commands.
+    /// Makes the client claim its session and ask for the stored replies, instead of resending commands.
     pub(super) fn take_over(&mut self) {
-        self.recalls = true;
+        (self.standing, self.recalls) = (ClaimKind::Claims, true);
     }
 
     pub(super) fn claimant(&self) -> Claimant {
         Claimant { id: self.id, standing: self.standing, mismatched: self.mismatch.is_some() }
     }
 
-    /// Whether the client has a ticket, and has not been welcomed yet.
+    /// Whether the client has a ticket or a name, and has not been welcomed yet.
     pub(super) fn claims(&self) -> bool {
         self.standing == ClaimKind::Claims
     }

@@ -45,6 +45,10 @@ pub(super) struct Carried {
     options: SessionOptions,
     pub(super) protocol: Protocol,
     mac: Option<ChannelMac>,
+    /// What its envelopes say about their sender.
+    pub(super) owner: u16,
+    /// A newer client in this gateway claims the session, so this one sends nothing.
+    pub(super) is_held_back: bool,
     /// The request for the stored replies has yet to be sent.
     recall_due: bool,
     /// Draws the epoch for a repeated claim.
@@ -81,11 +85,16 @@ impl Carried {
         if options.take_over.is_some() {
             protocol.hold.take_over();
         }
+        if let Some(name) = &options.session_name {
+            protocol.claim_name(name);
+        }
         Self {
             key,
             options,
             protocol,
             mac: None,
+            owner: 0,
+            is_held_back: false,
             recall_due: false,
             random: Prng::new(seed),
             link: Link::Detached(Nanos(0)),
@@ -159,7 +168,9 @@ impl Carried {
     /// Whether the leader may still be working on a hello. One that it keeps ignoring must not hold
     /// back the other sessions.
     pub(super) fn is_greeting(&self) -> bool {
-        matches!(self.link, Link::Greeting(_)) && self.repeats < HELLO_DOUBLINGS_MAX
+        matches!(self.link, Link::Greeting(_))
+            && self.repeats < HELLO_DOUBLINGS_MAX
+            && !self.is_held_back
     }
 
     /// `allowance_ns` extends the timeouts while the leader is busy.
@@ -203,6 +214,7 @@ impl Carried {
 
     pub(super) fn has_message(&self) -> bool {
         self.link == Link::Attached
+            && !self.is_held_back
             && (self.queue.has_unsent()
                 || self.recall_due
                 || self.keep_alive_due
@@ -226,6 +238,7 @@ impl Carried {
             kind: REQUEST_ENVELOPE,
             client_sequence: self.protocol.id.0.into(),
             received_through: tag.into(),
+            reserved: self.owner.into(),
             ..bare
         };
         channel.carry(envelope, &[]);
@@ -350,6 +363,13 @@ impl Carried {
             self.protocol.hold.on_answer(&answer);
             handler(answer);
         }
+    }
+
+    /// Ends a client that was held back for one that now has `session`.
+    pub(super) fn lose_to(&mut self, session: SessionId) {
+        // Otherwise its own session had ended, and the name has a new one.
+        self.protocol.hold.replaced = self.protocol.session().is_none_or(|own| own == session);
+        self.ended.get_or_insert(SessionEvent::Closed(CloseCause::SessionLost));
     }
 
     /// Ends each unanswered request as unknown.

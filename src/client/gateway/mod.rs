@@ -46,6 +46,25 @@ pub struct SessionOptions {
     /// Takes over a session of any earlier client, as [`Client::take_over`] does. `resume` is then
     /// ignored. [`Gateway::takeover`] has the result.
     pub take_over: Option<SessionTicket>,
+    /// Opens the session with this name or takes it over, as [`Client::open_session`] does. `name`,
+    /// `resume` and `take_over` are then ignored. [`Gateway::takeover`] has the result.
+    pub session_name: Option<String>,
+}
+
+/// The two safeguards against a replaced client inside one gateway. Either is enough, but a leader of
+/// release 0.1.3 ignores the first. Tests switch them off.
+#[derive(Clone, Copy, Debug)]
+pub struct Safeguards {
+    /// Each envelope names the slot that sends it.
+    pub names_owner: bool,
+    /// Only the newest client of a session sends.
+    pub holds_back: bool,
+}
+
+impl Default for Safeguards {
+    fn default() -> Self {
+        Self { names_owner: true, holds_back: true }
+    }
 }
 
 impl SessionOptions {
@@ -57,6 +76,7 @@ impl SessionOptions {
             timeout_ns: SESSION_TIMEOUT_NS_DEFAULT,
             resume: None,
             take_over: None,
+            session_name: None,
         }
     }
 }
@@ -90,6 +110,9 @@ pub enum SessionEvent<'a> {
 /// Each session has the guarantees of a [`Client`], with its own identity, numbering and timeout.
 /// It may have [`ClientSettings::in_flight_max`] requests and 64 KiB in flight, or one longer
 /// request. The channel takes one more session for itself.
+///
+/// While a session is being taken over or resumed inside the gateway, its earlier client sends
+/// nothing. That client is replaced if the attempt succeeds, and goes on if it fails.
 #[derive(Debug)]
 pub struct Gateway<N> {
     #[doc(hidden)]
@@ -118,6 +141,11 @@ impl<N: Network> Gateway<N> {
         Self { channel, sessions, gathered, shutting_down: false, ask_at: Nanos(0) }
     }
 
+    #[doc(hidden)]
+    pub fn set_safeguards(&mut self, safeguards: Safeguards) {
+        self.sessions.safeguards = safeguards;
+    }
+
     /// Makes a busy gateway gather the commands of all its sessions, as [`Client::set_gather`] does. It
     /// is off by default, because the program must then poll by [`Gateway::deadline`], or call
     /// [`Gateway::flush`] before it stops polling.
@@ -135,7 +163,7 @@ impl<N: Network> Gateway<N> {
     /// Starts opening an anonymous session. [`SessionEvent::Opened`] follows.
     ///
     /// # Errors
-    /// If the name is too long.
+    /// If a name is too long, or [`SessionOptions::session_name`] is empty.
     pub fn open(&mut self, options: SessionOptions) -> Result<SessionKey, ClientSettingsError> {
         self.open_with(options, None)
     }
@@ -143,9 +171,13 @@ impl<N: Network> Gateway<N> {
     #[doc(hidden)]
     pub fn open_with(
         &mut self,
-        options: SessionOptions,
+        mut options: SessionOptions,
         prover: Option<Prover>,
     ) -> Result<SessionKey, ClientSettingsError> {
+        if let Some(name) = &options.session_name {
+            super::check_session_name(name)?;
+            (options.name, options.resume, options.take_over) = (name.clone(), None, None);
+        }
         if options.name.len() > CLIENT_NAME_BYTES_MAX {
             return Err(ClientSettingsError::NameTooLong { bytes: options.name.len() });
         }
@@ -239,7 +271,8 @@ impl<N: Network> Gateway<N> {
         self.sessions.get(key).filter(|session| session.link != Link::Leaving)?.protocol.ticket()
     }
 
-    /// The result of [`SessionOptions::take_over`], once [`SessionEvent::Opened`] has been reported.
+    /// The result of [`SessionOptions::session_name`] or [`SessionOptions::take_over`], once
+    /// [`SessionEvent::Opened`] has been reported.
     #[must_use]
     pub fn takeover(&self, key: SessionKey) -> Option<&Takeover> {
         self.sessions.get(key)?.protocol.hold.takeover()

@@ -1,14 +1,17 @@
 //! A gateway's sessions: routes answers to them, runs their timers, and lets them send in turn.
+//!
+//! Several clients of one session have the same nonce. Only the newest of them sends. The channel keeps
+//! its order, so no message of an earlier client follows that one's claim.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::carried::{Carried, HELLO_NS, Link};
 use super::pace::Pace;
-use super::{SessionEvent, SessionKey};
+use super::{Safeguards, SessionEvent, SessionKey};
 use crate::Obstacle;
 use crate::session::Session;
 use quorate_base::limits::SESSIONS_MAX;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Nanos, SessionId};
 use quorate_stream::channel::gateway::{ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE};
 use quorate_stream::channel::message::AnswerHeader;
 
@@ -23,6 +26,9 @@ pub(super) struct Table {
     slots: Vec<Option<Carried>>,
     vacant: Vec<usize>,
     opened: u64,
+    /// The nonce and the key of each session. Later keys are greater.
+    by_nonce: BTreeSet<(u64, SessionKey)>,
+    pub(super) safeguards: Safeguards,
     /// The sessions that have something to send.
     ready: VecDeque<SessionKey>,
     /// The requests in flight in all sessions.
@@ -55,9 +61,35 @@ impl Table {
         let session = self.slots[slot].insert(make(key));
         if slot >= SESSIONS_MAX {
             session.ended = Some(SessionEvent::Refused(Obstacle::SessionsFull));
+        } else if self.safeguards.names_owner {
+            session.owner = slot as u16 + 1;
+        }
+        let nonce = session.protocol.nonce;
+        let newest = self.clients_of(nonce).next_back();
+        if let Some(earlier) = newest {
+            self.edit(earlier, |earlier| earlier.is_held_back = true);
+        }
+        if self.safeguards.holds_back {
+            self.by_nonce.insert((nonce, key));
         }
         self.check_at = Nanos(0);
         key
+    }
+
+    /// The clients of the session with this nonce, oldest first.
+    fn clients_of(&self, nonce: u64) -> impl DoubleEndedIterator<Item = SessionKey> + '_ {
+        let [first, last] = [0, u64::MAX].map(|serial| (nonce, SessionKey { serial, slot: 0 }));
+        self.by_nonce.range(first..=last).map(|(_, key)| *key)
+    }
+
+    /// Ends the clients that were held back for `key`, which has opened `session`.
+    #[cold]
+    fn replace_earlier(&mut self, key: SessionKey, session: SessionId) {
+        let Some(nonce) = self.get(key).map(|opened| opened.protocol.nonce) else { return };
+        for earlier in self.clients_of(nonce).take_while(|it| *it < key).collect::<Vec<_>>() {
+            self.edit(earlier, |earlier| earlier.lose_to(session));
+            self.check_at = Nanos(0);
+        }
     }
 
     pub(super) fn get(&self, key: SessionKey) -> Option<&Carried> {
@@ -90,6 +122,16 @@ impl Table {
         self.unanswered -= session.queue.unanswered();
         // Slots beyond the limit are used last.
         self.vacant.insert(if key.slot < SESSIONS_MAX { self.vacant.len() } else { 0 }, key.slot);
+        self.by_nonce.remove(&(session.protocol.nonce, key));
+        let newest = self.clients_of(session.protocol.nonce).next_back();
+        if let Some(earlier) = newest.filter(|earlier| *earlier < key) {
+            // The claim may have succeeded all the same, so the earlier client must ask the leader.
+            self.edit(earlier, |earlier| {
+                earlier.is_held_back = false;
+                earlier.detach(Nanos(0));
+            });
+            self.check_at = Nanos(0);
+        }
         Some(session)
     }
 
@@ -106,13 +148,16 @@ impl Table {
         change: impl FnOnce(&mut Carried, &mut H),
     ) {
         let Some(&Some(Carried { key, .. })) = self.slots.get(slot) else { return };
+        let mut opened = None;
         let ended = self.edit(key, |session| {
             change(session, handler);
-            if let Some(id) = session.take_opened() {
-                handler(key, SessionEvent::Opened(id));
-            }
+            opened = session.take_opened();
             session.ended
         });
+        if let Some(id) = opened {
+            handler(key, SessionEvent::Opened(id));
+            self.replace_earlier(key, id);
+        }
         if let Some(Some(event)) = ended
             && let Some(mut session) = self.remove(key)
         {
@@ -189,6 +234,9 @@ impl Table {
                 session.check_timers(now, channel, allowance_ns);
                 let (Link::Detached(due) | Link::Greeting(due)) = session.link else { return };
                 let is_counted = session.is_greeting();
+                if session.is_held_back {
+                    return;
+                }
                 if now < due {
                     next = next.min(due);
                 } else if (is_counted || hellos < hellos_max) && session.ended.is_none() {

@@ -75,9 +75,7 @@ impl Unread {
 
 impl Drop for Unread {
     fn drop(&mut self) {
-        let now = SystemClock.now().0;
-        let postpone = |due| (now >= due).then_some(now + WARNING_INTERVAL_NS);
-        if *self.0.get_mut() && NEXT_WARNING_NS.fetch_update(Relaxed, Relaxed, postpone).is_ok() {
+        if *self.0.get_mut() && is_due(&NEXT_WARNING_NS) {
             warn("a command was not sent or not answered, and the program discarded its result");
         }
     }
@@ -140,6 +138,22 @@ pub(super) fn warn_of_unfenced_resume() {
              commands until its upgrade is finalized; run `quorate upgrade status`",
         );
     }
+}
+
+/// Says why a named session still waits. All the sessions of a process share one warning a minute.
+#[cold]
+pub(super) fn warn_of_waiting(name: &str, cause: &str) {
+    static NEXT_NS: AtomicU64 = AtomicU64::new(0);
+    if is_due(&NEXT_NS) {
+        warn(format_args!("the session {name:?} is still waiting for the cluster: {cause}"));
+    }
+}
+
+/// Whether the time for the next warning of one kind has come. If so, that time is postponed.
+fn is_due(next_ns: &AtomicU64) -> bool {
+    let now = SystemClock.now().0;
+    let postpone = |due| (now >= due).then_some(now + WARNING_INTERVAL_NS);
+    next_ns.fetch_update(Relaxed, Relaxed, postpone).is_ok()
 }
 
 fn warn(text: impl Display) {

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::background::nanoseconds;
 use super::member_watch::MemberWatch;
 use super::reader::UdpReader;
-use super::session::{ConnectError, ConnectOptions, UdpClient};
+use super::session::{Claim, ConnectError, ConnectOptions, UdpClient};
 use crate::config::{Rule, Settings, paths};
 use crate::environment::Host;
 use crate::idle::IdleKind;
@@ -80,6 +80,8 @@ pub struct ClientConfig {
     gathers: bool,
     /// Set by the calls that take a session over. It overrides `resume`.
     pub(super) take_over: Option<SessionTicket>,
+    /// Set by the calls that open a named session.
+    pub(super) session_name: Option<String>,
     path: Option<PathBuf>,
     watch: MemberWatch,
     /// Shared by all sessions and readers of this configuration and its clones.
@@ -168,6 +170,7 @@ impl ClientConfig {
             strict_order: false,
             gathers: true,
             take_over: None,
+            session_name: None,
             watch: MemberWatch::default(),
             seen: SeenHistory::default(),
             group: settings.group.id,
@@ -187,6 +190,20 @@ impl ClientConfig {
     pub fn with_members(settings: &Settings, members: Vec<(NodeId, Endpoint)>) -> Self {
         let outputs = crate::config::inherit::output_addresses(settings, &members);
         Self { members, outputs, ..Self::of(settings) }
+    }
+
+    /// The configuration for a client of the named session `name`.
+    #[doc(hidden)]
+    pub fn for_session(&self, name: &str) -> Result<Self, ConnectError> {
+        quorate_client::check_session_name(name).map_err(ConnectError::Settings)?;
+        Ok(Self {
+            session_name: Some(name.to_owned()),
+            resume: None,
+            take_over: None,
+            strict_order: true,
+            stop_on_expiry: true,
+            ..self.clone()
+        })
     }
 
     /// Sets whether a busy client gathers commands. While earlier requests are unanswered, a command
@@ -288,6 +305,7 @@ impl ClientConfig {
             strict_order: false,
             gathers: fields.gather.unwrap_or(true),
             take_over: None,
+            session_name: None,
             watch: MemberWatch::default(),
             seen: SeenHistory::default(),
             group: GroupId(group),
@@ -367,7 +385,9 @@ impl ClientConfig {
     ) -> Result<UdpClient, ConnectError> {
         let (mut options, addresses) = self.resolve(self.live_addresses()?)?;
         adjust(&mut options);
-        let mut client = UdpClient::create(&Host, options, self.take_over)?;
+        let name = self.session_name.as_deref().map(Claim::Name);
+        let claim = name.or(self.take_over.map(Claim::Ticket));
+        let mut client = UdpClient::create(&Host, options, claim)?;
         client.client.set_seen_history(self.seen.clone());
         client.set_shared_memory(self.shared_memory);
         client.set_path(self.datagram_bytes, addresses);

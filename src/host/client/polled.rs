@@ -9,7 +9,7 @@ use super::background::{Background, Next, Task, nanoseconds};
 use super::events::{ClientEvent, ClientEvents, EventSender, Status};
 use super::exit::{self, Unread};
 use super::file::ClientConfig;
-use super::session::{ConnectError, UdpClient};
+use super::session::{ConnectError, NO_LEADER, UdpClient};
 use super::stop::StopCause;
 use quorate_base::types::{ClientSequence, Nanos, Sequence};
 use quorate_client::{
@@ -41,6 +41,8 @@ pub struct PolledClient {
     has_reconnected: bool,
     created: Nanos,
     timeout_ns: u64,
+    /// Only for a named session.
+    name: Option<String>,
 }
 
 struct Session {
@@ -141,6 +143,13 @@ impl Session {
         }
     }
 
+    fn end(&mut self) {
+        let now = self.host.now();
+        self.host.client.close(now);
+        self.poll_while(CLOSE_NS, |_| true);
+        self.give_up();
+    }
+
     fn give_up(&mut self) {
         if !matches!(self.state(), ClientState::Closed(_)) {
             self.stop_gathering();
@@ -191,7 +200,20 @@ impl PolledClient {
             has_reconnected: false,
             created,
             timeout_ns: nanoseconds(config.timeout),
+            name: config.session_name.clone(),
         })
+    }
+
+    /// Creates a client that opens the session `name` or takes it over, as
+    /// [`Client::open_session`](crate::client::shared::Client::open_session) does. Call
+    /// [`wait_until_open`](Self::wait_until_open), and then [`takeover`](Self::takeover).
+    ///
+    /// Dropping the client leaves the session open. Only [`end_session`](Self::end_session) ends it.
+    ///
+    /// # Errors
+    /// As for [`new`](Self::new), or the name does not have 1 to 64 bytes.
+    pub fn open_session(config: &ClientConfig, name: &str) -> Result<Self, ConnectError> {
+        Self::new(&config.for_session(name)?)
     }
 
     /// Creates a client that takes over the session of `ticket`, as
@@ -222,10 +244,11 @@ impl PolledClient {
     ///
     /// # Errors
     /// The credential was refused, the session has ended, or [`ClientConfig::timeout`] has passed
-    /// since the client was created.
+    /// since the client was created. A named session only warns then, and keeps trying.
     pub fn wait_until_open(&mut self, timeout: Duration) -> Result<bool, ConnectError> {
         let mut session = self.session.lock_to_poll();
-        let deadline = self.created.plus(self.timeout_ns);
+        let late_at = self.created.plus(self.timeout_ns);
+        let deadline = if self.name.is_some() { Nanos(u64::MAX) } else { late_at };
         let wait_ns = nanoseconds(timeout).min(deadline.since(session.host.now()));
         session.poll_while(wait_ns, |session| {
             session.state() != ClientState::Open && session.host.check_credential().is_ok()
@@ -237,7 +260,13 @@ impl PolledClient {
             state if matches!(state, ClientState::Closed(_)) || session.host.now() >= deadline => {
                 Err(ConnectError::NoLeader { state, waited_ns: self.timeout_ns })
             }
-            _ => Ok(false),
+            _ => {
+                if let Some(name) = self.name.as_ref().filter(|_| session.host.now() >= late_at) {
+                    let diagnosis = session.host.diagnosis();
+                    exit::warn_of_waiting(name, diagnosis.as_deref().unwrap_or(NO_LEADER));
+                }
+                Ok(false)
+            }
         }
     }
 
@@ -384,15 +413,21 @@ impl PolledClient {
         let stored = session.answers.queue.iter();
         stored.filter_map(|answer| answer.failure.as_ref()).for_each(Unread::mark_read);
     }
+
+    /// Ends the session, also a named one, after the outstanding answers. It waits up to 1 s. If the
+    /// cluster is out of reach for that long, the session expires instead.
+    pub fn end_session(&mut self) {
+        self.session.lock_to_poll().end();
+    }
 }
 
 impl Drop for PolledClient {
     fn drop(&mut self) {
         let mut session = self.session.lock_to_poll();
-        if !session.is_taking_over {
-            let now = session.host.now();
-            session.host.client.close(now);
-            session.poll_while(CLOSE_NS, |_| true);
+        if self.name.is_some() {
+            session.poll_while(CLOSE_NS, |session| session.host.client.unanswered() > 0);
+        } else if !session.is_taking_over {
+            session.end();
         }
         session.give_up();
         session.answers.queue.clear();

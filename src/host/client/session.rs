@@ -28,6 +28,9 @@ use quorate_io::wake::parking;
 use quorate_stream::auth::authenticator::{Authenticator, KeyRefusal};
 use quorate_stream::auth::keys::Encryption;
 
+/// The cause of a long wait, if no better one is known.
+pub(super) const NO_LEADER: &str = "no leader answered; check that the nodes are running";
+
 /// The group that a client connects to, and how. Start with [`ConnectOptions::of`].
 #[derive(Clone, PartialEq, Debug)]
 pub struct ConnectOptions {
@@ -177,6 +180,13 @@ fn no_leader(state: ClientState, waited_ns: u64) -> String {
     }
 }
 
+/// The session that a new client takes over.
+#[derive(Clone, Copy)]
+pub(super) enum Claim<'a> {
+    Ticket(SessionTicket),
+    Name(&'a str),
+}
+
 /// A client session over UDP, or over shared memory while the leader is on the same host. Queue
 /// requests on [`client`](Self::client), and call [`turn`](Self::turn) or [`poll`](Self::poll) to
 /// transmit them and receive the answers.
@@ -208,7 +218,16 @@ impl UdpClient {
     /// # Errors
     /// As [`UdpClient::new`].
     pub fn take_over(options: ConnectOptions, ticket: SessionTicket) -> Result<Self, ConnectError> {
-        Self::create(&Host, options, Some(ticket))
+        Self::create(&Host, options, Some(Claim::Ticket(ticket)))
+    }
+
+    /// Creates a client that opens the session `name` or takes it over, as [`Client::open_session`]
+    /// does. Call [`connect`](Self::connect), and then read [`Client::takeover`].
+    ///
+    /// # Errors
+    /// As [`UdpClient::new`], or the name does not have 1 to 64 bytes.
+    pub fn open_session(options: ConnectOptions, name: &str) -> Result<Self, ConnectError> {
+        Self::create(&Host, options, Some(Claim::Name(name)))
     }
 }
 
@@ -227,7 +246,7 @@ impl<N: LiveNetwork> UdpClient<N> {
     pub(super) fn create(
         transport: &impl Transport<Network = N>,
         options: ConnectOptions,
-        take_over: Option<SessionTicket>,
+        claim: Option<Claim<'_>>,
     ) -> Result<Self, ConnectError> {
         let (parker, waker) = parking().map_err(ConnectError::Host)?;
         let wake: Arc<dyn Wake> = Arc::new(waker);
@@ -243,8 +262,9 @@ impl<N: LiveNetwork> UdpClient<N> {
             forward_after_ns: options.forward_after_ns,
             ..ClientSettings::new(options.group, members, seed)
         };
-        let client = match take_over {
-            Some(ticket) => Client::take_over(settings, ticket, network),
+        let client = match claim {
+            Some(Claim::Ticket(ticket)) => Client::take_over(settings, ticket, network),
+            Some(Claim::Name(name)) => Client::open_session(settings, name, network),
             None => Client::new(settings, network),
         };
         let client = client.map_err(ConnectError::Settings)?;

@@ -22,16 +22,20 @@ pub enum StopCause {
     /// Another client has taken the session over.
     #[error("another client has taken over the session")]
     Replaced,
+    /// The program has closed the client of a named session, or ended that session.
+    #[error("the program has closed the client")]
+    Closed,
 }
 
 impl StopCause {
     /// In the order of their declaration, in which a later one overrides an earlier one.
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::CommandNotSent,
         Self::NumberReused,
         Self::TakeoverFailed,
         Self::SessionExpired,
         Self::Replaced,
+        Self::Closed,
     ];
 
     /// Whether the client still has its session, and refuses only commands.

@@ -1,7 +1,7 @@
 //! Decides which client of a session may use it, from feature level 5 on.
 //!
-//! A client that claims a session with a ticket is welcomed only after a [`HolderRecord`] that names
-//! it has been applied. The leader closes the session's channel when it appends that record, and opens
+//! A client that claims a session, with a ticket or a name, is welcomed only after a [`HolderRecord`]
+//! that names it has been applied. The leader closes the session's channel when it appends that record, and opens
 //! none while one is unapplied. So no command of an earlier client follows the record.
 //!
 //! Channel epochs order the holders. A holder is welcomed only with an epoch less than
@@ -203,6 +203,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             Decision::Welcome => return Admission::Welcome,
             Decision::Replaced if self.planted(Mutant::WelcomeReplaced) => {
+                return Admission::Welcome;
+            }
+            Decision::Record if hello.opens && self.planted(Mutant::NameWithoutFence) => {
                 return Admission::Welcome;
             }
             Decision::Record if !opened => return Admission::Later,

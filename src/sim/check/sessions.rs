@@ -36,7 +36,7 @@ pub(crate) struct Note {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Noted {
-    /// It accepts commands for the first time. `claimed`: it has a ticket.
+    /// It accepts commands for the first time. `claimed`: it has a ticket or a name.
     Opened {
         claimed: bool,
         takeover: Option<Takeover>,

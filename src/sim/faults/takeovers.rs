@@ -2,7 +2,7 @@
 //!
 //! The client that loses its session stays alive. It may be paused, so that it returns after a failover.
 //! The claim is often followed at once by a crash of the leader or of the claiming client, or by a second
-//! claim with the same ticket. `check/sessions.rs` has the invariants.
+//! claim with the same ticket or name. `check/sessions.rs` has the invariants.
 
 use super::nemesis::Phase;
 use crate::faults::{Fault, Strike};
@@ -30,7 +30,10 @@ impl Takeovers {
 impl Plan {
     /// Whether clients claim each other's sessions, which needs feature level 5.
     pub(crate) fn has_takeovers(&self) -> bool {
-        use Mutant::{KeepReplacedChannel, OverlookTakeover, ReplyUncompared, WelcomeReplaced};
+        use Mutant::{
+            KeepReplacedChannel, NameWithoutFence, OverlookTakeover, ReplyUncompared,
+            ShareGatewaySession, WelcomeReplaced,
+        };
         self.seed > 1
             && !self.upgrade
             && !self.streams
@@ -41,7 +44,16 @@ impl Plan {
                 OverlookTakeover,
                 ReplyUncompared,
                 WelcomeReplaced,
+                ShareGatewaySession,
+                NameWithoutFence,
             ])
+    }
+
+    /// Whether clients open their sessions with a name, and take them over with it.
+    pub(crate) fn has_names(&self) -> bool {
+        self.has_takeovers()
+            && (self.mutant.is_some() || Prng::new(self.seed ^ 0x4E41_4D45).below(2) == 0)
+            && self.allows(&[Mutant::NameWithoutFence])
     }
 }
 
@@ -72,6 +84,7 @@ impl World {
         let lives: u64 = self.clients.iter().map(|client| client.lives).sum();
         if lives >= SESSIONS_MAX as u64 / 2
             || self.clients[owner].credential != self.clients[claimer].credential
+            || self.plan.has_gateway(owner) && claimer % 2 == 0
         {
             claimer = owner;
         }

@@ -72,7 +72,7 @@ struct Waiting {
 /// How a client uses the ticket of another.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Claim {
-    /// It takes the session over, with the owner's first ticket.
+    /// It takes the session over, with the owner's name or else its first ticket.
     TakeOver,
     /// It resumes with the current ticket, and resends the owner's unanswered commands.
     Resend,
@@ -121,6 +121,8 @@ pub(crate) struct SimClient {
     pub(crate) notes: Vec<Note>,
     /// The ticket that the current instance started with, or else its first.
     first_ticket: Option<SessionTicket>,
+    /// The name with which the current instance started.
+    name: Option<u64>,
     /// The session and the id of the current instance, once it has been open.
     opened: Option<(SessionId, u64)>,
     /// The current instance has sent another command under a used number.
@@ -135,7 +137,7 @@ impl SimClient {
         let mut random = Prng::new(seed);
         let (seed, history) = (random.next_u64(), SeenHistory::default());
         let library = library((number, None), plan, &port, seed, (Entry::Open, history.clone()));
-        Self {
+        let mut client = Self {
             number,
             clock,
             port,
@@ -157,10 +159,16 @@ impl SimClient {
             requests: None,
             notes: Vec::new(),
             first_ticket: None,
+            name: None,
             opened: None,
             mismatched: false,
             seen: history,
+        };
+        if plan.has_names() {
+            client.lives = 0;
+            client.restart(plan);
         }
+        client
     }
 
     /// Whether the client has no unanswered requests.
@@ -180,7 +188,9 @@ impl SimClient {
 
     /// Replaces the client with a new instance that opens a new session.
     pub(crate) fn restart(&mut self, plan: &Plan) {
-        self.claim(plan, Handover { entry: Entry::Open, again: VecDeque::new() });
+        let name = (self.number as u64) << 32 | self.lives;
+        let entry = if plan.has_names() { Entry::Named(name) } else { Entry::Open };
+        self.claim(plan, Handover { entry, again: VecDeque::new() });
         self.lives += 1;
     }
 
@@ -211,7 +221,9 @@ impl SimClient {
     pub(crate) fn hand_over(&self, how: Claim) -> Option<Handover> {
         let entry = match how {
             Claim::Resend => return self.unanswered(true),
-            Claim::TakeOver => Entry::TakeOver(self.first_ticket?),
+            Claim::TakeOver => {
+                self.name.map(Entry::Named).or(self.first_ticket.map(Entry::TakeOver))?
+            }
             Claim::Careless => Entry::Resume(self.first_ticket?),
         };
         Some(Handover { entry, again: VecDeque::new() })
@@ -235,13 +247,19 @@ impl SimClient {
         self.waiting.clear();
         (self.again, self.opened, self.mismatched) = (again, None, false);
         self.first_ticket = match entry {
-            Entry::Open => None,
+            Entry::Open | Entry::Named(_) => None,
             Entry::Resume(ticket) | Entry::TakeOver(ticket) => Some(ticket),
         };
+        let name = if let Entry::Named(name) = entry { Some(name) } else { None };
+        let earlier_name = core::mem::replace(&mut self.name, name);
         let seed = self.random.next_u64();
         match &mut self.library {
             Library::Carried(carried) => {
-                carried.replace(entry, self.credential.map(|id| prover(plan, self.number, id)));
+                carried.replace(
+                    entry,
+                    earlier_name,
+                    self.credential.map(|id| prover(plan, self.number, id)),
+                );
             }
             direct @ Library::Direct(_) => {
                 let forgets = plan.mutants().has(Mutant::ForgetSeenHistory);
@@ -266,7 +284,8 @@ impl SimClient {
                 self.restart(plan);
             }
             ClientState::Open if self.opened.is_none() => {
-                let (ticket, claimed) = (self.library.ticket(), self.first_ticket.is_some());
+                let ticket = self.library.ticket();
+                let claimed = self.first_ticket.is_some() || self.name.is_some();
                 self.first_ticket = self.first_ticket.or(ticket);
                 self.opened = ticket.map(|ticket| ticket.session()).zip(self.library.id());
                 self.note(Noted::Opened { claimed, takeover: self.library.takeover().cloned() });
@@ -282,6 +301,9 @@ impl SimClient {
     /// Runs one step, and appends finished requests to `ended`.
     pub(crate) fn step(&mut self, now: Nanos, plan: &Plan, ended: &mut Vec<Ended>) {
         let local = self.clock.local(now);
+        if let Library::Carried(carried) = &mut self.library {
+            self.notes.extend(carried.send_as_earlier());
+        }
         let (waiting, resolved, before) = (&mut self.waiting, &mut self.resolved, ended.len());
         let (wrote, mismatched, mut answered) = (&mut self.wrote, &mut self.mismatched, Vec::new());
         self.library.poll(local, |answer| {
@@ -436,7 +458,7 @@ fn library(
         (settings, entry, history),
         network,
         credential.map(|id| prover(plan, number, id)),
-        plan.has_gateway(number),
+        plan.has_gateway(number).then(|| plan.safeguards()),
     );
     library.set_gather(gathers(number, plan));
     library

@@ -1,6 +1,7 @@
 //! The client library of a simulated client: a session on its own channel, or one that a gateway carries.
 
 use super::ledger::REFUSED;
+use crate::check::{Note, Noted, command_hash};
 use crate::world::plan::Plan;
 use crate::world::wire::SimNetwork;
 use quorate_base::mutants::Mutant;
@@ -8,8 +9,8 @@ use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Generation, Nanos};
 use quorate_client::{
     Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, Gateway, Outcome,
-    Refusal, Request, SeenHistory, SessionEvent, SessionKey, SessionOptions, SessionTicket,
-    Takeover,
+    Refusal, Request, Safeguards, SeenHistory, SessionEvent, SessionKey, SessionOptions,
+    SessionTicket, Takeover,
 };
 use quorate_stream::auth::proof::Prover;
 
@@ -37,9 +38,23 @@ impl Plan {
             && client + 1 == self.clients
             && !self.upgrade
             && self.guest.is_none()
-            && (self.mutant == Some(Mutant::OverlookMixedRuns)
-                || Prng::new(self.seed ^ 0x4741_5445).below(4) == 0)
-            && self.allows(&[Mutant::ForgetCarriedCommands, Mutant::OverlookMixedRuns])
+            && (matches!(
+                self.mutant,
+                Some(Mutant::OverlookMixedRuns | Mutant::ShareGatewaySession)
+            ) || Prng::new(self.seed ^ 0x4741_5445).below(4) == 0)
+            && self.allows(&[
+                Mutant::ForgetCarriedCommands,
+                Mutant::OverlookMixedRuns,
+                Mutant::ShareGatewaySession,
+            ])
+    }
+
+    /// Each of a gateway's safeguards must be enough alone. Envelopes without an owner stand for a
+    /// leader of release 0.1.3, which ignores the owner.
+    pub(crate) fn safeguards(&self) -> Safeguards {
+        let is_planted = self.mutant == Some(Mutant::ShareGatewaySession);
+        let draw = Prng::new(self.seed ^ 0x5341_4645).below(3);
+        Safeguards { names_owner: !is_planted && draw != 0, holds_back: !is_planted && draw != 1 }
     }
 }
 
@@ -49,6 +64,8 @@ pub(crate) enum Entry {
     Open,
     Resume(SessionTicket),
     TakeOver(SessionTicket),
+    /// It opens or takes over the session with this number as its name.
+    Named(u64),
 }
 
 pub(crate) enum Library {
@@ -66,24 +83,46 @@ pub(crate) struct Carried {
     answered: u64,
     /// Another client has taken the checked session.
     replaced: bool,
+    /// An earlier client of the checked session, which sends until it is replaced.
+    earlier: Option<SessionKey>,
 }
 
 impl Carried {
-    /// Abandons the checked session, and opens or resumes one on the same channel.
-    pub(crate) fn replace(&mut self, entry: Entry, prover: Option<Prover>) {
-        self.gateway.abandon(self.own);
+    /// Opens, resumes or takes over a session on the same channel. The present client is abandoned,
+    /// unless its own session is taken over. `name` is the one with which it started.
+    pub(crate) fn replace(&mut self, entry: Entry, name: Option<u64>, prover: Option<Prover>) {
+        let is_own = match entry {
+            Entry::TakeOver(ticket) => self.gateway.session(self.own) == Some(ticket.session()),
+            Entry::Named(claimed) => name == Some(claimed),
+            Entry::Open | Entry::Resume(_) => false,
+        };
+        let stays = is_own && self.gateway.state(self.own) == Some(ClientState::Open);
+        for key in self.earlier.take().into_iter().chain((!stays).then_some(self.own)) {
+            self.gateway.abandon(key);
+        }
+        self.earlier = stays.then_some(self.own);
         self.replaced = false;
         let mut options = self.options.clone();
         match entry {
             Entry::Open => {}
             Entry::Resume(ticket) => options.resume = Some(ticket),
             Entry::TakeOver(ticket) => options.take_over = Some(ticket),
+            Entry::Named(name) => options.session_name = Some(name.to_string()),
         }
         self.own = self.gateway.open_with(options, prover).expect("the name is empty");
     }
 
+    /// Lets the earlier client send a command that the service refuses.
+    pub(crate) fn send_as_earlier(&mut self) -> Option<Note> {
+        let key = self.earlier?;
+        let (session, client) = (self.gateway.session(key)?, self.gateway.id(key)?);
+        let number = self.gateway.send(key, &[]).ok()?.0;
+        Some(Note { session, client, what: Noted::Sent { number, hash: command_hash(&[]) } })
+    }
+
     fn poll(&mut self, now: Nanos, mut handler: impl FnMut(Answer<'_>)) {
         self.gateway.poll(now, |key, event| match event {
+            _ if Some(key) == self.earlier => {}
             SessionEvent::Answer(answer) if key == self.own => handler(answer),
             SessionEvent::Answer(Answer { request, outcome, .. }) => {
                 self.answered += 1;
@@ -111,7 +150,7 @@ impl Library {
         (settings, entry, seen): (ClientSettings, Entry, SeenHistory),
         network: SimNetwork,
         prover: Option<Prover>,
-        carried: bool,
+        carried: Option<Safeguards>,
     ) -> Self {
         let mut options = SessionOptions::default();
         options.timeout_ns = settings.session_timeout_ns;
@@ -121,11 +160,13 @@ impl Library {
                 Client::new(ClientSettings { resume: Some(ticket), ..settings }, network)
             }
             Entry::TakeOver(ticket) => Client::take_over(settings, ticket, network),
+            Entry::Named(name) => Client::open_session(settings, &name.to_string(), network),
         }
         .expect("the defaults work");
         client.set_seen_history(seen);
-        if carried {
+        if let Some(safeguards) = carried {
             let mut gateway = Gateway::over(client);
+            gateway.set_safeguards(safeguards);
             let [own, neighbour] = [prover, None].map(|prover| {
                 gateway.open_with(options.clone(), prover).expect("the name is empty")
             });
@@ -136,6 +177,7 @@ impl Library {
                 neighbour,
                 answered: 0,
                 replaced: false,
+                earlier: None,
             }));
         }
         if let Some(prover) = prover {

@@ -185,6 +185,14 @@ impl Prover {
         Self { credential: SessionCredential::new(name, id), secret }
     }
 
+    /// The nonce of this credential's session with the name `name`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn name_nonce(&self, name: &str) -> u64 {
+        let hash = (self.secret.hash)(&self.secret.bytes, &[b"name\0", name.as_bytes()]);
+        u64::from_le_bytes(core::array::from_fn(|n| hash[n]))
+    }
+
     /// The proof for a hello.
     #[must_use]
     pub fn prove(&self, hello: &HelloBody, invitation: u64) -> HelloProof {

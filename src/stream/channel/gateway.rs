@@ -5,6 +5,7 @@
 //! so the channel itself needs no credential. A *slot* is the gateway's own index of a session.
 
 /// Request: the next message belongs to session `client_sequence`. `received_through` is its MAC.
+/// `reserved` is the sender's slot plus 1, or 0 from a gateway before release 0.1.4.
 pub const REQUEST_ENVELOPE: u8 = 7;
 /// Request: the payload is the body of a hello for slot `reserved`. `client_sequence` and
 /// `received_through` stand for the `position` and `commit` of that datagram.

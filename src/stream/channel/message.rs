@@ -134,8 +134,8 @@ pub struct RequestHeader {
     pub kind: u8,
     /// In a run, the number of commands after the first. Otherwise 0.
     pub flags: u8,
-    /// In a run, the length of the first command. In a gateway's hello, the session's slot.
-    /// Otherwise 0.
+    /// In a run, the length of the first command. In a gateway's hello, the session's slot,
+    /// and in its envelope the slot plus 1. Otherwise 0.
     pub reserved: U16,
     /// The client's sequence number for this request.
     pub client_sequence: U64,

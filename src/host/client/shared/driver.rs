@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, unbounded};
 
@@ -80,6 +81,8 @@ pub(super) struct Link {
     line: LineId,
     pub(super) backlog: Arc<Backlog>,
     pub(super) events: ClientEvents,
+    /// For a named session, the default timeout of the requests that do not use the session.
+    pub(super) sessionless_timeout: Option<Duration>,
 }
 
 impl Link {
@@ -88,8 +91,9 @@ impl Link {
         let (backlog, sender) = (Arc::new(Backlog::default()), EventSender::new());
         backlog.is_strict.store(config.strict_order, Ordering::Relaxed);
         let events = sender.receiver();
+        let sessionless_timeout = config.session_name.as_ref().map(|_| config.timeout);
         thread.post(Mail::Add(line, Line::new(line, config, Arc::clone(&backlog), sender).into()));
-        Self { thread, line, backlog, events }
+        Self { thread, line, backlog, events, sessionless_timeout }
     }
 
     /// From now on, each session starts by comparing this schema with the leader's.
@@ -156,7 +160,10 @@ impl Driver {
         let count = self.inbox.len();
         for mail in self.inbox.try_iter().take(count) {
             match mail {
-                Mail::Add(id, line) => drop(self.lines.insert(id, line)),
+                Mail::Add(id, line) => {
+                    self.sweep_at = self.sweep_at.min(line.next_deadline);
+                    self.lines.insert(id, line);
+                }
                 Mail::Job(id, job) => {
                     self.sweep_at = self.sweep_at.min(job.deadline);
                     self.lines.entry(id).and_modify(|line| line.push(job));

@@ -7,7 +7,7 @@ use std::{fmt, io};
 use super::carrier::{Carrier, End, Event, LineId};
 use super::driver::Thread;
 use super::local_reads::LocalReads;
-use super::{Client, Pending};
+use super::{Client, ClientError, Operation, Pending};
 use crate::client::background::nanoseconds;
 use crate::client::events::Status;
 use crate::client::file::ClientConfig;
@@ -36,7 +36,7 @@ impl SharedGateway {
     /// Its threads cannot be started.
     pub fn new(config: &ClientConfig) -> io::Result<Self> {
         let mut channel = config.clone();
-        (channel.credential_file, channel.resume) = (None, None);
+        (channel.credential_file, channel.resume, channel.session_name) = (None, None, None);
         let carrier = Multiplexed {
             config: channel,
             host: None,
@@ -52,13 +52,26 @@ impl SharedGateway {
         self.unconnected(config).open()
     }
 
+    /// Opens a named session or takes it over, as [`Client::open_session`] does.
+    #[allow(clippy::needless_pass_by_value)] // as in the other calls that make a client
+    pub fn open_session<M: 'static>(
+        &self,
+        config: ClientConfig,
+        name: &str,
+    ) -> Pending<(Client<M>, Takeover)> {
+        match config.for_session(name) {
+            Ok(config) => self.unconnected(config).claim(Operation::Open),
+            Err(error) => Pending::failed(ClientError::NotSent(error.to_string())),
+        }
+    }
+
     /// Takes over a session, as [`Client::take_over`] does.
     pub fn take_over<M: 'static>(
         &self,
         config: ClientConfig,
         ticket: SessionTicket,
     ) -> Pending<(Client<M>, Takeover)> {
-        self.unconnected(config).claim(ticket)
+        self.unconnected(config).claim(Operation::TakeOver(ticket))
     }
 
     /// As [`connect`](Self::connect), but the client's first request opens the session.
@@ -99,6 +112,7 @@ impl Carrier for Multiplexed {
         let mut options = SessionOptions::named(&config.name);
         options.timeout_ns = nanoseconds(config.session_timeout);
         (options.resume, options.take_over) = (config.resume, config.take_over);
+        options.session_name.clone_from(&config.session_name);
         let key = match config.credential()? {
             Some(credential) => host.open_as(options, &credential)?,
             None => host.gateway.open(options).map_err(ConnectError::Settings)?,

@@ -8,11 +8,14 @@ use super::backlog::Backlog;
 use super::carrier::{Carrier, End, LineId, SESSION_ENDED};
 use super::json::Decoder;
 use super::operation::{Operation, Responder, Response};
+use super::patience::Patience;
 use super::pending::ClientError;
 use super::schema_gate::SchemaGate;
+use crate::client::background::nanoseconds;
 use crate::client::events::{ClientEvent, EventSender, Observer, Status};
 use crate::client::exit;
 use crate::client::file::ClientConfig;
+use crate::client::session::NO_LEADER;
 use crate::client::stop::StopCause;
 use quorate_base::types::{ClientSequence, Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, Request};
@@ -90,7 +93,9 @@ pub(super) struct Line {
     stop: Option<StopCause>,
     session: Session,
     /// No request times out before this.
-    next_deadline: Nanos,
+    pub(super) next_deadline: Nanos,
+    /// Only a named session has it.
+    patience: Option<Patience>,
     /// The program has dropped its last handle.
     pub(super) is_abandoned: bool,
 }
@@ -102,6 +107,8 @@ impl Line {
         backlog: Arc<Backlog>,
         events: EventSender,
     ) -> Self {
+        let patience =
+            config.session_name.as_ref().map(|_| Patience::new(nanoseconds(config.timeout)));
         Self {
             id,
             config,
@@ -111,7 +118,8 @@ impl Line {
             waiters: VecDeque::new(),
             stop: None,
             session: Session::default(),
-            next_deadline: NEVER,
+            next_deadline: if patience.is_some() { Nanos(0) } else { NEVER },
+            patience,
             is_abandoned: false,
         }
     }
@@ -128,6 +136,18 @@ impl Line {
         } else {
             job.responder.not_sent(format_args!("{WAITERS_MAX} senders already wait for room"));
         }
+    }
+
+    fn is_named(&self) -> bool {
+        self.patience.is_some()
+    }
+
+    /// Whether the result of `operation` is a takeover.
+    fn takes_over(&self, operation: &Operation) -> bool {
+        matches!(
+            (operation, self.is_named()),
+            (Operation::TakeOver(_), _) | (Operation::Open, true)
+        )
     }
 
     fn keep_unless_stopped(&mut self, job: Job) {
@@ -175,7 +195,15 @@ impl Line {
                     let flight = Flight { request, deadline, decoder, responder };
                     self.session.flights(request).push_back(flight);
                 }
-                Ok(Step::Done(response)) => responder.end(Ok(response)),
+                Ok(Step::Done(response)) => {
+                    if matches!(operation, Operation::Close | Operation::EndSession)
+                        && self.is_named()
+                        && self.stop.is_none_or(StopCause::keeps_session)
+                    {
+                        self.stop(StopCause::Closed);
+                    }
+                    responder.end(Ok(response));
+                }
                 Err(error) => {
                     if let Some(cause) = self.note_failure(&operation, carrier) {
                         self.stop(cause);
@@ -196,7 +224,7 @@ impl Line {
         operation: &Operation,
         carrier: &mut dyn Carrier,
     ) -> Option<StopCause> {
-        if matches!(operation, Operation::TakeOver(_)) {
+        if self.takes_over(operation) {
             // The session stays open, for another attempt.
             carrier.abandon(self.id);
             self.session = Session::default();
@@ -212,10 +240,20 @@ impl Line {
     ) -> Poll<Result<Step, ClientError>> {
         match self.queue.front().map(|job| &job.operation) {
             None => return Poll::Pending,
-            Some(Operation::Close | Operation::Ticket) if !self.session.is_idle() => {
+            Some(Operation::Close | Operation::EndSession | Operation::Ticket)
+                if !self.session.is_idle() =>
+            {
                 return Poll::Pending;
             }
-            Some(Operation::Close) => {
+            Some(operation @ (Operation::Close | Operation::EndSession)) => {
+                if self.is_named() && *operation == Operation::Close {
+                    carrier.abandon(self.id);
+                } else if self.is_named()
+                    && self.session.closed_by.is_none()
+                    && carrier.state(self.id).is_some_and(|state| state != ClientState::Open)
+                {
+                    return Poll::Pending;
+                }
                 self.queue[0].deadline = NEVER; // `CLOSE_NS` applies from here
                 return self.close(carrier, now).map(|()| Ok(Step::Done(Response::default())));
             }
@@ -238,7 +276,7 @@ impl Line {
                 carrier.send_batch(id, &commands).map(Request::Command)
             }
             Operation::Query(bytes) => carrier.query(id, bytes),
-            Operation::TakeOver(_) => {
+            operation if self.takes_over(operation) => {
                 (self.config.take_over, self.session.is_resumable) = (None, true);
                 let takeover = carrier.takeover(id).cloned().map(Box::new);
                 return Poll::Ready(Ok(Step::Done(Response { takeover, ..Response::default() })));
@@ -314,10 +352,18 @@ impl Line {
 
     /// Ends the session of an abandoned client after its requests. Returns whether that is done.
     pub(super) fn wind_up(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> bool {
+        if self.is_abandoned
+            && self.is_named()
+            && self.queue.len() == 1
+            && self.queue[0].operation == Operation::Open
+        {
+            // Otherwise it would replace the session's client whenever the cluster returns.
+            self.pop().responder.not_sent("the program has given up");
+        }
         if !self.is_abandoned || !self.queue.is_empty() || !self.session.is_idle() {
             return false;
         }
-        if self.session.is_resumable || self.config.resume.is_some() {
+        if self.session.is_resumable || self.config.resume.is_some() || self.is_named() {
             carrier.abandon(self.id);
         }
         self.close(carrier, now).is_ready()
@@ -343,6 +389,9 @@ impl Line {
     /// Completes the job that `answer` belongs to, unless that has timed out.
     pub(super) fn hear(&mut self, answer: &Answer<'_>) {
         self.session.gate.hear(answer);
+        if let Some(patience) = &mut self.patience {
+            patience.note_answer();
+        }
         if answer.outcome == Outcome::Unknown {
             return; // the session is ending, and `end_session` knows why
         }
@@ -394,6 +443,10 @@ impl Line {
                 Some(StopCause::Replaced),
                 SESSION_ENDED,
             ),
+            // A named client must not open its name again, because another may have it by now.
+            End::Other(reason) if self.is_named() && self.session.id.is_some() => {
+                (None, Some(StopCause::SessionExpired), reason.as_str())
+            }
             End::Other(reason) => (None, None, reason.as_str()),
         };
         // Whoever sees the event or a failed request must also see that the client has stopped.
@@ -411,7 +464,7 @@ impl Line {
         if let Some(cause) = cause {
             return self.stop(cause);
         }
-        if self.config.take_over.is_some() {
+        if self.config.take_over.is_some() || self.is_named() {
             self.refuse_jobs(StopCause::TakeoverFailed);
         } else if breaks_order {
             self.refuse_jobs(StopCause::CommandNotSent);
@@ -426,13 +479,14 @@ impl Line {
         if now < self.next_deadline {
             return self.next_deadline;
         }
-        self.session.commands.retain(|flight| now < flight.deadline);
-        self.session.queries.retain(|flight| now < flight.deadline);
         let diagnosis = carrier.diagnosis(self.id);
         let cause = diagnosis.as_deref().unwrap_or(match carrier.state(self.id) {
             Some(ClientState::Open) => "earlier requests are unanswered",
-            _ => "no leader answered; check that the nodes are running",
+            _ => NO_LEADER,
         });
+        let next_check = self.check_patience(now, cause);
+        self.session.commands.retain(|flight| now < flight.deadline);
+        self.session.queries.retain(|flight| now < flight.deadline);
         // A stop applies only to the jobs after the one that causes it.
         let earlier_stop = self.stop.take();
         for job in std::mem::take(&mut self.queue) {
@@ -457,8 +511,27 @@ impl Line {
         let flights = self.session.commands.iter().chain(&self.session.queries);
         let deadlines = self.queue.iter().chain(&self.waiters).map(|job| job.deadline);
         self.next_deadline =
-            deadlines.chain(flights.map(|flight| flight.deadline)).min().unwrap_or(NEVER);
+            deadlines.chain(flights.map(|flight| flight.deadline)).fold(next_check, Nanos::min);
         self.next_deadline
+    }
+
+    /// If a named session's requests make no progress, warns. If the program has closed or dropped the
+    /// client, lets those requests time out instead. Returns when to check again.
+    fn check_patience(&mut self, now: Nanos, cause: &str) -> Nanos {
+        let (Some(patience), Some(name)) = (&mut self.patience, &self.config.session_name) else {
+            return NEVER;
+        };
+        if patience.check(now, !self.queue.is_empty() || !self.session.is_idle()) {
+            let close = self.queue.iter().position(|job| job.operation == Operation::Close);
+            if let Some(earlier) = close.or(self.is_abandoned.then_some(self.queue.len())) {
+                let Session { commands, queries, .. } = &mut self.session;
+                commands.iter_mut().chain(queries).for_each(|flight| flight.deadline = now);
+                self.queue.range_mut(..earlier).for_each(|job| job.deadline = now);
+            } else {
+                exit::warn_of_waiting(name, cause);
+            }
+        }
+        patience.next_check(now)
     }
 
     fn pop(&mut self) -> Job {

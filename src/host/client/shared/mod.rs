@@ -25,6 +25,7 @@ mod json;
 mod line;
 mod local_reads;
 mod operation;
+mod patience;
 mod pending;
 mod room;
 mod schema_gate;
@@ -134,7 +135,8 @@ impl<M> Client<M> {
     }
 
     fn on(thread: Arc<Thread>, reads: Arc<LocalReads>, config: ClientConfig) -> Self {
-        let (timeout, link) = (config.timeout, Arc::new(Link::new(thread, config)));
+        let timeout = if config.session_name.is_some() { Duration::MAX } else { config.timeout };
+        let link = Arc::new(Link::new(thread, config));
         let (read_node, number) = (None, None);
         Self { link, reads, read_node, timeout, is_json: false, number, machine: PhantomData }
     }
@@ -181,8 +183,13 @@ impl<M> Client<M> {
     fn queue(&self, operation: Operation, recipient: Recipient) {
         let responder = Responder::new(&operation, recipient);
         let deadline = SystemClock.now().plus(nanoseconds(self.timeout));
-        let job =
+        let mut job =
             Job { operation, is_json: self.is_json, number: self.number, deadline, responder };
+        if let (Operation::LocalQuery(..) | Operation::Schema, Duration::MAX, Some(timeout)) =
+            (&job.operation, self.timeout, self.link.sessionless_timeout)
+        {
+            job.deadline = SystemClock.now().plus(nanoseconds(timeout));
+        }
         match job.operation {
             Operation::LocalQuery(..) => self.reads.submit(job, self.read_node),
             Operation::Schema => self.reads.fetch_schema(job),
@@ -209,6 +216,28 @@ impl<M: 'static> Client<M> {
         }
     }
 
+    /// Opens the session `name`, of 1 to 64 bytes, or takes it over from the client that has it. Each
+    /// identity has its own names, and anonymous clients share theirs.
+    ///
+    /// The cluster applies no command of an earlier client from then on. The result says how far those
+    /// clients got, and the next command gets the number after [`Takeover::last_applied`].
+    ///
+    /// The client has [`ClientConfig::strict_order`] and [`ClientConfig::stop_on_expiry`] set. It waits
+    /// out an outage of the cluster: this call and the requests have no deadline, unless you use
+    /// [`with_timeout`](Self::with_timeout). It warns on standard error after [`ClientConfig::timeout`].
+    /// Dropping the result gives the attempt up, but the earlier client may already be replaced.
+    ///
+    /// Closing or dropping the client leaves the session open for the next one, until
+    /// [`ClientConfig::session_timeout`]. Only [`end_session`](Self::end_session) ends it.
+    #[allow(clippy::needless_pass_by_value)] // as in the other calls that make a client
+    pub fn open_session(config: ClientConfig, name: &str) -> Pending<(Self, Takeover)> {
+        let config = config.for_session(name).map_err(|error| error.to_string());
+        match config.and_then(|config| Self::unconnected(config).map_err(|it| it.to_string())) {
+            Ok(client) => client.claim(Operation::Open),
+            Err(error) => Pending::failed(ClientError::NotSent(error)),
+        }
+    }
+
     /// Takes over the session of `ticket` from the client that has it now. Any ticket of the session
     /// will do, however old. `config` must have the credential that opened the session.
     ///
@@ -221,7 +250,7 @@ impl<M: 'static> Client<M> {
     /// [`ClientError::Incompatible`], the earlier client may already be replaced. It is safe to try again.
     pub fn take_over(config: ClientConfig, ticket: SessionTicket) -> Pending<(Self, Takeover)> {
         match Self::unconnected(config) {
-            Ok(client) => client.claim(ticket),
+            Ok(client) => client.claim(Operation::TakeOver(ticket)),
             Err(error) => Pending::failed(ClientError::NotSent(error.to_string())),
         }
     }
@@ -230,8 +259,8 @@ impl<M: 'static> Client<M> {
         Pending::new(self.begin(Operation::Open), move |ended| ended.map(|_| self))
     }
 
-    fn claim(self, ticket: SessionTicket) -> Pending<(Self, Takeover)> {
-        Pending::new(self.begin(Operation::TakeOver(ticket)), move |ended| {
+    fn claim(self, operation: Operation) -> Pending<(Self, Takeover)> {
+        Pending::new(self.begin(operation), move |ended| {
             Ok((self, *ended?.takeover.ok_or(ClientError::Unknown)?))
         })
     }
@@ -246,8 +275,17 @@ impl<M: 'static> Client<M> {
 
     /// Waits for the requests queued so far, and closes the session. A clone that is used
     /// afterwards opens a new session.
+    ///
+    /// A [named session](Self::open_session) stays open instead, and all clones stop. Its requests end
+    /// once none has been answered for [`ClientConfig::timeout`].
     pub fn close(self) -> Pending<()> {
         Pending::new(self.start(Operation::Close), |ended| ended.map(drop))
+    }
+
+    /// As [`close`](Self::close), but also ends a named session. The service sees the session close,
+    /// and the name's next session starts with command 1.
+    pub fn end_session(self) -> Pending<()> {
+        Pending::new(self.start(Operation::EndSession), |ended| ended.map(drop))
     }
 }
 

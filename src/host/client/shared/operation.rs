@@ -13,7 +13,7 @@ use quorate_machine::service::Rejection;
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub enum Operation {
-    /// Ends when the session is open.
+    /// Ends when the session is open. For a named session, the result has [`Response::takeover`].
     Open,
     /// A command.
     Command(Vec<u8>),
@@ -25,7 +25,7 @@ pub enum Operation {
     LocalQuery(Vec<u8>, ReadConsistency),
     /// See [`Client::ticket`](super::Client::ticket). The reply is the ticket's text.
     Ticket,
-    /// Closes the session after the earlier requests.
+    /// See [`Client::close`](super::Client::close).
     Close,
     /// Ends when the queue has room: see [`Client::has_room`](super::Client::has_room). It takes no
     /// room itself, and opens no session.
@@ -36,6 +36,8 @@ pub enum Operation {
     /// See [`Client::take_over`](super::Client::take_over). It must be the first request of a client
     /// that is not connected. The result is in [`Response::takeover`].
     TakeOver(SessionTicket),
+    /// See [`Client::end_session`](super::Client::end_session).
+    EndSession,
 }
 
 impl Operation {
@@ -45,7 +47,8 @@ impl Operation {
 
     /// Whether a client that has stopped for `cause` refuses it.
     pub(super) fn is_stopped_by(&self, cause: StopCause) -> bool {
-        self.is_command() || !(cause.keeps_session() || matches!(self, Self::Close))
+        self.is_command()
+            || !(cause.keeps_session() || matches!(self, Self::Close | Self::EndSession))
     }
 
     /// The memory that it occupies while it is queued, roughly.
@@ -58,6 +61,7 @@ impl Operation {
             Self::Open
             | Self::Ticket
             | Self::Close
+            | Self::EndSession
             | Self::Room
             | Self::Schema
             | Self::TakeOver(_) => 0,

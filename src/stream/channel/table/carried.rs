@@ -37,14 +37,23 @@ pub struct Via {
     slot: u16,
 }
 
+/// What a gateway has said about its next message.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Envelope {
+    session: SessionId,
+    tag: u64,
+    /// The sender's slot plus 1, or 0 if the gateway does not name it.
+    owner: u16,
+}
+
 /// How a channel reaches its client.
 #[derive(Clone, Copy, Debug)]
 #[repr(u8)]
 pub(super) enum Route {
     Direct,
-    /// It carries sessions. `envelope` has the session and the MAC of the next message.
+    /// It carries sessions.
     Gateway {
-        envelope: Option<(SessionId, u64)>,
+        envelope: Option<Envelope>,
     },
     /// Its last answer ends at `answered` in the gateway's channel.
     Carried {
@@ -174,19 +183,25 @@ impl ChannelTable {
             }
             taken += message.span();
             if header.kind == REQUEST_ENVELOPE {
-                envelope =
-                    Some((SessionId(header.client_sequence.get()), header.received_through.get()));
+                envelope = Some(Envelope {
+                    session: SessionId(header.client_sequence.get()),
+                    tag: header.received_through.get(),
+                    owner: header.reserved.get(),
+                });
                 continue;
             }
-            let Some((session, tag)) = envelope.take() else {
+            let Some(Envelope { session, tag, owner }) = envelope.take() else {
                 copy(&mut self.in_transit, message);
                 last = LastMessage::Hello(header);
                 break;
             };
             let Some(index) = self.index.find(session.0).map(ChannelIndex) else { continue };
             let NodeChannel { end, route, .. } = &mut self.channels[index.0 as usize];
+            // A replaced client in another slot of the same gateway may still be sending.
             let is_carried_here = matches!(*route, Route::Carried { via, .. }
-                if via.channel == gateway && via.serial == serial);
+                if via.channel == gateway
+                    && via.serial == serial
+                    && (owner.wrapping_sub(1) == via.slot || owner == 0));
             if !is_carried_here {
                 continue;
             }

@@ -1,6 +1,7 @@
 //! What a program learns about its session, against an embedded node behind a link that can fail.
 
 mod events;
+mod named;
 mod order;
 mod relay;
 mod schema;
@@ -66,6 +67,8 @@ impl Node {
 
     /// Keeps the link down until the node has expired all sessions.
     fn expire_sessions(&self) {
+        // The status lags, and may not show the sessions yet.
+        wait_until(|| self.engine.status().sessions > 0);
         self.relay.set_up(false);
         wait_until(|| self.engine.status().sessions == 0);
         self.relay.set_up(true);

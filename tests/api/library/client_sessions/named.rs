@@ -1,0 +1,102 @@
+//! Sessions that a program opens with a name.
+
+use std::time::Duration;
+
+use quorate::Client;
+use quorate::client::{
+    ClientConfig, ClientError, PolledClient, SharedGateway, StopCause, Takeover, Untyped,
+};
+
+use super::{Node, PATIENCE, wait_until};
+
+/// Through a gateway of its own, or directly.
+fn open(config: &ClientConfig, name: &str, through_gateway: bool) -> (Client, Takeover) {
+    let opening = if through_gateway {
+        SharedGateway::new(config).unwrap().open_session(config.clone(), name)
+    } else {
+        Client::open_session(config.clone(), name)
+    };
+    opening.wait().unwrap()
+}
+
+#[track_caller]
+fn assert_stopped(client: &Client, cause: StopCause) {
+    wait_until(|| client.stop_cause() == Some(cause));
+    let refused = client.query(b"").wait();
+    assert!(matches!(refused, Err(ClientError::Stopped(it)) if it == cause), "{refused:?}");
+}
+
+#[test]
+fn name_is_taken_over_survives_its_clients_and_ends_only_on_request() {
+    let node = Node::start();
+    let config = node.direct();
+    for (name, through_gateway) in [("gateway-1", false), ("gateway-2", true)] {
+        let (first, takeover) = open(&config, name, through_gateway);
+        assert_eq!(takeover, Takeover::default());
+        first.execute(b"one").wait().unwrap();
+
+        let (second, takeover) = open(&config, name, through_gateway);
+        assert_eq!((takeover.last_applied.0, &takeover.replies[0].reply[..]), (1, &b"one"[..]));
+        assert_stopped(&first, StopCause::Replaced);
+        second.execute(b"two").wait().unwrap();
+        second.clone().close().wait().unwrap();
+        assert_stopped(&second, StopCause::Closed);
+
+        let (third, takeover) = open(&config, name, through_gateway);
+        assert_eq!(takeover.last_applied.0, 2);
+        drop(third);
+        let mut polled = PolledClient::open_session(&config, name).unwrap();
+        assert!(polled.wait_until_open(PATIENCE).unwrap());
+        assert_eq!(polled.takeover().unwrap().last_applied.0, 2);
+        drop(polled);
+
+        let (last, takeover) = open(&config, name, through_gateway);
+        assert_eq!(takeover.last_applied.0, 2);
+        last.end_session().wait().unwrap();
+        assert_eq!(open(&config, name, through_gateway).1, Takeover::default());
+    }
+}
+
+#[test]
+fn named_session_waits_out_an_outage_unless_the_program_gives_up() {
+    let node = Node::start();
+    let mut hasty = node.relayed();
+    hasty.timeout = Duration::from_millis(20);
+    let [patient, closing] = ["patient", "closing"].map(|name| open(&hasty, name, false).0);
+    let (holder, _) = open(&node.direct(), "held", false);
+    node.relay.set_up(false);
+    let (command, opening) = (patient.execute(b"one"), Client::open_session(hasty.clone(), "late"));
+    drop(Client::<Untyped>::open_session(hasty.clone(), "held"));
+
+    // This takes the timeout, so the others have passed theirs too.
+    let lost = closing.execute(b"lost");
+    closing.close().wait().unwrap();
+    assert!(matches!(lost.wait(), Err(ClientError::Unknown)));
+    let unanswered = patient.with_timeout(Duration::from_millis(200)).query(b"").wait();
+    assert!(unanswered.is_err());
+
+    node.relay.set_up(true);
+    assert_eq!(command.wait().unwrap(), b"one");
+    let (late, _): (Client, _) = opening.wait().unwrap();
+    late.execute(b"two").wait().unwrap();
+    assert_eq!(holder.execute(b"still mine").wait().unwrap(), b"still mine");
+}
+
+#[test]
+fn named_client_stops_when_its_session_has_expired() {
+    let node = Node::start();
+    let mut config = node.relayed();
+    config.session_timeout = Duration::from_secs(2);
+    let (client, _) = open(&config, "gateway-1", false);
+    node.expire_sessions();
+    assert_stopped(&client, StopCause::SessionExpired);
+}
+
+#[test]
+fn bad_name_is_refused_with_its_length() {
+    let node = Node::start();
+    for name in [String::new(), "x".repeat(65)] {
+        let error = Client::<Untyped>::open_session(node.direct(), &name).wait().unwrap_err();
+        assert!(error.to_string().contains(&format!("has {} bytes", name.len())), "{error}");
+    }
+}
