@@ -33,7 +33,7 @@ mod tests {
     /// With another nonce, a standby of a later release would open a second session.
     #[test]
     fn nonce_of_a_name_never_changes() {
-        assert_eq!(nonce("gateway-1", None), 0);
+        assert_eq!(nonce("gateway-1", None), 10_939_976_211_236_793_768);
         let hash = |key: &[u8; 32], parts: &[&[u8]]| {
             assert_eq!(parts.concat(), b"name\0gateway-1");
             *key

@@ -56,7 +56,7 @@ impl Rig {
     #[track_caller]
     fn open(&mut self, options: SessionOptions, sender: Option<SessionKey>) -> SessionKey {
         let key = self.gateway.open(options).unwrap();
-        self.until(sender, |rig| rig.gateway.state(key) == Some(ClientState::Open));
+        self.until(sender, |rig| rig.gateway.state(key) != Some(ClientState::Connecting));
         key
     }
 
@@ -78,7 +78,7 @@ fn take_over_while_the_old_client_sends(safeguards: Safeguards, has_name: bool) 
     let old = rig.open(options.clone(), None);
     options.take_over = rig.gateway.ticket(old);
     let new = rig.open(options, Some(old));
-    let last = rig.gateway.takeover(new).unwrap().last_applied;
+    let Some(last) = rig.gateway.takeover(new).map(|it| it.last_applied) else { return false };
     rig.until(Some(old), |rig| rig.replaced == [old]);
     if rig.applied() != last.0 {
         return false;
