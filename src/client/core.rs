@@ -127,6 +127,13 @@ impl<N: Network> Client<N> {
     pub fn ticket(&self) -> Option<SessionTicket> {
         self.session.ticket()
     }
+    /// Returns the timeout that the cluster gave the session, in nanoseconds. It can differ from
+    /// [`ClientSettings::session_timeout_ns`]. It is `None` until a leader of release 0.1.4 or later
+    /// has welcomed the client.
+    #[must_use]
+    pub fn session_timeout_ns(&self) -> Option<u64> {
+        self.session.protocol.timeout_ns
+    }
     /// Returns the address of the connected node: the leader, or a follower that forwards to it.
     #[must_use]
     pub fn node(&self) -> Option<SocketAddr> {

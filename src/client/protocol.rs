@@ -21,7 +21,7 @@ use quorate_stream::auth::proof::Prover;
 use quorate_stream::channel::message::{RequestHeader, RequestKind};
 use quorate_stream::transport::datagram::{
     HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
-    RefuseReason, WelcomeBody,
+    RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 
 #[derive(Debug)]
@@ -43,6 +43,8 @@ pub(super) struct Protocol {
     next_query: u64,
     /// Every command up to this one has been answered.
     pub(super) answered_through: ClientSequence,
+    /// The session's timeout, once a leader has reported it.
+    pub(super) timeout_ns: Option<u64>,
 }
 
 /// A welcome that is meant for this client.
@@ -88,6 +90,7 @@ impl Protocol {
             next_command: ticket.next,
             next_query: 1,
             answered_through: ClientSequence(ticket.next.0 - 1),
+            timeout_ns: None,
         }
     }
 
@@ -131,7 +134,9 @@ impl Protocol {
 
     /// A close or a keep-alive. It has no payload, and uses no number.
     pub(super) fn bare_request(&self, kind: RequestKind) -> RequestHeader {
-        let header = RequestHeader::new(kind, self.first_unanswered(), self.answered_through);
+        // A client that takes over must not confirm the replies that it is still waiting for.
+        let received = if self.hold.recalls() { ClientSequence(0) } else { self.answered_through };
+        let header = RequestHeader::new(kind, self.first_unanswered(), received);
         RequestHeader { length: (size_of::<RequestHeader>() as u32).into(), ..header }
     }
 
@@ -184,6 +189,11 @@ impl Protocol {
         self.hold.on_welcome(flags, last);
         self.id = SessionId(body.session.get());
         Ok(())
+    }
+
+    /// Takes the session's timeout from the `stamp` of a checked welcome, if that has it.
+    pub(super) fn note_timeout(&mut self, stamp: u64) {
+        self.timeout_ns = stamp.checked_sub(WELCOME_HAS_TIMEOUT).or(self.timeout_ns);
     }
 
     /// Interprets the refusal of a hello. `stamp` comes from its header. `wants_close` says that the

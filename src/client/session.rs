@@ -352,6 +352,7 @@ impl Session {
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header, search.round_trip_bound_ns(now));
                 self.packs |= header.flags & FLAG_RUNS != 0;
+                self.protocol.note_timeout(header.stamp.get());
                 match self.protocol.on_welcome(header.flags, body) {
                     Ok(()) => self.begin_lane(now, from, body),
                     Err(cause) => self.phase = Phase::Closed(cause),
@@ -442,6 +443,12 @@ impl Session {
             let place = self.outbox.find_room(request.length.get());
             self.outbox.push(place.expect("no request precedes a takeover"), request, None);
             self.carries_requests = true;
+        } else if self.outbox.unanswered() == 0 && self.protocol.answered_through.0 > 1 {
+            // No command will tell this leader which replies it may release. It keeps the last one.
+            let header = self.protocol.bare_request(RequestKind::KeepAlive);
+            if let Ok(place) = self.outbox.find_room(header.length.get()) {
+                self.outbox.push(place, header, None);
+            }
         }
         self.end.set_tail(self.outbox.tail());
         (self.no_quorum, self.protocol.obstacle) = (None, None);

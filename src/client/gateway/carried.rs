@@ -26,6 +26,9 @@ const DOUBLINGS_MAX: u32 = 6;
 /// repetition, [`HELLO_DOUBLINGS_MAX`] times.
 pub(super) const HELLO_NS: u64 = 50 * Nanos::MILLISECOND;
 const HELLO_DOUBLINGS_MAX: u32 = 4;
+/// A session that falls idle confirms this many bytes of replies at once, so that the cluster can
+/// release them. Fewer wait for the next keep-alive.
+const CONFIRM_BYTES: usize = 16 * 1024;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Link {
@@ -61,6 +64,8 @@ pub(super) struct Carried {
     opened: bool,
     pub(super) closing: bool,
     keep_alive_due: bool,
+    /// The bytes of the replies since its last message.
+    unconfirmed_bytes: usize,
     /// It is in the gateway's queue of sessions with something to send.
     pub(super) listed: bool,
     /// Its last event, once that is known.
@@ -98,6 +103,7 @@ impl Carried {
             opened: false,
             closing: false,
             keep_alive_due: false,
+            unconfirmed_bytes: 0,
             listed: false,
             ended: None,
         }
@@ -164,8 +170,9 @@ impl Carried {
 
     /// `allowance_ns` extends the timeouts while the leader is busy.
     pub(super) fn check_timers(&mut self, now: Nanos, channel: &Session, allowance_ns: u64) {
-        let interval = channel.settings.end.keep_alive_ns.min(self.options.timeout_ns / 4);
-        self.keep_alive_due = now.since(self.sent_at) >= interval;
+        let timeout_ns = self.protocol.timeout_ns.unwrap_or(self.options.timeout_ns);
+        let interval = channel.settings.end.keep_alive_ns.min(timeout_ns / 4);
+        self.keep_alive_due |= now.since(self.sent_at) >= interval;
         // A request that still waits for its turn in the gateway cannot have been lost.
         if self.wants_close()
             || self.queue.has_sent()
@@ -230,7 +237,7 @@ impl Carried {
         };
         channel.carry(envelope, &[]);
         channel.carry(header, payload);
-        (self.sent_at, self.keep_alive_due) = (now, false);
+        (self.sent_at, self.keep_alive_due, self.unconfirmed_bytes) = (now, false, 0);
     }
 
     /// Returns the session's id once, when it first accepts requests.
@@ -263,6 +270,7 @@ impl Carried {
             self.ended = Some(SessionEvent::Closed(cause));
             return None;
         }
+        self.protocol.note_timeout(header.sequence.get());
         (self.mac, self.recall_due) = (mac, self.protocol.hold.recalls());
         (self.link, self.sent_at, self.waits_since) = (Link::Attached, now, None);
         self.in_flight_max = welcome.in_flight_max.get().max(1) as usize;
@@ -331,6 +339,10 @@ impl Carried {
                 self.retry(now);
             }
             Verdict::AskForSession | Verdict::Nonsense => self.retry(now),
+        }
+        self.unconfirmed_bytes += reply.len();
+        if self.unconfirmed_bytes >= CONFIRM_BYTES && self.queue.unanswered() == 0 {
+            self.keep_alive_due = true;
         }
     }
 

@@ -257,6 +257,12 @@ impl<N: Network> Gateway<N> {
         self.sessions.get(key).is_some_and(|session| session.protocol.hold.is_fenced())
     }
 
+    /// See [`Client::session_timeout_ns`].
+    #[must_use]
+    pub fn session_timeout_ns(&self, key: SessionKey) -> Option<u64> {
+        self.sessions.get(key)?.protocol.timeout_ns
+    }
+
     /// See [`Client::mismatch`].
     #[must_use]
     pub fn mismatch(&self, key: SessionKey) -> Option<ClientSequence> {

@@ -7,8 +7,10 @@ use zerocopy::FromZeros;
 
 use super::Clients;
 use crate::core::{Core, HelloBytes, Now};
+use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_stream::channel::message::RequestKind;
 use quorate_stream::channel::table::{ChannelIndex, Offer, Unpacked, Via};
 use quorate_stream::transport::datagram::DatagramHeader;
 use quorate_stream::transport::network::{Destination, Network};
@@ -66,6 +68,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let sessions = self.state.sessions_mut();
             let unpacked = channels.unpack(now.at, channel, |index, request, payload| {
                 let ingress = &mut ingress[index.0 as usize];
+                if request.kind == RequestKind::KeepAlive as u8 {
+                    ingress.confirmed = ClientSequence(request.received_through.get());
+                }
                 let Some(allowance) = &allowance else { return Offer::Declined };
                 let applied = sessions.hear_command(ingress.session, now.at);
                 allowance.offer(mixer, applied, ingress, request, payload)

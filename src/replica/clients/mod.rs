@@ -22,6 +22,7 @@ mod invitations;
 pub mod key_census;
 mod local_reads;
 mod queries;
+mod release;
 mod replies;
 mod resent;
 mod text;
@@ -71,7 +72,7 @@ use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSet
 use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody,
     REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody,
-    RefuseReason, WelcomeBody,
+    RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 use quorate_stream::transport::network::{Destination, Network};
 
@@ -141,6 +142,8 @@ pub(super) struct Clients {
     pub(super) pack_runs: bool,
     reply_run: Box<[u8; RUN_BYTES_MAX]>,
     expiry_at: Nanos,
+    /// The channel that was last checked for replies to release.
+    release_cursor: usize,
     /// Below this position the log may hold commands that no channel accounts for: those of earlier
     /// terms and of closed channels.
     pub(super) untracked_end: Position,
@@ -165,6 +168,10 @@ pub(super) struct Ingress {
     /// channel's first command shows where replies must start. Replying before that could put the
     /// replies to resent commands after those to later commands.
     pub(super) answered: Option<ClientSequence>,
+    /// The client's last keep-alive has confirmed the replies through this command.
+    pub(super) confirmed: ClientSequence,
+    /// An entry in the log releases the replies through this command.
+    released: ClientSequence,
     /// The session's close is in the log, so a further command would have no effect.
     pub(super) closing: bool,
     /// The channel is in `Clients::owing`.
@@ -229,6 +236,7 @@ impl Clients {
             pack_runs: true,
             reply_run: Box::new([0; RUN_BYTES_MAX]),
             expiry_at: Nanos(0),
+            release_cursor: 0,
             untracked_end: Position(0),
         }
     }
@@ -469,7 +477,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Answers a hello for an open session. Returns false, with nothing sent, while its close or
     /// takeover is unapplied, or too many entries are unapplied to tell which of its commands are in the log.
     fn welcome(&mut self, now: Now, session: SessionId, hello: PendingHello) -> bool {
-        let Some(SessionInfo { last, .. }) = self.state.sessions().info(session) else {
+        let Some(SessionInfo { last, timeout, .. }) = self.state.sessions().info(session) else {
             return false;
         };
         // Anyone who sees the traffic knows the nonce, so it does not prove who opened the session.
@@ -520,6 +528,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let mut header = self.header(DatagramKind::Welcome, now);
         header.position = U64::new(self.settings.leader_timeout_ns);
+        header.stamp = U64::new(WELCOME_HAS_TIMEOUT | timeout);
         header.flags = self.level_flag();
         if self.state.sessions().holder(session).is_some() {
             header.flags |= FLAG_FENCED;
@@ -671,6 +680,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if now.at >= self.clients.expiry_at && opened && !transfer_target {
             self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
             self.expire_session(now);
+            if self.state.sessions().is_short_of_reply_space() {
+                self.release_replies(now);
+            }
         }
         work
     }

@@ -89,6 +89,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Request::Query => self.take_query(now, channel),
             Request::Close => self.close_session(now, channel, CloseReason::Asked),
             Request::KeepAlive => {
+                self.clients.ingress[channel.0 as usize].confirmed =
+                    ClientSequence(request.received_through.get());
                 self.clients.channels.consume(now.at, channel);
                 true
             }

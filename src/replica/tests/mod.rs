@@ -8,6 +8,7 @@ mod gather;
 mod generations;
 mod local_reads;
 mod matching;
+mod release;
 mod roles;
 mod runs;
 mod stages;

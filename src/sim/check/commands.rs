@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
-use quorate_base::frame::run;
+use quorate_base::frame::{FrameHeader, Kind, run};
 use quorate_base::types::{Position, Sequence};
 
 /// The commands of the committed log.
@@ -22,8 +22,11 @@ impl Commands {
         let from = self.checked.max(core.log().hot_base());
         self.checked = self.checked.max(applied);
         for (_, header, payload) in core.log().frames(from, applied) {
-            for (index, (prefix, _)) in (0..).zip(run::commands(&header, payload)) {
+            for (index, (prefix, bytes)) in (0..).zip(run::commands(&header, payload)) {
                 let command = (prefix.session.get(), prefix.client_sequence.get());
+                if may_release_replies(&header, bytes) && self.entries.contains_key(&command) {
+                    continue;
+                }
                 self.add(command, Sequence(header.first_sequence().0 + index))?;
             }
         }
@@ -35,6 +38,12 @@ impl Commands {
         let text = format!("command {session}/{number} is in entries {first} and {entry}");
         Err(Violation::new("logged_twice", text))
     }
+}
+
+/// Whether a command is an empty batch. Under a used number, that is the leader's own entry, with
+/// which it releases the replies of an idle session.
+pub(super) fn may_release_replies(header: &FrameHeader, command: &[u8]) -> bool {
+    header.kind() == Some(Kind::CommandBatch) && command.is_empty()
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use super::commands::may_release_replies;
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
 use quorate_base::frame::Kind;
@@ -120,6 +121,10 @@ impl Sessions {
             }
             for (index, (prefix, command)) in (0..).zip(run::commands(&header, payload)) {
                 let session = SessionId(prefix.session.get());
+                let used = self.logged.get(&session).map_or(0, |it| it.commands.len() as u64);
+                if may_release_replies(&header, command) && prefix.client_sequence.get() <= used {
+                    continue;
+                }
                 let entry = (Sequence(header.first_sequence().0 + index), command_hash(command));
                 self.add_command(session, prefix.client_sequence.get(), entry)?;
             }

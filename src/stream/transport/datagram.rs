@@ -405,6 +405,10 @@ pub struct HelloBody {
     pub timeout: U64,
 }
 
+/// Set in the `stamp` of a welcome whose other bits are the session's timeout, in nanoseconds.
+/// Before release 0.1.4 the stamp was the leader's clock, which clients ignore.
+pub const WELCOME_HAS_TIMEOUT: u64 = 1 << 63;
+
 /// The leader's acceptance of a hello.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,

@@ -53,6 +53,13 @@ impl Sessions {
         self.store.arena.charged() * REPLY_CHUNK_BYTES
     }
 
+    /// Whether more than a quarter of `reply_bytes_total` is in use.
+    #[inline]
+    #[must_use]
+    pub fn is_short_of_reply_space(&self) -> bool {
+        self.reply_bytes() > self.limits.reply_bytes_total / 4
+    }
+
     /// The most bytes that [`Sessions::measure`] has lately seen count against one session's
     /// `session_reply_bytes`.
     pub(in crate::session) fn most_reply_bytes(&self) -> usize {
