@@ -142,6 +142,20 @@ pub(super) fn warn_of_unfenced_resume() {
     }
 }
 
+/// Warns, once in a process, if a session has a shorter timeout than its client asked for. A client
+/// that asks for `u64::MAX` wants the longest that is allowed.
+pub(super) fn warn_if_shortened(asked_ns: u64, timeout_ns: u64) {
+    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
+    if timeout_ns < asked_ns && asked_ns < u64::MAX && !HAS_WARNED.swap(true, Relaxed) {
+        let [asked, timeout] = [asked_ns, timeout_ns].map(Duration::from_nanos);
+        warn(format_args!(
+            "the session timeout is {timeout:?}, although this client asked for {asked:?}; raise \
+             `timing.session_timeout_max_ms` on the nodes, or, if another client opened the session, \
+             that client's session timeout"
+        ));
+    }
+}
+
 fn warn(text: impl Display) {
     write_to_stderr(&format!("quorate: warning: {text}\n"));
 }

@@ -63,6 +63,7 @@ pub struct ClientConfig {
     /// `group.session_reply_bytes`. The file's optional key is `in_flight_max`, and the default is 256.
     pub in_flight_max: usize,
     /// The silence after which the group closes the session: at least 2 seconds, and 10 by default.
+    /// If the cluster shortens it, the client warns on standard error.
     pub session_timeout: Duration,
     /// Continues an earlier client's session. First resend, in their order, all commands after the
     /// last one that had a reply or a rejection when the ticket was taken, except those that were
@@ -73,9 +74,11 @@ pub struct ClientConfig {
     /// Whether a [`Client`](crate::client::shared::Client) stops when the cluster has expired its session. By default
     /// its next request opens a new session.
     pub stop_on_expiry: bool,
-    /// Whether a [`Client`](crate::client::shared::Client) refuses all later commands once one was not sent, or was
-    /// lost with its session. The commands that reach the service are then always a prefix of the
-    /// calls. A rejection does not stop the client. The default is `false`.
+    /// Whether a [`Client`](crate::client::shared::Client) refuses all later commands once one was not sent, was
+    /// lost with its session, or was rejected by the engine. The commands that reach the log are then
+    /// always a prefix of the calls. Those that were in flight when the engine rejected one can still
+    /// be applied, unless `in_flight_max` is 1. The service's own rejection does not stop the client.
+    /// The default is `false`.
     pub strict_order: bool,
     gathers: bool,
     /// Set by the calls that take a session over. It overrides `resume`.

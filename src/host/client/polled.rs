@@ -51,6 +51,8 @@ struct Session {
     is_taking_over: bool,
     /// It has a ticket to resume, and has not connected yet.
     is_resuming: bool,
+    /// The session timeout that the program asked for.
+    asked_timeout_ns: u64,
 }
 
 struct Answers {
@@ -99,6 +101,9 @@ impl Session {
                 && !self.host.client.is_fenced()
             {
                 exit::warn_of_unfenced_resume();
+            }
+            if let Some(timeout_ns) = self.host.client.session_timeout_ns() {
+                exit::warn_if_shortened(self.asked_timeout_ns, timeout_ns);
             }
             self.events.send(event);
         }
@@ -178,6 +183,7 @@ impl PolledClient {
             events: EventSender::new(),
             is_taking_over: config.take_over.is_some(),
             is_resuming: config.resume.is_some(),
+            asked_timeout_ns: nanoseconds(config.session_timeout),
         };
         let events = session.events.receiver();
         let session = Background::start("quorate-client", session);

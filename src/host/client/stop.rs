@@ -6,9 +6,11 @@ use std::sync::atomic::{AtomicU8, Ordering};
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopCause {
-    /// A command was not sent, and [`ClientConfig::strict_order`](crate::client::file::ClientConfig::strict_order)
-    /// is set. Queries still work.
-    #[error("an earlier command was not sent, and the client keeps strict order")]
+    /// A command was not sent, or the engine rejected it, and
+    /// [`ClientConfig::strict_order`](crate::client::file::ClientConfig::strict_order) is set. Queries still work.
+    #[error(
+        "an earlier command was not sent or the engine rejected it, and the client keeps strict order"
+    )]
     CommandNotSent,
     /// The client resumed a session, and sent other bytes under a used number. Queries still work.
     #[error("an earlier command differed from the one that was applied under its number")]

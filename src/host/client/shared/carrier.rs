@@ -50,6 +50,8 @@ pub(super) trait Carrier: Send {
     fn takeover(&self, line: LineId) -> Option<&Takeover>;
     /// Whether the log has recorded that the line took its session from an earlier client.
     fn is_fenced(&self, line: LineId) -> bool;
+    /// The session's timeout, if the leader has reported it.
+    fn session_timeout_ns(&self, line: LineId) -> Option<u64>;
     /// Starts to close the session.
     fn close(&mut self, line: LineId);
     /// Forgets the session without closing it.
@@ -112,6 +114,10 @@ impl Carrier for Direct {
 
     fn is_fenced(&self, _: LineId) -> bool {
         self.host.as_ref().is_some_and(|host| host.client.is_fenced())
+    }
+
+    fn session_timeout_ns(&self, _: LineId) -> Option<u64> {
+        self.host.as_ref()?.client.session_timeout_ns()
     }
 
     fn close(&mut self, _: LineId) {

@@ -145,6 +145,10 @@ impl Carrier for Multiplexed {
         session.is_some_and(|(host, key)| host.gateway.is_fenced(*key))
     }
 
+    fn session_timeout_ns(&self, line: LineId) -> Option<u64> {
+        self.host.as_ref()?.gateway.session_timeout_ns(*self.keys.get(&line)?)
+    }
+
     fn close(&mut self, line: LineId) {
         if let Ok((host, key)) = self.session(line) {
             host.gateway.close(key);

@@ -2,20 +2,26 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Poll, ready};
 
 use super::backlog::Backlog;
 use super::carrier::{Carrier, End, LineId, SESSION_ENDED};
 use super::json::Decoder;
 use super::operation::{Operation, Responder, Response};
+use super::pace::Pace;
 use super::pending::ClientError;
 use super::schema_gate::SchemaGate;
+use crate::client::background::nanoseconds;
 use crate::client::events::{ClientEvent, EventSender, Observer, Status};
 use crate::client::exit;
 use crate::client::file::ClientConfig;
 use crate::client::stop::StopCause;
 use quorate_base::types::{ClientSequence, Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, Request};
+use quorate_io::clock::SystemClock;
+use quorate_machine::service::Rejection;
+use quorate_machine::typed::UNKNOWN_MESSAGE;
 
 /// How long closing a session waits for the group.
 const CLOSE_NS: u64 = Nanos::SECOND;
@@ -56,9 +62,10 @@ struct Session {
     queries: VecDeque<Flight>,
     /// The first command after the last one whose reply was delivered.
     resume_at: Option<ClientSequence>,
-    /// The number of the last command that was sent, and whether that is unanswered.
+    /// The number of the last command that was sent.
     last_sent: Option<ClientSequence>,
-    is_in_doubt: bool,
+    /// The size of each sent command without an answer, even if it has timed out.
+    unanswered: VecDeque<usize>,
     /// The program has a ticket, so only an explicit request closes the session.
     is_resumable: bool,
     closed_by: Option<Nanos>,
@@ -75,6 +82,17 @@ impl Session {
     fn is_idle(&self) -> bool {
         self.commands.is_empty() && self.queries.is_empty()
     }
+
+    /// Whether a command with this outcome was kept from the service, or was undone by the engine.
+    fn is_refusal(&self, outcome: Outcome) -> bool {
+        match outcome {
+            Outcome::TooLong => true,
+            Outcome::Rejected { code } => {
+                code >= Rejection::ENGINE || code == UNKNOWN_MESSAGE.0 && self.gate.is_typed()
+            }
+            Outcome::Applied | Outcome::Forgotten | Outcome::Unknown => false,
+        }
+    }
 }
 
 pub(super) struct Line {
@@ -89,6 +107,7 @@ pub(super) struct Line {
     /// not noted here, because those jobs precede it.
     stop: Option<StopCause>,
     session: Session,
+    pace: Pace,
     /// No request times out before this.
     next_deadline: Nanos,
     /// The program has dropped its last handle.
@@ -104,6 +123,7 @@ impl Line {
     ) -> Self {
         Self {
             id,
+            pace: Pace::new(nanoseconds(config.timeout), SystemClock.now()),
             config,
             backlog,
             events,
@@ -154,6 +174,18 @@ impl Line {
         }
     }
 
+    /// Notes a command that the service has not decided. Under strict order, no later one is sent.
+    fn keep_order(&mut self) {
+        if self.backlog.note_unsent() {
+            self.stop(StopCause::CommandNotSent);
+        }
+    }
+
+    fn take_session(&mut self) -> Session {
+        self.backlog.settle(self.session.unanswered.iter().sum());
+        std::mem::take(&mut self.session)
+    }
+
     /// Whether [`Line::send`] or [`Line::wind_up`] has work left.
     pub(super) fn is_waiting(&self) -> bool {
         !self.queue.is_empty() || !self.waiters.is_empty() || self.is_abandoned
@@ -163,15 +195,21 @@ impl Line {
     /// of one call travel as packed runs.
     pub(super) fn send(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> usize {
         let waiting = self.queue.len();
+        if self.pace.advance(now) {
+            self.backlog.pace_bytes.store(self.pace.bytes(), Relaxed);
+        }
         while let Poll::Ready(step) = self.start_first(carrier, now) {
-            let Job { operation, deadline, mut responder, .. } = self.pop();
+            let job = self.queue.pop_front().expect("a job has started");
+            let Job { operation, deadline, mut responder, .. } = job;
+            if let Ok(Step::Sent(Request::Command(number), _)) = step {
+                self.session.unanswered.push_back(self.backlog.dequeue(&operation));
+                self.session.resume_at.get_or_insert(number);
+                (self.session.last_sent, responder.number) = (Some(number), Some(number));
+            } else {
+                self.backlog.release(&operation);
+            }
             match step {
                 Ok(Step::Sent(request, decoder)) => {
-                    if let Request::Command(number) = request {
-                        self.session.resume_at.get_or_insert(number);
-                        (self.session.last_sent, self.session.is_in_doubt) = (Some(number), true);
-                        responder.number = Some(number);
-                    }
                     let flight = Flight { request, deadline, decoder, responder };
                     self.session.flights(request).push_back(flight);
                 }
@@ -199,7 +237,7 @@ impl Line {
         if matches!(operation, Operation::TakeOver(_)) {
             // The session stays open, for another attempt.
             carrier.abandon(self.id);
-            self.session = Session::default();
+            self.take_session();
             return Some(StopCause::TakeoverFailed);
         }
         (operation.is_command() && self.backlog.note_unsent()).then_some(StopCause::CommandNotSent)
@@ -221,6 +259,9 @@ impl Line {
             }
             Some(Operation::Ticket) => return Poll::Ready(self.ticket(carrier)),
             Some(_) => ready!(self.open(carrier)),
+        }
+        if self.must_await_answers() {
+            return Poll::Pending;
         }
         self.check_number(carrier)?;
         let (id, job, gate) = (self.id, &self.queue[0], &mut self.session.gate);
@@ -252,6 +293,14 @@ impl Line {
             }
             Err(_) => Poll::Pending,
         }
+    }
+
+    /// Whether the first job is a command beyond a strict client's own `in_flight_max`. That bounds
+    /// how many commands can pass one that the engine rejects, whatever a gateway allows.
+    fn must_await_answers(&self) -> bool {
+        self.session.unanswered.len() >= self.config.in_flight_max.max(1)
+            && self.backlog.is_strict.load(Relaxed)
+            && self.queue[0].operation.is_command()
     }
 
     /// Fails if the first job is a command that must have another number than the next one.
@@ -308,7 +357,10 @@ impl Line {
             return Poll::Pending;
         }
         carrier.abandon(self.id);
-        self.session = Session::default();
+        // A command of the next session would pass one that has timed out in this one.
+        if !self.take_session().unanswered.is_empty() {
+            self.keep_order();
+        }
         Poll::Ready(())
     }
 
@@ -329,6 +381,10 @@ impl Line {
         self.report(status);
         if let Status::Attached(session, _) = status {
             self.session.id = Some(session);
+            if let Some(timeout_ns) = carrier.session_timeout_ns(self.id) {
+                self.backlog.session_timeout_ns.store(timeout_ns, Relaxed);
+                exit::warn_if_shortened(nanoseconds(self.config.session_timeout), timeout_ns);
+            }
             return false;
         }
         carrier.state(self.id).is_some()
@@ -346,15 +402,18 @@ impl Line {
         if answer.outcome == Outcome::Unknown {
             return; // the session is ending, and `end_session` knows why
         }
-        if let Request::Command(number) = answer.request {
-            self.session.is_in_doubt = self.session.last_sent != Some(number);
-            if answer.outcome == Outcome::TooLong && self.backlog.note_unsent() {
-                self.stop(StopCause::CommandNotSent);
-            }
-        }
         let result = Response::of(answer.outcome, answer.sequence, answer.reply.to_vec());
         if matches!(result, Err(ClientError::NumberReused)) {
             self.stop(StopCause::NumberReused);
+        }
+        if let Request::Command(_) = answer.request {
+            if self.session.is_refusal(answer.outcome) {
+                self.keep_order();
+            }
+            let bytes = self.session.unanswered.pop_front().unwrap_or(0);
+            self.pace.count_answer(bytes);
+            self.backlog.pace_bytes.store(self.pace.bytes(), Relaxed);
+            self.backlog.settle(bytes);
         }
         let flights = self.session.flights(answer.request);
         let index = match flights.front() {
@@ -380,8 +439,8 @@ impl Line {
         if self.session.closed_by.is_some() && !is_replaced {
             return;
         }
-        let loses_commands =
-            self.session.is_in_doubt || self.queue.iter().any(|job| job.operation.is_command());
+        let loses_commands = !self.session.unanswered.is_empty()
+            || self.queue.iter().any(|job| job.operation.is_command());
         let breaks_order = loses_commands && self.backlog.note_unsent();
         let (event, cause, reason) = match end {
             End::Expired => {
@@ -403,7 +462,7 @@ impl Line {
         if let Some(event) = event {
             self.report(Status::Lost(event));
         }
-        let Session { commands, queries, .. } = std::mem::take(&mut self.session);
+        let Session { commands, queries, .. } = self.take_session();
         for flight in commands.into_iter().chain(queries) {
             let error = if is_replaced { ClientError::Replaced } else { ClientError::Unknown };
             flight.responder.end(Err(error));
@@ -416,8 +475,9 @@ impl Line {
         } else if breaks_order {
             self.refuse_jobs(StopCause::CommandNotSent);
         }
-        while !self.queue.is_empty() {
-            self.pop().responder.not_sent(reason);
+        for job in self.queue.drain(..) {
+            self.backlog.release(&job.operation);
+            job.responder.not_sent(reason);
         }
     }
 
@@ -459,11 +519,5 @@ impl Line {
         self.next_deadline =
             deadlines.chain(flights.map(|flight| flight.deadline)).min().unwrap_or(NEVER);
         self.next_deadline
-    }
-
-    fn pop(&mut self) -> Job {
-        let job = self.queue.pop_front().expect("the caller has seen the job");
-        self.backlog.release(&job.operation);
-        job
     }
 }

@@ -25,6 +25,7 @@ mod json;
 mod line;
 mod local_reads;
 mod operation;
+mod pace;
 mod pending;
 mod room;
 mod schema_gate;
@@ -43,7 +44,6 @@ use self::local_reads::LocalReads;
 pub use self::operation::{Collector, Completion, Operation, Response};
 use self::operation::{Recipient, Responder};
 pub use self::pending::{ClientError, Pending, yield_until};
-use self::room::unsent;
 use super::background::nanoseconds;
 use super::events::ClientEvents;
 use super::file::ClientConfig;
@@ -160,6 +160,14 @@ impl<M> Client<M> {
         self.link.backlog.stop.get()
     }
 
+    /// Returns the timeout that the cluster gave the latest session. It can differ from
+    /// [`ClientConfig::session_timeout`]. It is `None` before a session is open, and if the leader
+    /// runs a release before 0.1.4.
+    #[must_use]
+    pub fn session_timeout(&self) -> Option<Duration> {
+        self.link.backlog.session_timeout()
+    }
+
     /// Fetches a typed service's schema from any node, or `None` if the service has none.
     ///
     /// It needs no session and no quorum. A client without the client key logs in at the output
@@ -179,6 +187,7 @@ impl<M> Client<M> {
     }
 
     fn queue(&self, operation: Operation, recipient: Recipient) {
+        self.queue_waiting_commands(&operation);
         let responder = Responder::new(&operation, recipient);
         let deadline = SystemClock.now().plus(nanoseconds(self.timeout));
         let job =
@@ -258,16 +267,19 @@ impl Client {
     }
 
     /// Like `execute`, but first blocks until the queue has room, at most for the client's timeout.
+    ///
+    /// Under strict order the command has its place from this call on: a later command of any
+    /// thread or task first queues this one.
     pub fn send(&self, command: &[u8]) -> Pending<Vec<u8>> {
-        self.block_for_room().map_or_else(unsent, |()| self.execute(command))
+        Pending::new(self.start_with_room(command.to_vec()), |ended| Ok(ended?.bytes))
     }
 
     /// Like `send`, for async code. The future ends when the command is queued. If it is dropped
-    /// before that, the command is not sent.
+    /// before that, the command is not sent, unless a later one has queued it under strict order.
     #[allow(clippy::async_yields_async)] // the caller awaits the reply separately, to pipeline
     pub fn send_async(&self, command: &[u8]) -> impl Future<Output = Pending<Vec<u8>>> {
-        let room = self.await_room();
-        async move { room.await.map_or_else(unsent, |()| self.execute(command)) }
+        let queued = self.start_with_room_async(command.to_vec());
+        async move { Pending::new(queued.await, |ended| Ok(ended?.bytes)) }
     }
 
     /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.

@@ -1,42 +1,142 @@
 //! Waiting for room in a shared client's queue.
+//!
+//! Under strict order a sender takes its place when it is called. Whoever queues a command first
+//! queues those of all earlier places, so nobody depends on another thread or task to run.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::{Acquire, Relaxed, Release};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use super::line::Job;
 use super::operation::{Completion, Operation, Recipient, Responder};
 use super::{Client, ClientError, Pending};
 use crate::client::background::nanoseconds;
-use quorate_base::types::Nanos;
+use quorate_base::types::{ClientSequence, Nanos};
 use quorate_io::clock::SystemClock;
 
-/// A command that waits for room. Unless it gets some, it counts as not sent.
-struct Waiting<'a, M> {
-    client: &'a Client<M>,
-    deadline: Nanos,
-    has_room: bool,
+/// A command that is not queued yet, with the options of the handle that it was given to.
+struct Unqueued {
+    operation: Operation,
+    is_json: bool,
+    number: Option<ClientSequence>,
+    timeout: Duration,
+    result: oneshot::Sender<Completion>,
 }
 
-impl<'a, M> Waiting<'a, M> {
-    fn new(client: &'a Client<M>) -> Self {
-        let deadline = SystemClock.now().plus(nanoseconds(client.timeout));
-        Self { client, deadline, has_room: false }
+impl Unqueued {
+    /// The command's timeout starts here.
+    fn into_job(self) -> Job {
+        let Self { operation, is_json, number, timeout, result } = self;
+        let responder = Responder::new(&operation, Recipient::Pending(result));
+        let deadline = SystemClock.now().plus(nanoseconds(timeout));
+        Job { operation, is_json, number, deadline, responder }
+    }
+}
+
+/// The commands that wait for room under strict order. Each belongs to a call that has not ended.
+#[derive(Default)]
+pub(super) struct Places {
+    /// The key of the next place, and the commands by their keys.
+    commands: Mutex<(u64, BTreeMap<u64, Unqueued>)>,
+    /// It is cleared only after the last command has been queued, or has stopped the client.
+    are_taken: AtomicBool,
+}
+
+impl Places {
+    fn edit<T>(&self, change: impl FnOnce(&mut u64, &mut BTreeMap<u64, Unqueued>) -> T) -> T {
+        let mut guard = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
+        let (next, commands) = &mut *guard;
+        let result = change(next, commands);
+        self.are_taken.store(!commands.is_empty(), Release);
+        result
+    }
+}
+
+/// Who has the command of a waiting sender.
+enum Held {
+    BySender(Unqueued),
+    InPlace(u64),
+}
+
+/// A call that waits for room. If it is dropped before its command is queued, that is not sent.
+struct Sending<'a, M> {
+    client: &'a Client<M>,
+    deadline: Nanos,
+    held: Option<Held>,
+}
+
+impl<'a, M> Sending<'a, M> {
+    fn new(client: &'a Client<M>, command: Vec<u8>) -> (Self, oneshot::Receiver<Completion>) {
+        let (result, receiver) = oneshot::channel();
+        let &Client { is_json, number, timeout, .. } = client;
+        let command =
+            Unqueued { operation: Operation::Command(command), is_json, number, timeout, result };
+        let backlog = &client.link.backlog;
+        let held = if backlog.is_strict.load(Relaxed) {
+            backlog.places.edit(|next, commands| {
+                *next += 1;
+                commands.insert(*next, command);
+                Held::InPlace(*next)
+            })
+        } else {
+            Held::BySender(command)
+        };
+        let deadline = SystemClock.now().plus(nanoseconds(timeout));
+        (Self { client, deadline, held: Some(held) }, receiver)
     }
 
-    /// What to wait for, unless there is room. Other senders may take the room first.
-    fn next(&mut self) -> Option<Pending<()>> {
-        self.has_room = self.client.has_room();
-        (!self.has_room).then(|| {
+    /// Queues the command if there is room, or returns what to wait for. Other senders may take the
+    /// room first.
+    fn advance(&mut self) -> Option<Pending<()>> {
+        let client = self.client;
+        self.held = match self.held.take()? {
+            Held::BySender(command) if client.has_room() => {
+                client.link.submit(command.into_job());
+                None
+            }
+            held @ Held::BySender(_) => Some(held),
+            Held::InPlace(key) => client.link.backlog.places.edit(|_, commands| {
+                while commands.contains_key(&key)
+                    && client.has_room()
+                    && let Some((_, oldest)) = commands.pop_first()
+                {
+                    client.link.submit(oldest.into_job());
+                }
+                commands.contains_key(&key).then_some(Held::InPlace(key))
+            }),
+        };
+        self.held.is_some().then(|| {
             let left = Duration::from_nanos(self.deadline.since(SystemClock.now()));
-            let room = self.client.with_timeout(left).start(Operation::Room);
+            let room = client.with_timeout(left).start(Operation::Room);
             Pending::new(room, |ended| ended.map(drop))
         })
     }
+
+    /// Takes the command back, unless it has been queued.
+    fn withdraw(&mut self) -> Option<Unqueued> {
+        match self.held.take()? {
+            Held::BySender(command) => Some(command),
+            Held::InPlace(key) => {
+                self.client.link.backlog.places.edit(|_, commands| {
+                    commands.remove(&key).inspect(|_| self.client.report_unsent())
+                })
+            }
+        }
+    }
+
+    /// Ends the wait. As for any command, discarding the failure causes a warning.
+    fn fail(&mut self, error: ClientError) {
+        if let Some(command) = self.withdraw() {
+            command.into_job().responder.end(Err(error));
+        }
+    }
 }
 
-impl<M> Drop for Waiting<'_, M> {
+impl<M> Drop for Sending<'_, M> {
     fn drop(&mut self) {
-        if !self.has_room {
-            self.client.report_unsent();
-        }
+        self.withdraw();
     }
 }
 
@@ -54,8 +154,11 @@ impl<M> Client<M> {
         self.link.backlog.requests()
     }
 
-    /// Returns whether `send` would return without waiting: the queue holds less than 1 MiB, or the
-    /// client has stopped. [`Operation::Room`] waits for that.
+    /// Returns whether `send` would return without waiting. [`Operation::Room`] waits for that.
+    ///
+    /// There is room while less than 1 MiB is queued, and the unanswered commands are no more than
+    /// the cluster has lately answered in a quarter of the configured timeout. A client that has
+    /// stopped always has room.
     #[must_use]
     pub fn has_room(&self) -> bool {
         self.link.backlog.has_room()
@@ -68,31 +171,44 @@ impl<M> Client<M> {
         self.link.backlog.note_unsent();
     }
 
-    pub(super) fn block_for_room(&self) -> Result<(), ClientError> {
-        let mut waiting = Waiting::new(self);
-        while let Some(room) = waiting.next() {
-            room.wait()?;
+    /// Queues the commands that wait for room, if `later` must not pass them.
+    pub(super) fn queue_waiting_commands(&self, later: &Operation) {
+        let places = &self.link.backlog.places;
+        if places.are_taken.load(Acquire)
+            && (later.is_command() || matches!(later, Operation::Close))
+        {
+            places.edit(|_, commands| {
+                for command in std::mem::take(commands).into_values() {
+                    self.link.submit(command.into_job());
+                }
+            });
         }
-        Ok(())
     }
 
-    /// The command counts as not sent even if the future is dropped before its first poll.
-    pub(super) fn await_room(&self) -> impl Future<Output = Result<(), ClientError>> {
-        let mut waiting = Waiting::new(self);
-        async move {
-            while let Some(room) = waiting.next() {
-                room.await?;
+    /// Blocks until the command is queued or has failed.
+    pub(super) fn start_with_room(&self, command: Vec<u8>) -> oneshot::Receiver<Completion> {
+        let (mut sending, result) = Sending::new(self, command);
+        while let Some(room) = sending.advance() {
+            if let Err(error) = room.wait() {
+                sending.fail(error);
             }
-            Ok(())
+        }
+        result
+    }
+
+    /// The command has its place, and can count as not sent, before the future's first poll.
+    pub(super) fn start_with_room_async(
+        &self,
+        command: Vec<u8>,
+    ) -> impl Future<Output = oneshot::Receiver<Completion>> {
+        let (mut sending, result) = Sending::new(self, command);
+        async move {
+            while let Some(room) = sending.advance() {
+                if let Err(error) = room.await {
+                    sending.fail(error);
+                }
+            }
+            result
         }
     }
-}
-
-/// The result of a command that got no room. As for any command, discarding it causes a warning.
-pub(super) fn unsent<T, E: Send + 'static>(error: ClientError) -> Pending<T, E> {
-    let (sender, receiver) = oneshot::channel::<Completion>();
-    Responder::new(&Operation::Command(Vec::new()), Recipient::Pending(sender)).end(Err(error));
-    Pending::new(receiver, |ended| {
-        Err(ended.err().map_or(ClientError::Unknown, ClientError::widen))
-    })
 }

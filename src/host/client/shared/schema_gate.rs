@@ -18,9 +18,15 @@ pub(super) struct SchemaGate {
     comparison: Option<Result<(), String>>,
     /// The schema for JSON, and the channel that it came over. Another leader may have a newer one.
     schema: Option<(Fetched, Option<u64>)>,
+    is_typed: bool,
 }
 
 impl SchemaGate {
+    /// Whether the client knows that the service is a typed one.
+    pub(super) fn is_typed(&self) -> bool {
+        self.is_typed
+    }
+
     /// Compares the client's schema with the leader's, once.
     pub(super) fn compare(
         &mut self,
@@ -72,6 +78,8 @@ impl SchemaGate {
                 Outcome::Rejected { .. } | Outcome::TooLong => Some(Vec::new()),
                 Outcome::Forgotten | Outcome::Unknown => None,
             };
+            let schema = self.answer.as_deref().map(Schema::from_answer);
+            self.is_typed |= matches!(schema, Some(Ok(Some(_))));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The requests of a client whose messages are those of a [`Machine`].
 
-use super::room::unsent;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
 use super::{Client, ClientError, Completion, Operation, Pending, Response};
 use quorate_base::types::Sequence;
 use quorate_client::{Lag, ReadConsistency};
@@ -17,19 +18,29 @@ impl<M: Machine> Client<M> {
     }
 
     /// Like `execute`, but first blocks until the queue has room, at most for the client's timeout.
+    ///
+    /// Under strict order the command has its place from this call on: a later command of any
+    /// thread or task first queues this one.
     pub fn send(&self, command: &M::Command) -> Pending<M::Reply, M::Error> {
-        self.block_for_room().map_or_else(unsent, |()| self.execute(command))
+        let queued = self.encode_command(command).map(|bytes| self.start_with_room(bytes));
+        pending(queued, M::Error::decode, |_, bytes| M::Reply::decode(bytes))
     }
 
     /// Like `send`, for async code. The future ends when the command is queued. If it is dropped
-    /// before that, the command is not sent.
+    /// before that, the command is not sent, unless a later one has queued it under strict order.
     #[allow(clippy::async_yields_async)] // the caller awaits the reply separately, to pipeline
     pub fn send_async(
         &self,
         command: &M::Command,
     ) -> impl Future<Output = Pending<M::Reply, M::Error>> {
-        let room = self.await_room();
-        async move { room.await.map_or_else(unsent, |()| self.execute(command)) }
+        let waiting = self.encode_command(command).map(|bytes| self.start_with_room_async(bytes));
+        async move {
+            let queued = match waiting {
+                Ok(waiting) => Ok(waiting.await),
+                Err(why) => Err(why),
+            };
+            pending(queued, M::Error::decode, |_, bytes| M::Reply::decode(bytes))
+        }
     }
 
     /// Like `execute`, and also returns the sequence number of the command's log entry. Pass it as
@@ -42,8 +53,7 @@ impl<M: Machine> Client<M> {
 
     /// Sends commands as one transaction. The first error rolls all of them back.
     pub fn execute_batch(&self, commands: &[M::Command]) -> Pending<Vec<M::Reply>, M::Error> {
-        let encoded: Result<_, _> = commands.iter().map(|command| self.encode(command)).collect();
-        let encoded = encoded.inspect_err(|_| self.report_unsent());
+        let encoded: Result<_, _> = commands.iter().map(|it| self.encode_command(it)).collect();
         let submitted = encoded.map(|batch| self.start(Operation::Batch(batch)));
         pending(submitted, M::Error::decode, |_, bytes| {
             batch_items(bytes).map(|item| M::Reply::decode(item.ok()?)).collect()
@@ -77,7 +87,16 @@ impl<M: Machine> Client<M> {
     }
 
     fn command(&self, command: &M::Command) -> Submitted {
-        self.ask(Operation::Command, command).inspect_err(|_| self.report_unsent())
+        Ok(self.start(Operation::Command(self.encode_command(command)?)))
+    }
+
+    /// A command counts as not sent if encoding it fails or panics.
+    fn encode_command(&self, command: &M::Command) -> Result<Vec<u8>, String> {
+        let encoded = catch_unwind(AssertUnwindSafe(|| self.encode(command)));
+        if !matches!(encoded, Ok(Ok(_))) {
+            self.report_unsent();
+        }
+        encoded.unwrap_or_else(|panic| resume_unwind(panic))
     }
 
     fn ask(&self, wrap: impl FnOnce(Vec<u8>) -> Operation, request: &impl Message) -> Submitted {

@@ -81,3 +81,15 @@ async fn full_event_queue_keeps_the_newest_and_says_how_many_it_dropped() {
     assert!(dropped >= 3 && kept.len() == EVENTS_MAX, "{dropped} {kept:?}");
     assert!(events.is_finished());
 }
+
+#[test]
+fn client_learns_the_timeout_that_its_session_has() {
+    let node = Node::start();
+    for (asked, expected) in [(3600, 600), (50, 50)] {
+        let mut config = node.direct();
+        config.session_timeout = Duration::from_secs(asked);
+        for client in both_clients(&config) {
+            assert_eq!(client.session_timeout(), Some(Duration::from_secs(expected)));
+        }
+    }
+}

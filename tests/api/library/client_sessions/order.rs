@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use quorate::Client;
-use quorate::client::{ClientConfig, ClientError, Pending, StopCause};
+use quorate::client::{ClientConfig, ClientError, Pending, SharedGateway, StopCause};
+use quorate::service::Rejection;
+use quorate::service::built_in::echo::Echo;
 use quorate::types::ClientSequence;
+use quorate::{Client, Engine};
 
-use super::{Node, both_clients, wait_until};
+use super::{Node, PATIENCE, both_clients, wait_until};
+use crate::shared_client::first::Ledger;
 
 const BRIEF: Duration = Duration::from_millis(30);
 
@@ -127,4 +130,109 @@ fn command_that_is_lost_with_its_session_stops_the_later_ones() {
     node.expire_sessions();
     wait_until(|| client.stop_cause().is_some());
     assert!(matches!(client.execute(b"later").wait(), Err(ClientError::Stopped(_))));
+}
+
+/// The number under which a command was applied.
+#[track_caller]
+fn number_of(mut pending: Pending<Vec<u8>>) -> u64 {
+    pending.wait_for(PATIENCE).unwrap().unwrap();
+    pending.number().unwrap().0
+}
+
+#[tokio::test]
+async fn sends_that_wait_for_room_keep_the_order_of_their_calls() {
+    let node = Node::start();
+    let mut config = node.relayed();
+    config.strict_order = true;
+    for client in both_clients(&config) {
+        let before = fill(&node, &client).len() as u64;
+        let (first, second) = (client.send_async(b"1"), client.send_async(b"2"));
+        let third = client.execute(b"3");
+        let [fourth, fifth] = [b"4", b"5"].map(|command| client.send_async(command));
+        node.relay.set_up(true);
+        let sixth = client.send(b"6");
+        let (fifth, fourth, second, first) = (fifth.await, fourth.await, second.await, first.await);
+        let numbers = [first, second, third, fourth, fifth, sixth].map(number_of);
+        assert_eq!(numbers.map(|number| number - before), [1, 2, 3, 4, 5, 6]);
+    }
+}
+
+#[tokio::test]
+async fn no_send_passes_an_earlier_one_that_gets_no_room() {
+    let node = Node::start();
+    let client = connect(node.relayed(), true);
+    let (earlier, hasty) = (fill(&node, &client), client.with_timeout(BRIEF));
+    let (first, second) = (hasty.send_async(b"first"), client.send_async(b"second"));
+    assert_not_sent(first.await, "waiting for room");
+    node.relay.set_up(true);
+    assert_stopped(second.await);
+    assert!(earlier.into_iter().all(|pending| pending.wait().is_ok()));
+}
+
+#[test]
+fn command_that_the_engine_rejects_stops_the_later_ones() {
+    let directory = tempfile::tempdir().unwrap();
+    let builder = Engine::builder(directory.path()).set("group.reply_bytes_total", "1048576");
+    let engine = builder.set("group.session_reply_bytes", "1048576").open(Echo::new()).unwrap();
+    let mut config = ClientConfig::of(engine.settings());
+    (config.timeout, config.session_timeout) = (PATIENCE, PATIENCE);
+    // The gateway itself would allow a deep pipeline.
+    let gateway = SharedGateway::new(&config).unwrap();
+    let [lax, greedy] = [(); 2].map(|()| connect(config.clone(), false));
+    // A session's last reply is never released.
+    greedy.execute(&vec![0; (1 << 20) - 1024]).wait().unwrap();
+    (config.strict_order, config.in_flight_max) = (true, 1);
+    for client in [Client::unconnected(config.clone()).unwrap(), gateway.unconnected(config)] {
+        let client: Client = client;
+        let (rejected, later) = (client.execute(&[0; 2000]), client.execute(b"later"));
+        let result = rejected.wait();
+        assert!(matches!(result, Err(ClientError::Rejected(Rejection::REPLY_SPACE, _))));
+        assert_stopped(later);
+        assert_eq!(client.query(b"").wait().unwrap()[..8], 1_u64.to_le_bytes());
+    }
+    assert!(lax.execute(&[0; 2000]).wait().is_err() && lax.execute(b"later").wait().is_ok());
+}
+
+#[test]
+fn undecodable_command_stops_the_later_ones_but_an_error_of_the_service_does_not() {
+    let directory = tempfile::tempdir().unwrap();
+    let engine = Engine::builder(directory.path()).open(Ledger::default()).unwrap();
+    let mut config = ClientConfig::of(engine.settings());
+    (config.timeout, config.session_timeout) = (PATIENCE, PATIENCE);
+    let client = connect(config, true);
+    let no_account = br#"{"Transfer":{"from":1,"to":2,"amount":3}}"#;
+    let result = client.with_json().execute(no_account).wait();
+    assert!(matches!(result, Err(ClientError::Rejected(Rejection(1), _))), "{result:?}");
+    let result = client.execute(&[0xFF; 3]).wait();
+    assert!(matches!(result, Err(ClientError::Rejected(Rejection(2), _))), "{result:?}");
+    assert_stopped(client.with_json().execute(no_account));
+}
+
+#[test]
+fn no_command_of_a_new_session_passes_one_that_was_unanswered_at_the_close() {
+    let node = Node::start();
+    let client = connect(node.relayed(), true);
+    node.relay.set_up(false);
+    assert!(client.with_timeout(10 * BRIEF).execute(b"lost").wait().is_err());
+    client.clone().close().wait().unwrap();
+    node.relay.set_up(true);
+    assert_stopped(client.execute(b"later"));
+}
+
+#[test]
+fn room_grows_with_what_the_cluster_has_answered() {
+    let node = Node::start();
+    let mut config = node.relayed();
+    config.timeout = 100 * PATIENCE;
+    for client in both_clients(&config) {
+        let mut answered = 0;
+        for _ in 0..6 {
+            node.relay.set_up(false);
+            let burst = || client.has_room().then(|| client.execute(&[0; 1024]));
+            let queued: Vec<_> = std::iter::from_fn(burst).collect();
+            assert_eq!(queued.len(), answered + 2);
+            node.relay.set_up(true);
+            answered += queued.into_iter().map(number_of).count();
+        }
+    }
 }
