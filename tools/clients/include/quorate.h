@@ -161,7 +161,7 @@ typedef enum quorate_status {
   QUORATE_NUMBER_REUSED = 20,
   // The session has expired, and the client does not open another. The request was not sent.
   QUORATE_EXPIRED = 21,
-  // The command was not sent, because an earlier one was not: see quorate_config_set_strict_order.
+  // The command was not sent, because an earlier one failed: see quorate_config_set_strict_order.
   QUORATE_STOPPED = 22,
 } quorate_status;
 
@@ -412,8 +412,8 @@ enum quorate_status quorate_config_set_ticket(struct quorate_config *config, con
 // with QUORATE_EXPIRED. By default the client opens a new session.
 enum quorate_status quorate_config_set_stop_on_expiry(struct quorate_config *config, bool enabled);
 
-// Makes a quorate_shared send no further command once one was not sent, so that the applied commands
-// have no gap. Later commands then end with QUORATE_STOPPED. By default each command fails alone.
+// Makes a quorate_shared send no further command once one was not sent, or the engine has rejected
+// one. Later commands then end with QUORATE_STOPPED. By default each command fails alone.
 enum quorate_status quorate_config_set_strict_order(struct quorate_config *config, bool enabled);
 
 // Frees the configuration. Clients and subscribers that were created from it keep working.
@@ -719,9 +719,9 @@ enum quorate_status quorate_shared_queued_bytes(const struct quorate_shared *sha
 // Stores how many requests wait to be sent. Requests in flight do not count.
 enum quorate_status quorate_shared_queued_requests(const struct quorate_shared *shared, size_t *requests);
 
-// Waits up to `timeout_ns` until less than 1 MiB waits to be sent, or the client has stopped; 0 never
-// blocks. Returns QUORATE_AGAIN if the time is up. A loop that calls it before each command never
-// overflows the queue.
+// Waits up to `timeout_ns` until the send queue has room, or the client has stopped; 0 never blocks.
+// Returns QUORATE_AGAIN if the time is up. A loop that calls it before each command is slowed to the
+// pace of the cluster, so that its commands neither overflow the queue nor time out in it.
 enum quorate_status quorate_shared_wait_room(const struct quorate_shared *shared, uint64_t timeout_ns);
 
 // Reports that the program has dropped a command before sending it, for example after QUORATE_AGAIN.

@@ -160,8 +160,8 @@ pub extern "C" fn quorate_config_set_stop_on_expiry(
     })
 }
 
-/// Makes a quorate_shared send no further command once one was not sent, so that the applied commands
-/// have no gap. Later commands then end with QUORATE_STOPPED. By default each command fails alone.
+/// Makes a quorate_shared send no further command once one was not sent, or the engine has rejected
+/// one. Later commands then end with QUORATE_STOPPED. By default each command fails alone.
 #[no_mangle]
 pub extern "C" fn quorate_config_set_strict_order(
     config: Option<&mut Config>,

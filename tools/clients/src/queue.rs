@@ -13,7 +13,7 @@ use crate::boundary::{self, call, create, required};
 use crate::notifier::Bell;
 use crate::pending::Pending;
 use crate::process::{free_own, interruptible, Owner};
-use crate::request::{command_of, Request, QUORATE_COMMANDS};
+use crate::request::{command_of, keep_order, Request, QUORATE_COMMANDS};
 use crate::shared::{client_of, Shared};
 use crate::status::{Failure, Result, Status};
 
@@ -164,21 +164,22 @@ pub unsafe extern "C" fn quorate_queue_request(
     request: Option<&Request>,
     token: u64,
 ) -> Status {
-    call(|| {
+    let status = call(|| {
         let (collector, request) = (collector(queue)?, required(request, "request")?);
         let client = request.client(shared)?;
         if request.kind == QUORATE_COMMANDS {
             // SAFETY: the header requires that the request's pointers are valid or NULL.
-            for (index, command) in (0..).zip(unsafe { request.commands(&client) }?) {
+            for (index, command) in (0..).zip(unsafe { request.commands() }?) {
                 let token = token.wrapping_add(index);
                 client.submit(Operation::Command(command), Arc::clone(&collector), token);
             }
         } else {
             // SAFETY: as above.
-            client.submit(unsafe { request.operation(&client) }?, collector, token);
+            client.submit(unsafe { request.operation() }?, collector, token);
         }
         Ok(())
-    })
+    });
+    keep_order(shared, request.is_some_and(Request::has_commands), status)
 }
 
 /// The short form of quorate_queue_request for one command with the configured timeout.
@@ -190,12 +191,13 @@ pub unsafe extern "C" fn quorate_queue_send(
     length: usize,
     token: u64,
 ) -> Status {
-    call(|| {
+    let status = call(|| {
         let client = client_of(shared)?;
         // SAFETY: the header requires `length` readable bytes or NULL.
-        client.submit(unsafe { command_of(client, data, length) }?, collector(queue)?, token);
+        client.submit(unsafe { command_of(data, length) }?, collector(queue)?, token);
         Ok(())
-    })
+    });
+    keep_order(shared, true, status)
 }
 
 /// Releases the results before number `from`, and waits up to `timeout_ns` until that one has arrived;

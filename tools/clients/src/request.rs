@@ -11,7 +11,7 @@ use quorate_machine::typed::Schema;
 
 use crate::boundary;
 use crate::config::ticket_of;
-use crate::shared::{with_timeout, Shared};
+use crate::shared::{client_of, with_timeout, Shared};
 use crate::status::{Failure, Result, Status};
 
 /// A request's kind: one command.
@@ -101,19 +101,13 @@ impl Request {
     }
 
     /// The pointers must be NULL, or valid for their lengths.
-    pub(crate) unsafe fn operation(
-        &self,
-        client: &quorate_host::client::shared::Client,
-    ) -> Result<Operation> {
+    pub(crate) unsafe fn operation(&self) -> Result<Operation> {
         // SAFETY: the caller guarantees it.
         let data = unsafe { boundary::bytes(self.data, self.length) };
-        if self.kind == QUORATE_COMMAND {
-            return or_unsent(client, data.and_then(|data| self.copy(data)))
-                .map(Operation::Command);
-        }
         Ok(match self.kind {
+            QUORATE_COMMAND => Operation::Command(self.copy(data?)?),
             // SAFETY: the caller gives the same guarantee.
-            QUORATE_BATCH => Operation::Batch(unsafe { self.commands(client) }?),
+            QUORATE_BATCH => Operation::Batch(unsafe { self.commands() }?),
             QUORATE_QUERY => Operation::Query(self.copy(data?)?),
             QUORATE_LOCAL_QUERY => {
                 let demand = self.demand.map(|&Demand { within_ns, at_least, wait_ns, .. }| {
@@ -136,17 +130,16 @@ impl Request {
     }
 
     /// As for [`Request::operation`].
-    pub(crate) unsafe fn commands(
-        &self,
-        client: &quorate_host::client::shared::Client,
-    ) -> Result<Vec<Vec<u8>>> {
+    pub(crate) unsafe fn commands(&self) -> Result<Vec<Vec<u8>>> {
         // SAFETY: the caller guarantees it.
-        let copies = unsafe { boundary::bytes(self.data, self.length) }.and_then(|data| {
-            // SAFETY: the caller guarantees it.
-            let commands = unsafe { boundary::split(data, self.lengths, self.count) }?;
-            commands.into_iter().map(|command| self.copy(command)).collect()
-        });
-        or_unsent(client, copies)
+        let data = unsafe { boundary::bytes(self.data, self.length) }?;
+        // SAFETY: the caller guarantees it.
+        let commands = unsafe { boundary::split(data, self.lengths, self.count) }?;
+        commands.into_iter().map(|command| self.copy(command)).collect()
+    }
+
+    pub(crate) fn has_commands(&self) -> bool {
+        matches!(self.kind, QUORATE_COMMAND | QUORATE_COMMANDS | QUORATE_BATCH)
     }
 
     fn copy(&self, request: &[u8]) -> Result<Vec<u8>> {
@@ -154,20 +147,19 @@ impl Request {
     }
 }
 
-/// Copies a command for `client`. `data` must be NULL, or point to `length` bytes.
-pub(crate) unsafe fn command_of(
-    client: &quorate_host::client::shared::Client,
-    data: *const c_void,
-    length: usize,
-) -> Result<Operation> {
+/// Copies a command. `data` must be NULL, or point to `length` bytes.
+pub(crate) unsafe fn command_of(data: *const c_void, length: usize) -> Result<Operation> {
     // SAFETY: the caller guarantees it.
-    let command = unsafe { boundary::bytes(data, length) }.and_then(within_limit);
-    or_unsent(client, command).map(Operation::Command)
+    within_limit(unsafe { boundary::bytes(data, length) }?).map(Operation::Command)
 }
 
-/// A command that is refused here leaves the same gap as one that the client refuses.
-fn or_unsent<T>(client: &quorate_host::client::shared::Client, command: Result<T>) -> Result<T> {
-    command.inspect_err(|_| client.report_unsent())
+/// Passes on the status of a call that was to queue commands. A command that is refused here leaves
+/// the same gap as one that the client refuses. After QUORATE_AGAIN, the program repeats the call.
+pub(crate) fn keep_order(shared: Option<&Shared>, has_commands: bool, status: Status) -> Status {
+    if has_commands && !matches!(status, Status::QUORATE_OK | Status::QUORATE_AGAIN) {
+        client_of(shared).into_iter().for_each(quorate_host::client::shared::Client::report_unsent);
+    }
+    status
 }
 
 /// Copies a request, unless no cluster accepts its size.

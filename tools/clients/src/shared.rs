@@ -11,7 +11,7 @@ use crate::config::{ticket_of, Config};
 use crate::events::Events;
 use crate::pending::Pending;
 use crate::process::{free_own, interruptible, Owner};
-use crate::request::{command_of, within_limit, Request};
+use crate::request::{command_of, keep_order, within_limit, Request};
 use crate::status::{Failure, Result, Status};
 use crate::takeover::Takeover;
 
@@ -127,11 +127,12 @@ pub unsafe extern "C" fn quorate_shared_send(
     timeout_ns: u64,
     pending: Option<&mut MaybeUninit<*mut Pending>>,
 ) -> Status {
-    create(pending, "pending", || {
+    let status = create(pending, "pending", || {
         let client = with_timeout(shared, timeout_ns)?;
         // SAFETY: the header requires `length` readable bytes or NULL.
-        Ok(Pending::start(&client, unsafe { command_of(&client, data, length) }?))
-    })
+        Ok(Pending::start(&client, unsafe { command_of(data, length) }?))
+    });
+    keep_order(shared, true, status)
 }
 
 /// Like quorate_shared_send, for a linearizable read. It is not ordered with commands in flight.
@@ -157,12 +158,13 @@ pub unsafe extern "C" fn quorate_shared_request(
     request: Option<&Request>,
     pending: Option<&mut MaybeUninit<*mut Pending>>,
 ) -> Status {
-    create(pending, "pending", || {
+    let status = create(pending, "pending", || {
         let request = required(request, "request")?;
         let client = request.client(shared)?;
         // SAFETY: the header requires that the request's pointers are valid or NULL.
-        Ok(Pending::start(&client, unsafe { request.operation(&client) }?))
-    })
+        Ok(Pending::start(&client, unsafe { request.operation() }?))
+    });
+    keep_order(shared, request.is_some_and(Request::has_commands), status)
 }
 
 /// Stores the memory of the requests that wait to be sent. Each counts 256 bytes more than its length.
@@ -189,9 +191,9 @@ pub extern "C" fn quorate_shared_queued_requests(
     })
 }
 
-/// Waits up to `timeout_ns` until less than 1 MiB waits to be sent, or the client has stopped; 0 never
-/// blocks. Returns QUORATE_AGAIN if the time is up. A loop that calls it before each command never
-/// overflows the queue.
+/// Waits up to `timeout_ns` until the send queue has room, or the client has stopped; 0 never blocks.
+/// Returns QUORATE_AGAIN if the time is up. A loop that calls it before each command is slowed to the
+/// pace of the cluster, so that its commands neither overflow the queue nor time out in it.
 #[no_mangle]
 pub extern "C" fn quorate_shared_wait_room(shared: Option<&Shared>, timeout_ns: u64) -> Status {
     call(|| {

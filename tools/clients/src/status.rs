@@ -60,7 +60,7 @@ pub enum Status {
     QUORATE_NUMBER_REUSED = 20,
     /// The session has expired, and the client does not open another. The request was not sent.
     QUORATE_EXPIRED = 21,
-    /// The command was not sent, because an earlier one was not: see quorate_config_set_strict_order.
+    /// The command was not sent, because an earlier one failed: see quorate_config_set_strict_order.
     QUORATE_STOPPED = 22,
 }
 

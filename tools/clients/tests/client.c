@@ -605,6 +605,19 @@ static void strict_order(void) {
     CHECK(quorate_shared_stopped(shared) == QUORATE_STOPPED && applied(shared) == before + 100);
     quorate_pending_free(pending);
     quorate_shared_free(shared);
+
+    // A call with a wrong argument leaves a gap too, but only if it has a command.
+    for (int call = 0; call < 3; call++) {
+        quorate_request command = {.data = "lost", .length = 4}, query = {.kind = QUORATE_QUERY};
+        OK(quorate_shared_connect(config, &shared));
+        CHECK(quorate_shared_request(shared, &query, NULL) == QUORATE_INVALID);
+        OK(quorate_shared_stopped(shared));
+        if (call == 0) CHECK(quorate_shared_send(shared, "lost", 4, 0, NULL) == QUORATE_INVALID);
+        if (call == 1) CHECK(quorate_shared_request(shared, &command, NULL) == QUORATE_INVALID);
+        if (call == 2) CHECK(quorate_queue_send(NULL, shared, "lost", 4, 0) == QUORATE_INVALID);
+        CHECK(ask(shared, (quorate_request){.data = "late", .length = 4}) == QUORATE_STOPPED);
+        quorate_shared_free(shared);
+    }
 }
 
 static void fixed_start(void) {

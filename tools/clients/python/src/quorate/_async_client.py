@@ -77,7 +77,7 @@ class AsyncClient:
 
     @coroutine_method
     def send(self, command: object, *, timeout: float | None = None) -> Coroutine[Any, Any, AsyncPending]:
-        """Like `submit`, but first waits until less than 1 MiB is queued, so that a loop never overflows the queue.
+        """Like `submit`, but first waits for room in the queue, so that a loop is slowed to the pace of the cluster.
 
         It returns once the command is queued; await the result for the reply. It raises NotSentError if there is
         no room within `timeout`, which then applies to the command afresh. If it is cancelled, nothing was queued.

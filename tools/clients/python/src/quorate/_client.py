@@ -75,7 +75,7 @@ class Client:
         return self._call(request)
 
     def send(self, command: object, *, timeout: float | None = None) -> Pending:
-        """Like `submit`, but first waits until less than 1 MiB is queued, so that a loop never overflows the queue.
+        """Like `submit`, but first waits for room in the queue, so that a loop is slowed to the pace of the cluster.
 
         Raises NotSentError if there is no room within `timeout`, which then applies to the command afresh.
         Under `strict_order` it keeps its place while it waits: another thread's later command queues it first.

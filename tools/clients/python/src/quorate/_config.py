@@ -29,7 +29,7 @@ class Config:
     stop_on_expiry: bool = False
     """Raises SessionExpiredError once the cluster has expired the session, instead of opening a new one."""
     strict_order: bool = False
-    """Raises StoppedError for every command after one that was not sent, so that the applied commands have no gap."""
+    """Raises StoppedError for every command after one that was not sent, or that the engine has rejected."""
     gather: bool | None = None
     """Whether a command may wait up to 50 microseconds for others while earlier requests are unanswered. It lowers
     the latency under load, and is on by default."""

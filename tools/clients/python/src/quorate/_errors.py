@@ -73,7 +73,8 @@ class ReplacedError(UnknownOutcomeError):
 class StoppedError(Error):
     """The command was not applied, and neither is any later one of this client.
 
-    This class itself is raised under `Config.strict_order`, after an earlier command was not sent.
+    This class itself is raised under `Config.strict_order`, after an earlier command was not sent, or the engine
+    has rejected it.
     """
 
 

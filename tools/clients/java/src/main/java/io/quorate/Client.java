@@ -204,7 +204,7 @@ public final class Client implements AutoCloseable {
   }
 
   /**
-   * Like {@link #execute(byte[])}, but first waits until less than 1 MiB is queued, so that a loop
+   * Like {@link #execute(byte[])}, but first waits until the send queue has room, so that a loop
    * never overflows the queue. The timeout applies to that wait, and then to the command afresh.
    * Under strict order the command keeps its place while it waits: another thread's later command
    * queues it first.

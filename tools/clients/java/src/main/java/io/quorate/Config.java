@@ -83,8 +83,8 @@ public final class Config {
   }
 
   /**
-   * Makes a {@link Client} send no further command once one was not sent, so that the applied
-   * commands have no gap. Later commands then fail with {@link StoppedException}. By default each
+   * Makes a {@link Client} send no further command once one was not sent, or the engine has
+   * rejected one. Later commands then fail with {@link StoppedException}. By default each
    * command fails alone.
    */
   public Config withStrictOrder(boolean enabled) {
