@@ -9,6 +9,7 @@ mod generations;
 mod local_reads;
 mod matching;
 mod one_gateway;
+mod release;
 mod roles;
 mod runs;
 mod stages;
