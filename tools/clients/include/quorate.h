@@ -97,6 +97,9 @@
 // `data` is the ticket, without a NUL. Read the result with quorate_pending_takeover.
 #define QUORATE_TAKE_OVER 10
 
+// As quorate_shared_end_session.
+#define QUORATE_END_SESSION 11
+
 // The rejection code whose payload is a typed service's error.
 #define QUORATE_SERVICE_ERROR 1
 
@@ -137,7 +140,8 @@ typedef enum quorate_status {
   QUORATE_REJECTED = 9,
   // No reply is available. A command was applied once or not at all, or may still be applied.
   QUORATE_UNKNOWN = 10,
-  // The session has ended. Free the client and connect again.
+  // The session has ended, or the program has closed its named client. Free the client and
+  // connect again.
   QUORATE_CLOSED = 11,
   // Retention has deleted the wanted message or entry.
   QUORATE_TOO_OLD = 12,
@@ -308,7 +312,7 @@ typedef struct quorate_request {
   // The length of each command of QUORATE_COMMANDS or QUORATE_BATCH.
   const size_t *lengths;
   size_t count;
-  // 0 selects the configured timeout.
+  // 0 selects the configured timeout, or no timeout in a named session.
   uint64_t timeout_ns;
   // For QUORATE_LOCAL_QUERY. NULL accepts any state of any node.
   const struct quorate_demand *demand;
@@ -381,6 +385,7 @@ enum quorate_status quorate_config_load(const char *path, struct quorate_config 
 enum quorate_status quorate_config_set_name(struct quorate_config *config, const char *name);
 
 // Sets how long connecting may take, and each request of a quorate_shared. The default is 10 s.
+// A named session only prints a warning after this time.
 enum quorate_status quorate_config_set_timeout(struct quorate_config *config, uint64_t timeout_ns);
 
 // Sets the file with the client's credential, as written by `quorate identity issue`.
@@ -442,6 +447,21 @@ enum quorate_status quorate_gateway_new(const struct quorate_config *config,
 enum quorate_status quorate_gateway_session(const struct quorate_gateway *gateway,
                                             const struct quorate_config *config,
                                             struct quorate_shared **shared);
+
+// Like quorate_shared_open_session, for a session of the gateway.
+enum quorate_status quorate_gateway_open_session(const struct quorate_gateway *gateway,
+                                                 const struct quorate_config *config,
+                                                 const char *name,
+                                                 struct quorate_shared **shared,
+                                                 struct quorate_takeover **takeover);
+
+// Creates a client for the session `name` without blocking. It belongs to `gateway` unless that is
+// NULL. Make a QUORATE_OPEN request first, and read its result with quorate_pending_takeover.
+// Freeing the client before that gives the attempt up. See quorate_shared_open_session.
+enum quorate_status quorate_shared_new_named(const struct quorate_gateway *gateway,
+                                             const struct quorate_config *config,
+                                             const char *name,
+                                             struct quorate_shared **shared);
 
 // Like quorate_shared_take_over, for a session of the gateway. The replaced client need not have
 // used a gateway. To take over many sessions at once, use QUORATE_TAKE_OVER requests.
@@ -518,11 +538,18 @@ enum quorate_status quorate_client_connect(const struct quorate_config *config,
                                            struct quorate_client **client);
 
 // Like quorate_shared_take_over, for a polled client. The id of its first command follows the number
-// of the last applied one. quorate_client_free closes the session, as it always does.
+// of the last applied one. quorate_client_free closes the session.
 enum quorate_status quorate_client_take_over(const struct quorate_config *config,
                                              const char *ticket,
                                              struct quorate_client **client,
                                              struct quorate_takeover **takeover);
+
+// Like quorate_shared_open_session, for a polled client. The id of its first command follows the
+// number of the last applied one. Only quorate_client_end_session ends the session.
+enum quorate_status quorate_client_open_session(const struct quorate_config *config,
+                                                const char *name,
+                                                struct quorate_client **client,
+                                                struct quorate_takeover **takeover);
 
 // Queues a command, and stores its id in `request` unless that is NULL. Never blocks. The next
 // quorate_client_poll or quorate_client_flush transmits it. In a busy client, a poll that does not
@@ -581,8 +608,12 @@ enum quorate_status quorate_client_events(const struct quorate_client *client,
 // with QUORATE_UNKNOWN. The client must still be freed.
 enum quorate_status quorate_client_detach(const struct quorate_client *client);
 
+// Ends the session, also a named one. The client must still be freed.
+enum quorate_status quorate_client_end_session(const struct quorate_client *client);
+
 // Closes the session and frees the client. Waits up to 1 s for the group, and discards the
 // answers that are outstanding. Commands that stay unanswered cause a warning on stderr.
+// A named session stays open.
 void quorate_client_free(struct quorate_client *client);
 
 // While `interrupted` is set, every call that waits, in any thread, returns QUORATE_INTERRUPTED
@@ -678,6 +709,23 @@ enum quorate_status quorate_shared_new(const struct quorate_config *config, stru
 enum quorate_status quorate_shared_connect(const struct quorate_config *config,
                                            struct quorate_shared **shared);
 
+// Opens the session `name`, which has 1 to 64 bytes of UTF-8 and belongs to the identity of
+// `config`. It creates the session, or takes it over from a client that may still be running.
+//
+// After QUORATE_OK no further command of an earlier client is applied, and `takeover` says which of
+// their commands were. A last applied number of 0 means that the session is new, or has no command
+// yet. The client has strict order and stops on expiry, so its commands have consecutive numbers.
+//
+// This call waits out an outage of the cluster, until quorate_interrupt ends it. So does each
+// request whose `timeout_ns` is 0. Closing or freeing the client leaves the session open until its
+// session timeout. Only quorate_shared_end_session ends it.
+//
+// QUORATE_UNAVAILABLE: the leader refused the credential, or its feature level is below 5.
+enum quorate_status quorate_shared_open_session(const struct quorate_config *config,
+                                                const char *name,
+                                                struct quorate_shared **shared,
+                                                struct quorate_takeover **takeover);
+
 // Takes over the session of another client, which may still be running. Any ticket of the session
 // will do, however old. Blocks for at most the configured timeout.
 //
@@ -694,7 +742,7 @@ enum quorate_status quorate_shared_take_over(const struct quorate_config *config
 
 // Queues a command. Never blocks. Commands are applied exactly once, in the order of the calls,
 // through failovers. The request ends after `timeout_ns` at the latest; 0 selects the configured
-// timeout.
+// timeout, or no timeout in a named session.
 enum quorate_status quorate_shared_send(const struct quorate_shared *shared,
                                         const void *data,
                                         size_t length,
@@ -729,7 +777,8 @@ enum quorate_status quorate_shared_wait_room(const struct quorate_shared *shared
 enum quorate_status quorate_shared_report_unsent(const struct quorate_shared *shared);
 
 // Returns QUORATE_OK while the client sends commands. Otherwise it has stopped for good, and the status
-// is the cause: QUORATE_REPLACED, QUORATE_NUMBER_REUSED, QUORATE_EXPIRED or QUORATE_STOPPED.
+// is the cause: QUORATE_REPLACED, QUORATE_NUMBER_REUSED, QUORATE_EXPIRED, QUORATE_CLOSED or
+// QUORATE_STOPPED.
 enum quorate_status quorate_shared_stopped(const struct quorate_shared *shared);
 
 // Creates a handle to the client's session events.
@@ -738,11 +787,18 @@ enum quorate_status quorate_shared_events(const struct quorate_shared *shared,
 
 // Closes the session after the requests that are already queued. Never blocks: wait for
 // `pending`, whose reply is empty. A later request opens a new session.
+//
+// A named session stays open. Its unanswered requests get the configured timeout to end, and later
+// ones end with QUORATE_CLOSED.
 enum quorate_status quorate_shared_close(const struct quorate_shared *shared,
                                          struct quorate_pending **pending);
 
+// Like quorate_shared_close, but also ends a named session. Its name then opens a new session.
+enum quorate_status quorate_shared_end_session(const struct quorate_shared *shared,
+                                               struct quorate_pending **pending);
+
 // Frees the client. Never blocks: its thread finishes the queued requests, and closes the session
-// unless a ticket was taken.
+// unless it is named or a ticket was taken.
 void quorate_shared_free(struct quorate_shared *shared);
 
 // Describes this thread's last status other than QUORATE_OK, in at most 2,047 bytes of UTF-8.
@@ -810,8 +866,8 @@ enum quorate_status quorate_subscriber_is_caught_up(const struct quorate_subscri
 // Disconnects and frees the subscriber.
 void quorate_subscriber_free(struct quorate_subscriber *subscriber);
 
-// Creates a handle to the result of a QUORATE_TAKE_OVER request that has succeeded. Otherwise it
-// returns the status of quorate_pending_wait. Never blocks.
+// Creates a handle to the result of QUORATE_TAKE_OVER, or of a named session's QUORATE_OPEN, if that
+// has succeeded. Otherwise it returns the status of quorate_pending_wait. Never blocks.
 enum quorate_status quorate_pending_takeover(const struct quorate_pending *pending,
                                              struct quorate_takeover **takeover);
 

@@ -78,7 +78,19 @@ final class Driver {
       case "ticket":
         return "ticket " + client.ticket().get();
       case "take-over":
-        return takeOver(words[1]);
+        return adopt(Client.takeOver(config, words[1]));
+      case "open":
+        Duration timeout = Duration.ofMillis(Long.parseLong(words[2]));
+        return adopt(Client.openSession(config.withTimeout(timeout), words[1]));
+      case "fail":
+        try (Client failing = spare) {
+          throw new ArithmeticException(failing.toString());
+        } catch (ArithmeticException expected) {
+          return "ok";
+        }
+      case "end":
+        spare.endSession();
+        return "ok";
       case "rejoin":
         spare = watched(Client.connect(config.withTicket(words[1])));
         return "ok";
@@ -104,8 +116,7 @@ final class Driver {
     return opened;
   }
 
-  private String takeOver(String ticket) throws InterruptedException {
-    Takeover<Client> takeover = Client.takeOver(config, ticket);
+  private String adopt(Takeover<Client> takeover) {
     spare = watched(takeover.client());
     return takeover.replies().stream()
         .map(stored -> stored.number() + ":" + stored.sequence())

@@ -74,17 +74,41 @@ static void print_ticket(void) {
     quorate_pending_free(asked);
 }
 
-static void take_over(const char *ticket) {
-    quorate_takeover *takeover;
+static void print_takeover(quorate_takeover *takeover) {
     quorate_stored_reply stored;
     uint64_t last_applied;
-    check(quorate_shared_take_over(config, ticket, &spare, &takeover));
     check(quorate_takeover_last_applied(takeover, &last_applied));
     printf("took %" PRIu64, last_applied);
     for (size_t index = 0; quorate_takeover_reply(takeover, index, &stored) == QUORATE_OK; index++)
         printf(" %" PRIu64 ":%" PRIu64, stored.number, stored.sequence);
     puts("");
     quorate_takeover_free(takeover);
+}
+
+static void take_over(const char *ticket) {
+    quorate_takeover *takeover;
+    check(quorate_shared_take_over(config, ticket, &spare, &takeover));
+    print_takeover(takeover);
+}
+
+static void open_session(const char *arguments) {
+    quorate_takeover *takeover;
+    char name[65];
+    uint64_t timeout_ms;
+    if (sscanf(arguments, "%64s %" SCNu64, name, &timeout_ms) != 2) abort();
+    quorate_shared_free(spare);
+    check(quorate_config_set_timeout(config, timeout_ms * 1000000));
+    check(quorate_shared_open_session(config, name, &spare, &takeover));
+    check(quorate_config_set_timeout(config, PATIENCE_NS));
+    print_takeover(takeover);
+}
+
+static void finish_spare(quorate_status (*finish)(const quorate_shared *, quorate_pending **)) {
+    quorate_pending *asked;
+    quorate_reply reply;
+    check(finish(spare, &asked));
+    print_status(quorate_pending_wait(asked, PATIENCE_NS, &reply));
+    quorate_pending_free(asked);
 }
 
 static void print_event(void) {
@@ -135,6 +159,12 @@ int main(int count, char **arguments) {
             print_ticket();
         } else if (strcmp(instruction, "take-over") == 0) {
             take_over(argument);
+        } else if (strcmp(instruction, "open") == 0) {
+            open_session(argument);
+        } else if (strcmp(instruction, "fail") == 0) {
+            finish_spare(quorate_shared_close);
+        } else if (strcmp(instruction, "end") == 0) {
+            finish_spare(quorate_shared_end_session);
         } else if (strcmp(instruction, "rejoin") == 0) {
             check(quorate_config_set_ticket(config, argument));
             print_status(quorate_shared_connect(config, &spare));

@@ -4,6 +4,7 @@ import signal
 import sys
 import traceback
 from collections import deque
+from contextlib import suppress
 from dataclasses import replace
 from types import FrameType
 
@@ -56,7 +57,20 @@ class Driver:
 
     def take_over(self, ticket: str) -> str:
         self.spare, takeover = quorate.Client.take_over(self.config, ticket)
-        return f"took {takeover.last_applied}" + "".join(f" {one.number}:{one.sequence}" for one in takeover.replies)
+        return describe(takeover)
+
+    def open(self, name: str, timeout_ms: str) -> str:
+        self.spare, takeover = quorate.Client.open_session(replace(self.config, timeout=int(timeout_ms) / 1000), name)
+        return describe(takeover)
+
+    def fail(self) -> str:
+        with suppress(ZeroDivisionError), self.spare:
+            raise ZeroDivisionError
+        return "ok"
+
+    def end(self) -> str:
+        self.spare.end_session()
+        return "ok"
 
     def rejoin(self, ticket: str) -> str:
         self.spare = quorate.Client(replace(self.config, ticket=ticket))
@@ -73,6 +87,10 @@ class Driver:
         signal.signal(signal.SIGALRM, interrupt_wait)
         signal.setitimer(signal.ITIMER_REAL, 0.001, 0.001)
         return "ok"
+
+
+def describe(takeover: quorate.Takeover) -> str:
+    return f"took {takeover.last_applied}" + "".join(f" {one.number}:{one.sequence}" for one in takeover.replies)
 
 
 def interrupt_wait(number: int, frame: FrameType | None) -> None:

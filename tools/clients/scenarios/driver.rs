@@ -115,6 +115,16 @@ fn main() -> Result<()> {
                 .wait()?;
                 (spare, answer) = (new, describe(&takeover));
             }
+            ("open", arguments) => {
+                let (name, timeout_ms) = arguments.split_once(' ').ok_or("no timeout")?;
+                let mut config = config.clone();
+                config.timeout = Duration::from_millis(timeout_ms.parse()?);
+                let (new, takeover) =
+                    quorate_host::client::shared::Client::open_session(config, name).wait()?;
+                (spare, answer) = (new, describe(&takeover));
+            }
+            ("fail", _) => spare = client.clone(),
+            ("end", _) => spare.clone().end_session().wait()?,
             ("rejoin", ticket) => {
                 config.resume = Some(ticket.parse()?);
                 spare =

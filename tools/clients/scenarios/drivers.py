@@ -11,6 +11,9 @@ resume POSITION  Replace the subscription: `ok`
 interrupt        From now on, interrupt the waits every millisecond, in the language's own way: `ok`
 ticket           Take the client's ticket: `ticket TEXT`
 take-over TICKET Take over a session with a spare client: `took LAST_APPLIED`, and `NUMBER:SEQUENCE` of each stored reply
+open NAME MS     Open a named session with a spare client, whose configured timeout is MS milliseconds: as for take-over
+fail             Give up the spare client, as a program does that fails with an exception: `ok`
+end              End the spare client's session: `ok`
 rejoin TICKET    Resume a session with a spare client: `ok`
 swap             Exchange the client and the spare one: `ok`
 event            Wait for the client's next event: `connected`, `leader-changed`, `disconnected` or `replaced`

@@ -1,6 +1,7 @@
 """The same faults for the Rust, C, Python and Java clients. Run them with .ci/java-test."""
 
 import re
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
@@ -59,6 +60,46 @@ def test_takeover_from_a_living_client_survives_a_leader_crash(tmp_path: Path) -
         for driver in drivers:
             events = driver.events_until("leader-changed")
             assert (events[0], events[-2], driver.ask("event")) == ("connected", "disconnected", "connected")
+
+
+def test_named_session_passes_between_languages_and_ends_only_on_request(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        for driver in drivers:
+            driver.expect(f"open {driver.language} 60000", "took 0")
+        drivers.swap()
+        drivers.exchange(3)
+        for index, primary in enumerate(drivers):
+            standby = drivers[(index + 1) % len(drivers)]
+            sequence = primary.results[f"{primary.language}-3"].split()[1]
+            assert re.fullmatch(f"took 3 (.* )?3:{sequence}", standby.ask(f"open {primary.language} 60000"))
+            primary.send()
+            primary.collect("replaced")
+        drivers.swap()
+        drivers.exchange(2)
+        drivers.swap()
+        for driver in drivers:
+            driver.expect("fail")
+        for driver in drivers:
+            assert driver.ask(f"open {driver.language} 60000").startswith("took 5 "), driver.language
+            driver.expect("end")
+            driver.expect(f"open {driver.language} 60000", "took 0")
+
+
+def test_named_session_waits_out_an_outage_beyond_its_timeout(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        for driver in drivers:
+            driver.expect(f"open {driver.language} 100", "took 0")
+        drivers.swap()
+        for node in NODES:
+            cluster.freeze(node)
+        drivers.send(3)
+        for driver in drivers:
+            print(f"open late-{driver.language} 100", file=driver.input, flush=True)
+        time.sleep(1)
+        for node in NODES:
+            cluster.thaw(node)
+        assert [driver.answer() for driver in drivers] == ["took 0"] * len(drivers)
+        drivers.exchange(3)
 
 
 def test_resumed_client_with_other_bytes_gets_no_reply(tmp_path: Path) -> None:

@@ -13,6 +13,16 @@ use crate::status::{Failure, Result, Status};
 /// A group's addresses and keys, and a client's settings.
 pub struct Config(pub(crate) ClientConfig);
 
+impl Config {
+    /// The configuration of a named session. `name` must be NULL or a C string.
+    pub(crate) unsafe fn for_session(config: Option<&Self>, name: *const c_char) -> Result<Self> {
+        // SAFETY: the caller guarantees it.
+        let name = unsafe { boundary::string(name, "name") }?;
+        let name = str::from_utf8(name).map_err(|_| Failure::invalid("`name` is not UTF-8"))?;
+        required(config, "config")?.0.for_session(name).map(Self).map_err(Failure::invalid)
+    }
+}
+
 /// Reads a client file, as written by `quorate config client`.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_config_load(
@@ -45,6 +55,7 @@ pub unsafe extern "C" fn quorate_config_set_name(
 }
 
 /// Sets how long connecting may take, and each request of a quorate_shared. The default is 10 s.
+/// A named session only prints a warning after this time.
 #[no_mangle]
 pub extern "C" fn quorate_config_set_timeout(
     config: Option<&mut Config>,

@@ -3,7 +3,7 @@
 use std::ffi::c_char;
 use std::mem::MaybeUninit;
 
-use quorate_host::client::shared::SharedGateway;
+use quorate_host::client::shared::{Operation, SharedGateway};
 
 use crate::boundary::{create, create_with_takeover, required};
 use crate::config::Config;
@@ -45,6 +45,42 @@ pub extern "C" fn quorate_gateway_session(
     shared: Option<&mut MaybeUninit<*mut Shared>>,
 ) -> Status {
     create(shared, "shared", || unconnected(gateway, config))
+}
+
+/// Like quorate_shared_open_session, for a session of the gateway.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_gateway_open_session(
+    gateway: Option<&Gateway>,
+    config: Option<&Config>,
+    name: *const c_char,
+    shared: Option<&mut MaybeUninit<*mut Shared>>,
+    takeover: Option<&mut MaybeUninit<*mut Takeover>>,
+) -> Status {
+    create_with_takeover((shared, "shared"), takeover, || {
+        // SAFETY: the header requires a C string or NULL.
+        let config = unsafe { Config::for_session(config, name) }?;
+        unconnected(gateway, Some(&config))?.claim(Operation::Open)
+    })
+}
+
+/// Creates a client for the session `name` without blocking. It belongs to `gateway` unless that is
+/// NULL. Make a QUORATE_OPEN request first, and read its result with quorate_pending_takeover.
+/// Freeing the client before that gives the attempt up. See quorate_shared_open_session.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_shared_new_named(
+    gateway: Option<&Gateway>,
+    config: Option<&Config>,
+    name: *const c_char,
+    shared: Option<&mut MaybeUninit<*mut Shared>>,
+) -> Status {
+    create(shared, "shared", || {
+        // SAFETY: the header requires a C string or NULL.
+        let config = unsafe { Config::for_session(config, name) }?;
+        match gateway {
+            Some(_) => unconnected(gateway, Some(&config)),
+            None => Shared::unconnected(&config),
+        }
+    })
 }
 
 /// Like quorate_shared_take_over, for a session of the gateway. The replaced client need not have

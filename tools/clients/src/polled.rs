@@ -144,7 +144,7 @@ pub extern "C" fn quorate_client_connect(
 }
 
 /// Like quorate_shared_take_over, for a polled client. The id of its first command follows the number
-/// of the last applied one. quorate_client_free closes the session, as it always does.
+/// of the last applied one. quorate_client_free closes the session.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_client_take_over(
     config: Option<&Config>,
@@ -155,16 +155,34 @@ pub unsafe extern "C" fn quorate_client_take_over(
     create_with_takeover((client, "client"), takeover, || {
         // SAFETY: the header requires a C string or NULL.
         let ticket = ticket_of(unsafe { boundary::string(ticket, "ticket") }?)?;
-        let mut client = PolledClient::take_over(&required(config, "config")?.0, ticket)?;
-        if let Err(failure) = wait_until_open(&mut client) {
-            let failure = client.stop_cause().map_or(failure, Failure::from);
-            // The session must stay open for another attempt.
-            client.detach();
-            return Err(failure);
-        }
-        let takeover = client.takeover().expect("the session is open");
-        Ok((Client(Mutex::new(client), Owner::default()), Takeover(takeover)))
+        claim(PolledClient::take_over(&required(config, "config")?.0, ticket)?)
     })
+}
+
+/// Like quorate_shared_open_session, for a polled client. The id of its first command follows the
+/// number of the last applied one. Only quorate_client_end_session ends the session.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_client_open_session(
+    config: Option<&Config>,
+    name: *const c_char,
+    client: Option<&mut MaybeUninit<*mut Client>>,
+    takeover: Option<&mut MaybeUninit<*mut Takeover>>,
+) -> Status {
+    create_with_takeover((client, "client"), takeover, || {
+        // SAFETY: the header requires a C string or NULL.
+        claim(PolledClient::new(&unsafe { Config::for_session(config, name) }?.0)?)
+    })
+}
+
+fn claim(mut client: PolledClient) -> Result<(Client, Takeover)> {
+    if let Err(failure) = wait_until_open(&mut client) {
+        let failure = client.stop_cause().map_or(failure, Failure::from);
+        // The session must stay open for another attempt.
+        client.detach();
+        return Err(failure);
+    }
+    let takeover = client.takeover().expect("the session is open");
+    Ok((Client(Mutex::new(client), Owner::default()), Takeover(takeover)))
 }
 
 /// Queues a command, and stores its id in `request` unless that is NULL. Never blocks. The next
@@ -304,8 +322,15 @@ pub extern "C" fn quorate_client_detach(client: Option<&Client>) -> Status {
     call(|| session(client).map(|mut client| client.detach()))
 }
 
+/// Ends the session, also a named one. The client must still be freed.
+#[no_mangle]
+pub extern "C" fn quorate_client_end_session(client: Option<&Client>) -> Status {
+    call(|| session(client).map(|mut client| client.end_session()))
+}
+
 /// Closes the session and frees the client. Waits up to 1 s for the group, and discards the
 /// answers that are outstanding. Commands that stay unanswered cause a warning on stderr.
+/// A named session stays open.
 #[no_mangle]
 pub extern "C" fn quorate_client_free(client: Option<Box<Client>>) {
     free_own(client, |client| client.1);

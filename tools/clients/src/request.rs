@@ -37,6 +37,8 @@ pub const QUORATE_ROOM: u32 = 9;
 /// quorate_shared_take_over without blocking. It must be the first request of a new client, and
 /// `data` is the ticket, without a NUL. Read the result with quorate_pending_takeover.
 pub const QUORATE_TAKE_OVER: u32 = 10;
+/// As quorate_shared_end_session.
+pub const QUORATE_END_SESSION: u32 = 11;
 /// The rejection code whose payload is a typed service's error.
 pub const QUORATE_SERVICE_ERROR: u16 = 1;
 /// The rejection code of a message that a typed service cannot decode, or that needs a later
@@ -77,7 +79,7 @@ pub struct Request {
     /// The length of each command of QUORATE_COMMANDS or QUORATE_BATCH.
     pub lengths: *const usize,
     pub count: usize,
-    /// 0 selects the configured timeout.
+    /// 0 selects the configured timeout, or no timeout in a named session.
     pub timeout_ns: u64,
     /// For QUORATE_LOCAL_QUERY. NULL accepts any state of any node.
     pub demand: Option<&'static Demand>,
@@ -90,7 +92,8 @@ impl Request {
         shared: Option<&Shared>,
     ) -> Result<quorate_host::client::shared::Client> {
         // The earlier requests have their own timeouts, which may exceed the configured one.
-        let is_last = matches!(self.kind, QUORATE_TICKET | QUORATE_CLOSE) && self.timeout_ns == 0;
+        let is_last = matches!(self.kind, QUORATE_TICKET | QUORATE_CLOSE | QUORATE_END_SESSION)
+            && self.timeout_ns == 0;
         let mut client = with_timeout(shared, if is_last { u64::MAX } else { self.timeout_ns })?;
         if let Some(node) = self.demand.map(|demand| demand.node).filter(|node| *node != -1) {
             let wrong =
@@ -129,6 +132,7 @@ impl Request {
             QUORATE_TICKET => Operation::Ticket,
             QUORATE_SCHEMA => Operation::Query(Schema::QUERY.to_vec()),
             QUORATE_CLOSE => Operation::Close,
+            QUORATE_END_SESSION => Operation::EndSession,
             QUORATE_ROOM => Operation::Room,
             QUORATE_TAKE_OVER => Operation::TakeOver(ticket_of(data?)?),
             kind => return Err(Failure::invalid(format_args!("`kind` cannot be {kind} here"))),

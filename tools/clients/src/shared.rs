@@ -27,7 +27,7 @@ impl Shared {
         Self { client, owner: Owner::default() }
     }
 
-    fn unconnected(config: &Config) -> Result<Self> {
+    pub(crate) fn unconnected(config: &Config) -> Result<Self> {
         // The shared client reports every failure as text. This gives unusable files their status.
         config.0.check()?;
         quorate_host::client::shared::Client::unconnected(config.0.clone())
@@ -39,7 +39,12 @@ impl Shared {
     pub(crate) unsafe fn take_over(self, ticket: *const c_char) -> Result<(Self, Takeover)> {
         // SAFETY: the caller guarantees it.
         let ticket = ticket_of(unsafe { boundary::string(ticket, "ticket") }?)?;
-        let pending = Pending::start(&self.client, Operation::TakeOver(ticket));
+        self.claim(Operation::TakeOver(ticket))
+    }
+
+    /// Waits for the first request, which takes a session over or opens a named one.
+    pub(crate) fn claim(self, operation: Operation) -> Result<(Self, Takeover)> {
+        let pending = Pending::start(&self.client, operation);
         if let Err(ClientError::NotSent(cause)) = pending.wait(u64::MAX)?.result() {
             return Err(Failure::new(Status::QUORATE_UNAVAILABLE, cause));
         }
@@ -93,6 +98,32 @@ pub extern "C" fn quorate_shared_connect(
     })
 }
 
+/// Opens the session `name`, which has 1 to 64 bytes of UTF-8 and belongs to the identity of
+/// `config`. It creates the session, or takes it over from a client that may still be running.
+///
+/// After QUORATE_OK no further command of an earlier client is applied, and `takeover` says which of
+/// their commands were. A last applied number of 0 means that the session is new, or has no command
+/// yet. The client has strict order and stops on expiry, so its commands have consecutive numbers.
+///
+/// This call waits out an outage of the cluster, until quorate_interrupt ends it. So does each
+/// request whose `timeout_ns` is 0. Closing or freeing the client leaves the session open until its
+/// session timeout. Only quorate_shared_end_session ends it.
+///
+/// QUORATE_UNAVAILABLE: the leader refused the credential, or its feature level is below 5.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_shared_open_session(
+    config: Option<&Config>,
+    name: *const c_char,
+    shared: Option<&mut MaybeUninit<*mut Shared>>,
+    takeover: Option<&mut MaybeUninit<*mut Takeover>>,
+) -> Status {
+    create_with_takeover((shared, "shared"), takeover, || {
+        // SAFETY: the header requires a C string or NULL.
+        let config = unsafe { Config::for_session(config, name) }?;
+        Shared::unconnected(&config)?.claim(Operation::Open)
+    })
+}
+
 /// Takes over the session of another client, which may still be running. Any ticket of the session
 /// will do, however old. Blocks for at most the configured timeout.
 ///
@@ -118,7 +149,7 @@ pub unsafe extern "C" fn quorate_shared_take_over(
 
 /// Queues a command. Never blocks. Commands are applied exactly once, in the order of the calls,
 /// through failovers. The request ends after `timeout_ns` at the latest; 0 selects the configured
-/// timeout.
+/// timeout, or no timeout in a named session.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_shared_send(
     shared: Option<&Shared>,
@@ -215,7 +246,8 @@ pub extern "C" fn quorate_shared_report_unsent(shared: Option<&Shared>) -> Statu
 }
 
 /// Returns QUORATE_OK while the client sends commands. Otherwise it has stopped for good, and the status
-/// is the cause: QUORATE_REPLACED, QUORATE_NUMBER_REUSED, QUORATE_EXPIRED or QUORATE_STOPPED.
+/// is the cause: QUORATE_REPLACED, QUORATE_NUMBER_REUSED, QUORATE_EXPIRED, QUORATE_CLOSED or
+/// QUORATE_STOPPED.
 #[no_mangle]
 pub extern "C" fn quorate_shared_stopped(shared: Option<&Shared>) -> Status {
     call(|| client_of(shared)?.stop_cause().map_or(Ok(()), |cause| Err(cause.into())))
@@ -232,6 +264,9 @@ pub extern "C" fn quorate_shared_events(
 
 /// Closes the session after the requests that are already queued. Never blocks: wait for
 /// `pending`, whose reply is empty. A later request opens a new session.
+///
+/// A named session stays open. Its unanswered requests get the configured timeout to end, and later
+/// ones end with QUORATE_CLOSED.
 #[no_mangle]
 pub extern "C" fn quorate_shared_close(
     shared: Option<&Shared>,
@@ -243,8 +278,19 @@ pub extern "C" fn quorate_shared_close(
     })
 }
 
+/// Like quorate_shared_close, but also ends a named session. Its name then opens a new session.
+#[no_mangle]
+pub extern "C" fn quorate_shared_end_session(
+    shared: Option<&Shared>,
+    pending: Option<&mut MaybeUninit<*mut Pending>>,
+) -> Status {
+    create(pending, "pending", || {
+        Ok(Pending::start(&with_timeout(shared, u64::MAX)?, Operation::EndSession))
+    })
+}
+
 /// Frees the client. Never blocks: its thread finishes the queued requests, and closes the session
-/// unless a ticket was taken.
+/// unless it is named or a ticket was taken.
 #[no_mangle]
 pub extern "C" fn quorate_shared_free(shared: Option<Box<Shared>>) {
     free_own(shared, |shared| shared.owner);

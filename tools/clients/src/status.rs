@@ -36,7 +36,8 @@ pub enum Status {
     QUORATE_REJECTED = 9,
     /// No reply is available. A command was applied once or not at all, or may still be applied.
     QUORATE_UNKNOWN = 10,
-    /// The session has ended. Free the client and connect again.
+    /// The session has ended, or the program has closed its named client. Free the client and
+    /// connect again.
     QUORATE_CLOSED = 11,
     /// Retention has deleted the wanted message or entry.
     QUORATE_TOO_OLD = 12,
@@ -70,6 +71,7 @@ impl From<StopCause> for Status {
             StopCause::SessionExpired => Self::QUORATE_EXPIRED,
             StopCause::Replaced => Self::QUORATE_REPLACED,
             StopCause::NumberReused => Self::QUORATE_NUMBER_REUSED,
+            StopCause::Closed => Self::QUORATE_CLOSED,
             _ => Self::QUORATE_STOPPED,
         }
     }

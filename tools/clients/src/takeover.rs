@@ -29,13 +29,13 @@ pub struct StoredReply {
 impl Takeover {
     pub(crate) fn of(pending: &Pending, timeout_ns: u64) -> Result<Self> {
         let takeover = pending.wait(timeout_ns)?.result().as_ref()?.takeover.as_deref();
-        let wrong = || Failure::invalid("the kind of this request is not QUORATE_TAKE_OVER");
+        let wrong = || Failure::invalid("this request did not take over or open a named session");
         takeover.cloned().map(Self).ok_or_else(wrong)
     }
 }
 
-/// Creates a handle to the result of a QUORATE_TAKE_OVER request that has succeeded. Otherwise it
-/// returns the status of quorate_pending_wait. Never blocks.
+/// Creates a handle to the result of QUORATE_TAKE_OVER, or of a named session's QUORATE_OPEN, if that
+/// has succeeded. Otherwise it returns the status of quorate_pending_wait. Never blocks.
 #[no_mangle]
 pub extern "C" fn quorate_pending_takeover(
     pending: Option<&Pending>,

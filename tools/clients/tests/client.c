@@ -570,6 +570,35 @@ static void take_over(void) {
     quorate_gateway_free(gateway);
 }
 
+static void named(void) {
+    quorate_shared *first, *third;
+    quorate_client *second;
+    quorate_gateway *gateway;
+    quorate_takeover *takeover;
+    uint64_t last_applied;
+    OK(quorate_gateway_new(config, &gateway));
+    FAILS(quorate_gateway_open_session(gateway, config, "", &first, &takeover), QUORATE_INVALID, "name");
+    FAILS(quorate_client_open_session(config, NULL, &second, &takeover), QUORATE_INVALID, "name");
+    OK(quorate_gateway_open_session(gateway, config, "named", &first, &takeover));
+    quorate_takeover_free(takeover);
+    OK(ask(first, (quorate_request){.data = "one", .length = 3}));
+    uint64_t sequence = first_word(got.bytes);
+    OK(ask(first, (quorate_request){.kind = QUORATE_CLOSE}));
+    CHECK(ask(first, (quorate_request){.data = "late", .length = 4}) == QUORATE_CLOSED);
+
+    OK(quorate_client_open_session(config, "named", &second, &takeover));
+    expect_takeover(takeover, 1, sequence);
+    OK(quorate_client_end_session(second));
+    OK(quorate_shared_open_session(config, "named", &third, &takeover));
+    CHECK(quorate_takeover_last_applied(takeover, &last_applied) == QUORATE_OK && last_applied == 0);
+    OK(ask(third, (quorate_request){.kind = QUORATE_END_SESSION}));
+    quorate_takeover_free(takeover);
+    quorate_shared_free(first);
+    quorate_client_free(second);
+    quorate_shared_free(third);
+    quorate_gateway_free(gateway);
+}
+
 static void reused_number(void) {
     quorate_client *first, *second;
     quorate_ticket ticket;
@@ -720,6 +749,7 @@ int main(int argc, char **argv) {
     else if (strcmp(argv[1], "rare-poll") == 0) rare_poll();
     else if (strcmp(argv[1], "resume") == 0) resume();
     else if (strcmp(argv[1], "take-over") == 0) take_over();
+    else if (strcmp(argv[1], "named") == 0) named();
     else if (strcmp(argv[1], "reused-number") == 0) reused_number();
     else if (strcmp(argv[1], "strict-order") == 0) strict_order();
     else if (strcmp(argv[1], "start") == 0) fixed_start();

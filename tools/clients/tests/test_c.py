@@ -73,7 +73,7 @@ def test_takeover_passes_a_session_between_kinds_of_client_under_valgrind(client
     run([*VALGRIND, client, "take-over"], sequencer.directory)
 
 
-@pytest.mark.parametrize("case", ["resume", "reused-number", "strict-order", "rare-poll", "start", "fork"])
+@pytest.mark.parametrize("case", ["named", "resume", "reused-number", "strict-order", "rare-poll", "start", "fork"])
 def test_session_and_subscription_keep_their_guarantees(case, client, sequencer):
     run([client, case], sequencer.directory)
 
@@ -134,7 +134,7 @@ def test_example_of_the_manual_runs(name, compiler, sequencer, tmp_path):
     assert re.fullmatch(r"(command \d+ is log entry \d+\n){1000}", output)
 
 
-def test_takeover_example_of_the_manual_runs(sequencer, tmp_path):
+def test_named_session_example_of_the_manual_runs(sequencer, tmp_path):
     (tmp_path / "example.c").write_text(code_blocks("use-from-c.md", "c")[1])
     output = run([build(tmp_path / "example.c")], sequencer.directory)
     assert re.fullmatch(r"the last applied command is 1\ncommand 1 is log entry \d+\nthe primary was replaced\n", output)

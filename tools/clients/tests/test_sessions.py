@@ -37,6 +37,43 @@ def test_takeover_returns_rejections_and_stops_the_old_client(book):
     raised(quorate.InvalidError, quorate.Client.take_over, patient(book), "1-2")
 
 
+def test_named_session_passes_between_kinds_of_client(sequencer):
+    async def through_asyncio(gateway):
+        client, takeover = await quorate.AsyncClient.open_session(patient(sequencer), "kinds-é")
+        async with client:
+            await client.execute(b"two")
+        client, later = await gateway.async_open_session("kinds-é")
+        await client.end_session()
+        return takeover.last_applied, later.last_applied
+
+    with quorate.Gateway(patient(sequencer)) as gateway:
+        for name in ["", "x" * 65, "a\0b"]:
+            raised(quorate.InvalidError, gateway.open_session, name)
+        first, _ = gateway.open_session("kinds-é")
+        first.execute(b"one")
+        assert asyncio.run(through_asyncio(gateway)) == (1, 2)
+        raised(quorate.ReplacedError, first.execute, b"late")
+        last, takeover = gateway.open_session("kinds-é")
+        assert takeover == quorate.Takeover(0, ())
+        last.end_session()
+        raised(quorate.InvalidError, last.execute, b"closed")
+
+
+def test_named_session_gives_up_in_an_outage_only_when_the_program_does(fresh):
+    config = quorate.Config(fresh.client_file, timeout=0.1)
+    client, _ = quorate.Client.open_session(config, "desk")
+    with frozen(fresh):
+        with pytest.raises(quorate.UnavailableError):
+            quorate.Client.open_session(config, "other", timeout=0.1)
+        with pytest.raises(asyncio.TimeoutError):
+            asyncio.run(asyncio.wait_for(quorate.AsyncClient.open_session(config, "other"), 0.3))
+        pending = client.submit(b"unanswered")
+        raised(TimeoutError, pending.result, 0.3)
+        client.close()
+        with pytest.raises((quorate.UnknownOutcomeError, quorate.NotSentError)):
+            pending.result(PATIENCE_S)
+
+
 def test_async_clients_take_over_and_read_events(sequencer):
     async def kinds(events):
         return [event.kind async for event in events]

@@ -19,6 +19,7 @@ extern "system" fn Java_io_quorate_Native_configNew(
     name: Array,
     credential_file: Array,
     ticket: Array,
+    session: Array,
     timeout_ns: u64,
     session_timeout_ns: u64,
     in_flight_max: usize,
@@ -51,6 +52,10 @@ extern "system" fn Java_io_quorate_Native_configNew(
         if gather != 0 {
             config.set_gather(gather > 0);
         }
+        if let Some(name) = env.text(session) {
+            let named = config.for_session(&name);
+            config = named.map_err(|error| Failure::new(Kind::Argument, error))?;
+        }
         Ok(Some(Box::new(config)))
     })
 }
@@ -72,5 +77,5 @@ extern "system" fn Java_io_quorate_Native_requestBytesMax(_: Env<'_>, _: Class) 
 /// Equals `Native.INTERFACE_VERSION`. The jar refuses an installed library with another number.
 #[unsafe(no_mangle)]
 extern "system" fn Java_io_quorate_Native_interfaceVersion(_: Env<'_>, _: Class) -> i32 {
-    1
+    2
 }

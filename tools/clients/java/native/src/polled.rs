@@ -51,10 +51,11 @@ extern "system" fn Java_io_quorate_Native_polledNew(
     class: Class,
     config: &ClientConfig,
     ticket: Array,
+    is_named: bool,
 ) -> Option<Box<Polled>> {
     env.call(class, || {
         let ticket = env.optional_bytes(ticket);
-        let takes_over = ticket.is_some();
+        let takes_over = is_named || ticket.is_some();
         let client = match ticket {
             Some(ticket) => PolledClient::take_over(config, takeover::ticket(&ticket)?),
             None => PolledClient::new(config),
@@ -239,6 +240,18 @@ extern "system" fn Java_io_quorate_Native_polledDetach(
 ) {
     env.call(class, || {
         polled.client.detach();
+        Ok(())
+    });
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledEndSession(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+) {
+    env.call(class, || {
+        polled.client.end_session();
         Ok(())
     });
 }

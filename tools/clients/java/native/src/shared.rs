@@ -28,11 +28,10 @@ const SCHEMA: i32 = 6;
 const CLOSE: i32 = 7;
 const ROOM: i32 = 8;
 const TAKE_OVER: i32 = 9;
+const END_SESSION: i32 = 10;
 
 struct Shared {
     client: quorate_host::client::shared::Client,
-    /// The timeout of `client`.
-    timeout: Duration,
     inlet: Arc<Inlet>,
 }
 
@@ -74,10 +73,11 @@ extern "system" fn Java_io_quorate_Native_sharedNew(
                 .map_err(|error| Failure::new(Kind::Other, error))?,
         };
         let inlet = Arc::clone(&results.inlet);
-        Ok(Some(Box::new(Shared { client, timeout: config.timeout, inlet })))
+        Ok(Some(Box::new(Shared { client, inlet })))
     })
 }
 
+/// A timeout of 0 selects the client's own, which is unlimited in a named session.
 #[unsafe(no_mangle)]
 unsafe extern "system" fn Java_io_quorate_Native_sharedSubmit(
     env: Env<'_>,
@@ -109,15 +109,18 @@ unsafe extern "system" fn Java_io_quorate_Native_sharedSubmit(
             TICKET => Operation::Ticket,
             SCHEMA => Operation::Query(Schema::QUERY.to_vec()),
             CLOSE => Operation::Close,
+            END_SESSION => Operation::EndSession,
             ROOM => Operation::Room,
             TAKE_OVER => Operation::TakeOver(takeover::ticket(&bytes)?),
             other => return Err(Failure::argument("operation", other)),
         };
-        let timeout = Duration::from_nanos(timeout_ns);
-        if timeout == shared.timeout && !is_json && node < 0 {
+        if timeout_ns == 0 && !is_json && node < 0 {
             return shared.inlet.submit(&shared.client, operation, token);
         }
-        let mut client = shared.client.with_timeout(timeout);
+        let mut client = match timeout_ns {
+            0 => shared.client.clone(),
+            _ => shared.client.with_timeout(Duration::from_nanos(timeout_ns)),
+        };
         if is_json {
             client = client.with_json();
         }

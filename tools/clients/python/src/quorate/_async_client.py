@@ -13,7 +13,7 @@ from ._events import AsyncEvents
 from ._line import AsyncLine, AsyncPlace, coroutine_method
 from ._native import FilePath, Handle, Kind, check, lib
 from ._pending import Pending, Results
-from ._requests import LocalRead, Request, listed, local_query, takeover
+from ._requests import LocalRead, Request, listed, local_query, named_open, takeover
 from ._takeover import Takeover
 
 
@@ -60,6 +60,13 @@ class AsyncClient:
     async def connect(cls, config: Config | FilePath) -> "AsyncClient":
         """Finds the leader and opens a session. Raises UnavailableError after the configured timeout."""
         return await cls(Client._unconnected(config))._open()
+
+    @classmethod
+    async def open_session(
+        cls, config: Config | FilePath, name: str, *, timeout: float | None = None
+    ) -> tuple["AsyncClient", Takeover]:
+        """See `Client.open_session`. Cancelling it gives the attempt up."""
+        return await cls(Client._named(None, config, name))._open_session(timeout)
 
     @classmethod
     async def take_over(cls, config: Config | FilePath, ticket: str) -> tuple["AsyncClient", Takeover]:
@@ -168,11 +175,18 @@ class AsyncClient:
         return ticket
 
     async def close(self) -> None:
-        """Waits for the queued requests and closes the session. It can be repeated after a cancellation."""
+        """See `Client.close`. It can be repeated after a cancellation."""
         self._inbox.check_loop()
         if (closing := self._client._start_closing()) is not None:
             await self._enqueue(Request(Kind.CLOSE), closing)[0]
             self._client._closing = None
+
+    async def end_session(self) -> None:
+        """See `Client.end_session`."""
+        self._inbox.check_loop()
+        self._client._flush()
+        await self._call(Request(Kind.END_SESSION))
+        self._client._handle = None
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -192,6 +206,10 @@ class AsyncClient:
         except NotSentError as error:
             raise unavailable(error) from None
         return self
+
+    async def _open_session(self, timeout: float | None) -> tuple["AsyncClient", Takeover]:
+        with self._client._opening():
+            return self, await self._call(named_open(timeout))
 
     async def _take_over(self, ticket: str) -> tuple["AsyncClient", Takeover]:
         self._client._is_strict = True

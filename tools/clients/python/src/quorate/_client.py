@@ -2,18 +2,18 @@
 
 import contextlib
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from ctypes import c_size_t
 from typing import Any, TypeVar
 
 from . import _native
 from ._config import Config, load
-from ._errors import Error, NotSentError, RejectedError, ReplacedError, UnavailableError, UnknownOutcomeError
+from ._errors import Error, InvalidError, NotSentError, RejectedError, ReplacedError, UnavailableError, UnknownOutcomeError
 from ._events import Events
 from ._line import Line, Place
 from ._native import Data, FilePath, Handle, Kind, Status, check, lib, usable
 from ._pending import BYTES, Pending, Results
-from ._requests import Convert, Form, LocalRead, Request, listed, local_query, schema_probe, takeover
+from ._requests import Convert, Form, LocalRead, Request, listed, local_query, named_open, schema_probe, takeover
 from ._takeover import Takeover
 from ._values import Layouts
 
@@ -36,7 +36,7 @@ class Client:
     """A session that threads can share. A native thread keeps it alive.
 
     Commands are applied exactly once, in the order of the calls, through failovers. A `timeout` is in
-    seconds, and None selects the one in the configuration.
+    seconds, and None selects the one in the configuration, or no timeout in a named session.
 
     Bytes are sent as they are, and get bytes back. Any other value, such as a dictionary or a dataclass, is
     converted by the schema of a typed service, and so is its reply. Submitting the first such value waits for the
@@ -48,6 +48,21 @@ class Client:
     def __init__(self, config: Config | FilePath) -> None:
         """Finds the leader and opens a session. Raises UnavailableError after the configured timeout."""
         self._adopt(Handle("shared", "shared_new", load(config)), config)._open()
+
+    @classmethod
+    def open_session(
+        cls, config: Config | FilePath, name: str, *, timeout: float | None = None
+    ) -> tuple["Client", Takeover]:
+        """Creates the session `name`, or takes it over from a client that may still be running.
+
+        The name has 1 to 64 bytes of UTF-8, and belongs to the client's identity. Afterwards no further command of an
+        earlier client is applied, and the `Takeover` says which of their commands were. The client has `strict_order`
+        and `stop_on_expiry`, so its commands have consecutive numbers. Only `end_session` ends the session.
+
+        This call and each request wait out an outage of the cluster, unless they have a `timeout` of their own.
+        Raises UnavailableError after that, or if the leader refuses the credential or is below feature level 5.
+        """
+        return cls._named(None, config, name)._open_session(timeout)
 
     @classmethod
     def take_over(cls, config: Config | FilePath, ticket: str) -> tuple["Client", Takeover]:
@@ -190,9 +205,16 @@ class Client:
     def close(self) -> None:
         """Waits for the queued requests and closes the session. It can be repeated after an interruption.
 
+        A named session stays open, and its unanswered requests get `Config.timeout` to end.
         Raises NotSentError if the session ends first, or the send queue is full.
         """
         self._close(None)
+
+    def end_session(self) -> None:
+        """Waits for the queued requests, ends the session, and closes the client. The name then opens a new session."""
+        self._flush()
+        self._call(Request(Kind.END_SESSION))
+        self._handle = None
 
     def __enter__(self) -> "Client":
         return self
@@ -209,6 +231,15 @@ class Client:
     @classmethod
     def _unconnected(cls, config: Config | FilePath) -> "Client":
         return cls._of(Handle("shared", "shared_new", load(config)), config)
+
+    @classmethod
+    def _named(cls, gateway: Handle | None, config: Config | FilePath, name: str) -> "Client":
+        # Unlike a path, the name must have the same bytes in every locale.
+        if b"\0" in (encoded := name.encode()):
+            raise InvalidError("name contains a NUL character")
+        client = cls._of(Handle("shared", "shared_new_named", gateway, load(config), encoded), config)
+        client._is_strict = True
+        return client
 
     @classmethod
     def _of(cls, handle: Handle, config: Config | FilePath) -> "Client":
@@ -233,6 +264,21 @@ class Client:
         except NotSentError as error:
             raise unavailable(error) from None
         return self
+
+    def _open_session(self, timeout: float | None) -> tuple["Client", Takeover]:
+        with self._opening():
+            return self, self._call(named_open(timeout))
+
+    @contextlib.contextmanager
+    def _opening(self) -> Iterator[None]:
+        """Gives the attempt up at once. A traceback would keep it alive, and it could replace a later client."""
+        try:
+            yield
+        except BaseException as failure:
+            self._handle = None
+            if isinstance(failure, NotSentError):
+                raise unavailable(failure) from None
+            raise
 
     def _take_over(self, ticket: str) -> tuple["Client", Takeover]:
         self._is_strict = True

@@ -15,7 +15,8 @@ class Config:
     name: str | None = None
     """The session's name in the log, up to 64 bytes."""
     timeout: float | None = None
-    """Seconds that connecting, and then each request, may take. The default is 10."""
+    """Seconds that connecting, and then each request, may take. The default is 10. A named session only prints a
+    warning after this time."""
     credential_file: FilePath | None = None
     shared_memory: bool | None = None
     in_flight_max: int | None = None

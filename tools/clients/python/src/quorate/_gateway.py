@@ -31,6 +31,18 @@ class Gateway:
         """Like `session`, for asyncio."""
         return await AsyncClient(self._unconnected(name, credential_file, ticket))._open()
 
+    def open_session(
+        self, name: str, *, credential_file: FilePath | None = None, timeout: float | None = None
+    ) -> tuple[Client, Takeover]:
+        """Opens a named session, as `Client.open_session` does. The name belongs to the identity in `credential_file`."""
+        return self._named(name, credential_file)._open_session(timeout)
+
+    async def async_open_session(
+        self, name: str, *, credential_file: FilePath | None = None, timeout: float | None = None
+    ) -> tuple[AsyncClient, Takeover]:
+        """Like `open_session`, for asyncio. Use `asyncio.gather` to open many sessions at once."""
+        return await AsyncClient(self._named(name, credential_file))._open_session(timeout)
+
     def take_over(
         self, ticket: str, *, name: str | None = None, credential_file: FilePath | None = None
     ) -> tuple[Client, Takeover]:
@@ -52,6 +64,10 @@ class Gateway:
 
     def __exit__(self, *exception: object) -> None:
         self.close()
+
+    def _named(self, name: str, credential_file: FilePath | None) -> Client:
+        config = self._config if credential_file is None else replace(self._config, credential_file=credential_file)
+        return Client._named(usable(self._handle, "gateway"), config, name)
 
     def _unconnected(self, name: str | None, credential_file: FilePath | None, ticket: str | None) -> Client:
         config = replace(

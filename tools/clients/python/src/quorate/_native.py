@@ -65,6 +65,7 @@ class Kind(enum.IntEnum):
     CLOSE = 8
     ROOM = 9
     TAKE_OVER = 10
+    END_SESSION = 11
 
 
 class Bytes(ctypes.Structure):
@@ -151,6 +152,7 @@ SIGNATURES: dict[str, list[Any]] = {
     "config_set_stop_on_expiry": [c_void_p, c_bool],
     "config_set_strict_order": [c_void_p, c_bool],
     "shared_new": [c_void_p, _NEW],
+    "shared_new_named": [c_void_p, c_void_p, c_char_p, _NEW],
     "shared_send": [c_void_p, c_char_p, c_size_t, c_uint64, _NEW],
     "shared_request": [c_void_p, POINTER(Request), _NEW],
     "shared_queued_bytes": [c_void_p, POINTER(c_size_t)],
@@ -201,6 +203,7 @@ _ERRORS: dict[int, type[_errors.Error]] = {
     Status.TOO_LONG: _errors.InvalidError,
     Status.REJECTED: _errors.RejectedError,
     Status.UNKNOWN: _errors.UnknownOutcomeError,
+    Status.CLOSED: _errors.StoppedError,
     Status.TOO_OLD: _errors.TooOldError,
     Status.CUT: _errors.CutError,
     Status.CORRUPT: _errors.CorruptError,

@@ -111,6 +111,13 @@ def takeover(ticket: str) -> Request:
     return Request(Kind.TAKE_OVER, [_native.string(ticket, "ticket")])
 
 
+def named_open(timeout: float | None) -> Request:
+    request = Request(Kind.OPEN, timeout=timeout)
+    # Its result is that of a takeover.
+    request.form = Form(Kind.TAKE_OVER, None)
+    return request
+
+
 def local_query(
     query: object,
     at_least: int,

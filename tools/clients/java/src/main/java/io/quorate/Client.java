@@ -17,7 +17,8 @@ import java.util.function.Supplier;
  * A session that any number of platform or virtual threads can share. Each call queues a copy of
  * its request, and all but {@code send} return at once. Commands are applied exactly once, in the
  * order of the calls, through failovers. If the cluster expires the session, the next request
- * opens a new one, unless {@link Config#withStopOnExpiry} is set.
+ * opens a new one, unless the session is {@linkplain #openSession named} or {@link
+ * Config#withStopOnExpiry} is set.
  *
  * <p>Each future ends by the timeout, with a reply or with {@link RejectedException}, {@link
  * NotSentException}, {@link UnknownOutcomeException} or {@link StoppedException}. Up to 64 MiB of
@@ -37,6 +38,8 @@ import java.util.function.Supplier;
  */
 public final class Client implements AutoCloseable {
   private final Session session;
+
+  /** It is 0 for the native client's own timeout, which is unlimited in a named session. */
   private final long timeoutNanos;
 
   /** Shared by all views of the session, which is released when this becomes unreachable. */
@@ -45,10 +48,13 @@ public final class Client implements AutoCloseable {
   private static final class Owner {
     final Cleaner.Cleanable release;
     final SendLine line;
+    final long configuredTimeoutNanos;
 
-    Owner(Session session, boolean isStrict) {
+    Owner(Session session, Config config, boolean isStrict) {
       line = new SendLine(session, isStrict);
-      release = Native.CLEANER.register(this, session::release);
+      configuredTimeoutNanos = config.timeoutNanos();
+      Runnable free = config.isNamed() ? session::abandon : session::release;
+      release = Native.CLEANER.register(this, free);
     }
   }
 
@@ -71,8 +77,50 @@ public final class Client implements AutoCloseable {
 
   static Client connect(Config config, Function<Long, Session> start) throws InterruptedException {
     Client client = create(config, start, config.isStrict());
-    client.open(Native.OPEN, new byte[0]);
+    client.open(Native.OPEN, new byte[0], false);
     return client;
+  }
+
+  /**
+   * Creates the session {@code name}, or takes it over from a client that may still be running. The
+   * name has 1 to 64 bytes of UTF-8, and belongs to the client's identity.
+   *
+   * <p>Afterwards no further command of an earlier client is applied, and the result says which of
+   * their commands were. The client has {@linkplain Config#withStrictOrder strict order} and
+   * {@linkplain Config#withStopOnExpiry stops on expiry}, so its commands have consecutive numbers.
+   * Only {@link #endSession} ends the session; {@link #close} leaves it open.
+   *
+   * <p>This call waits out an outage of the cluster, and an interrupt gives it up. Requests have no
+   * timeout either, except those of a view from {@link #withTimeout}.
+   *
+   * @throws DeniedException if the credential is unusable or refused
+   * @throws ReplacedException if yet another client has opened the session meanwhile
+   * @throws UnavailableException if the cluster is below feature level 5
+   */
+  public static Takeover<Client> openSession(Config config, String name)
+      throws InterruptedException {
+    return openSession(config, name, Session::alone);
+  }
+
+  static Takeover<Client> openSession(Config config, String name, Function<Long, Session> start)
+      throws InterruptedException {
+    Client client = create(config.forSession(name), start, true);
+    return new Takeover<>(client, client.open(Native.OPEN, new byte[0], true));
+  }
+
+  /**
+   * Like {@link #openSession}, but waits only until the client file has been read. Cancelling the
+   * future, or its {@code orTimeout}, gives the attempt up. The earlier client may have been
+   * replaced all the same.
+   */
+  public static CompletableFuture<Takeover<Client>> openSessionAsync(Config config, String name)
+      throws InterruptedException {
+    return openSessionAsync(config, name, Session::alone);
+  }
+
+  static CompletableFuture<Takeover<Client>> openSessionAsync(
+      Config config, String name, Function<Long, Session> start) throws InterruptedException {
+    return claimAsync(create(config.forSession(name), start, true), Native.OPEN, new byte[0]);
   }
 
   /**
@@ -98,7 +146,7 @@ public final class Client implements AutoCloseable {
       throws InterruptedException {
     byte[] text = Bytes.utf8(ticket.strip());
     Client client = create(config, start, true);
-    return new Takeover<>(client, client.open(Native.TAKE_OVER, text));
+    return new Takeover<>(client, client.open(Native.TAKE_OVER, text, true));
   }
 
   /**
@@ -114,12 +162,16 @@ public final class Client implements AutoCloseable {
   static CompletableFuture<Takeover<Client>> takeOverAsync(
       Config config, String ticket, Function<Long, Session> start) throws InterruptedException {
     byte[] text = Bytes.utf8(ticket.strip());
-    Client client = create(config, start, true);
+    return claimAsync(create(config, start, true), Native.TAKE_OVER, text);
+  }
+
+  private static CompletableFuture<Takeover<Client>> claimAsync(
+      Client client, int operation, byte[] request) {
     try {
       CompletableFuture<Takeover<Client>> takeover =
-          client.submit(Native.TAKE_OVER, text).handle((reply, failure) -> {
+          client.submit(operation, request).handle((reply, failure) -> {
             if (failure != null) {
-              throw openingFailure(Native.TAKE_OVER, failure);
+              throw openingFailure(true, failure);
             }
             return new Takeover<>(client, reply.bytes());
           });
@@ -138,11 +190,12 @@ public final class Client implements AutoCloseable {
   private static Client create(Config config, Function<Long, Session> start, boolean isStrict)
       throws InterruptedException {
     Session session = config.create(start, Session::release);
-    return new Client(session, config.timeoutNanos(), new Owner(session, isStrict));
+    return new Client(session, 0, new Owner(session, config, isStrict));
   }
 
   /** Makes the first request, and releases the client if that fails. */
-  private byte[] open(int operation, byte[] request) throws InterruptedException {
+  private byte[] open(int operation, byte[] request, boolean takesOver)
+      throws InterruptedException {
     try {
       return submit(operation, request).get().bytes();
     } catch (InterruptedException | RuntimeException failure) {
@@ -150,18 +203,18 @@ public final class Client implements AutoCloseable {
       throw failure;
     } catch (ExecutionException failure) {
       detach();
-      throw openingFailure(operation, failure.getCause());
+      throw openingFailure(takesOver, failure.getCause());
     }
   }
 
-  private static QuorateException openingFailure(int operation, Throwable cause) {
+  private static QuorateException openingFailure(boolean takesOver, Throwable cause) {
     if (cause.getCause() instanceof DeniedException denied) {
       return new DeniedException(denied.getMessage());
     }
-    if (operation == Native.TAKE_OVER && cause instanceof SessionExpiredException) {
+    if (takesOver && cause instanceof SessionExpiredException) {
       return new SessionExpiredException(cause.getMessage());
     }
-    if (operation == Native.TAKE_OVER && cause instanceof ReplacedException) {
+    if (takesOver && cause instanceof ReplacedException) {
       return new ReplacedException(cause.getMessage(), 0);
     }
     return new UnavailableException(cause.getMessage());
@@ -298,6 +351,8 @@ public final class Client implements AutoCloseable {
    *
    * <p>It also returns, with a warning on standard error, once one dependent action has run for the
    * timeout, and for at least 1 s. The requests are still sent, and their futures complete later.
+   *
+   * <p>A named session stays open, and its unanswered requests get the configured timeout to end.
    */
   @Override
   public void close() {
@@ -306,12 +361,34 @@ public final class Client implements AutoCloseable {
     detach();
   }
 
+  /**
+   * Like {@link #close}, but also ends a named session. Its name then opens a new session. The
+   * client is closed even if this throws.
+   *
+   * @throws QuorateException if the request fails, for example at the timeout of a view
+   */
+  public void endSession() throws InterruptedException {
+    owner.line.flush();
+    try {
+      session.submit(Native.END_SESSION, new byte[0], false, timeoutNanos, Demand.ANY).get();
+    } catch (InterruptedException interrupt) {
+      owner.release.clean();
+      throw interrupt;
+    } catch (ExecutionException failure) {
+      detach();
+      throw failure.getCause() instanceof QuorateException cause
+          ? cause
+          : new QuorateException(failure.getMessage());
+    }
+    detach();
+  }
+
   /** Like {@link #close}, but leaves the session open if a {@link #ticket} was taken. */
   public void detach() {
     owner.line.flush();
     owner.release.clean();
     try {
-      session.awaitEnd(timeoutNanos);
+      session.awaitEnd(timeoutNanos == 0 ? owner.configuredTimeoutNanos : timeoutNanos);
     } catch (InterruptedException interrupt) {
       Thread.currentThread().interrupt();
     }

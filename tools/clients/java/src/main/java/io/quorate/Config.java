@@ -15,6 +15,7 @@ public final class Config {
   private byte[] name;
   private byte[] credentialFile;
   private byte[] ticket;
+  private byte[] session;
   private long timeoutNanos = Duration.ofSeconds(10).toNanos();
   private long sessionTimeoutNanos;
   private int inFlightMax;
@@ -42,7 +43,10 @@ public final class Config {
     return with(copy -> copy.credentialFile = encode(file));
   }
 
-  /** Limits connecting, and then each request of a {@link Client}. The default is 10 s. */
+  /**
+   * Limits connecting, and then each request of a {@link Client}. The default is 10 s. A
+   * {@linkplain Client#openSession named session} only prints a warning after this time.
+   */
   public Config withTimeout(Duration timeout) {
     return with(copy -> copy.timeoutNanos = Waits.positiveNanos(timeout));
   }
@@ -102,11 +106,16 @@ public final class Config {
     return with(copy -> copy.ticket = Bytes.utf8(ticket.strip()));
   }
 
+  Config forSession(String name) {
+    return with(copy -> copy.session = Bytes.utf8(name));
+  }
+
   private Config with(Consumer<Config> change) {
     Config copy = new Config(file);
     copy.name = name;
     copy.credentialFile = credentialFile;
     copy.ticket = ticket;
+    copy.session = session;
     copy.timeoutNanos = timeoutNanos;
     copy.sessionTimeoutNanos = sessionTimeoutNanos;
     copy.inFlightMax = inFlightMax;
@@ -121,6 +130,10 @@ public final class Config {
   private static byte[] encode(Path path) {
     Charset fileNames = Charset.forName(System.getProperty("sun.jnu.encoding", "UTF-8"));
     return path.toFile().getAbsolutePath().getBytes(fileNames);
+  }
+
+  boolean isNamed() {
+    return session != null;
   }
 
   boolean isStrict() {
@@ -139,7 +152,7 @@ public final class Config {
   private <T> T load(Function<Long, T> constructor) {
     long config =
         Native.configNew(
-            file, name, credentialFile, ticket,
+            file, name, credentialFile, ticket, session,
             timeoutNanos, sessionTimeoutNanos, inFlightMax, sharedMemory,
             stopOnExpiry, strictOrder, gather);
     try {

@@ -72,6 +72,28 @@ public final class Gateway implements AutoCloseable {
     }
   }
 
+  /** Opens a named session, as {@link Client#openSession} does. */
+  public Takeover<Client> openSession(Config config, String name) throws InterruptedException {
+    try {
+      return Client.openSession(config, name, channel::newSession);
+    } finally {
+      Reference.reachabilityFence(this);
+    }
+  }
+
+  /**
+   * Starts to open a named session, as {@link Client#openSessionAsync} does. To open many sessions
+   * before they expire, start all of them before you wait for the first.
+   */
+  public CompletableFuture<Takeover<Client>> openSessionAsync(Config config, String name)
+      throws InterruptedException {
+    try {
+      return Client.openSessionAsync(config, name, channel::newSession);
+    } finally {
+      Reference.reachabilityFence(this);
+    }
+  }
+
   /**
    * Takes over a session, as {@link Client#takeOver} does. The replaced client need not have used a
    * gateway.

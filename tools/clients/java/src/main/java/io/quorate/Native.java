@@ -9,7 +9,7 @@ import java.util.function.LongConsumer;
 /** The functions in native/src. They trust the addresses that they get; see {@link Handle}. */
 final class Native {
   /** Raise it, here and in config.rs, when a release changes any call to or from the library. */
-  static final int INTERFACE_VERSION = 1;
+  static final int INTERFACE_VERSION = 2;
 
   static final int COMMAND = 0;
   static final int BATCH = 1;
@@ -21,6 +21,7 @@ final class Native {
   static final int CLOSE = 7;
   static final int ROOM = 8;
   static final int TAKE_OVER = 9;
+  static final int END_SESSION = 10;
 
   static {
     NativeLoader.load();
@@ -85,13 +86,13 @@ final class Native {
   static native void yieldUntilDone(Future<?> future, long timeoutNanos);
 
   static native long configNew(
-      byte[] file, byte[] name, byte[] credentialFile, byte[] ticket,
+      byte[] file, byte[] name, byte[] credentialFile, byte[] ticket, byte[] session,
       long timeoutNanos, long sessionTimeoutNanos, long inFlightMax, int sharedMemory,
       boolean stopOnExpiry, boolean strictOrder, int gather);
 
   static native void configFree(long config);
 
-  static native long polledNew(long config, byte[] ticket);
+  static native long polledNew(long config, byte[] ticket, boolean isNamed);
 
   static native byte[] polledTakeover(long client);
 
@@ -112,6 +113,8 @@ final class Native {
   static native byte[] polledTicket(long client);
 
   static native void polledDetach(long client);
+
+  static native void polledEndSession(long client);
 
   static native void polledFree(long client);
 

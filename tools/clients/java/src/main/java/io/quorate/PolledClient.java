@@ -35,9 +35,10 @@ public final class PolledClient implements AutoCloseable {
   private int inFlight;
   private boolean wasRefused;
 
-  private PolledClient(long config, byte[] ticket, long timeoutNanos) {
-    this.handle = new Handle("client", Native.polledNew(config, ticket), Native::polledFree);
-    this.timeoutNanos = timeoutNanos;
+  private PolledClient(long file, byte[] ticket, Config config) {
+    long address = Native.polledNew(file, ticket, config.isNamed());
+    this.handle = new Handle("client", address, Native::polledFree);
+    this.timeoutNanos = config.timeoutNanos();
   }
 
   /**
@@ -53,6 +54,16 @@ public final class PolledClient implements AutoCloseable {
   }
 
   /**
+   * Opens a named session, as {@link Client#openSession} does. The id of the client's first command
+   * follows {@link Takeover#lastApplied}.
+   */
+  public static Takeover<PolledClient> openSession(Config config, String name)
+      throws InterruptedException {
+    PolledClient client = open(config.forSession(name), null);
+    return new Takeover<>(client, client.handle.call(Native::polledTakeover));
+  }
+
+  /**
    * Takes over a session, as {@link Client#takeOver} does. The id of the new client's first command
    * follows {@link Takeover#lastApplied}.
    */
@@ -63,9 +74,8 @@ public final class PolledClient implements AutoCloseable {
   }
 
   private static PolledClient open(Config config, byte[] ticket) throws InterruptedException {
-    long timeoutNanos = config.timeoutNanos();
     PolledClient client =
-        config.create(file -> new PolledClient(file, ticket, timeoutNanos), PolledClient::detach);
+        config.create(file -> new PolledClient(file, ticket, config), PolledClient::detach);
     try {
       Waits.await(client.handle, Native::polledAwaitOpen, Long.MAX_VALUE);
       return client;
@@ -191,13 +201,23 @@ public final class PolledClient implements AutoCloseable {
 
   /**
    * Waits for the requests in flight, discards their answers, and closes the session. The
-   * configured timeout or an interrupt ends the wait. Later calls do nothing.
+   * configured timeout or an interrupt ends the wait. Later calls do nothing. A named session stays
+   * open.
    *
    * @throws UnknownOutcomeException if requests remain without a reply; the client is closed anyway
    */
   @Override
   public void close() {
     handle.close(this::drain);
+  }
+
+  /** Like {@link #close}, but also ends a named session, unless requests remain unanswered. */
+  public void endSession() {
+    handle.checkOpen();
+    handle.close(address -> {
+      drain(address);
+      Native.polledEndSession(address);
+    });
   }
 
   private void drain(long address) {

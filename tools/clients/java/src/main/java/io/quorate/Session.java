@@ -27,6 +27,7 @@ final class Session {
   private Long eventToken;
 
   private volatile boolean isClosed;
+  private boolean usesCompleter = true;
 
   /** With a {@code gateway} of 0, the client has a socket and a native thread of its own. */
   Session(Completer completer, long gateway, long config) {
@@ -55,7 +56,7 @@ final class Session {
     incomplete.incrementAndGet();
     try {
       checkOpen();
-      if (operation != Native.CLOSE) {
+      if (operation != Native.CLOSE && operation != Native.END_SESSION) {
         checkLimits();
       }
       completer.expect(token, request);
@@ -186,6 +187,21 @@ final class Session {
     freeIfDone();
   }
 
+  /**
+   * Like {@link #release}, but frees the native client at once. A named session's requests have no
+   * deadline until then. Their results still arrive.
+   */
+  void abandon() {
+    lock.lock();
+    try {
+      isClosed = true;
+      freeClient();
+    } finally {
+      lock.unlock();
+    }
+    freeIfDone();
+  }
+
   void awaitEnd(long timeoutNanos) throws InterruptedException {
     if (completer.await(ended, timeoutNanos)) {
       completer.awaitEndIfUnused(timeoutNanos);
@@ -203,17 +219,24 @@ final class Session {
     }
     lock.lock();
     try {
-      if (address != 0) {
-        if (eventToken != null) {
-          completer.forget(eventToken);
-        }
-        Native.sharedFree(address);
-        address = 0;
+      freeClient();
+      if (usesCompleter) {
+        usesCompleter = false;
         completer.release();
       }
     } finally {
       lock.unlock();
     }
     ended.countDown();
+  }
+
+  private void freeClient() {
+    if (address != 0) {
+      if (eventToken != null) {
+        completer.forget(eventToken);
+      }
+      Native.sharedFree(address);
+      address = 0;
+    }
   }
 }

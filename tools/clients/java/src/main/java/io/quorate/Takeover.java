@@ -6,7 +6,8 @@ import java.util.ArrayList;
 import java.util.List;
 
 /**
- * A client that has taken over a session, and how far the replaced client had got.
+ * A client that has opened a named session or taken one over, and how far its earlier clients had
+ * got.
  *
  * @param <C> {@link Client} or {@link PolledClient}
  */

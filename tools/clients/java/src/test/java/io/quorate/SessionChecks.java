@@ -68,6 +68,43 @@ class SessionChecks {
     }
   }
 
+  @Test
+  void namedSessionOutlivesEveryKindOfClientUntilItIsEnded() throws Exception {
+    String name = "kinds-" + System.nanoTime();
+    long sequence;
+    try (PolledClient first = PolledClient.openSession(config(), name).client()) {
+      send(() -> first.send(COMMAND));
+      sequence = first.poll(PATIENCE).sequence();
+    }
+    try (Gateway gateway = Gateway.open(config())) {
+      assertThrows(IllegalArgumentException.class, () -> gateway.openSession(config(), ""));
+      Takeover<Client> second = gateway.openSessionAsync(config(), name).get();
+      assertLastReply(second, 1, sequence);
+      Takeover<PolledClient> third = PolledClient.openSession(config(), name);
+      failure(ReplacedException.class, second.client().execute(COMMAND));
+      second.client().endSession();
+      assertEquals(2, send(() -> third.client().send(COMMAND)));
+      third.client().poll(PATIENCE);
+      assertLastReply(third, 1, sequence);
+      third.client().endSession();
+      Takeover<Client> fourth = gateway.openSession(config(), name);
+      assertEquals(0, fourth.lastApplied());
+      fourth.client().endSession();
+    }
+  }
+
+  @Test
+  void namedClientGivesUpInAnOutageOnceItIsDetached() throws Throwable {
+    Config impatient = config().withTimeout(Duration.ofMillis(100));
+    String name = "outage-" + System.nanoTime();
+    Client client = Client.openSession(impatient, name).client();
+    whileFrozen(() -> {
+      CompletableFuture<Reply> unanswered = client.execute(COMMAND);
+      client.detach();
+      failure(QuorateException.class, unanswered);
+    });
+  }
+
   private static void assertLastReply(Takeover<?> takeover, long number, long sequence) {
     StoredReply last = takeover.replies().get(takeover.replies().size() - 1);
     assertEquals(List.of(number, number), List.of(takeover.lastApplied(), last.number()));
