@@ -1,5 +1,6 @@
 //! One client takes over from another.
 
+use std::io::{Cursor, Write};
 use std::time::Duration;
 
 use quorate::Client;
@@ -136,27 +137,37 @@ fn standby_gateway_of_the_manual_applies_each_order_once() {
     assert!(page.contains(include_str!("../../../../tools/examples/standby_gateway.rs")));
 
     let node = Node::start();
-    let ticket_file = node.directory.path().join("ticket");
-    let order = |number: u64| Ok(format!("order-{number}"));
-    let primary = example::start_primary(node.relayed(), &ticket_file).unwrap();
-    let mut standby_report = Vec::new();
-    // The primary is cut off with orders in flight, and comes back after the standby has finished.
-    let orders = (1..=300).map(order).enumerate().map(|(index, next)| {
-        if index == 100 {
-            wait_until(|| applied(&node) >= 50);
-            node.relay.set_up(false);
-        } else if index == 200 {
-            let report = &mut standby_report;
-            let (standby, done) =
-                example::start_standby(node.direct(), &ticket_file, report).unwrap();
-            assert!((50..=100).contains(&done), "{done}");
-            example::forward(&standby, (1..=300).map(order), done, report).unwrap();
-            node.relay.set_up(true);
-        }
-        next
+    // This writes the client file. The relay follows the node through its restart.
+    node.relayed();
+    let file = node.directory.path().join("client.toml");
+    let arguments = |role: &str| [role, file.to_str().unwrap(), "gateway-1"].map(str::to_owned);
+    let orders = |first: u64, last: u64| {
+        (first..=last).map(|number| format!("order-{number}\n")).collect::<Vec<_>>().concat()
+    };
+    let run_standby = |report: &mut Vec<u8>| {
+        example::forward(&arguments("standby"), Cursor::new(orders(1, 300)), report)
+    };
+    // A session that has expired looks like this one.
+    let error = run_standby(&mut Vec::new()).unwrap_err();
+    assert!(error.to_string().contains("may have expired"), "{error}");
+    assert_eq!(applied(&node), 0);
+
+    let (input, mut journal) = std::io::pipe().unwrap();
+    let primary = arguments("primary");
+    let primary = std::thread::spawn(move || {
+        let mut report = Vec::new();
+        (example::forward(&primary, input, &mut report).unwrap_err(), report)
     });
-    let mut primary_report = Vec::new();
-    let error = example::forward(&primary, orders, 0, &mut primary_report).unwrap_err();
+    journal.write_all(orders(1, 100).as_bytes()).unwrap();
+    wait_until(|| applied(&node) == 100);
+    let node = node.restart();
+    journal.write_all(orders(101, 200).as_bytes()).unwrap();
+    wait_until(|| applied(&node) >= 150);
+    let mut standby_report = Vec::new();
+    run_standby(&mut standby_report).unwrap();
+    // The primary may have failed already, and closed its input.
+    drop(journal.write_all(orders(201, 300).as_bytes()));
+    let (error, primary_report) = primary.join().unwrap();
     assert!(error.to_string().contains("another client has taken over"), "{error}");
     assert_eq!(applied(&node), 300);
     let reports = String::from_utf8([primary_report, standby_report].concat()).unwrap();

@@ -135,26 +135,26 @@ def test_jar_contains_the_licences():
             assert jar.read(f"META-INF/{name}") == (PACKAGE.parents[2] / name).read_bytes()
 
 
-def test_standby_gateway_example_continues_after_the_primary(java, ledger, tmp_path):
+def test_standby_gateway_example_continues_after_the_primary(java, ledger):
     example = [*java, "-cp", JAR, PACKAGE.parents[1] / "examples/StandbyGateway.java"]
     # The runs on all JDKs share the ledger, so each needs new accounts.
     first = time.time_ns()
     orders = [json.dumps({"Open": {"account": first + number, "balance": 0}}) + "\n" for number in range(3)]
 
-    def gateway(role, journal):
-        arguments = [role, ledger.client_file, tmp_path / "ticket", "127.0.0.1:0", f"127.0.0.1:{sink.getsockname()[1]}"]
-        output = subprocess.check_output([*example, *arguments], input="".join(journal), text=True, timeout=5 * PATIENCE_S)
-        return [line for line in output.splitlines() if line[:1].isdigit() and not line.endswith("(stored)")]
+    def gateway(role, journal, name=f"gateway-{first}", status=0):
+        arguments = [role, ledger.client_file, name, "127.0.0.1:0", f"127.0.0.1:{sink.getsockname()[1]}"]
+        options = {"input": "".join(journal), "capture_output": True, "text": True, "timeout": 5 * PATIENCE_S}
+        done = subprocess.run([*example, *arguments], **options)
+        assert done.returncode == status, done.stderr
+        return done.stderr if status else [line for line in done.stdout.splitlines() if re.fullmatch(r"\d+ \d+", line)]
 
     # The heartbeats go to this socket, so the standby gets none and takes over.
     with socket.socket(type=socket.SOCK_DGRAM) as sink:
         sink.bind(("127.0.0.1", 0))
         assert gateway("primary", orders[:2]) == ["1 0", "2 0"]
         assert gateway("standby", orders) == ["3 0"]
-
-    # The client file is missing, so this refusal comes before any session.
-    again = ["primary", tmp_path / "missing.toml", tmp_path / "ticket", "127.0.0.1:0", "127.0.0.1:0"]
-    assert "start this gateway as a standby" in run([*example, *again], ledger, status=1)
+        # The cluster remembers as little of an expired session as of this one.
+        assert "may have expired" in gateway("standby", orders, f"unused-{first}", status=1)
 
 
 def test_junit(java, sequencer, ledger):
