@@ -257,6 +257,24 @@ fn size_retention_deletes_the_oldest_segments_and_keeps_the_counters() {
 }
 
 #[test]
+fn size_retention_holds_on_an_idle_stream_after_one_block_above_the_limit() {
+    let retention = OutputRetention { size_bytes: 16 * 1024, age_ns: 0 };
+    let mut rig = Rig::open(&MemoryDisk::new(), OutputSettings { retention, ..settings() }, END);
+    // The maintainer does not run, so the writer has to wait before it can close the last segment.
+    for numbers in [1..=100, 101..=200, 201..=600] {
+        publish(&mut rig, numbers);
+        while rig.store.writer.step(rig.now, rig.time) {}
+    }
+    assert!(rig.store.writer.deadline(rig.now).is_some());
+    rig.settle();
+    assert_eq!(hole(&rig, 1), (0, 601));
+    assert_eq!(rig.store.writer.deadline(rig.now), None);
+    publish(&mut rig, 601..=610);
+    rig.settle();
+    assert_eq!(whole(&Rig::open(&rig.disk, rig.settings, END), 601), messages(601..=610));
+}
+
+#[test]
 fn age_retention_also_deletes_the_messages_of_an_idle_stream() {
     let retention = OutputRetention { size_bytes: 0, age_ns: 100 };
     let mut rig = filled(OutputSettings { retention, ..settings() }, 3);

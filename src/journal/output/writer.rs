@@ -103,7 +103,7 @@ impl<D: Disk> OutputWriter<D> {
         let block_is_due = self.due.is_some_and(|due| now >= due)
             || catalog.unwritten_bytes >= settings.block_bytes;
         let backlog_is_full = catalog.unwritten_bytes >= settings.backlog_bytes;
-        let rolls = (block_is_due && self.is_full()) || self.is_old(time);
+        let rolls = (block_is_due && self.is_full()) || self.is_old(time) || self.is_too_large();
         let waits = rolls && catalog.unindexed() >= UNINDEXED_SEGMENTS_MAX;
         if backlog_is_full && (self.failing || (waits && catalog.maintenance_fails)) {
             self.drop_backlog(&mut catalog);
@@ -150,7 +150,8 @@ impl<D: Disk> OutputWriter<D> {
     pub fn deadline(&self, now: Nanos) -> Option<Nanos> {
         let ages = self.store.settings.retention.age_ns > 0
             && self.current.as_ref().is_some_and(|current| current.since.is_some());
-        let deadline = self.due.or(ages.then(|| now.plus(Nanos::SECOND)));
+        let deadline = self.is_too_large().then_some(now).or(self.due);
+        let deadline = deadline.or(ages.then(|| now.plus(Nanos::SECOND)));
         deadline.map(|deadline| deadline.max(self.not_before))
     }
 
@@ -165,6 +166,14 @@ impl<D: Disk> OutputWriter<D> {
             current.bytes - current.start_bytes >= self.store.settings.segment_bytes
                 || current.runs >= SEGMENT_RUNS_MAX
         })
+    }
+
+    /// Whether the current segment alone exceeds the size limit, as it can after one large block.
+    /// Retention cannot delete it until it has a successor, and no further message may come.
+    fn is_too_large(&self) -> bool {
+        let limit = self.store.settings.retention.size_bytes;
+        let current = self.current.as_ref().filter(|current| current.since.is_some());
+        limit > 0 && current.is_some_and(|current| current.bytes > limit)
     }
 
     fn is_old(&self, time: Timestamp) -> bool {

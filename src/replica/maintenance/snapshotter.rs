@@ -108,6 +108,8 @@ pub struct Snapshotter<D, S> {
     /// Take a snapshot as soon as there are new entries, whatever the interval: the newest one was
     /// corrupt, or came from a peer.
     lost: bool,
+    /// Old snapshots are still to be deleted. They keep the log from being trimmed.
+    has_old: bool,
     not_before: Nanos,
     work: Option<Work<S>>,
     events: VecDeque<SnapshotEvent>,
@@ -154,6 +156,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             asked: 0,
             answers: 0,
             lost: false,
+            has_old: false,
             not_before,
             work: None,
             events,
@@ -264,6 +267,10 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     }
 
     fn begin(&mut self, now: Nanos, pace: Pace<'_>) -> io::Result<u64> {
+        if self.has_old {
+            // `finish` has reported an error, and the next snapshot must not wait for this.
+            let _ = self.remove_old();
+        }
         let goal = self.reach();
         let interval = self.settings.interval_bytes;
         let due = interval > 0 && goal.0 >= self.newest.0.saturating_add(interval);
@@ -356,6 +363,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// Writes and checks the snapshot, and takes the service back.
     fn finish(&mut self, work: Work<S>, pace: Pace<'_>) -> io::Result<u64> {
         let (position, checkpoint) = (work.at.before.position, work.state.checkpoint());
+        // Until it is verified, the new snapshot must not let an older one go.
+        self.has_old &= position <= self.newest;
         let written = (position > self.newest).then(|| self.write(&work, pace));
         self.service = Some(work.state.into_service());
         let Some(stamp) = written.transpose()? else { return Ok(self.is_current()) };
@@ -437,12 +446,17 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         1
     }
 
-    fn remove_old(&self) -> io::Result<()> {
+    fn remove_old(&mut self) -> io::Result<()> {
+        self.has_old = true;
         let positions = snapshots(&self.disk)?;
         let old = positions.len().saturating_sub(self.settings.kept);
-        for pair in positions.windows(2).take(old).take_while(|pair| self.output.covers(pair[1])) {
+        for pair in positions.windows(2).take(old) {
+            if !self.output.covers(pair[1]) {
+                return Ok(());
+            }
             self.disk.remove(&snapshot_name(pair[0]))?;
         }
+        self.has_old = false;
         Ok(())
     }
 

@@ -83,7 +83,7 @@ impl Log {
     }
 
     /// Takes a snapshot, and trims snapshots and the log as far as `output` allows.
-    fn snapshot(&mut self, output: &OutputFloor) {
+    fn snapshot(&mut self, output: &OutputFloor) -> Snapshotter<MemoryDisk, Sequencer> {
         let (disk, shared) = (self.rig.disk.clone(), self.rig.node().shared.clone());
         let (group, segment_bytes) = (GROUP, SEGMENT);
         let settings =
@@ -97,6 +97,7 @@ impl Log {
         let mut retainer = Retainer::new(disk, shared, settings, None);
         retainer.wait_for(output.clone());
         while retainer.step(Nanos(0), Timestamp(0), &[], &mut |_| Ok(())) > 0 {}
+        worker
     }
 
     fn start(&mut self) -> StartedOutput<MemoryDisk> {
@@ -218,6 +219,25 @@ fn deleted_outputs_are_rebuilt_as_far_back_as_the_log_goes() {
     sync(&mut output);
     let output = log.start();
     assert_eq!((log.check(&output), output.report), (101, OutputReport::default()));
+}
+
+#[test]
+fn idle_node_deletes_an_old_snapshot_once_its_outputs_are_synced() {
+    let mut log = Log::new();
+    log.grow(1);
+    let mut output = log.start();
+    let workers = [(); 3].map(|()| {
+        log.grow(70);
+        log.snapshot(&output.store.floor())
+    });
+    let [.., mut worker] = workers;
+    let mut count_after_a_step = || {
+        worker.step(Nanos(0), &mut |_| Ok(()));
+        snapshots(&log.rig.disk).unwrap().len()
+    };
+    assert_eq!(count_after_a_step(), 3);
+    sync(&mut output);
+    assert_eq!(count_after_a_step(), 2);
 }
 
 #[test]
