@@ -170,6 +170,31 @@ pub fn cut_and_report<D: Disk, H: HotTier>(
     Ok((taken, bring_in_order(disk, hot, settings, store, boot)?))
 }
 
+/// The node state that records a truncation at `at`. Acknowledged entries may be lost, so the node
+/// gets a new incarnation and becomes provisional.
+pub(super) fn state_after_cut(
+    disk: &impl Disk,
+    hot: &impl HotTier,
+    settings: &RecoverySettings,
+    previous: Option<&NodeState>,
+    boot: Boot,
+    at: Predecessor,
+) -> Result<NodeState, RecoveryError> {
+    let epoch = CutEpoch(scan::newest_epoch(disk, settings, previous)?.0 + 1);
+    let input = StartInput {
+        boot_id: boot.boot_id,
+        hot_tier_id: hot.id(),
+        hot_whole: false,
+        promise_lost: true,
+        tail: at.position,
+        first_incarnation: boot.first_incarnation,
+    };
+    let mut state = NodeState::start(previous, settings.group, settings.node, input).state;
+    let recorded = state.truncate(Truncation { at, epoch });
+    recorded.map_err(|refused| RecoveryError::NodeState(NodeStateError::Refused(refused)))?;
+    Ok(state)
+}
+
 /// A truncation that has been validated but not yet written.
 struct Plan<'a, D: Disk, M> {
     /// The node state that records the truncation.
@@ -190,18 +215,7 @@ impl<'a, D: Disk, M: SegmentMemory> Plan<'a, D, M> {
         at: Predecessor,
     ) -> Result<Self, TruncationError> {
         let same_tier = super::is_same_tier(previous, hot, boot);
-        let epoch = CutEpoch(scan::newest_epoch(disk, settings, previous)?.0 + 1);
-        let input = StartInput {
-            boot_id: boot.boot_id,
-            hot_tier_id: hot.id(),
-            hot_whole: false,
-            promise_lost: true,
-            tail: at.position,
-            first_incarnation: boot.first_incarnation,
-        };
-        let mut state = NodeState::start(previous, settings.group, settings.node, input).state;
-        let recorded = state.truncate(Truncation { at, epoch });
-        recorded.map_err(|refused| RecoveryError::NodeState(NodeStateError::Refused(refused)))?;
+        let state = state_after_cut(disk, hot, settings, previous, boot, at)?;
         // Scan with the new state before writing it, to check that recovery would accept it.
         let scan = scan::examine(disk, hot, settings, Some(&state), same_tier)?;
         if scan.stop.finding != Finding::CutRecorded {
@@ -217,7 +231,7 @@ impl<'a, D: Disk, M: SegmentMemory> Plan<'a, D, M> {
             generation: scan.generation(),
             segment_bytes: settings.segment_bytes,
             before: at,
-            cut_epoch: epoch,
+            cut_epoch: state.cut_epoch(),
         };
         let beyond = scan.beyond;
         drop(scan);

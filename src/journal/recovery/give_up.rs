@@ -10,11 +10,11 @@
 //!   moved afterwards, by recovery, so a crash leaves the whole log or a discard that any start
 //!   finishes.
 
-use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order, scan};
-use crate::state::node_state::{NodeState, NodeStateError, NodeStateStore, StartInput, Truncation};
+use super::by_hand::state_after_cut;
+use super::{Boot, InOrder, RecoveryError, RecoverySettings, bring_in_order};
+use crate::state::node_state::{NodeStateError, NodeStateStore};
 use crate::storage::{Disk, HotTier};
 use quorate_base::frame::Predecessor;
-use quorate_base::types::{CutEpoch, Position};
 
 /// Moves the whole log and all snapshots to `quarantine/`, and leaves a recovered, empty log.
 ///
@@ -31,18 +31,9 @@ pub fn give_up_all<D: Disk, H: HotTier>(
 ) -> Result<InOrder, RecoveryError> {
     // Recover first, so that the whole log is in the files and none of it only in the hot tier.
     let previous = bring_in_order(disk, hot, settings, store, boot)?.state;
-    let epoch = CutEpoch(scan::newest_epoch(disk, settings, Some(&previous))?.0 + 1);
-    let input = StartInput {
-        boot_id: boot.boot_id,
-        hot_tier_id: hot.id(),
-        hot_whole: false,
-        promise_lost: true,
-        tail: Position(0),
-        first_incarnation: boot.first_incarnation,
-    };
-    let mut state = NodeState::start(Some(&previous), settings.group, settings.node, input).state;
     let at = Predecessor::genesis(settings.group);
-    let recorded = state.renounce().and_then(|()| state.truncate(Truncation { at, epoch }));
+    let mut state = state_after_cut(disk, hot, settings, Some(&previous), boot, at)?;
+    let recorded = state.renounce();
     recorded.map_err(|refused| RecoveryError::NodeState(NodeStateError::Refused(refused)))?;
     store.record_start(disk, &state).map_err(RecoveryError::NodeState)?;
     bring_in_order(disk, hot, settings, store, boot)

@@ -12,6 +12,7 @@
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
+use super::by_hand::state_after_cut;
 use super::scan::{self, Scan};
 use super::{Boot, RecoveryError, RecoverySettings, io_error};
 use crate::output::inspect::inspect;
@@ -25,7 +26,7 @@ use crate::snapshot::{
     SnapshotError, SnapshotReader, SnapshotWriter, Stamp, set_aside, snapshot_name, snapshots,
     verify,
 };
-use crate::state::node_state::{NodeState, NodeStateError, NodeStateStore, StartInput, Truncation};
+use crate::state::node_state::{NodeState, NodeStateStore, Truncation};
 use crate::storage::{Disk, DurableFile, HotTier, segment_name};
 use quorate_base::frame::{FrameHeader, Kind, Predecessor, crc};
 use quorate_base::link::NoWake;
@@ -162,19 +163,7 @@ impl Rebase {
         boot: Boot,
     ) -> Result<(), RecoveryError> {
         let Some(previous) = store.state() else { return Ok(()) };
-        let epoch = CutEpoch(scan::newest_epoch(disk, settings, Some(&previous))?.0 + 1);
-        let input = StartInput {
-            boot_id: boot.boot_id,
-            hot_tier_id: hot.id(),
-            hot_whole: false,
-            promise_lost: true,
-            tail: self.start.position,
-            first_incarnation: boot.first_incarnation,
-        };
-        let mut state =
-            NodeState::start(Some(&previous), settings.group, settings.node, input).state;
-        let recorded = state.truncate(Truncation { at: self.start, epoch });
-        recorded.map_err(|refused| RecoveryError::NodeState(NodeStateError::Refused(refused)))?;
+        let state = state_after_cut(disk, hot, settings, Some(&previous), boot, self.start)?;
         store.record_start(disk, &state).map_err(RecoveryError::NodeState)
     }
 
