@@ -1,12 +1,14 @@
 //! `quorate stop`: stops one node, or the whole cluster at one log position.
 
 use std::fs::{File, TryLockError};
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_host::config::units;
 use quorate_io::disk::files::LOCK_NAME;
 use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::members::{LocatedMember, Members};
 use quorate_runtime::admin::protocol::views::{Accepted, StopStatus};
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::status::{GroupEnd, GroupStop, Status};
@@ -18,11 +20,15 @@ use crate::failure::{Failure, Outcome, print_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// A program that embeds the node may keep the data directory locked after the node has stopped.
-const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const UNLOCK_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often another member's port is tried, and how long its host may take to answer.
+const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stop a node cleanly, or the whole cluster
 ///
-/// Waits until the node has stopped. Exits with 1 if the request is refused, or if the node still
+/// Waits until the node has stopped, and with --cluster also for the other nodes, unless you use
+/// --remote. Exits with 1 if the request is refused, or if the node still
 /// runs when the wait ends.
 #[derive(clap::Args)]
 pub(crate) struct Args {
@@ -43,6 +49,12 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
     let node = target.admin();
     let id = node.status()?.identity.node;
+    // An operator's host may have no route to the members' catch-up ports.
+    let members = if args.group && target.settings().is_some() {
+        node.ask::<Members>(&Request::Members)?.members
+    } else {
+        Vec::new()
+    };
     let GroupStop { end, left_out, .. } = if args.group {
         stop_group(node, &deadline)?
     } else {
@@ -56,6 +68,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
         wait_for_exit(node, id, &deadline)?;
         if let Some(settings) = target.settings() {
             wait_for_unlock(&settings.node.data_dir, UNLOCK_TIMEOUT.min(deadline.remaining()));
+        }
+    }
+    for other in members.iter().filter(|_| end.is_some()) {
+        let node = other.member.node;
+        let is_stopping = node != id && !left_out.contains(&node) && other.reachable == Some(true);
+        if is_stopping && !wait_for_member(other, &deadline) {
+            complain(&format_args!("warning: node {node} still runs at the end of the wait"));
         }
     }
     for node in &left_out {
@@ -121,8 +140,20 @@ fn wait_for_exit(node: Admin<'_>, id: u16, deadline: &Deadline) -> Result<(), Fa
     }
 }
 
+/// Waits until nothing accepts connections at a member's catch-up port, and returns whether that
+/// happened. A follower exits up to a leader timeout after its leader.
+fn wait_for_member(other: &LocatedMember, deadline: &Deadline) -> bool {
+    let listed = &other.member.catch_up;
+    let by_name =
+        || Some(SocketAddr::new(other.address?.ip(), listed.rsplit_once(':')?.1.parse().ok()?));
+    let Some(address) = listed.parse().ok().or_else(by_name) else { return true };
+    deadline.poll_at_most(deadline.remaining(), PROBE_INTERVAL, || {
+        TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_err()
+    })
+}
+
 /// A node closes its socket before it unlocks its data directory, which the next command may need.
-fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
+pub(crate) fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
     let Ok(lock) = File::open(data_dir.join(LOCK_NAME)) else { return };
     let deadline = Instant::now() + timeout;
     while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))

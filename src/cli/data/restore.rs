@@ -12,7 +12,7 @@ use quorate_base::types::GroupId;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::read_only::BesideDisk;
-use quorate_io::disk::set_aside::{Successor, remove_staging, staging};
+use quorate_io::disk::set_aside::{Successor, folders, remove_staging, staging};
 use quorate_journal::backup::point::{Plan, PlanError, Revival, Source, Target};
 use quorate_journal::backup::{
     BackupError, ManifestError, Restored, Restoring, SET_ASIDE_MARK, read_manifest, restore,
@@ -218,12 +218,13 @@ fn why_insufficient(settings: &Settings) -> Option<String> {
              voters {voters:?}"
         ));
     }
-    // Empty nodes know only their configuration files.
+    // A node with a new disk knows only its configuration file. If this one had one, so may the others.
+    let has_new_disk = folders(&settings.node.data_dir).is_empty();
     let is_member = |node: &u16| logged.iter().any(|member| member.node == *node);
-    (!in_files.contains(&node) && in_files.iter().all(is_member)).then(|| {
+    (has_new_disk && !in_files.contains(&node) && in_files.iter().all(is_member)).then(|| {
         format!(
-            "the configuration's voters {in_files:?} can create an empty cluster without this node. \
-             To start a cluster from this backup, restore one of them too"
+            "with new disks, the configuration's voters {in_files:?} can create an empty cluster \
+             without this node. If they have lost their data, restore one of them too"
         )
     })
 }

@@ -119,7 +119,8 @@ pub(super) fn print(
     if plan.appends() {
         writeln!(
             out,
-            "With the appended entries, this node cannot rejoin a cluster that still runs."
+            "With the appended entries, this node cannot rejoin a cluster that still runs. To rejoin, run\n\
+             `quorate set-aside` on this node, instead of this restore or after it."
         )?;
     }
     Ok(())

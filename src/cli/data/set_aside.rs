@@ -1,7 +1,9 @@
 //! `quorate set-aside`: empties a stopped node's data directory, and deletes nothing. `restore` does the same.
 
 use std::io::{self, ErrorKind, Write};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use serde_json::json;
 
@@ -18,8 +20,12 @@ use quorate_journal::state::recorded_end::newest_state;
 use quorate_runtime::node::recovery::stored_members::is_node_file;
 
 use crate::cluster::recover::ask_operator;
+use crate::cluster::stop::{UNLOCK_TIMEOUT, wait_for_unlock};
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
+
+/// How long a node that is exiting may keep its admin socket after it has closed its ports.
+const SOCKET_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Empty a stopped node's data directory, and keep the old data in a folder there
 ///
@@ -86,6 +92,7 @@ impl OldData {
     /// `None` if the directory is empty or missing. Refuses one that has files of anything but a node.
     pub(super) fn find(settings: &Settings) -> Result<Option<Self>, Failure> {
         let directory = &settings.node.data_dir;
+        wait_for_exit(settings);
         let names = match BesideDisk::new(directory).list() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             names => names.map_err(|error| Failure::file(directory, error))?,
@@ -121,6 +128,14 @@ impl OldData {
             _ => "the node's data".to_owned(),
         };
         format!("{whose} to {}", escape::path(&self.folder))
+    }
+}
+
+/// Gives a node that is exiting the time to unlock its data directory.
+fn wait_for_exit(settings: &Settings) {
+    wait_for_unlock(&settings.node.data_dir, SOCKET_TIMEOUT);
+    if UnixStream::connect(&settings.node.admin_socket).is_err() {
+        wait_for_unlock(&settings.node.data_dir, UNLOCK_TIMEOUT);
     }
 }
 

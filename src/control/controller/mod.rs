@@ -240,6 +240,11 @@ impl Controller {
         }
     }
 
+    /// Keeps this node from campaigning until a leader, if there is one, has had time to announce itself.
+    pub fn listen_for_leader(&mut self) {
+        self.election.hold(self.now.plus(self.election.announcements_ns()));
+    }
+
     /// The next output, if any.
     pub fn poll(&mut self) -> Option<Output> {
         // An output of either of the election and catch-up can be an input of the other.

@@ -145,6 +145,11 @@ impl Election {
         self.start_campaign(next, false);
     }
 
+    /// The time in which a member that does not follow gets two announcements from a leader.
+    pub(crate) fn announcements_ns(&self) -> u64 {
+        self.wait_ns(LEADER_ANNOUNCE_NS) * 5 / 2
+    }
+
     /// Announces this leader to members that do not follow it, and resends readmissions.
     fn announce_leader(&mut self, now: Nanos) {
         if now < self.leader_announce_at {

@@ -191,6 +191,22 @@ pub fn can_elect(members: &[Member], responses: &[Option<PreVoteReply>]) -> bool
     (0..members.len()).any(|own| advice(own) != Advice::Wait)
 }
 
+/// The first voter with stored state, if all voters respond, `own` has no state, and nobody can be elected.
+fn blocking_voter(
+    members: &[Member],
+    own: usize,
+    responses: &[Option<PreVoteReply>],
+) -> Option<NodeId> {
+    let is_stateless = |of: PreVoteReply| of.standing == VoterStatus::Stateless;
+    let mut voters = members.iter().zip(responses).filter(|(member, _)| member.voter);
+    let is_stuck = members[own].voter
+        && responses[own].is_some_and(is_stateless)
+        && voters.clone().all(|(_, of)| of.is_some_and(|of| !of.hears))
+        && !can_elect(members, responses);
+    let kept = voters.find(|(_, of)| !of.is_some_and(is_stateless));
+    kept.filter(|_| is_stuck).map(|(member, _)| member.node)
+}
+
 impl Election {
     /// Starts a pre-vote.
     pub(super) fn start_pre_vote(&mut self, now: Nanos, reason: Reason) {
@@ -289,7 +305,9 @@ impl Election {
         let asks_all = self.voter_status == VoterStatus::Stateless || self.waits_for_observers();
         // After `sync_log_from`, the pre-vote only makes a returning leader announce itself.
         let stands_by = self.has_sites && !self.is_electable();
-        let only_votes = self.was_set_aside && self.is_empty();
+        // A sole voter that has seen another node lead has an outdated member list.
+        let is_outdated = self.seen_leader && !self.is_founded() && self.settings.voters() == 1;
+        let only_votes = is_outdated || (self.was_set_aside && self.is_empty());
         let Phase::PreCandidate(pre_candidate) = &mut self.phase else { return };
         pre_candidate.responses[self.own] = Some(own);
         let members = &self.settings.members;
@@ -305,6 +323,11 @@ impl Election {
         let responses =
             discount_founders(members, &pre_candidate.responses, self.current_term.generation);
         let advice = advise(members, self.own, &responses, mutants);
+        if let Some(node) = blocking_voter(members, self.own, &responses)
+            && self.blocking_voter.replace(node) != Some(node)
+        {
+            self.outputs.push_back(Output::Event(Event::VoterKeptData { node }));
+        }
         let place = match advice {
             _ if only_votes => return self.report_cannot_campaign(true),
             Advice::Wait => {

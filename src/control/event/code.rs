@@ -161,7 +161,7 @@ catalogue! {
         "If it recurs, check the network cards and memory of both hosts.",
     1112 NODE_RECOVERING Warning
         "This node may have lost acknowledged entries: it has no state while others do, or lost power at durability `memory`. It waits for a leader to readmit it."
-        "If there is no leader, start all voters.",
+        "If there is no leader, start all voters. To complete a restore, run `quorate set-aside` on a voter that has kept its data.",
     1113 GROUP_BOOTSTRAPPED Info "The cluster was bootstrapped." "",
     1114 CLOCK_JUMPED Warning "The wall clock jumped." "Check the host's time synchronization.",
     1115 TRANSFER_COMPLETED Info "A leadership transfer completed." "",
@@ -178,7 +178,7 @@ catalogue! {
     1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
     1121 CATCH_UP_FAILED Warning
         "Catch-up from one node failed and is retried with the others. Each reason is reported once."
-        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate recover --discard --all`. Log could not be used: harmless if the node then catches up. Otherwise check that there is a leader, and look for Q-1103 or Q-1182.",
+        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate recover --discard --all`. Log could not be used: harmless if the node then catches up. Otherwise check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, stop it and run `quorate set-aside`.",
     1122 TRUNCATION_REPORT Warning
         "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
         "If `promised_entries` is not 0, inspect the named file with `quorate-log dump`.",

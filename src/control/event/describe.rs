@@ -62,13 +62,13 @@ describe! { Event:
         "this leader lost its quorum; refusing commands (NO_QUORUM)";
     Self::QuorumRegained => QUORUM_REACHED {} "this leader has a quorum";
     Self::MayNotLead { stateless } => NODE_RECOVERING { stateless: stateless }
-        "this node {}; if there is no leader, start all voters to elect one{}",
+        "this node {}; if there is no leader, start all voters to elect one",
         if *stateless { "has no stored state, but other nodes do, or its own was set aside" }
-        else { "may have lost acknowledged entries" },
-        if *stateless {
-            ". After a restore, every voter must be restored or set aside, and a voter in this \
-             node's configuration file must be restored"
-        } else { "" };
+        else { "may have lost acknowledged entries" };
+    Self::VoterKeptData { node } => NODE_RECOVERING { stateless: true, peer: node }
+        "node {node} has kept its data, and this node is empty or restored, so no leader can be \
+         elected. To complete a restore, stop node {node} and run `quorate set-aside` there. \
+         Otherwise that node may have the only copy of the data; see `quorate recover`";
     Self::Readmitted => NODE_READMITTED {} "this node was readmitted as a voter";
     Self::Updated { control, before, now } => SETTING_CHANGED {
         setting: control.name(), value: control.text(now.value), before: control.text(*before),

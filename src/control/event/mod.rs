@@ -129,6 +129,11 @@ pub enum Event {
         /// True if it has no stored state at all.
         stateless: bool,
     },
+    /// Q-1112: no leader can be elected, because this node has no stored state and too few voters have.
+    VoterKeptData {
+        /// A voter that has stored state.
+        node: NodeId,
+    },
     /// Q-1113: the group was bootstrapped.
     Founded {
         /// The group's first generation.

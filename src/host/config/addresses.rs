@@ -5,6 +5,7 @@ use core::net::{IpAddr, Ipv6Addr, SocketAddr};
 use super::settings::{MemberSettings, Settings, Values};
 use super::value::Value;
 use crate::names::{Endpoint, Family, MemberAddresses, Names};
+use quorate_base::frame::members::MemberList;
 use quorate_base::types::NodeId;
 
 /// The keys of a member's addresses, in the order of [`Settings::endpoints`].
@@ -69,7 +70,9 @@ impl Settings {
             endpoint(&assigned.as_ref()?.value)
         });
         let control = control.unwrap_or_else(|| member.control.into());
-        let catch_up = catch_up.unwrap_or_else(|| control.clone());
+        // A member that is not in the file has no assigned address at all.
+        let unassigned = || if data.is_some() { control.clone() } else { member.catch_up.into() };
+        let catch_up = catch_up.unwrap_or_else(unassigned);
         [data.unwrap_or_else(|| member.data.into()), control, catch_up]
     }
 
@@ -80,6 +83,29 @@ impl Settings {
             (member.id, data)
         };
         MemberAddresses::new(self.members.iter().map(data).collect(), self.family())
+    }
+
+    /// These settings, with the members of `list` that they lack after the configured ones. Those
+    /// count as members of the first site, so that a voter among them votes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_members_of(&self, list: &MemberList) -> Self {
+        let is_configured = |node| self.members.iter().any(|member| member.id == node);
+        let mut settings = self.clone();
+        for member in list.members().filter(|member| !is_configured(member.node())) {
+            settings.values.members.push(MemberSettings {
+                id: member.node(),
+                name: member.name().to_owned(),
+                host: list.host(member.node()).map(str::to_owned),
+                data: member.data.into(),
+                control: member.control.into(),
+                catch_up: member.catch_up.into(),
+                priority: member.priority,
+                observer: !member.is_voter(),
+                site: self.members[0].site.clone(),
+            });
+        }
+        settings
     }
 
     /// These settings with the addresses that `names` knows.

@@ -174,6 +174,7 @@ fn restored_cluster_starts_with_the_members_that_exist_now() {
 
     let plan = said(&group, 0, "restore", &["--from", &backup, "--yes"], 0);
     assert!(plan.contains("member list (voters 0, 1)") && !plan.contains("warning"), "{plan}");
+    assert!(plan.contains("To rejoin"), "{plan}");
     said(&group, 1, "set-aside", &["--yes"], 0);
     // Node 1 has crashed, so its newest entries may be only in memory.
     assert!(group.data(1).join(".set-aside-1/.hot-tier/0000000000000000.qlog").exists());
@@ -183,4 +184,45 @@ fn restored_cluster_starts_with_the_members_that_exist_now() {
     group.settle();
     group.stop_all();
     assert!(has_command(group.data(1), "good") && !has_command(group.data(1), "mistake"));
+}
+
+#[test]
+fn restored_cluster_starts_from_a_member_that_the_founder_s_file_lacks() {
+    let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
+    let (address, folder) = (group.free_address(), group.path().join("group"));
+    said(&group, 0, "member", &["add", "--data", &address, "--dir", folder.to_str().unwrap()], 0);
+    group.add_node(1);
+    group.start_node(1);
+    group.settle();
+    said(&group, 0, "member", &["promote", "1"], 0);
+    let mut caller = group.client("first");
+    caller.call(b"good");
+    let backup = back_up(&group, "backup");
+    caller.call(b"mistake");
+    caller.close();
+    group.stop_all();
+
+    let plan = said(&group, 1, "restore", &["--from", &backup, "--yes"], 0);
+    said(&group, 0, "set-aside", &["--yes"], 0);
+    // The newest folder then has no member list.
+    group.start_node(0);
+    group.wait_until("it runs", |_| true);
+    group.stop(0);
+    said(&group, 0, "set-aside", &["--yes"], 0);
+    let mut group = group.start_all();
+    assert!(!plan.contains("warning"), "{plan}");
+    group.settle();
+    group.stop_all();
+    assert!(has_command(group.data(0), "good") && !has_command(group.data(0), "mistake"));
+}
+
+#[test]
+fn every_data_directory_is_free_after_a_stop_of_the_cluster() {
+    let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
+    group.lead(0);
+    group.settle();
+    said(&group, 0, "stop", &["--cluster"], 0);
+    for node in [1, 0] {
+        said(&group, node, "set-aside", &["--yes"], 0);
+    }
 }

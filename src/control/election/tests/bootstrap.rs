@@ -171,3 +171,36 @@ fn restored_cluster_outranks_its_backup_after_an_empty_voter_has_campaigned() {
     assert_eq!(rig.settle(), 0);
     assert_eq!(rig.leaders[0].0.generation.counter, 2);
 }
+
+/// The node's configuration is from the time when it was the only member.
+#[test]
+fn empty_sole_voter_that_has_seen_a_leader_founds_no_second_group() {
+    let mut rig = Rig::new([0, 1].map(|node| settings(node, &[1, 1])));
+    rig.settle();
+    let led = rig.leaders.clone();
+    (0..2).for_each(|node| rig.kill(node));
+    rig.nodes[0].settings = settings(0, &[1]);
+    rig.nodes[0].recency = Recency::default();
+    rig.restart(0);
+    rig.deliver(0, 1, 1, Message::Lead { founder: None, covers: false });
+    rig.run(20_000);
+    assert_eq!(rig.leaders, led);
+}
+
+#[test]
+fn stateless_voters_name_the_voter_whose_data_prevents_an_election() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    rig.settle();
+    (0..3).for_each(|node| rig.kill(node));
+    for node in [0, 1] {
+        rig.nodes[node].settings = settings(node as u16, &[1, 1, 1]);
+        rig.nodes[node].recency = Recency::default();
+        rig.restart(node);
+    }
+    rig.run(5_000);
+    rig.restart(2);
+    rig.run(5_000);
+    let texts = rig.nodes[0].events.iter().map(ToString::to_string);
+    let named: Vec<_> = texts.filter(|text| text.contains("has kept its data")).collect();
+    assert!(named.len() == 1 && named[0].starts_with("Q-1112 node 2 "), "{named:?}");
+}

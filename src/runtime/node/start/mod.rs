@@ -2,6 +2,7 @@
 //! ([`quorate_node`]), and hands its parts to their threads.
 
 pub mod application;
+mod known_members;
 pub(crate) mod open;
 pub(crate) mod own_address;
 pub mod restart_loop;
@@ -64,6 +65,7 @@ impl Node {
         monitoring.vitals.enter(Phase::Recovering);
         let by = Opener { service: name, options: &options, handles, dry_run: false };
         let opened = Opened::open(environment, settings, by)?;
+        let settings = &known_members::complete(settings, &opened);
         #[cfg(feature = "http")]
         monitoring.open_http(settings, name)?;
         DivergencePoint::forget(&opened.disk)

@@ -154,6 +154,8 @@ pub(crate) fn wire(
 
     let primary_second_ns = Nanos::SECOND << options.alone_tries.min(SOLO_DOUBLINGS_MAX);
     let node = NodeSettings { primary_second_ns, multicast, ..node_settings(settings) };
+    // With a new disk, a founder cannot know whether its cluster has grown.
+    let may_have_peers = recovered.stateless && settings.members.len() == 1 && carrier.is_some();
     let markers = level_markers(settings);
     let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers };
     let connections = Connections {
@@ -170,7 +172,10 @@ pub(crate) fn wire(
     let (logged, changes) = (&control.logged, &mut control.settings.members);
     let members = Membership::new(settings, logged, changes, waker, &mut events);
     let overwrite = OverwriteHandler::new(settings, logged, forced.clone(), &mut events);
-    let (controller, control_link) = control.start(SystemClock.now(), overwrite.modes());
+    let (mut controller, control_link) = control.start(SystemClock.now(), overwrite.modes());
+    if may_have_peers {
+        controller.listen_for_leader();
+    }
 
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
