@@ -23,6 +23,13 @@ impl Default for KeyHasher {
     }
 }
 
+#[cfg(test)]
+impl KeyHasher {
+    pub(super) fn fixed() -> Self {
+        Self { state: mix(1, 1), factor: mix(1, 2) }
+    }
+}
+
 impl BuildHasher for KeyHasher {
     type Hasher = Self;
 

@@ -11,14 +11,16 @@
 use core::borrow::Borrow;
 use core::hash::Hash;
 use core::ops::RangeBounds;
-use std::collections::{BTreeMap, HashMap, btree_map, hash_map};
+use std::collections::{BTreeMap, BinaryHeap, btree_map};
 use std::io::{self, Read, Write};
 
+use super::cleared::Cleared;
+use super::encoded::{Decoder, write_sequence};
 use super::hasher::hash;
-use super::key_hasher::KeyHasher;
 use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
-use super::state::{Replicated, Value, read_value, write_value};
+use super::state::{Replicated, Value};
+use super::table::{self, Table};
 use crate::service::level_scope::LevelScope;
 
 const DRIFT: &str = "a snapshot of a map that was changed through equal keys with different \
@@ -26,23 +28,21 @@ const DRIFT: &str = "a snapshot of a map that was changed through equal keys wit
                      run `quorate upgrade finalize`, and then send any command. If a hand-written \
                      `Replicated` or a raw `Service` holds the map, the command must change that map";
 
-type Table<K, V> = HashMap<K, V, KeyHasher>;
-
-trait Release {
-    /// Removes all entries, and frees the memory for more than `capacity` of them.
-    fn release(&mut self, capacity: usize);
-}
-
-impl<K: Eq + Hash, V> Release for Table<K, V> {
-    fn release(&mut self, capacity: usize) {
-        self.clear();
-        self.shrink_to(capacity);
+/// What the macro below needs of a [`BTreeMap`], under the names that a [`Table`] has.
+trait LikeTable<K, V>: Sized {
+    fn take(&mut self) -> Self;
+    fn release(&mut self) {
+        self.take();
     }
+    fn merged(&self) -> btree_map::Iter<'_, K, V>;
 }
 
-impl<K, V> Release for BTreeMap<K, V> {
-    fn release(&mut self, _: usize) {
-        self.clear();
+impl<K, V> LikeTable<K, V> for BTreeMap<K, V> {
+    fn take(&mut self) -> Self {
+        core::mem::take(self)
+    }
+    fn merged(&self) -> btree_map::Iter<'_, K, V> {
+        self.iter()
     }
 }
 
@@ -71,8 +71,7 @@ macro_rules! map {
             drift: u64,
             kept_drift: u64,
             pending: Pending,
-            /// The capacity that the service asked for. A restore keeps no more than this.
-            reserved: usize,
+            cleared: Cleared<$store<K, V>>,
         }
 
         impl<K, V> Default for $name<K, V> {
@@ -85,7 +84,7 @@ macro_rules! map {
                     drift: 0,
                     kept_drift: 0,
                     pending: Pending::default(),
-                    reserved: 0,
+                    cleared: Cleared::default(),
                 }
             }
         }
@@ -112,12 +111,12 @@ macro_rules! map {
 
             /// Returns the value of `key`.
             pub fn get<Q: $($key)+ + ?Sized>(&self, key: &Q) -> Option<&V> where K: Borrow<Q> {
-                self.entries.get(key)
+                self.entries.get_key_value(key).map(|(_, value)| value)
             }
 
             /// Returns whether the map has `key`.
             pub fn contains_key<Q: $($key)+ + ?Sized>(&self, key: &Q) -> bool where K: Borrow<Q> {
-                self.entries.contains_key(key)
+                self.entries.get_key_value(key).is_some()
             }
 
             /// Inserts an entry, or replaces its value. An existing entry keeps its key, which
@@ -202,6 +201,21 @@ macro_rules! map {
                 self.iter().map(|(_, value)| value)
             }
 
+            /// Returns the sum of `amount` over all entries. It visits each entry once, sorts nothing
+            /// and does not allocate. The sum wraps around at the limits of an `i128`.
+            ///
+            /// The order of the visits is not defined, so `amount` must have no side effects.
+            pub fn sum<N: Into<i128>>(&self, amount: impl Fn(&K, &V) -> N) -> i128 {
+                let amounts = self.entries.iter().map(|(key, value)| amount(key, value).into());
+                amounts.fold(0, i128::wrapping_add)
+            }
+
+            /// Returns the number of entries for which `matches` is true. It visits them as
+            /// [`sum`](Self::sum) does.
+            pub fn count(&self, matches: impl Fn(&K, &V) -> bool) -> usize {
+                self.entries.iter().filter(|(key, value)| matches(key, value)).count()
+            }
+
             /// Removes the entries for which `keep` returns false. Visits them in key order.
             pub fn retain(&mut self, mut keep: impl FnMut(&K, &V) -> bool) {
                 let removed = self.iter().filter(|(key, value)| !keep(key, value));
@@ -218,10 +232,11 @@ macro_rules! map {
                 entries.into_iter()
             }
 
-            /// Removes all entries.
+            /// Removes all entries, in constant time. The following commands free their memory.
             pub fn clear(&mut self) {
-                let entries = core::mem::take(&mut self.entries);
-                self.undo.extend(entries.into_iter().map(|(key, value)| (key, Some(value))));
+                if !self.entries.is_empty() {
+                    self.cleared.push(self.undo.len(), self.entries.take());
+                }
                 (self.hash, self.drift) = (0, 0);
             }
         }
@@ -237,6 +252,7 @@ macro_rules! map {
         impl<K: Value + $($key)+, V: Value> Replicated for $name<K, V> {
             #[inline]
             fn keep(&mut self) {
+                self.cleared.keep(self.undo.len());
                 self.undo.clear();
                 self.kept_hash = self.hash;
                 if !is_plain::<K>() || !is_plain::<V>() {
@@ -245,11 +261,15 @@ macro_rules! map {
                 }
             }
             fn roll_back(&mut self) {
-                while let Some((key, old)) = self.undo.pop() {
-                    match old {
-                        Some(old) => self.entries.insert(key, old),
-                        None => self.entries.remove(&key),
-                    };
+                loop {
+                    while let Some(entries) = self.cleared.take_back(self.undo.len()) {
+                        self.entries = entries;
+                    }
+                    match self.undo.pop() {
+                        Some((key, Some(old))) => _ = self.entries.insert(key, old),
+                        Some((key, None)) => _ = self.entries.remove_entry(&key),
+                        None => break,
+                    }
                 }
                 (self.hash, self.drift) = (self.kept_hash, self.kept_drift);
                 self.pending.reset();
@@ -279,34 +299,39 @@ macro_rules! map {
                 if self.drift != 0 {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, DRIFT));
                 }
-                let mut entries: Vec<_> = self.entries.iter().collect();
-                entries.sort_unstable_by_key(|(key, _)| *key);
-                write_value(writer, &entries)
+                let entries = &self.entries;
+                write_sequence(writer, &entries.len(), || entries.iter(), entries.merged())
             }
             fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
-                let entries: Vec<(K, V)> = reader.map(read_value).transpose()?.unwrap_or_default();
-                self.undo = Vec::new();
-                self.entries.release(self.reserved);
-                self.entries.extend(entries);
+                (self.undo, self.cleared) = (Vec::new(), Cleared::default());
+                self.entries.release();
+                let read = reader.map_or(Ok(()), |reader| {
+                    let mut decoder = Decoder::of::<Vec<(K, V)>>(reader)?;
+                    for _ in 0..decoder.take::<usize>()? {
+                        let (key, value) = decoder.take()?;
+                        self.entries.insert(key, value);
+                    }
+                    decoder.finish()
+                });
                 let hashes = self.entries.iter().map(|entry| hash(&entry));
                 (self.hash, self.drift) = (hashes.fold(0, u64::wrapping_add), 0);
                 self.keep();
-                Ok(())
+                read
             }
         }
     };
 }
 
 map! {
-    /// A hash map. Iteration sorts all keys first, so that every node sees the same order; use
-    /// [`OrderedMap`] if commands iterate often.
+    /// A hash map. It grows and shrinks in small steps, so no change takes long at any size.
     ///
-    /// Growing rehashes all entries within one command. Call [`Map::reserve`] beforehand to avoid
-    /// that pause.
+    /// Iteration sorts all keys first, so that every node sees the same order. [`sum`](Map::sum),
+    /// [`count`](Map::count) and [`page`](Map::page) do not sort, but still visit every entry. Use an
+    /// [`OrderedMap`] to read a part of a large map.
     ///
     /// Keys are placed by a fast hash function with random secrets, which is not cryptographic. Only
     /// [`OrderedMap`] bounds the time of a lookup whatever keys the clients choose.
-    Map, Table, hash_map, Ord + Hash
+    Map, Table, table, Ord + Hash
 }
 
 map! {
@@ -315,10 +340,26 @@ map! {
 }
 
 impl<K: Value + Ord + Hash, V: Value> Map<K, V> {
-    /// Allocates room for `additional` more entries.
+    /// Allocates room for `additional` more entries, all at once. A map does not need this to grow
+    /// without pauses.
     pub fn reserve(&mut self, additional: usize) {
         self.entries.reserve(additional);
-        self.reserved = self.reserved.max(self.entries.len() + additional);
+    }
+
+    /// Returns the first `limit` entries whose keys are above `after`, in key order. For the next page,
+    /// pass the last key. It visits every entry once, and sorts only the page.
+    #[must_use]
+    pub fn page(&self, after: Option<&K>, limit: usize) -> Vec<(&K, &V)> {
+        let mut lowest = BinaryHeap::new();
+        for (key, _) in self.entries.iter().filter(|(key, _)| after < Some(*key)) {
+            if lowest.len() < limit {
+                lowest.push(key);
+            } else if let Some(mut highest) = lowest.peek_mut().filter(|highest| key < **highest) {
+                *highest = key;
+            }
+        }
+        let keys = lowest.into_sorted_vec().into_iter();
+        keys.filter_map(|key| self.entries.get_key_value(key)).collect()
     }
 
     /// Iterates without allocating. The order differs between nodes, so no result may depend on it.
@@ -327,7 +368,8 @@ impl<K: Value + Ord + Hash, V: Value> Map<K, V> {
         self.entries.iter()
     }
 
-    /// Iterates over the entries in key order. Each call sorts them.
+    /// Iterates over the entries in key order. Each call sorts all of them, which takes about a second
+    /// for a few million.
     #[must_use]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         let mut entries: Vec<_> = self.entries.iter().collect();
@@ -341,6 +383,14 @@ impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
     #[must_use]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.entries.iter()
+    }
+
+    /// Returns the first `limit` entries whose keys are above `after`, in key order. For the next page,
+    /// pass the last key. It visits only the page.
+    #[must_use]
+    pub fn page(&self, after: Option<&K>, limit: usize) -> Vec<(&K, &V)> {
+        use core::ops::Bound::{Excluded, Unbounded};
+        self.entries.range((after.map_or(Unbounded, Excluded), Unbounded)).take(limit).collect()
     }
 
     /// Returns the entry with the lowest key.
@@ -365,20 +415,5 @@ impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
             _ => false,
         };
         (!inverted).then(|| self.entries.range(range)).into_iter().flatten()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn restore_frees_all_but_the_reserved_room() {
-        let mut map = Map::default();
-        map.reserve(100);
-        let reserved = map.entries.capacity();
-        (0..5_000_u64).for_each(|key| map.insert(key, key));
-        map.restore(None).unwrap();
-        assert_eq!((map.entries.capacity(), map.undo.capacity()), (reserved, 0));
     }
 }

@@ -44,6 +44,9 @@
 
 mod cell;
 mod changed;
+mod chunks;
+mod cleared;
+mod encoded;
 mod engine_types;
 mod hasher;
 mod key_hasher;
@@ -58,6 +61,7 @@ mod since;
 #[doc(hidden)]
 pub mod state;
 mod stream;
+mod table;
 #[cfg(test)]
 mod tests;
 

@@ -1,17 +1,20 @@
 //! A replicated first-in, first-out queue.
 
-use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
+use super::chunks::Chunks;
+use super::cleared::Cleared;
+use super::encoded::{Decoder, write_sequence};
 use super::hasher::hash;
 use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
-use super::state::{Replicated, Value, read_value, write_value};
+use super::state::{Replicated, Value};
 
 /// A first-in, first-out queue.
 #[derive(Clone, Debug)]
 pub struct Queue<T> {
-    items: VecDeque<T>,
+    items: Chunks<T>,
+    cleared: Cleared<Chunks<T>>,
     /// The changes of the transaction: an item that was popped, or `None` for a push.
     undo: Vec<Option<T>>,
     now: Summary,
@@ -31,7 +34,14 @@ impl<T> Default for Queue<T> {
     fn default() -> Self {
         let summary = Summary::default();
         let pending = Pending::default();
-        Self { items: VecDeque::new(), undo: Vec::new(), now: summary, kept: summary, pending }
+        Self {
+            items: Chunks::default(),
+            cleared: Cleared::default(),
+            undo: Vec::new(),
+            now: summary,
+            kept: summary,
+            pending,
+        }
     }
 }
 
@@ -82,9 +92,12 @@ impl<T: Value> Queue<T> {
         core::iter::from_fn(|| self.pop_front()).collect::<Vec<_>>().into_iter()
     }
 
-    /// Removes all items.
+    /// Removes all items, in constant time. The following commands free their memory.
     pub fn clear(&mut self) {
-        while self.pop_front().is_some() {}
+        if !self.items.is_empty() {
+            self.cleared.push(self.undo.len(), core::mem::take(&mut self.items));
+            self.now = Summary::default();
+        }
     }
 
     /// Removes the items for which `keep` returns false. Takes time in proportion to the length.
@@ -105,6 +118,7 @@ impl<T: Value> Extend<T> for Queue<T> {
 impl<T: Value> Replicated for Queue<T> {
     #[inline]
     fn keep(&mut self) {
+        self.cleared.keep(self.undo.len());
         self.undo.clear();
         self.kept = self.now;
         if !is_plain::<T>() {
@@ -112,10 +126,14 @@ impl<T: Value> Replicated for Queue<T> {
         }
     }
     fn roll_back(&mut self) {
-        while let Some(change) = self.undo.pop() {
-            match change {
-                Some(popped) => self.items.push_front(popped),
-                None => drop(self.items.pop_back()),
+        loop {
+            while let Some(items) = self.cleared.take_back(self.undo.len()) {
+                self.items = items;
+            }
+            match self.undo.pop() {
+                Some(Some(popped)) => self.items.push_front(popped),
+                Some(None) => drop(self.items.pop_back()),
+                None => break,
             }
         }
         self.now = self.kept;
@@ -140,15 +158,18 @@ impl<T: Value> Replicated for Queue<T> {
         Shape::Queue(types.stored::<T>().into())
     }
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        write_value(writer, &(self.now.front, &self.items))
+        let head = (self.now.front, self.items.len());
+        write_sequence(writer, &head, || self.items.iter(), self.items.iter())
     }
     fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
-        let (front, items): (u64, Vec<T>) = reader.map(read_value).transpose()?.unwrap_or_default();
-        *self = Self { now: Summary { front, hash: 0 }, ..Self::default() };
-        for item in items {
-            self.push_back(item);
+        *self = Self::default();
+        let Some(reader) = reader else { return Ok(()) };
+        let mut decoder = Decoder::of::<(u64, Vec<T>)>(reader)?;
+        self.now.front = decoder.take()?;
+        for _ in 0..decoder.take::<usize>()? {
+            self.push_back(decoder.take()?);
             self.keep();
         }
-        Ok(())
+        decoder.finish()
     }
 }

@@ -4,18 +4,17 @@
 //! contents. Empty fields are left out of the snapshot and the
 //! hash, so a build that adds a field agrees with the older build until it uses the field.
 
-use std::io::{self, ErrorKind, Read, Write};
+use std::io::{self, Read, Write};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::encoded::invalid;
+pub use super::encoded::read_encoded;
+pub(crate) use super::encoded::{read_value, write_value};
 pub use super::review::{Review, Unstorable};
-use super::schema::{Member, Shape, Types, short};
-use super::since::in_layout;
+use super::schema::{Member, Shape, Types};
 use crate::service::{Fingerprint, read_words, write_words};
-
-/// In the length of a value: its layout follows. See [`super::since`].
-const HAS_LAYOUT: u64 = 1 << 63;
 
 /// What a collection can store. It is implemented for every type with these bounds.
 pub trait Value: Clone + Serialize + DeserializeOwned + Send + 'static {}
@@ -235,50 +234,4 @@ pub fn read_fields(
         restored.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", place())))?;
     }
     Ok(())
-}
-
-/// Writes the length of the encoded value as a `u64`, its layout unless that is 0, then the value.
-pub(crate) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
-    let mut layout = 0;
-    let bytes = loop {
-        match in_layout(layout, || postcard::to_stdvec(value)) {
-            (bytes, needed) if needed == layout => break bytes.map_err(invalid)?,
-            (_, needed) => layout = needed,
-        }
-    };
-    match layout {
-        0 => write_words(writer, &[bytes.len() as u64])?,
-        _ => write_words(writer, &[bytes.len() as u64 | HAS_LAYOUT, layout.into()])?,
-    }
-    writer.write_all(&bytes)
-}
-
-/// Reads what `write_value` wrote: the encoded value, and its layout.
-pub fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> {
-    let [length] = read_words(reader)?;
-    let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };
-    let (length, layout) = (length & !HAS_LAYOUT, u32::try_from(layout).map_err(invalid)?);
-    // The buffer grows with the bytes that are really there, whatever the length claims.
-    let mut bytes = Vec::new();
-    if reader.take(length).read_to_end(&mut bytes)? as u64 != length {
-        return Err(ErrorKind::UnexpectedEof.into());
-    }
-    Ok((bytes, layout))
-}
-
-pub(crate) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
-    let (bytes, layout) = read_encoded(reader)?;
-    let why = match in_layout(layout, || postcard::take_from_bytes(&bytes)).0 {
-        Ok((value, [])) => return Ok(value),
-        Ok(_) => "the data is longer than its type".to_owned(),
-        Err(postcard::Error::WontImplement) => {
-            "it needs a self-describing format, as #[serde(tag)] does".to_owned()
-        }
-        Err(error) => error.to_string(),
-    };
-    Err(invalid(format!("cannot decode {}: {why}", short(core::any::type_name::<T>()))))
-}
-
-fn invalid(error: impl Into<Box<dyn core::error::Error + Send + Sync>>) -> io::Error {
-    io::Error::new(ErrorKind::InvalidData, error)
 }

@@ -1,4 +1,5 @@
 mod generated;
+mod large;
 mod node;
 mod rollout;
 mod streams;

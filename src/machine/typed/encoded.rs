@@ -1,0 +1,149 @@
+//! An encoded value in a snapshot: its length as a `u64`, its layout unless that is 0, and its bytes.
+//!
+//! A collection is one such value. It is written and read in pieces, so that it is never in memory twice.
+
+use std::io::{self, ErrorKind, Read, Write};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::schema::short;
+use super::since::in_layout;
+use crate::service::{read_words, write_words};
+
+/// In the length of a value: its layout follows. See [`super::since`].
+const HAS_LAYOUT: u64 = 1 << 63;
+/// The size of the pieces.
+const PIECE_BYTES: usize = 64 * 1024;
+
+pub(crate) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
+    write_sequence(writer, value, core::iter::empty::<()>, core::iter::empty())
+}
+
+/// Writes `head` and then the items of `in_order` as one value. `in_any_order` yields the same items,
+/// to measure them first. If `head` ends with their number, the bytes are those of a `Vec`.
+pub(super) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
+    writer: &mut dyn Write,
+    head: &impl Serialize,
+    in_any_order: impl Fn() -> I,
+    in_order: impl Iterator<Item = T>,
+) -> io::Result<()> {
+    use postcard::experimental::serialized_size;
+    let measure = || {
+        let add = |sum: usize, item: T| Ok::<_, postcard::Error>(sum + serialized_size(&item)?);
+        in_any_order().try_fold(serialized_size(head)?, add)
+    };
+    let mut layout = 0;
+    let length = loop {
+        match in_layout(layout, measure) {
+            (length, needed) if needed == layout => break length.map_err(invalid)?,
+            (_, needed) => layout = needed,
+        }
+    };
+    match layout {
+        0 => write_words(writer, &[length as u64])?,
+        _ => write_words(writer, &[length as u64 | HAS_LAYOUT, layout.into()])?,
+    }
+    let write = || {
+        let (mut piece, mut written) = (postcard::to_stdvec(head).map_err(invalid)?, 0);
+        for item in in_order {
+            piece = postcard::to_extend(&item, piece).map_err(invalid)?;
+            if piece.len() >= PIECE_BYTES {
+                writer.write_all(&piece)?;
+                written += piece.len();
+                piece.clear();
+            }
+        }
+        if written + piece.len() != length {
+            return Err(invalid("a stored value does not always have the same encoding"));
+        }
+        writer.write_all(&piece)
+    };
+    in_layout(layout, write).0
+}
+
+/// Reads what `write_value` wrote: the encoded value, and its layout.
+pub fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> {
+    let mut decoder = Decoder::of::<()>(reader)?;
+    decoder.fill(u64::MAX)?;
+    Ok((decoder.bytes, decoder.layout))
+}
+
+pub(crate) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
+    let mut decoder = Decoder::of::<T>(reader)?;
+    decoder.fill(u64::MAX)?;
+    let value = decoder.take()?;
+    decoder.finish().map(|()| value)
+}
+
+/// Decodes the parts of one value in turn.
+pub(super) struct Decoder<'a> {
+    reader: &'a mut dyn Read,
+    /// The type of the whole value, for errors.
+    name: &'static str,
+    layout: u32,
+    unread: u64,
+    bytes: Vec<u8>,
+    /// How many of `bytes` are decoded.
+    used: usize,
+}
+
+impl<'a> Decoder<'a> {
+    pub(super) fn of<Whole>(reader: &'a mut dyn Read) -> io::Result<Self> {
+        let [length] = read_words(reader)?;
+        let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };
+        let (unread, layout) = (length & !HAS_LAYOUT, u32::try_from(layout).map_err(invalid)?);
+        let name = core::any::type_name::<Whole>();
+        Ok(Self { reader, name, layout, unread, bytes: Vec::new(), used: 0 })
+    }
+
+    /// Reads up to `wanted` more bytes. The buffer grows with those that are really there, whatever
+    /// the length claims.
+    fn fill(&mut self, wanted: u64) -> io::Result<()> {
+        self.bytes.drain(..core::mem::take(&mut self.used));
+        let wanted = wanted.min(self.unread);
+        if (&mut *self.reader).take(wanted).read_to_end(&mut self.bytes)? as u64 != wanted {
+            return Err(ErrorKind::UnexpectedEof.into());
+        }
+        self.unread -= wanted;
+        Ok(())
+    }
+
+    pub(super) fn take<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+        if self.unread > 0 && self.bytes.len() - self.used < PIECE_BYTES / 2 {
+            self.fill(PIECE_BYTES as u64)?;
+        }
+        loop {
+            let bytes = &self.bytes[self.used..];
+            match in_layout(self.layout, || postcard::take_from_bytes(bytes)).0 {
+                Ok((part, rest)) => {
+                    self.used = self.bytes.len() - rest.len();
+                    return Ok(part);
+                }
+                // A type may report missing bytes as any error.
+                Err(_) if self.unread > 0 => self.fill(bytes.len() as u64)?,
+                Err(postcard::Error::WontImplement) => {
+                    return Err(
+                        self.error("it needs a self-describing format, as #[serde(tag)] does")
+                    );
+                }
+                Err(error) => return Err(self.error(&error.to_string())),
+            }
+        }
+    }
+
+    pub(super) fn finish(self) -> io::Result<()> {
+        if self.unread > 0 || self.used < self.bytes.len() {
+            return Err(self.error("the data is longer than its type"));
+        }
+        Ok(())
+    }
+
+    fn error(&self, why: &str) -> io::Error {
+        invalid(format!("cannot decode {}: {why}", short(self.name)))
+    }
+}
+
+pub(super) fn invalid(error: impl Into<Box<dyn core::error::Error + Send + Sync>>) -> io::Error {
+    io::Error::new(ErrorKind::InvalidData, error)
+}

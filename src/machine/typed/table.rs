@@ -1,0 +1,363 @@
+//! The hash table of a [`Map`](super::Map). It grows and shrinks a part at a time.
+//!
+//! This is extendible hashing. A small table is one ordinary hash table. Once that has reached
+//! [`Table::PART_BUCKETS`], it splits in two instead of doubling, by one more bit of the hash, and so
+//! does each part later. A directory maps those bits to the parts.
+
+use core::borrow::Borrow;
+use core::cmp::Reverse;
+use core::hash::{BuildHasher, Hash};
+use std::collections::BinaryHeap;
+use std::collections::binary_heap::PeekMut;
+
+use hashbrown::{HashTable, hash_table};
+
+use super::cleared::Shed;
+use super::key_hasher::KeyHasher;
+
+/// The directory uses the hash from this bit on. A part uses its lowest bits and its highest seven.
+const DIRECTORY_SHIFT: u32 = 24;
+/// The directory stops doubling at this many slots for each part. Only a `Hash` that gives many keys
+/// the same value gets there, and no split could separate those.
+const SLOTS_PER_PART_MAX: usize = 16;
+/// A part with no more room than this is not worth shrinking.
+const SHRINK_ABOVE: usize = 64;
+
+#[derive(Clone)]
+pub(super) struct Table<K, V> {
+    hasher: KeyHasher,
+    len: usize,
+    /// All entries, until the first split.
+    whole: HashTable<(K, V)>,
+    /// Indexes of `parts`. It is empty until the first split, and then its length is `mask + 1`.
+    directory: Vec<u32>,
+    mask: usize,
+    parts: Vec<Part<K, V>>,
+    /// The room for entries that the service has asked for.
+    reserved: usize,
+}
+
+#[derive(Clone)]
+struct Part<K, V> {
+    entries: HashTable<(K, V)>,
+    /// Its keys agree in this many bits of their slots.
+    depth: u32,
+}
+
+impl<K, V> Default for Table<K, V> {
+    fn default() -> Self {
+        Self {
+            hasher: KeyHasher::default(),
+            len: 0,
+            whole: HashTable::new(),
+            directory: Vec::new(),
+            mask: 0,
+            parts: Vec::new(),
+            reserved: 0,
+        }
+    }
+}
+
+#[inline(always)]
+fn slot_of(hash: u64) -> usize {
+    (hash >> DIRECTORY_SHIFT) as usize
+}
+
+impl<K, V> Table<K, V> {
+    /// The buckets of a full-sized part: at most 64 KiB, unless the entries are very large.
+    const PART_BUCKETS: usize = match (64 * 1024) / (size_of::<(K, V)>() + 1) {
+        ..64 => 64,
+        2048.. => 2048,
+        fit => 1 << fit.ilog2(),
+    };
+    /// The entries that such a part holds.
+    const PART_ENTRIES: usize = Self::PART_BUCKETS / 8 * 7;
+
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    fn tables(&self) -> impl Iterator<Item = &HashTable<(K, V)>> {
+        core::iter::once(&self.whole).chain(self.parts.iter().map(|part| &part.entries))
+    }
+
+    /// The order differs between nodes.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&K, &V)> {
+        self.tables().flatten().map(|(key, value)| (key, value))
+    }
+
+    #[inline(always)]
+    fn part(&self, hash: u64) -> &HashTable<(K, V)> {
+        match self.directory.get(slot_of(hash) & self.mask) {
+            None => &self.whole,
+            Some(&index) => &self.parts[index as usize].entries,
+        }
+    }
+
+    /// Also returns the number of entries, which the caller keeps right.
+    #[inline(always)]
+    fn part_mut(&mut self, hash: u64) -> (&mut HashTable<(K, V)>, &mut usize) {
+        match self.directory.get(slot_of(hash) & self.mask) {
+            None => (&mut self.whole, &mut self.len),
+            Some(&index) => (&mut self.parts[index as usize].entries, &mut self.len),
+        }
+    }
+}
+
+impl<K: Ord + Hash, V> Table<K, V> {
+    #[inline]
+    pub(super) fn get_key_value<Q: Eq + Hash + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        let hash = self.hasher.hash_one(key);
+        let (key, value) = self.part(hash).find(hash, |(stored, _)| stored.borrow() == key)?;
+        Some((key, value))
+    }
+
+    #[inline]
+    pub(super) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let hash = self.hasher.hash_one(key);
+        Some(&mut self.part_mut(hash).0.find_mut(hash, |(stored, _)| stored == key)?.1)
+    }
+
+    #[inline]
+    pub(super) fn entry(&mut self, key: K) -> Entry<'_, K, V> {
+        let (hasher, hash) = (self.hasher, self.hasher.hash_one(&key));
+        let part = self.part(hash);
+        if part.len() == part.capacity() {
+            self.make_room(hash);
+        }
+        let (part, len) = self.part_mut(hash);
+        match part.entry(hash, |(stored, _)| *stored == key, |(key, _)| hasher.hash_one(key)) {
+            hash_table::Entry::Occupied(entry) => Entry::Occupied(Occupied(entry.into_mut())),
+            hash_table::Entry::Vacant(entry) => Entry::Vacant(Vacant { key, entry, len }),
+        }
+    }
+
+    pub(super) fn insert(&mut self, key: K, value: V) {
+        match self.entry(key) {
+            Entry::Occupied(mut entry) => drop(entry.insert(value)),
+            Entry::Vacant(entry) => entry.insert(value),
+        }
+    }
+
+    #[inline]
+    pub(super) fn remove_entry(&mut self, key: &K) -> Option<(K, V)> {
+        let hash = self.hasher.hash_one(key);
+        let (part, len) = self.part_mut(hash);
+        let (removed, _) = part.find_entry(hash, |(stored, _)| stored == key).ok()?.remove();
+        *len -= 1;
+        if part.len() < part.capacity() / 8 && !self.parts.is_empty() {
+            self.shrink(hash);
+        }
+        Some(removed)
+    }
+
+    #[cold]
+    fn shrink(&mut self, hash: u64) {
+        let (hasher, least) = (self.hasher, self.reserved.div_ceil(self.parts.len()));
+        let (part, _) = self.part_mut(hash);
+        if part.capacity() > SHRINK_ABOVE {
+            part.shrink_to(least.max(2 * part.len()), |(key, _)| hasher.hash_one(key));
+        }
+    }
+
+    /// Splits the full part of `hash` if it would otherwise outgrow its size. A part that is less than
+    /// half full has run out through removals, and tidies itself in place.
+    #[cold]
+    fn make_room(&mut self, hash: u64) {
+        let part = self.part(hash);
+        if part.num_buckets() >= Self::PART_BUCKETS && part.len() >= Self::PART_ENTRIES / 2 {
+            self.split(slot_of(hash));
+        }
+    }
+
+    fn split(&mut self, slot: usize) {
+        if self.parts.is_empty() {
+            self.parts.push(Part { entries: core::mem::take(&mut self.whole), depth: 0 });
+            self.directory.push(0);
+        }
+        let index = self.directory[slot & self.mask] as usize;
+        let (bit, added) = (1 << self.parts[index].depth, self.parts.len());
+        if bit == self.directory.len() {
+            if bit >= SLOTS_PER_PART_MAX * added {
+                return;
+            }
+            self.directory.extend_from_within(..);
+            self.mask = self.directory.len() - 1;
+        }
+        let Part { entries, depth } = &mut self.parts[index];
+        let (hasher, old) = (self.hasher, core::mem::take(entries));
+        let mut halves = [(); 2].map(|()| HashTable::with_capacity(old.len()));
+        for entry in old {
+            let hash = hasher.hash_one(&entry.0);
+            let half = &mut halves[usize::from(slot_of(hash) & bit != 0)];
+            half.insert_unique(hash, entry, |(key, _)| hasher.hash_one(key));
+        }
+        let [low, high] = halves;
+        (*entries, *depth) = (low, *depth + 1);
+        let high = Part { entries: high, depth: *depth };
+        self.parts.push(high);
+        for taken in self.directory.iter_mut().skip(slot & (bit - 1) | bit).step_by(2 * bit) {
+            *taken = added as u32;
+        }
+    }
+
+    pub(super) fn reserve(&mut self, additional: usize) {
+        let (hasher, wanted) = (self.hasher, self.len.saturating_add(additional));
+        let rehash = |(key, _): &(K, V)| hasher.hash_one(key);
+        self.reserved = self.reserved.max(wanted);
+        if self.parts.is_empty() && wanted <= Self::PART_ENTRIES {
+            return self.whole.reserve(additional, rehash);
+        }
+        // The margin is for parts that get more than their share.
+        let count = wanted.div_ceil(Self::PART_ENTRIES / 8 * 7).next_power_of_two();
+        for slot in 1..count {
+            // The slot has a part of its own once its highest bit is in use.
+            let index = self.directory.get(slot & self.mask);
+            if index.is_none_or(|&index| self.parts[index as usize].depth <= slot.ilog2()) {
+                self.split(slot);
+            }
+        }
+        for Part { entries, depth } in &mut self.parts {
+            let share = ((wanted >> *depth) / 7 * 8).min(Self::PART_ENTRIES);
+            entries.reserve(share.saturating_sub(entries.len()), rehash);
+        }
+    }
+
+    /// Takes all entries away. The table keeps its secrets and its reservation, but no memory.
+    pub(super) fn take(&mut self) -> Self {
+        let empty = Self { hasher: self.hasher, reserved: self.reserved, ..Self::default() };
+        core::mem::replace(self, empty)
+    }
+
+    /// Removes all entries, and frees all but the reserved room.
+    pub(super) fn release(&mut self) {
+        drop(self.take());
+        self.reserve(self.reserved);
+    }
+
+    /// Iterates in key order. It sorts each part and merges them, which needs four bytes for each entry.
+    pub(super) fn merged(&self) -> impl Iterator<Item = (&K, &V)> {
+        fn at<K, V>(table: &HashTable<(K, V)>, bucket: u32) -> &(K, V) {
+            table.get_bucket(bucket as usize).expect("the table has listed the bucket")
+        }
+        let sort = |table| {
+            let mut buckets: Vec<_> = HashTable::iter_buckets(table).map(|it| it as u32).collect();
+            buckets.sort_unstable_by_key(|bucket| Reverse(&at::<K, V>(table, *bucket).0));
+            (table, buckets)
+        };
+        let mut runs: Vec<_> = self.tables().map(sort).collect();
+        let mut heads: BinaryHeap<_> = (runs.iter().enumerate())
+            .filter_map(|(run, (table, left))| Some(Reverse((&at(table, *left.last()?).0, run))))
+            .collect();
+        core::iter::from_fn(move || {
+            let mut head = heads.peek_mut()?;
+            let (table, left) = &mut runs[head.0.1];
+            let (key, value) = at(table, left.pop()?);
+            match left.last() {
+                Some(next) => head.0.0 = &at(table, *next).0,
+                None => drop(PeekMut::pop(head)),
+            }
+            Some((key, value))
+        })
+    }
+}
+
+impl<K, V> Shed for Table<K, V> {
+    fn shed(&mut self) -> bool {
+        self.parts.pop();
+        self.parts.is_empty()
+    }
+}
+
+/// As the entry of a standard map.
+pub(super) enum Entry<'a, K, V> {
+    Occupied(Occupied<'a, K, V>),
+    Vacant(Vacant<'a, K, V>),
+}
+
+pub(super) struct Occupied<'a, K, V>(&'a mut (K, V));
+
+impl<'a, K, V> Occupied<'a, K, V> {
+    pub(super) fn key(&self) -> &K {
+        &self.0.0
+    }
+    pub(super) fn get(&self) -> &V {
+        &self.0.1
+    }
+    pub(super) fn insert(&mut self, value: V) -> V {
+        core::mem::replace(&mut self.0.1, value)
+    }
+    pub(super) fn into_mut(self) -> &'a mut V {
+        &mut self.0.1
+    }
+}
+
+pub(super) struct Vacant<'a, K, V> {
+    key: K,
+    entry: hash_table::VacantEntry<'a, (K, V)>,
+    len: &'a mut usize,
+}
+
+impl<K, V> Vacant<'_, K, V> {
+    #[inline]
+    pub(super) fn insert(self, value: V) {
+        *self.len += 1;
+        self.entry.insert((self.key, value));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn room<K, V>(table: &Table<K, V>) -> usize {
+        table.tables().map(HashTable::capacity).sum()
+    }
+
+    #[test]
+    fn removals_give_the_memory_back() {
+        let mut table = Table::default();
+        (0..50_000_u64).for_each(|key| table.insert(key, key));
+        (100..50_000).for_each(|key| _ = table.remove_entry(&key));
+        assert!(room(&table) < 5_000, "{}", room(&table));
+        assert!(table.merged().map(|(key, _)| *key).eq(0..100));
+    }
+
+    #[test]
+    fn reserved_room_is_enough_and_is_all_that_a_release_keeps() {
+        for count in [100, 3_000, 20_000_u64] {
+            let mut table = Table::default();
+            table.hasher = KeyHasher::fixed();
+            table.reserve(count as usize);
+            let reserved = room(&table);
+            (0..count).for_each(|key| table.insert(key, key));
+            assert_eq!(room(&table), reserved, "{count}");
+            (count..3 * count).for_each(|key| table.insert(key, key));
+            table.reserve(0);
+            assert!(table.merged().map(|(key, _)| *key).eq(0..3 * count));
+            table.reserved = count as usize;
+            table.release();
+            assert_eq!((table.len(), room(&table)), (0, reserved));
+        }
+    }
+
+    #[test]
+    fn keys_with_one_hash_do_not_blow_up_the_directory() {
+        #[derive(PartialEq, Eq, PartialOrd, Ord)]
+        struct Same(u32);
+        impl Hash for Same {
+            fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
+        }
+        let mut table = Table::default();
+        (0..1_000).for_each(|key| table.insert(Same(key), [0_u8; 1024]));
+        assert!(table.directory.len() <= 256, "{}", table.directory.len());
+        assert!(table.merged().map(|(key, _)| key.0).eq(0..1_000));
+    }
+}
