@@ -23,7 +23,8 @@ use super::session::Session;
 use super::settings::{ClientSettings, ClientSettingsError};
 use super::ticket::SessionTicket;
 use super::{
-    Answer, ClientCounters, ClientState, CloseCause, Obstacle, Refusal, Request, Takeover,
+    Answer, ClientCounters, ClientState, CloseCause, CommandRange, Obstacle, Refusal, Request,
+    Takeover,
 };
 use quorate_base::types::{ClientSequence, Nanos, SessionId};
 use quorate_stream::channel::message::RequestKind;
@@ -89,6 +90,20 @@ impl<N: Network> Client<N> {
     #[must_use]
     pub fn mismatch(&self) -> Option<ClientSequence> {
         self.session.protocol.hold.mismatch
+    }
+    /// Returns, once, the acknowledged commands that a forced recovery, a site take-over or a restore
+    /// has discarded. Call it after polling. The session still answers queries, but the cluster
+    /// closes it at its next command.
+    #[inline]
+    pub fn take_lost_commands(&mut self) -> Option<CommandRange> {
+        self.session.protocol.losses.lost.take()
+    }
+    /// Returns, once, the acknowledged commands of a session that the cluster no longer has after a
+    /// forced recovery, a site take-over or a restore. The session may have been discarded with all of
+    /// them, or may have expired with some or none of them lost.
+    #[inline]
+    pub fn take_commands_in_doubt(&mut self) -> Option<CommandRange> {
+        self.session.protocol.losses.in_doubt.take()
     }
     /// Whether the log has recorded that this client took the session from an earlier one.
     #[doc(hidden)]

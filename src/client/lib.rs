@@ -9,6 +9,7 @@ mod core;
 mod gateway;
 mod gather;
 mod history;
+mod loss;
 mod obstacle;
 mod outbox;
 mod protocol;
@@ -24,6 +25,7 @@ pub mod raw;
 pub use gather::GATHER_NS;
 #[doc(hidden)]
 pub use history::SeenHistory;
+pub use loss::CommandRange;
 pub use obstacle::Obstacle;
 pub use reader::{Lag, ReadConsistency, ReadOutcome};
 pub use settings::{CLIENT_NAME_BYTES_MAX, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT};

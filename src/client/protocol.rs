@@ -12,10 +12,11 @@
 
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::loss::Losses;
 use super::takeover::Hold;
 use super::{CloseCause, Obstacle, Request, SessionTicket};
 use quorate_base::prng::Prng;
-use quorate_base::types::{ClientSequence, SessionId};
+use quorate_base::types::{ClientSequence, Leadership, SessionId};
 use quorate_stream::auth::channel_mac::ChannelMac;
 use quorate_stream::auth::proof::Prover;
 use quorate_stream::channel::message::{RequestHeader, RequestKind};
@@ -43,6 +44,7 @@ pub(super) struct Protocol {
     next_query: u64,
     /// Every command up to this one has been answered.
     pub(super) answered_through: ClientSequence,
+    pub(super) losses: Losses,
 }
 
 /// A welcome that is meant for this client.
@@ -88,6 +90,7 @@ impl Protocol {
             next_command: ticket.next,
             next_query: 1,
             answered_through: ClientSequence(ticket.next.0 - 1),
+            losses: Losses::default(),
         }
     }
 
@@ -144,7 +147,7 @@ impl Protocol {
         send: impl FnOnce(&[u8], &[u8], u64),
     ) {
         let hello = HelloBody {
-            nonce: self.nonce.into(),
+            nonce: self.hello_nonce().into(),
             session: self.hold.session_word(self.id).into(),
             epoch: self.epoch.into(),
             timeout: timeout_ns.into(),
@@ -153,6 +156,28 @@ impl Protocol {
         let proof = self.prover.map(|prover| prover.prove(&hello, invitation));
         let trailer = proof.as_ref().map_or(name.as_bytes(), IntoBytes::as_bytes);
         send(hello.as_bytes(), trailer, invitation);
+    }
+
+    /// The nonce in the current hellos, and so in their refusals.
+    pub(super) fn hello_nonce(&self) -> u64 {
+        self.losses.hello_nonce(self.nonce)
+    }
+
+    /// The last command that the program knows to be in the log.
+    fn acknowledged(&self) -> ClientSequence {
+        let next = self.hold.mismatch.unwrap_or(self.first_unanswered());
+        ClientSequence(if self.hold.recalls() { 0 } else { next.0 - 1 })
+    }
+
+    /// Looks for lost commands in a checked welcome: see [`Losses::on_welcome`].
+    pub(super) fn audit_welcome(&mut self, leader: Leadership, body: &WelcomeBody) -> bool {
+        let last = ClientSequence(body.last_client_sequence.get());
+        self.losses.on_welcome(leader, self.id, last, self.acknowledged())
+    }
+
+    /// Call it for [`Refused::Unknown`]: see [`Losses::on_unknown_session`].
+    pub(super) fn ends_probe(&mut self, leader: Leadership) -> bool {
+        self.losses.on_unknown_session(leader, self.id, self.acknowledged())
     }
 
     /// Returns `None` unless `body` answers the current hello, with a valid proof if one is needed.

@@ -351,6 +351,10 @@ impl Session {
                 self.seen.record(generation);
                 self.forwarded = search.through() == Some(from);
                 self.scout = Scout::welcomed(header, search.round_trip_bound_ns(now));
+                if !self.protocol.audit_welcome(header.leadership(), body) {
+                    self.search(now, Some(from));
+                    return Some(Reaction::None);
+                }
                 self.packs |= header.flags & FLAG_RUNS != 0;
                 match self.protocol.on_welcome(header.flags, body) {
                     Ok(()) => self.begin_lane(now, from, body),
@@ -372,7 +376,7 @@ impl Session {
                 // A node that is switching to encryption refuses a key without the nonce.
                 let is_notice =
                     refuse.nonce.get() == 0 && Obstacle::of(refuse) == Some(Obstacle::WrongKey);
-                if refuse.nonce.get() != self.protocol.nonce && !is_notice {
+                if refuse.nonce.get() != self.protocol.hello_nonce() && !is_notice {
                     return None;
                 }
                 let wants_close = self.closing.is_some() && self.outbox.unanswered() == 0;
@@ -392,6 +396,9 @@ impl Session {
                         let ask = search.on_invitation(now, from)?;
                         self.protocol.invitation = stamp;
                         return Some(Reaction::Ask(ask));
+                    }
+                    Refused::Unknown(_) if self.protocol.ends_probe(header.leadership()) => {
+                        self.search(now, Some(from));
                     }
                     Refused::Unknown(cause) => {
                         (self.no_quorum, self.no_space) = (None, None);

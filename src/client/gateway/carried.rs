@@ -12,7 +12,7 @@ use crate::takeover::Hold;
 use crate::{Answer, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request, SessionTicket};
 use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::prng::Prng;
-use quorate_base::types::{Nanos, SessionId};
+use quorate_base::types::{Leadership, Nanos, SessionId};
 use quorate_stream::auth::channel_mac::ChannelMac;
 use quorate_stream::auth::proof::Prover;
 use quorate_stream::channel::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
@@ -245,6 +245,7 @@ impl Carried {
     pub(super) fn on_handshake(
         &mut self,
         now: Nanos,
+        leader: Leadership,
         header: &AnswerHeader,
         body: &[u8],
     ) -> Option<()> {
@@ -253,12 +254,16 @@ impl Carried {
         }
         if header.flags != DatagramKind::Welcome as u8 {
             let (refusal, _) = RefuseBody::ref_from_prefix(body).ok()?;
-            if refusal.nonce.get() == self.protocol.nonce {
-                self.on_refusal(now, refusal, header.sequence.get());
+            if refusal.nonce.get() == self.protocol.hello_nonce() {
+                self.on_refusal(now, leader, refusal, header.sequence.get());
             }
             return None;
         }
         let Welcome { body: welcome, mac } = self.protocol.check_welcome(body)?;
+        if !self.protocol.audit_welcome(leader, welcome) {
+            self.detach(now);
+            return None;
+        }
         if let Err(cause) = self.protocol.on_welcome(header.client_sequence.get() as u8, welcome) {
             self.ended = Some(SessionEvent::Closed(cause));
             return None;
@@ -274,7 +279,7 @@ impl Carried {
         Some(())
     }
 
-    fn on_refusal(&mut self, now: Nanos, refusal: &RefuseBody, stamp: u64) {
+    fn on_refusal(&mut self, now: Nanos, leader: Leadership, refusal: &RefuseBody, stamp: u64) {
         let wants_close = self.wants_close();
         let refused = self.protocol.on_refusal(refusal, stamp, wants_close, &mut self.random);
         match (refused, self.protocol.obstacle) {
@@ -282,6 +287,7 @@ impl Carried {
             (Refused::Replaced, _) => {
                 self.ended = Some(SessionEvent::Closed(CloseCause::SessionLost));
             }
+            (Refused::Unknown(_), _) if self.protocol.ends_probe(leader) => self.detach(now),
             (Refused::Unknown(cause), _) => self.ended = Some(SessionEvent::Closed(cause)),
             (Refused::NeedsUpgrade, _) => {
                 self.ended = Some(SessionEvent::Refused(Obstacle::NeedsUpgrade));

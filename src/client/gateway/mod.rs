@@ -10,8 +10,8 @@ use self::table::Table;
 use super::gather::Gathered;
 use super::{
     Answer, CLIENT_NAME_BYTES_MAX, Client, ClientCounters, ClientSettings, ClientSettingsError,
-    ClientState, CloseCause, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT, SessionTicket,
-    Takeover,
+    ClientState, CloseCause, CommandRange, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT,
+    SessionTicket, Takeover,
 };
 use quorate_base::types::{ClientSequence, Nanos, SessionId};
 use quorate_stream::auth::proof::Prover;
@@ -83,6 +83,11 @@ pub enum SessionEvent<'a> {
     /// Another client has resumed the session or taken it over. The unanswered requests now end as
     /// unknown, and then the session closes with [`CloseCause::SessionLost`].
     Replaced,
+    /// These acknowledged commands are gone: see [`Client::take_lost_commands`].
+    CommandsLost(CommandRange),
+    /// These acknowledged commands may be gone: see [`Client::take_commands_in_doubt`]. The session
+    /// then closes.
+    CommandsInDoubt(CommandRange),
 }
 
 /// Many sessions on one channel, for a program that serves many users. It needs feature level 4.

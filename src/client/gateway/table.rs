@@ -137,6 +137,7 @@ impl Table {
             self.slots.iter_mut().flatten().for_each(|session| session.detach(now));
         }
         let before = self.unanswered;
+        let leader = channel.scout.leadership();
         channel.take_carried(now, |header, payload| {
             let slot = header.code.get().into();
             match (self.envelope.take(), header.outcome) {
@@ -155,8 +156,14 @@ impl Table {
                     }
                 }
                 (None, ANSWER_ENVELOPE) => self.envelope = Some(*header),
-                (None, ANSWER_HANDSHAKE) => self.update(slot, handler, |session, _| {
-                    session.on_handshake(now, header, payload);
+                (None, ANSWER_HANDSHAKE) => self.update(slot, handler, |session, handler| {
+                    session.on_handshake(now, leader, header, payload);
+                    if let Some(range) = session.protocol.losses.lost.take() {
+                        handler(session.key, SessionEvent::CommandsLost(range));
+                    }
+                    if let Some(range) = session.protocol.losses.in_doubt.take() {
+                        handler(session.key, SessionEvent::CommandsInDoubt(range));
+                    }
                 }),
                 (None, ANSWER_DETACHED) => self.update(slot, handler, |session, _| {
                     if session.protocol.epoch == header.sequence.get() {

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use quorate_base::types::{Leadership, SessionId};
-use quorate_client::{Client, ClientState, CloseCause};
+use quorate_client::{Client, ClientState, CloseCause, CommandRange};
 use quorate_stream::transport::network::Network;
 
 /// How many events a client keeps for its program. Beyond that, it drops the oldest.
@@ -36,6 +36,20 @@ pub enum ClientEvent {
     Replaced(SessionId),
     /// This many events were dropped here, because the program did not take them in time.
     Overflowed(u64),
+    /// A forced recovery, a site take-over or a restore has discarded these acknowledged commands.
+    /// The session still answers queries, but the cluster closes it at its next command.
+    CommandsLost(CommandRange),
+    /// After a forced recovery, a site take-over or a restore, the cluster no longer has the session.
+    /// Any number of these acknowledged commands, counted from the last, may be gone with it.
+    /// `SessionExpired` follows.
+    CommandsInDoubt(CommandRange),
+}
+
+/// Takes the next event about the acknowledged commands of `client`.
+#[inline]
+pub(super) fn take_loss(client: &mut Client<impl Network>) -> Option<ClientEvent> {
+    let lost = client.take_lost_commands().map(ClientEvent::CommandsLost);
+    lost.or_else(|| client.take_commands_in_doubt().map(ClientEvent::CommandsInDoubt))
 }
 
 impl fmt::Display for ClientEvent {
@@ -47,6 +61,8 @@ impl fmt::Display for ClientEvent {
             Self::SessionExpired(id) => write!(f, "session {} has expired", id.0),
             Self::Replaced(id) => write!(f, "another client has taken over session {}", id.0),
             Self::Overflowed(count) => write!(f, "{count} event(s) were dropped"),
+            Self::CommandsLost(range) => write!(f, "the acknowledged {range} are lost"),
+            Self::CommandsInDoubt(range) => write!(f, "the acknowledged {range} may be lost"),
         }
     }
 }

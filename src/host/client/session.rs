@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use super::events::{ClientEvent, Observer, Status};
+use super::events::{ClientEvent, Observer, Status, take_loss};
 use crate::config::Settings;
 use crate::environment::{Host, LiveNetwork, Transport};
 use crate::idle::{Deadlines, IdleKind, Idler};
@@ -398,7 +398,7 @@ impl<N: LiveNetwork> UdpClient<N> {
     /// returns `None`. Several reconnections between two calls are reported as one.
     #[inline]
     pub fn next_event(&mut self) -> Option<ClientEvent> {
-        self.observer.next(Status::of(&self.client))
+        take_loss(&mut self.client).or_else(|| self.observer.next(Status::of(&self.client)))
     }
 
     /// Closes the session, waiting at most `timeout_ns` nanoseconds for outstanding replies.

@@ -7,6 +7,7 @@ mod gateway;
 mod gather;
 mod generations;
 mod local_reads;
+mod losses;
 mod matching;
 mod roles;
 mod runs;

@@ -3,7 +3,7 @@
 //! # Invariants
 //!
 //! * `same_bytes`: every acknowledged command is in the log under its number, with the same bytes. A
-//!   command is called a mismatch only if the log has other bytes.
+//!   command is called a mismatch only if the log has other bytes, and none is called lost.
 //! * `fenced`: a client that claims a session opens only after a holder record that names it. Only
 //!   that client's commands follow the record, and a replaced client is never named again.
 //! * `takeover`: a takeover reports the last command before its record, and the replies of the log's
@@ -18,7 +18,7 @@ use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::frame::run;
 use quorate_base::types::{Position, Sequence, SessionId};
-use quorate_client::{Outcome, Takeover};
+use quorate_client::{CommandRange, Outcome, Takeover};
 use quorate_machine::service::Rejection;
 use quorate_machine::service::hash::Fingerprint;
 
@@ -52,6 +52,7 @@ pub(crate) enum Noted {
         sequence: Sequence,
     },
     Replaced,
+    Lost(CommandRange),
 }
 
 impl Noted {
@@ -175,6 +176,10 @@ impl Sessions {
                 }
             }
             Noted::Sent { number, hash } => _ = self.sent.insert((client, *number, *hash)),
+            // The checks are suspended once a recovery may have lost commands.
+            Noted::Lost(range) => {
+                return fail("same_bytes", format!("was told that {range} are lost"));
+            }
             Noted::Replaced if logged.holder.is_none_or(|holder| holder == client) => {
                 return fail("takeover", "was told that it is replaced, but is not".to_owned());
             }

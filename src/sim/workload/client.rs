@@ -323,6 +323,9 @@ impl SimClient {
         for what in answered {
             self.note(what);
         }
+        if let Some(range) = self.library.take_lost_commands() {
+            self.note(Noted::Lost(range));
+        }
         self.follow_session(plan);
         self.ask_again();
         if now >= self.next_at {

@@ -7,9 +7,9 @@ use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Generation, Nanos};
 use quorate_client::{
-    Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, Gateway, Outcome,
-    Refusal, Request, SeenHistory, SessionEvent, SessionKey, SessionOptions, SessionTicket,
-    Takeover,
+    Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, CommandRange, Gateway,
+    Outcome, Refusal, Request, SeenHistory, SessionEvent, SessionKey, SessionOptions,
+    SessionTicket, Takeover,
 };
 use quorate_stream::auth::proof::Prover;
 
@@ -66,6 +66,8 @@ pub(crate) struct Carried {
     answered: u64,
     /// Another client has taken the checked session.
     replaced: bool,
+    /// The checked session's lost commands, until they are taken.
+    lost: Option<CommandRange>,
 }
 
 impl Carried {
@@ -95,6 +97,7 @@ impl Carried {
                 assert!(expected.contains(&outcome), "the neighbour's command was {outcome}");
             }
             SessionEvent::Replaced => self.replaced = true,
+            SessionEvent::CommandsLost(range) if key == self.own => self.lost = Some(range),
             _ => {}
         });
         if self.gateway.state(self.neighbour).is_none() {
@@ -136,6 +139,7 @@ impl Library {
                 neighbour,
                 answered: 0,
                 replaced: false,
+                lost: None,
             }));
         }
         if let Some(prover) = prover {
@@ -247,6 +251,13 @@ impl Library {
         match self {
             Self::Direct(client) => client.is_replaced(),
             Self::Carried(it) => it.replaced,
+        }
+    }
+
+    pub(crate) fn take_lost_commands(&mut self) -> Option<CommandRange> {
+        match self {
+            Self::Direct(client) => client.take_lost_commands(),
+            Self::Carried(it) => it.lost.take(),
         }
     }
 

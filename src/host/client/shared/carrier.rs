@@ -1,6 +1,6 @@
 //! The channel under the sessions of a client thread.
 
-use crate::client::events::Status;
+use crate::client::events::{ClientEvent, Status, take_loss};
 use crate::client::file::ClientConfig;
 use crate::client::session::{ConnectError, UdpClient};
 use quorate_base::types::{ClientSequence, Nanos};
@@ -16,6 +16,8 @@ pub(super) enum Event<'a> {
     Answer(Answer<'a>),
     /// The session has opened on a channel that was open before.
     Opened,
+    /// Acknowledged commands are lost, or may be.
+    Loss(ClientEvent),
     /// The session has closed or was refused. The carrier has forgotten it.
     Ended(End),
 }
@@ -127,6 +129,9 @@ impl Carrier for Direct {
     fn poll(&mut self, handler: &mut dyn FnMut(LineId, Event<'_>)) -> usize {
         let Some(host) = &mut self.host else { return 0 };
         let work = host.poll(|answer| handler(self.line, Event::Answer(answer)));
+        while let Some(event) = take_loss(&mut host.client) {
+            handler(self.line, Event::Loss(event));
+        }
         let end = if host.client.is_replaced() {
             End::Replaced
         } else if host.client.counters().lanes == 0

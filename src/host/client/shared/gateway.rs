@@ -9,7 +9,7 @@ use super::driver::Thread;
 use super::local_reads::LocalReads;
 use super::{Client, Pending};
 use crate::client::background::nanoseconds;
-use crate::client::events::Status;
+use crate::client::events::{ClientEvent, Status};
 use crate::client::file::ClientConfig;
 use crate::client::gateway::UdpGateway;
 use crate::client::session::ConnectError;
@@ -166,6 +166,12 @@ impl Carrier for Multiplexed {
             let end = match event {
                 SessionEvent::Opened(_) => return handler(line, Event::Opened),
                 SessionEvent::Answer(answer) => return handler(line, Event::Answer(answer)),
+                SessionEvent::CommandsLost(range) => {
+                    return handler(line, Event::Loss(ClientEvent::CommandsLost(range)));
+                }
+                SessionEvent::CommandsInDoubt(range) => {
+                    return handler(line, Event::Loss(ClientEvent::CommandsInDoubt(range)));
+                }
                 SessionEvent::Replaced => End::Replaced,
                 SessionEvent::Refused(obstacle) => End::Other(obstacle.to_string()),
                 SessionEvent::Closed(cause) => End::of(cause),

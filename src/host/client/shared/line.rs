@@ -81,7 +81,7 @@ pub(super) struct Line {
     id: LineId,
     config: ClientConfig,
     backlog: Arc<Backlog>,
-    events: EventSender,
+    pub(super) events: EventSender,
     queue: VecDeque<Job>,
     /// The senders that wait for room.
     waiters: VecDeque<Job>,

@@ -1,0 +1,215 @@
+//! What an idle client learns about its acknowledged commands when the leader changes.
+
+use super::clients::network;
+use super::runs::{client_settings, world};
+use super::{Faults, Node, TestNetwork, World, leadership, settings};
+use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::link::ControlToCore;
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
+use quorate_client::{
+    Client, ClientState, CommandRange, Gateway, SessionEvent, SessionKey, SessionOptions,
+};
+
+enum Library {
+    Own(Box<Client<TestNetwork>>),
+    Gateway(Box<Gateway<TestNetwork>>, SessionKey),
+}
+
+struct Rig {
+    world: World,
+    library: Library,
+    answers: usize,
+    reports: Vec<(&'static str, u64, u64)>,
+}
+
+impl Rig {
+    /// Runs `test` for a client with its own channel, and for a session of a gateway.
+    fn each(test: impl Fn(Self)) {
+        for is_carried in [false, true] {
+            let mut world = world(LEVEL_5, Faults::default());
+            world.run(2000, |_| false);
+            let library = if is_carried {
+                let mut gateway = Gateway::new(client_settings(), network(&world)).unwrap();
+                let key = gateway.open(SessionOptions::default()).unwrap();
+                Library::Gateway(Box::new(gateway), key)
+            } else {
+                Library::Own(Box::new(Client::new(client_settings(), network(&world)).unwrap()))
+            };
+            test(Self { world, library, answers: 0, reports: Vec::new() });
+        }
+    }
+
+    fn step(&mut self) {
+        self.world.now = self.world.now.plus(500 * Nanos::MICROSECOND);
+        self.world.run(1, |_| false);
+        let report = |what, range: CommandRange| (what, range.first.0, range.last.0);
+        match &mut self.library {
+            Library::Own(client) => {
+                client.poll(self.world.now, |_| self.answers += 1);
+                self.reports.extend(client.take_lost_commands().map(|it| report("lost", it)));
+                self.reports.extend(client.take_commands_in_doubt().map(|it| report("doubt", it)));
+            }
+            Library::Gateway(gateway, _) => {
+                gateway.poll(self.world.now, |_, event| match event {
+                    SessionEvent::Answer(_) => self.answers += 1,
+                    SessionEvent::CommandsLost(it) => self.reports.push(report("lost", it)),
+                    SessionEvent::CommandsInDoubt(it) => self.reports.push(report("doubt", it)),
+                    _ => {}
+                });
+            }
+        }
+    }
+
+    #[track_caller]
+    fn until(&mut self, done: impl Fn(&Self) -> bool) {
+        let end = self.world.now.plus(8 * Nanos::SECOND);
+        while !done(self) {
+            assert!(self.world.now < end, "{:?} {:?}", self.state(), self.reports);
+            self.step();
+        }
+    }
+
+    /// `None` once the session has ended.
+    fn state(&self) -> Option<ClientState> {
+        let state = match &self.library {
+            Library::Own(client) => client.state(),
+            Library::Gateway(gateway, key) => gateway.state(*key)?,
+        };
+        (!matches!(state, ClientState::Closed(_))).then_some(state)
+    }
+
+    fn is_open_at(&self, leader: Leadership) -> bool {
+        let channel = match &self.library {
+            Library::Own(client) => client.channel(),
+            Library::Gateway(gateway, _) => gateway.channel.channel(),
+        };
+        self.state() == Some(ClientState::Open) && channel.is_some_and(|(_, at)| at == leader)
+    }
+
+    fn send(&mut self) {
+        self.until(|rig| rig.state() == Some(ClientState::Open));
+        match &mut self.library {
+            Library::Own(client) => client.send(b"order"),
+            Library::Gateway(gateway, key) => gateway.send(*key, b"order"),
+        }
+        .unwrap();
+    }
+
+    fn execute(&mut self, count: usize) {
+        for answers in self.answers + 1..=self.answers + count {
+            self.send();
+            self.until(|rig| rig.answers == answers);
+        }
+    }
+
+    /// Node 1 gets nothing from now on.
+    fn leave_behind(&mut self) {
+        self.until(|rig| rig.world.all_applied());
+        self.world.cut_off(&[1]);
+    }
+
+    /// Node 0 is lost, and node 2 loses its log. Node 1 leads, but cannot open its term before
+    /// [`Rig::restore_quorum`].
+    fn lead_alone(&mut self, leadership: Leadership) {
+        let world = &mut self.world;
+        world.wire.borrow_mut().flying.clear();
+        world.cut_off(&[2]);
+        world.nodes[2] = Node::new(settings(2, 3), &world.wire);
+        for node in &world.nodes {
+            node.order(ControlToCore::Fence(leadership));
+            node.order(ControlToCore::MayAckMemory(true));
+        }
+        world.nodes[1].order(ControlToCore::Lead(leadership));
+        world.nodes[2].order(ControlToCore::Follow { leadership, leader: NodeId(1) });
+    }
+
+    fn restore_quorum(&self) {
+        self.world.cut_off(&[]);
+    }
+
+    /// Leaves node 1 with one more command that it has not applied, and then lets it welcome the client.
+    fn meet_lagging_leader(&mut self, leader: Leadership, loses: usize) {
+        self.execute(3);
+        self.until(|rig| rig.world.all_applied());
+        let tail = |rig: &Self| rig.world.nodes[1].core.log.tail().position;
+        let (before, answers) = (tail(self), self.answers);
+        self.send();
+        self.until(|rig| tail(rig) > before);
+        self.world.cut_off(&[1]);
+        self.world.wire.borrow_mut().flying.retain(|it| it.3 != super::address(1));
+        self.until(|rig| rig.answers > answers);
+        self.execute(loses);
+        assert_eq!(self.world.nodes[1].core.applied.0, before);
+        self.world.nodes[1].core.settings.leader_timeout_ns = 20 * Nanos::SECOND;
+        self.lead_alone(leader);
+        let sessions = self.world.nodes[1].core.state.sessions().count();
+        self.until(|rig| rig.world.nodes[1].core.open_channels() == sessions);
+        for _ in 0..20 {
+            self.step();
+        }
+        assert_eq!((self.world.nodes[1].core.applied.0, &self.reports[..]), (before, &[][..]));
+    }
+}
+
+fn recovered() -> Leadership {
+    Leadership { generation: Generation { counter: 2, random: 1 }, ..leadership(2) }
+}
+
+#[test]
+fn idle_client_learns_exactly_which_commands_are_lost() {
+    Rig::each(|mut rig| {
+        rig.meet_lagging_leader(recovered(), 2);
+        rig.restore_quorum();
+        rig.until(|rig| rig.is_open_at(recovered()));
+        assert_eq!(rig.reports, [("lost", 5, 6)]);
+        rig.send();
+        rig.until(|rig| rig.state().is_none());
+        assert_eq!(rig.reports.len(), 1);
+    });
+}
+
+#[test]
+fn commands_that_a_new_generation_has_yet_to_apply_are_not_lost() {
+    Rig::each(|mut rig| {
+        rig.meet_lagging_leader(recovered(), 0);
+        rig.restore_quorum();
+        rig.execute(1);
+        assert!(rig.is_open_at(recovered()) && rig.reports.is_empty(), "{:?}", rig.reports);
+    });
+}
+
+#[test]
+fn ordinary_failover_to_a_lagging_leader_reports_nothing_and_does_not_wait() {
+    Rig::each(|mut rig| {
+        rig.meet_lagging_leader(leadership(2), 0);
+        assert!(rig.is_open_at(leadership(2)));
+        rig.restore_quorum();
+        rig.execute(1);
+        assert_eq!(rig.reports, []);
+    });
+}
+
+#[test]
+fn commands_of_a_session_that_a_new_generation_lacks_are_in_doubt() {
+    Rig::each(|mut rig| {
+        rig.leave_behind();
+        rig.execute(2);
+        rig.lead_alone(recovered());
+        rig.restore_quorum();
+        rig.until(|rig| rig.state().is_none());
+        assert_eq!(rig.reports, [("doubt", 1, 2)]);
+    });
+}
+
+#[test]
+fn ordinary_expiry_puts_no_command_in_doubt() {
+    Rig::each(|mut rig| {
+        rig.execute(2);
+        while rig.world.nodes[0].core.state.sessions().count() > 0 {
+            rig.world.now = rig.world.now.plus(Nanos::MILLISECOND);
+            rig.world.run(1, |_| false);
+        }
+        rig.until(|rig| rig.state().is_none());
+        assert_eq!(rig.reports, []);
+    });
+}
