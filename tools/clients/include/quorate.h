@@ -60,6 +60,14 @@
 // Older events were dropped, because a client keeps only 256 unread ones.
 #define QUORATE_EVENT_OVERFLOWED 6
 
+// A forced recovery, a site take-over or a restore has discarded acknowledged commands: see
+// quorate_events_next_range. The cluster closes the session at its next command.
+#define QUORATE_EVENT_COMMANDS_LOST 7
+
+// After such a recovery the cluster no longer has the session, so its acknowledged commands may be
+// lost. QUORATE_EVENT_SESSION_EXPIRED follows.
+#define QUORATE_EVENT_COMMANDS_IN_DOUBT 8
+
 // The size of the longest ticket, with its NUL.
 #define QUORATE_TICKET_BYTES 72
 
@@ -218,6 +226,14 @@ typedef struct quorate_event {
   // QUORATE_EVENT_CONNECTED, or one of the kinds after it. Later versions may add kinds.
   uint32_t kind;
 } quorate_event;
+
+// Consecutive commands of a session, which numbers its commands and batches from 1.
+typedef struct quorate_command_range {
+  // The number of the first command.
+  uint64_t first;
+  // The number of the last command, which is part of the range.
+  uint64_t last;
+} quorate_command_range;
 
 // A range of bytes that belongs to someone else. It does not end in NUL.
 typedef struct quorate_bytes {
@@ -424,6 +440,13 @@ void quorate_config_free(struct quorate_config *config);
 enum quorate_status quorate_events_next(const struct quorate_events *events,
                                         uint64_t timeout_ns,
                                         struct quorate_event *event);
+
+// As quorate_events_next, and sets `commands` to the commands that QUORATE_EVENT_COMMANDS_LOST or
+// QUORATE_EVENT_COMMANDS_IN_DOUBT is about. For other kinds, both numbers are 0.
+enum quorate_status quorate_events_next_range(const struct quorate_events *events,
+                                              uint64_t timeout_ns,
+                                              struct quorate_event *event,
+                                              struct quorate_command_range *commands);
 
 // Queues `token` in `notifier` once, when quorate_events_next would not return QUORATE_AGAIN.
 enum quorate_status quorate_events_notify(const struct quorate_events *events,

@@ -89,12 +89,25 @@ final class Driver {
         return "ok";
       case "event":
         return events.get(client).take().kind().name().toLowerCase(Locale.ROOT).replace('_', '-');
+      case "loss":
+        return loss();
       case "interrupt":
         Thread main = Thread.currentThread();
         new Thread(() -> interruptWhileAlive(main)).start();
         return "ok";
       default:
         throw new IllegalArgumentException(words[0]);
+    }
+  }
+
+  private String loss() throws InterruptedException {
+    while (true) {
+      SessionEvent event = events.get(client).take();
+      var range = event.lostCommands().or(event::commandsInDoubt);
+      if (range.isPresent()) {
+        String word = event.lostCommands().isPresent() ? "lost " : "in-doubt ";
+        return word + range.get().first() + " " + range.get().last();
+      }
     }
   }
 

@@ -101,6 +101,17 @@ static void print_event(void) {
     quorate_events_free(events);
 }
 
+static void print_loss(void) {
+    quorate_events *events;
+    quorate_event event;
+    quorate_command_range commands = {0, 0};
+    check(quorate_shared_events(client, &events));
+    while (commands.first == 0) check(quorate_events_next_range(events, PATIENCE_NS, &event, &commands));
+    const char *word = event.kind == QUORATE_EVENT_COMMANDS_LOST ? "lost" : "in-doubt";
+    printf("%s %" PRIu64 " %" PRIu64 "\n", word, commands.first, commands.last);
+    quorate_events_free(events);
+}
+
 static void on_alarm(int number) { (void)number; }
 
 static void interrupt_waits(void) {
@@ -145,6 +156,8 @@ int main(int count, char **arguments) {
             puts("ok");
         } else if (strcmp(instruction, "event") == 0) {
             print_event();
+        } else if (strcmp(instruction, "loss") == 0) {
+            print_loss();
         } else if (strcmp(instruction, "interrupt") == 0) {
             interrupt_waits();
         } else {

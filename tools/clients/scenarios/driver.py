@@ -69,6 +69,11 @@ class Driver:
     def event(self) -> str:
         return next(self.client.events()).kind.name.lower().replace("_", "-")
 
+    def loss(self) -> str:
+        event = next(event for event in self.client.events() if event.commands)
+        word = "lost" if event.kind == quorate.EventKind.COMMANDS_LOST else "in-doubt"
+        return f"{word} {event.commands[0]} {event.commands[-1]}"
+
     def interrupt(self) -> str:
         signal.signal(signal.SIGALRM, interrupt_wait)
         signal.setitimer(signal.ITIMER_REAL, 0.001, 0.001)

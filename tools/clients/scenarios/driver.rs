@@ -81,6 +81,17 @@ fn event(client: &quorate_host::client::shared::Client, limit: Duration) -> Resu
     })
 }
 
+fn loss(client: &quorate_host::client::shared::Client, limit: Duration) -> Result<String> {
+    loop {
+        let (word, range) = match client.events().wait_for(limit).ok_or("no event")? {
+            ClientEvent::CommandsLost(range) => ("lost", range),
+            ClientEvent::CommandsInDoubt(range) => ("in-doubt", range),
+            _ => continue,
+        };
+        return Ok(format!("{word} {} {}", range.first.0, range.last.0));
+    }
+}
+
 fn describe(takeover: &Takeover) -> String {
     let replies = takeover.replies.iter().map(|it| format!("{}:{}", it.number.0, it.sequence.0));
     format!("took {} {}", takeover.last_applied.0, replies.collect::<Vec<_>>().join(" "))
@@ -122,6 +133,7 @@ fn main() -> Result<()> {
             }
             ("swap", _) => std::mem::swap(&mut client, &mut spare),
             ("event", _) => event(&client, limit)?.clone_into(&mut answer),
+            ("loss", _) => answer = loss(&client, limit)?,
             ("interrupt", _) => limit = Duration::from_millis(1),
             _ => return Err(format!("unknown instruction {line}").into()),
         }

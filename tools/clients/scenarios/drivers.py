@@ -14,6 +14,7 @@ take-over TICKET Take over a session with a spare client: `took LAST_APPLIED`, a
 rejoin TICKET    Resume a session with a spare client: `ok`
 swap             Exchange the client and the spare one: `ok`
 event            Wait for the client's next event: `connected`, `leader-changed`, `disconnected` or `replaced`
+loss             Skip events up to one about acknowledged commands: `lost FIRST LAST` or `in-doubt FIRST LAST`
 """
 
 import json

@@ -88,6 +88,8 @@ def test_forced_recovery(tmp_path: Path) -> None:
 
         # These followed commands that are lost, so they must not be applied as if nothing had happened.
         drivers.collect("unknown", "not-sent")
+        for driver in drivers:
+            driver.expect("loss", "lost 21 30")
         # The new history reuses the lost messages' numbers, and grows beyond them.
         drivers.send(30)
         drivers.collect("applied")

@@ -23,6 +23,12 @@ pub const QUORATE_EVENT_SESSION_EXPIRED: u32 = 4;
 pub const QUORATE_EVENT_REPLACED: u32 = 5;
 /// Older events were dropped, because a client keeps only 256 unread ones.
 pub const QUORATE_EVENT_OVERFLOWED: u32 = 6;
+/// A forced recovery, a site take-over or a restore has discarded acknowledged commands: see
+/// quorate_events_next_range. The cluster closes the session at its next command.
+pub const QUORATE_EVENT_COMMANDS_LOST: u32 = 7;
+/// After such a recovery the cluster no longer has the session, so its acknowledged commands may be
+/// lost. QUORATE_EVENT_SESSION_EXPIRED follows.
+pub const QUORATE_EVENT_COMMANDS_IN_DOUBT: u32 = 8;
 
 /// The events of one client, from its creation on. If a client has several of these handles, each
 /// event goes to only one of them.
@@ -39,6 +45,26 @@ pub struct Event {
     pub kind: u32,
 }
 
+/// Consecutive commands of a session, which numbers its commands and batches from 1.
+#[repr(C)]
+pub struct CommandRange {
+    /// The number of the first command.
+    pub first: u64,
+    /// The number of the last command, which is part of the range.
+    pub last: u64,
+}
+
+impl From<ClientEvent> for CommandRange {
+    fn from(event: ClientEvent) -> Self {
+        match event {
+            ClientEvent::CommandsLost(range) | ClientEvent::CommandsInDoubt(range) => {
+                Self { first: range.first.0, last: range.last.0 }
+            }
+            _ => Self { first: 0, last: 0 },
+        }
+    }
+}
+
 impl From<ClientEvent> for Event {
     fn from(event: ClientEvent) -> Self {
         let (kind, session, dropped) = match event {
@@ -48,6 +74,10 @@ impl From<ClientEvent> for Event {
             ClientEvent::SessionExpired(id) => (QUORATE_EVENT_SESSION_EXPIRED, id.0, 0),
             ClientEvent::Replaced(id) => (QUORATE_EVENT_REPLACED, id.0, 0),
             ClientEvent::Overflowed(count) => (QUORATE_EVENT_OVERFLOWED, 0, count),
+            ClientEvent::CommandsLost(range) => (QUORATE_EVENT_COMMANDS_LOST, range.session.0, 0),
+            ClientEvent::CommandsInDoubt(range) => {
+                (QUORATE_EVENT_COMMANDS_IN_DOUBT, range.session.0, 0)
+            }
             // An event that this library cannot express is reported as dropped.
             _ => (QUORATE_EVENT_OVERFLOWED, 0, 1),
         };
@@ -74,8 +104,21 @@ pub extern "C" fn quorate_events_next(
     timeout_ns: u64,
     event: Option<&mut MaybeUninit<Event>>,
 ) -> Status {
+    quorate_events_next_range(events, timeout_ns, event, Some(&mut MaybeUninit::uninit()))
+}
+
+/// As quorate_events_next, and sets `commands` to the commands that QUORATE_EVENT_COMMANDS_LOST or
+/// QUORATE_EVENT_COMMANDS_IN_DOUBT is about. For other kinds, both numbers are 0.
+#[no_mangle]
+pub extern "C" fn quorate_events_next_range(
+    events: Option<&Events>,
+    timeout_ns: u64,
+    event: Option<&mut MaybeUninit<Event>>,
+    commands: Option<&mut MaybeUninit<CommandRange>>,
+) -> Status {
     call(|| {
         let (events, event) = (queue_of(events)?, required(event, "event")?);
+        let commands = required(commands, "commands")?;
         let next = interruptible(timeout_ns, "no event has arrived", |wait| {
             match events.wait_for(wait) {
                 None if events.is_finished() => {
@@ -85,6 +128,7 @@ pub extern "C" fn quorate_events_next(
             }
         })?;
         event.write(next.into());
+        commands.write(next.into());
         Ok(())
     })
 }

@@ -28,6 +28,13 @@ class EventKind(enum.Enum):
     """Another client has taken the session over, and this client has stopped."""
     OVERFLOWED = 6
     """Older events were dropped, because a client keeps only 256 unread ones."""
+    COMMANDS_LOST = 7
+    """A forced recovery, a site take-over or a restore has discarded the acknowledged commands in `Event.commands`.
+
+    The cluster closes the session at its next command.
+    """
+    COMMANDS_IN_DOUBT = 8
+    """After such a recovery the cluster no longer has the session, so those may be lost. SESSION_EXPIRED follows."""
 
 
 @dataclass(frozen=True)
@@ -39,6 +46,8 @@ class Event:
     """The session's id; 0 for OVERFLOWED."""
     dropped: int = 0
     """For OVERFLOWED, how many events were dropped."""
+    commands: range = range(0)
+    """For COMMANDS_LOST and COMMANDS_IN_DOUBT, their numbers. A session numbers its commands and batches from 1."""
 
 
 class Events(Iterator[Event]):
@@ -47,7 +56,7 @@ class Events(Iterator[Event]):
     def __init__(self, client: Handle) -> None:
         self._handle = Handle("events", "shared_events", client)
         # It holds an event while `kind` is set, so that an exception from a signal handler does not lose one.
-        self._native = _native.Event()
+        self._native, self._range = _native.Event(), _native.CommandRange()
         self._is_finished = False
 
     def receive(self, timeout: float | None = None) -> Event | None:
@@ -55,14 +64,15 @@ class Events(Iterator[Event]):
         native = self._native
         for wait_ns in _native.waits(timeout):
             if not native.kind:
-                status = lib.quorate_events_next(usable(self._handle, "client"), wait_ns, native)
+                status = lib.quorate_events_next_range(usable(self._handle, "client"), wait_ns, native, self._range)
                 if status == Status.AGAIN:
                     continue
                 if status == Status.CLOSED:
                     self._is_finished = True
                     break
                 check(status)
-            event, native.kind = Event(EventKind(native.kind), native.session, native.dropped), 0
+            commands = range(self._range.first, self._range.last + 1) if self._range.first else range(0)
+            event, native.kind = Event(EventKind(native.kind), native.session, native.dropped, commands), 0
             return event
         return None
 

@@ -112,6 +112,10 @@ class Event(ctypes.Structure):
     _fields_ = (("session", c_uint64), ("dropped", c_uint64), ("kind", c_uint32))
 
 
+class CommandRange(ctypes.Structure):
+    _fields_ = (("first", c_uint64), ("last", c_uint64))
+
+
 class StoredReply(ctypes.Structure):
     _fields_ = (("number", c_uint64), ("sequence", c_uint64), ("reply", Bytes), ("status", c_int), ("rejection", c_uint16))
 
@@ -159,7 +163,7 @@ SIGNATURES: dict[str, list[Any]] = {
     "shared_report_unsent": [c_void_p],
     "shared_stopped": [c_void_p],
     "shared_events": [c_void_p, _NEW],
-    "events_next": [c_void_p, c_uint64, POINTER(Event)],
+    "events_next_range": [c_void_p, c_uint64, POINTER(Event), POINTER(CommandRange)],
     "events_notify": [c_void_p, c_void_p, c_uint64],
     "gateway_new": [c_void_p, _NEW],
     "gateway_session": [c_void_p, c_void_p, _NEW],
