@@ -78,6 +78,13 @@ def ledger(tmp_path_factory):
         yield cluster
 
 
+@pytest.fixture(scope="session")
+def orders(tmp_path_factory):
+    """A typed service with enums, UUIDs and times."""
+    with start_example("orders", tmp_path_factory) as cluster:
+        yield cluster
+
+
 @contextlib.contextmanager
 def frozen(cluster):
     """Stops all nodes, so that nothing is answered until the block ends."""

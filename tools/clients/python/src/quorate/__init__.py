@@ -4,7 +4,7 @@ with quorate.Client("client.toml") as client:
     reply = client.execute(b"buy 100 ACME")
 """
 
-from ._async_client import AsyncClient, AsyncPending
+from ._async_client import AsyncClient
 from ._client import Client
 from ._config import Config
 from ._errors import (
@@ -33,7 +33,7 @@ from ._gateway import Gateway
 from ._log import Entry, LogReader
 from ._native import VERSION as __version__
 from ._native import finish
-from ._pending import Pending
+from ._pending import AsyncPending, Pending
 from ._requests import LocalRead
 from ._schema import Schema
 from ._subscription import AsyncSubscription, Message, Subscription

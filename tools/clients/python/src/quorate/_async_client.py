@@ -2,7 +2,7 @@
 
 import asyncio
 import weakref
-from collections.abc import Coroutine, Generator, Iterable
+from collections.abc import Coroutine, Iterable
 from ctypes import c_int
 from typing import Any
 
@@ -10,36 +10,12 @@ from ._client import GRACE_S, Client, unavailable, warn_of_open_requests
 from ._config import Config
 from ._errors import Error, InvalidError, NotSentError
 from ._events import AsyncEvents
+from ._held import Held
 from ._line import AsyncLine, AsyncPlace, coroutine_method
 from ._native import FilePath, Handle, Kind, check, lib
-from ._pending import Pending, Results
+from ._pending import AsyncPending, Results
 from ._requests import LocalRead, Request, listed, local_query, takeover
 from ._takeover import Takeover
-
-
-class AsyncPending(Pending):
-    """A request that can be awaited any number of times, so a cancelled wait does not lose its reply."""
-
-    _futures: tuple[asyncio.Future[Any], ...] = ()
-
-    def __await__(self) -> Generator[Any, None, Any]:
-        return self._future().__await__()
-
-    def _future(self) -> asyncio.Future[Any]:
-        future = asyncio.get_running_loop().create_future()
-        self._futures = (*(other for other in self._futures if not other.done()), future) if self._futures else (future,)
-        if self._outcome is not None:
-            self._settle()
-        return future
-
-    def _settle(self) -> None:
-        for future in self._futures:
-            if not future.done():
-                try:
-                    future.set_result(self.result())
-                except (Error, TypeError) as error:
-                    future.set_exception(error)
-        self._futures = ()
 
 
 class AsyncClient:
@@ -55,6 +31,7 @@ class AsyncClient:
         self._client = client
         self._inbox = Inbox.of_running_loop()
         self._line = client._line = AsyncLine()
+        self._held = Held(client, self._inbox.watched)
 
     @classmethod
     async def connect(cls, config: Config | FilePath) -> "AsyncClient":
@@ -103,7 +80,7 @@ class AsyncClient:
         """Like `submit` for each command, but faster. Commands beyond the queue's 64 MiB end as not sent."""
         self._flush()
         with self._client._sending:
-            convert = self._client._converter("command", timeout)
+            convert = self._held.converter("command")
             request = Request(Kind.COMMANDS, listed(commands, convert), timeout, convert)
         return self._enqueue(request)
 
@@ -115,13 +92,13 @@ class AsyncClient:
         """Queues a transaction, as `submit` queues a command."""
         self._flush()
         with self._client._sending:
-            convert = self._client._converter("command", timeout)
+            convert = self._held.converter("command")
             request = Request(Kind.BATCH, listed(commands, convert), timeout, convert)
         return self._enqueue(request)[0]
 
     def query(self, query: object = b"", *, timeout: float | None = None) -> asyncio.Future[Any]:
         """Makes a linearizable read. It is not ordered with commands that are in flight."""
-        return self._call(Request(Kind.QUERY, [query], timeout, self._client._converter("query", timeout)))
+        return self._call(Request(Kind.QUERY, [query], timeout, self._held.converter("query")))
 
     def query_local(
         self,
@@ -134,7 +111,7 @@ class AsyncClient:
         timeout: float | None = None,
     ) -> asyncio.Future[LocalRead]:
         """See `Client.query_local`."""
-        convert = self._client._converter("query", timeout)
+        convert = self._held.converter("query")
         return self._call(local_query(query, at_least, within, wait, node, timeout, convert))
 
     @property
@@ -208,10 +185,15 @@ class AsyncClient:
             self._client._flush()
 
     def _submit(self, command: object, timeout: float | None) -> AsyncPending:
-        return self._client._send(self._inbox.watched(), AsyncPending, command, timeout)
+        if type(command) is bytes and not self._client._held:
+            return self._client._send(self._inbox.watched(), AsyncPending, command, timeout)
+        self._inbox.check_loop()
+        with self._client._sending:
+            request = Request(Kind.COMMAND, [command], timeout, self._held.converter("command"))
+        return self._enqueue(request)[0]
 
     def _enqueue(self, request: Request, handle: Handle | None = None) -> list[AsyncPending]:
-        return self._client._enqueue(self._inbox.watched(), AsyncPending, request, handle)
+        return self._held.enqueue(request, handle)
 
     def _call(self, request: Request) -> asyncio.Future[Any]:
         return self._enqueue(request)[0]._future()

@@ -2,7 +2,7 @@
 
 import contextlib
 import logging
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from ctypes import c_size_t
 from typing import Any, TypeVar
 
@@ -107,7 +107,7 @@ class Client:
             values = listed(commands, convert)
             request = Request(Kind.COMMANDS, values, timeout, convert)
             self._require_schema(request.form.json_type, timeout)
-            if is_split := len(values) > 1 and _size(request) > _CALL_BYTES_MAX:
+            if is_split := len(values) > 1 and size_of(request) > _CALL_BYTES_MAX:
                 request.check_lengths()
         if is_split:
             half = len(values) // 2
@@ -225,6 +225,8 @@ class Client:
         self._is_strict = isinstance(config, Config) and config.strict_order
         self._line = Line()
         self._layouts = Layouts()
+        # What an `AsyncClient` does once the schema has arrived: see `Held`.
+        self._held: list[Callable[[], object]] = []
         return self
 
     def _open(self) -> "Client":
@@ -246,7 +248,11 @@ class Client:
         return _Sending(self)
 
     def _report_unsent(self) -> None:
-        if (handle := self._handle) is not None:
+        if (handle := self._handle) is None:
+            return
+        if self._held:
+            self._held.append(lambda: lib.quorate_shared_report_unsent(handle))
+        else:
             lib.quorate_shared_report_unsent(handle)
 
     def _flush(self) -> None:
@@ -263,7 +269,7 @@ class Client:
             self._catch_up()
 
     def _has_room(self) -> bool:
-        return bool(_native.quick.quorate_shared_wait_room(usable(self._handle, "client"), 0) == Status.OK)
+        return not self._held and _native.quick.quorate_shared_wait_room(usable(self._handle, "client"), 0) == Status.OK
 
     def _measure(self, function: Any) -> int:
         value = c_size_t()
@@ -277,14 +283,7 @@ class Client:
         return lambda value: self._layouts.convert(value, part, lambda: self._fetch_schema(timeout))
 
     def _fetch_schema(self, timeout: float | None) -> bytes:
-        try:
-            return bytes(self._call(Request(Kind.SCHEMA, timeout=timeout)))
-        except RejectedError:
-            return b""
-        except ReplacedError:
-            raise
-        except UnknownOutcomeError:
-            raise NotSentError("the request was not sent: the service's schema did not arrive in time") from None
+        return schema_reply(lambda: self._call(Request(Kind.SCHEMA, timeout=timeout)))
 
     def _require_schema(self, json_type: type | None, timeout: float | None) -> None:
         """Raises TypeError now, because the program may never read the result."""
@@ -310,12 +309,14 @@ class Client:
                 check(status)
         return pending
 
-    def _enqueue(self, results: Results, make: type[P], request: Request, handle: Handle | None = None) -> list[P]:
+    def _enqueue(
+        self, results: Results, make: Callable[[Results, Form], P], request: Request, handle: Handle | None = None
+    ) -> list[P]:
         handle, first = usable(handle or self._handle, "client"), next(results.tokens)
         tokens = range(first, first + (request.native.count if request.form.kind == Kind.COMMANDS else 1))
         form = BYTES if request.form == Form(Kind.COMMANDS, None) else request.form
         pending = [make(results, form) for _ in tokens]
-        self._credit -= _size(request)
+        self._credit -= size_of(request)
         results.running.update(zip(tokens, pending, strict=True))
         if status := lib.quorate_queue_request(results.handle, handle, request.native, first):
             for token in tokens:
@@ -363,6 +364,17 @@ class _Sending:
             self._client._report_unsent()
 
 
+def schema_reply(wait: Callable[[], bytes]) -> bytes:
+    try:
+        return bytes(wait())
+    except RejectedError:
+        return b""
+    except ReplacedError:
+        raise
+    except UnknownOutcomeError:
+        raise NotSentError("the request was not sent: the service's schema did not arrive in time") from None
+
+
 def unavailable(error: NotSentError) -> UnavailableError:
     return UnavailableError(str(error).removeprefix("the request was not sent: "))
 
@@ -371,5 +383,5 @@ def warn_of_open_requests() -> None:
     logging.getLogger("quorate").warning("interrupted before the session closed; its last commands may not be applied")
 
 
-def _size(request: Request) -> int:
+def size_of(request: Request) -> int:
     return int(request.native.length + request.native.count * _OVERHEAD_BYTES)

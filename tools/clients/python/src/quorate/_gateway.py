@@ -7,6 +7,7 @@ from ._client import Client
 from ._config import Config, for_later, load
 from ._native import FilePath, Handle, usable
 from ._takeover import Takeover
+from ._values import Layouts
 
 
 class Gateway:
@@ -18,6 +19,7 @@ class Gateway:
     def __init__(self, config: Config | FilePath) -> None:
         self._handle: Handle | None = Handle("gateway", "gateway_new", load(config))
         self._config = for_later(config)
+        self._layouts = Layouts()
 
     def session(
         self, *, name: str | None = None, credential_file: FilePath | None = None, ticket: str | None = None
@@ -60,4 +62,6 @@ class Gateway:
             credential_file=self._config.credential_file if credential_file is None else credential_file,
             ticket=ticket,
         )
-        return Client._of(Handle("shared", "gateway_session", usable(self._handle, "gateway"), load(config)), config)
+        client = Client._of(Handle("shared", "gateway_session", usable(self._handle, "gateway"), load(config)), config)
+        client._layouts = self._layouts
+        return client

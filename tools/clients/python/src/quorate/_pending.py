@@ -4,13 +4,15 @@ A signal handler can raise, or use the client, between any two steps here. So th
 can be repeated, and the native queue keeps a result until its `Pending` has it.
 """
 
+import asyncio
 import ctypes
 import itertools
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import Any
 
 from . import _native
+from ._errors import Error
 from ._native import Handle, Kind, Status, check, lib
 from ._requests import Form
 
@@ -69,6 +71,31 @@ class Pending:
                 if not self._results.collect(collected, wait_ns) or wait_ns > 0:
                     break
         return self._outcome is not None
+
+
+class AsyncPending(Pending):
+    """A request that can be awaited any number of times, so a cancelled wait does not lose its reply."""
+
+    _futures: tuple[asyncio.Future[Any], ...] = ()
+
+    def __await__(self) -> Generator[Any, None, Any]:
+        return self._future().__await__()
+
+    def _future(self) -> asyncio.Future[Any]:
+        future = asyncio.get_running_loop().create_future()
+        self._futures = (*(other for other in self._futures if not other.done()), future) if self._futures else (future,)
+        if self._outcome is not None:
+            self._settle()
+        return future
+
+    def _settle(self) -> None:
+        for future in self._futures:
+            if not future.done():
+                try:
+                    future.set_result(self.result())
+                except (Error, TypeError) as error:
+                    future.set_exception(error)
+        self._futures = ()
 
 
 class Results:

@@ -11,12 +11,17 @@ from . import _native
 from ._errors import FieldError, InvalidError, RejectedError, ServiceError, UndecodableError
 from ._native import Data, Handle, Kind, Status, check, lib
 from ._takeover import takeover_of
+from ._values import snapshot
 
 _REQUEST_BYTES_MAX = 1 << 20
 _JSON_BYTES_MAX = 16 << 20
 
 Convert = Callable[[object], object]
 """Replaces the types that JSON lacks, by the service's schema."""
+
+
+class SchemaNeeded(Exception):
+    """Raised by a `Convert` that must not wait for the schema."""
 
 
 @dataclass(frozen=True)
@@ -36,6 +41,8 @@ def _jsonable(value: object) -> Any:
         return list(bytes(value))
     if hasattr(value, "tolist"):  # NumPy's numbers and arrays
         return value.tolist()
+    if hasattr(value, "model_dump"):  # Pydantic's models, which generators write by default
+        return value.model_dump(mode="json", by_alias=True, exclude_unset=True)
     raise TypeError(f"expected bytes or a value that JSON can hold, found {type(value).__name__}")
 
 
@@ -73,8 +80,14 @@ def listed(commands: Iterable[object], convert: Convert) -> list[object]:
     return [command if type(command) is bytes else _copy(command, convert) for command in commands]
 
 
-def _copy(value: object, convert: Convert) -> bytes | _Encoded:
-    return bytes(value) if isinstance(value, Data) else _Encoded(encode(value, convert), type(value))
+def _copy(value: object, convert: Convert | None) -> object:
+    """Returns something that is sent as `value` is now, whatever happens to that later."""
+    if isinstance(value, _Encoded):
+        return value
+    try:
+        return bytes(value) if isinstance(value, Data) else _Encoded(encode(value, convert), type(value))
+    except SchemaNeeded:
+        return snapshot(value)
 
 
 class Request:
@@ -87,13 +100,25 @@ class Request:
         typed = [one for one in types if not issubclass(one, Data)]
         if 0 < len(typed) < len(types):
             raise TypeError("one call cannot mix bytes with other values")
-        parts: Sequence[Any] = values if types == {bytes} else [encode(value, convert) for value in values]
+        self.timeout, self.is_complete = timeout, True
+        try:
+            parts: Sequence[Any] = values if types == {bytes} else [encode(value, convert) for value in values]
+        except SchemaNeeded:
+            self._values, self._convert = [_copy(value, convert) for value in values], convert
+            parts, self.is_complete = [value.json if isinstance(value, _Encoded) else b"" for value in self._values], False
         data, self._lengths = b"".join(parts), array("L", map(len, parts))
         timeout_ns = 0 if timeout is None else _native.timeout_ns(timeout)
         self.native = _native.Request(kind, bool(typed), data, len(data), *self._lengths.buffer_info(), timeout_ns)
         self.form = Form(kind, None)
         if typed:
             self.form.json_type = values[0].of if isinstance(values[0], _Encoded) else type(values[0])
+
+    def complete(self) -> None:
+        """Converts the values that needed the schema, once that has arrived."""
+        if not self.is_complete:
+            whole = Request(self.form.kind, self._values, self.timeout, self._convert)
+            whole.native.demand = self.native.demand
+            self.native, self._lengths, self.is_complete = whole.native, whole._lengths, True
 
     def check_lengths(self) -> None:
         """Raises what the library would, so that no part of a long list is queued before the error."""

@@ -3,6 +3,7 @@
 The library checks the result, so whatever does not fit is passed on, and is refused there with its path.
 """
 
+import copy
 import dataclasses
 import enum
 import json
@@ -36,11 +37,30 @@ def is_plain(value: object) -> bool:
     return not isinstance(value, enum.Enum | Decimal | UUID | date)
 
 
+def snapshot(value: object) -> object:
+    """Copies a value that is converted later. A view of a buffer has no copy of its own, and becomes bytes."""
+    views: dict[int, Any] = {}
+    pending, seen = [value], set()
+    while pending:
+        if id(part := pending.pop()) in seen:
+            continue
+        seen.add(id(part))
+        if isinstance(part, memoryview):
+            views[id(part)] = bytes(part)
+        elif isinstance(members := _fields(part) or part, dict):
+            pending += members.values()
+        elif isinstance(part, list | tuple):
+            pending += part
+    return copy.deepcopy(value, views)
+
+
 class Layouts:
     """A service's schema, which is fetched when a value first needs it."""
 
     def __init__(self) -> None:
         self._schema: dict[str, Any] | None = None
+        self.fetch: Any = None
+        """The latest request for it by an asyncio client, which the other sessions of a gateway join."""
 
     def convert(self, value: object, part: str, fetch: Callable[[], bytes]) -> object:
         """`fetch` returns the reply to a request for the schema."""
