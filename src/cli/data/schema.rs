@@ -22,6 +22,9 @@ pub(crate) struct Args {
     /// Print the leader's schema; exit with 1 if this build cannot read all its types
     #[arg(long)]
     cluster: bool,
+    /// Print a JSON Schema of the messages instead, for code generators
+    #[arg(long)]
+    json_schema: bool,
 }
 
 /// `service` is the program's own service. Without one, the cluster is asked.
@@ -34,7 +37,12 @@ pub(crate) fn run(args: &Args, service: Option<Codec>) -> Outcome {
     };
     let missing = "the service has no schema: it is not typed, or runs an earlier release";
     let printed = printed.ok_or_else(|| Failure::refused(missing))?;
-    let code = print_line(escape::json(&printed.to_json()));
+    let json = if args.json_schema {
+        format!("{:#}", printed.to_json_schema())
+    } else {
+        printed.to_json()
+    };
+    let code = print_line(json.lines().map(escape::json).collect::<Vec<_>>().join("\n"));
     own.map_or(Ok(()), |own| own.can_read(&printed)).map_err(Failure::refused)?;
     Ok(code)
 }

@@ -13,6 +13,7 @@ mod deserialize;
 mod encode;
 mod equal_keys;
 mod json;
+mod json_schema;
 #[cfg(test)]
 mod json_tests;
 mod limits;
