@@ -8,8 +8,8 @@ use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Generation, Nanos};
 use quorate_client::{
-    Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, Gateway, Outcome,
-    Refusal, Request, Safeguards, SeenHistory, SessionEvent, SessionKey, SessionOptions,
+    Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, CommandRange, Gateway,
+    Outcome, Refusal, Request, Safeguards, SeenHistory, SessionEvent, SessionKey, SessionOptions,
     SessionTicket, Takeover,
 };
 use quorate_stream::auth::proof::Prover;
@@ -85,6 +85,8 @@ pub(crate) struct Carried {
     replaced: bool,
     /// An earlier client of the checked session, which sends until it is replaced.
     earlier: Option<SessionKey>,
+    /// The checked session's lost commands, until they are taken.
+    lost: Option<CommandRange>,
 }
 
 impl Carried {
@@ -134,6 +136,7 @@ impl Carried {
                 assert!(expected.contains(&outcome), "the neighbour's command was {outcome}");
             }
             SessionEvent::Replaced => self.replaced = true,
+            SessionEvent::CommandsLost(range) if key == self.own => self.lost = Some(range),
             _ => {}
         });
         if self.gateway.state(self.neighbour).is_none() {
@@ -178,6 +181,7 @@ impl Library {
                 answered: 0,
                 replaced: false,
                 earlier: None,
+                lost: None,
             }));
         }
         if let Some(prover) = prover {
@@ -289,6 +293,13 @@ impl Library {
         match self {
             Self::Direct(client) => client.is_replaced(),
             Self::Carried(it) => it.replaced,
+        }
+    }
+
+    pub(crate) fn take_lost_commands(&mut self) -> Option<CommandRange> {
+        match self {
+            Self::Direct(client) => client.take_lost_commands(),
+            Self::Carried(it) => it.lost.take(),
         }
     }
 

@@ -17,6 +17,7 @@ end              End the spare client's session: `ok`
 rejoin TICKET    Resume a session with a spare client: `ok`
 swap             Exchange the client and the spare one: `ok`
 event            Wait for the client's next event: `connected`, `leader-changed`, `disconnected` or `replaced`
+loss             Skip events up to one about acknowledged commands: `lost FIRST LAST` or `in-doubt FIRST LAST`
 """
 
 import json

@@ -9,8 +9,8 @@ use super::backlog::Backlog;
 use super::carrier::{Carrier, End, LineId, SESSION_ENDED};
 use super::json::Decoder;
 use super::operation::{Operation, Responder, Response};
-use super::patience::Patience;
 use super::pace::Pace;
+use super::patience::Patience;
 use super::pending::ClientError;
 use super::schema_gate::SchemaGate;
 use crate::client::background::nanoseconds;
@@ -101,7 +101,7 @@ pub(super) struct Line {
     id: LineId,
     config: ClientConfig,
     backlog: Arc<Backlog>,
-    events: EventSender,
+    pub(super) events: EventSender,
     queue: VecDeque<Job>,
     /// The senders that wait for room.
     waiters: VecDeque<Job>,
