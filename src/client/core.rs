@@ -134,6 +134,13 @@ impl<N: Network> Client<N> {
     pub fn set_prover(&mut self, prover: quorate_stream::auth::proof::Prover) {
         self.session.protocol.set_prover(Some(prover));
     }
+    /// Asks the cluster to apply no command after one that the engine has rejected. They end with
+    /// [`AFTER_REJECTION`](quorate_machine::service::Rejection::AFTER_REJECTION) until the session is taken
+    /// over. It needs feature level 6, and a named session always has it. Call it before the first
+    /// [`Client::poll`].
+    pub fn require_strict_order(&mut self) {
+        self.session.protocol.hold.is_strict = true;
+    }
     /// Shares what earlier clients have seen. Call it before the first [`Client::poll`].
     #[doc(hidden)]
     pub fn set_seen_history(&mut self, seen: super::SeenHistory) {

@@ -107,6 +107,7 @@ impl Protocol {
         self.epoch >>= 32;
         self.name = Some(name.into());
         self.hold.take_over();
+        self.hold.is_strict = true;
         self.set_prover(self.prover);
     }
 

@@ -45,6 +45,8 @@ pub(super) struct Hold {
     /// The client has yet to receive the stored replies.
     recalls: bool,
     pub(super) replaced: bool,
+    /// See [`Claimant::is_strict`].
+    pub(super) is_strict: bool,
     pub(super) mismatch: Option<ClientSequence>,
 }
 
@@ -57,6 +59,7 @@ impl Hold {
             takeover: None,
             recalls: false,
             replaced: false,
+            is_strict: false,
             mismatch: None,
         }
     }
@@ -67,7 +70,12 @@ impl Hold {
     }
 
     pub(super) fn claimant(&self) -> Claimant {
-        Claimant { id: self.id, standing: self.standing, mismatched: self.mismatch.is_some() }
+        Claimant {
+            id: self.id,
+            standing: self.standing,
+            mismatched: self.mismatch.is_some(),
+            is_strict: self.is_strict,
+        }
     }
 
     /// Whether the client has a ticket or a name, and has not been welcomed yet.

@@ -27,7 +27,7 @@ use group::{Group, PATIENCE, SMALL, err, out, quorate, quorate_at};
 use location::Location;
 
 /// The feature level of this build, which a cluster reaches when its upgrade is finalized.
-const FEATURE_LEVEL: u64 = 5;
+const FEATURE_LEVEL: u64 = 6;
 /// The feature level to which an upgraded cluster switches by itself.
 const UNFINALIZED_LEVEL: u64 = 4;
 /// Longer than one datagram.
@@ -430,6 +430,10 @@ fn finalize(release: &Release, group: &mut Group, load: &Load, new_session: u64)
     location::eventually("the release's client to be listed", || {
         let status = upgrade_status(group, 0);
         let clients = status["old_clients"].as_array().unwrap();
+        // From release 0.1.3 on, a leader cannot tell clients apart, and need not.
+        if release.feature_level > UNFINALIZED_LEVEL && clients.is_empty() {
+            return Ok(());
+        }
         assert!(clients.iter().all(|client| client["session"] != new_session), "{status}");
         let address = status["old_clients"][0]["address"].as_str().unwrap_or_default();
         address.starts_with("127.0.0.1:").then_some(()).ok_or_else(|| status.to_string())

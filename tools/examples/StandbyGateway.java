@@ -2,7 +2,7 @@ import io.quorate.*;
 import java.io.*;
 import java.net.*;
 import java.nio.ByteBuffer;
-import java.nio.file.Path;
+import java.nio.file.*;
 import java.time.Duration;
 import java.util.concurrent.*;
 
@@ -19,11 +19,14 @@ public final class StandbyGateway {
     Gateway gateway = Gateway.open(config); // Checks the client file long before a takeover.
     DatagramSocket socket = new DatagramSocket(address(arguments[3]));
     InetSocketAddress peer = address(arguments[4]);
-    long expected = arguments[0].equals("standby") ? awaitSilence(socket) : 0;
+    Path used = Path.of(arguments[1] + "." + arguments[2] + ".used");
+    long expected = Files.exists(used) ? 1 : 0;
+    expected = arguments[0].equals("standby") ? awaitSilence(socket) : expected;
     Takeover<Client> session = gateway.openSession(config, arguments[2]);
     if ((answered = session.lastApplied()) < expected) {
       fail("the session lacks order " + expected + " and may have expired; check the journal");
     }
+    Files.writeString(used, "");
     System.err.println("continuing after order " + answered);
     Executors.newSingleThreadScheduledExecutor().scheduleWithFixedDelay(() -> {
       try {

@@ -11,6 +11,7 @@ use quorate::frame::holder::HolderRecord;
 use quorate::frame::identities::{Action, Change, SessionCredential};
 use quorate::frame::locations::Record;
 use quorate::frame::members::MemberList;
+use quorate::frame::order::strict_order_in;
 use quorate::frame::output::SETTING_FEATURE_LEVEL;
 use quorate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SETTING_GROUP_STOPS, SessionClose, SessionOpen,
@@ -266,6 +267,9 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
             ("session", json!(record.session().0)),
             ("client", json!(format!("{:x}", record.client()))),
         ]);
+    }
+    if let Some(session) = strict_order_in(payload) {
+        return Some(vec![("key", json!("strict-order")), ("session", json!(session.0))]);
     }
     if let Some(operation) = Operation::read(payload) {
         return Some(fix_session_change(&operation));

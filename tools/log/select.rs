@@ -4,6 +4,7 @@ use core::ops::Range;
 use std::sync::Once;
 
 use quorate::frame::holder::HolderRecord;
+use quorate::frame::order::strict_order_in;
 use quorate::frame::payload::{CommandPrefix, SessionClose};
 use quorate::frame::run::{Unpacker, stored_ranges};
 use quorate::frame::{Kind, Predecessor};
@@ -281,7 +282,10 @@ pub(crate) fn session_of(found: &Found<'_>) -> Option<u64> {
         Kind::Command | Kind::CommandBatch => CommandPrefix::read_from_prefix(found.payload)
             .ok()
             .map(|(prefix, _)| prefix.session.get()),
-        Kind::GroupSetting => HolderRecord::read(found.payload).map(|record| record.session().0),
+        Kind::GroupSetting => HolderRecord::read(found.payload)
+            .map(|record| record.session())
+            .or_else(|| strict_order_in(found.payload))
+            .map(|session| session.0),
         _ => None,
     }
 }

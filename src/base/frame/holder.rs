@@ -23,7 +23,7 @@ pub struct Holder {
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct HolderRecord {
-    /// The value is the session id.
+    /// The value is the session id. See [`HolderRecord::resets_order`] for `reserved`.
     setting: GroupSetting,
     client: U64,
     epoch: U64,
@@ -38,6 +38,23 @@ impl HolderRecord {
             client: holder.client.into(),
             epoch: holder.epoch.into(),
         }
+    }
+
+    /// Sets what [`HolderRecord::resets_order`] returns.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_order_reset(self, resets: bool) -> Self {
+        Self {
+            setting: GroupSetting { reserved: u32::from(resets).into(), ..self.setting },
+            ..self
+        }
+    }
+
+    /// Whether a new client starts without the strict order of the last one, from feature level 6.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn resets_order(&self) -> bool {
+        self.setting.reserved.get() & 1 != 0
     }
 
     /// Decodes the payload of a cluster setting, if it records a takeover.

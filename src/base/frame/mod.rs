@@ -26,6 +26,8 @@ pub mod lineage;
 pub mod locations;
 pub mod loss;
 pub mod members;
+#[doc(hidden)]
+pub mod order;
 pub mod output;
 pub mod payload;
 pub mod run;

@@ -85,7 +85,7 @@ impl Carried {
     ) -> Self {
         let resume = options.take_over.map(SessionTicket::without_progress).or(options.resume);
         let mut protocol = Protocol::new(resume, random);
-        protocol.prover = prover;
+        (protocol.prover, protocol.hold.is_strict) = (prover, options.strict_order);
         let seed = protocol.hold.claimant().id;
         if options.take_over.is_some() {
             protocol.hold.take_over();

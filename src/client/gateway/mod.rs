@@ -49,6 +49,8 @@ pub struct SessionOptions {
     /// Opens the session with this name or takes it over, as [`Client::open_session`] does. `name`,
     /// `resume` and `take_over` are then ignored. [`Gateway::takeover`] has the result.
     pub session_name: Option<String>,
+    /// See [`Client::require_strict_order`].
+    pub strict_order: bool,
 }
 
 /// The two safeguards against a replaced client inside one gateway. Either is enough, but a leader of
@@ -77,6 +79,7 @@ impl SessionOptions {
             resume: None,
             take_over: None,
             session_name: None,
+            strict_order: false,
         }
     }
 }

@@ -4,8 +4,8 @@
 //! # Invariants
 //!
 //! * The leader switches only while every member responds, to the highest level that all report.
-//! * Level 5 waits for an operator. Release 0.1.2 would take the switch to it for a switch to level
-//!   4, and diverge. So finalizing has two steps. First every member stores a marker that keeps
+//! * A level above 4 waits for an operator. An older release would take the switch for one to its
+//!   own level, and diverge. So finalizing has two steps. First every member stores a marker that keeps
 //!   older releases out, and says so in its announcements. Only then the leader appends the switch.
 //! * A member that hears such an announcement stores its own marker. So the operator's request
 //!   survives any change of leader once one member has stored it, and it cannot be withdrawn.
@@ -345,8 +345,10 @@ mod tests {
             let common = levels.common_level(&members, |node| node != other || responds);
             (levels.bootstrap_level(&members), common)
         };
-        assert_eq!(decide(&levels, true), (5, 0));
-        for (reported, new, common) in [(2, 0, 0), (3, 3, 3), (4, 4, 4), (5, 5, 4), (6, 5, 4)] {
+        assert_eq!(decide(&levels, true), (6, 0));
+        for (reported, new, common) in
+            [(2, 0, 0), (3, 3, 3), (4, 4, 4), (5, 5, 4), (6, 6, 4), (7, 6, 4)]
+        {
             levels.record(other, reported, false);
             assert_eq!(decide(&levels, true), (new, common));
             assert_eq!(decide(&levels, false), (new, 0));
@@ -354,26 +356,29 @@ mod tests {
     }
 
     #[test]
-    fn level_5_waits_until_every_member_has_stored_the_finalizing_marker() {
+    fn newest_level_waits_until_every_member_has_stored_the_finalizing_marker() {
         let (mut levels, other, mut outputs) = (levels(), NodeId(1), Outputs::default());
         let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
         let members = MemberList::of([0, 1].map(member)).unwrap();
         assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::Absent(other)]);
-        levels.record(other, 4, false);
-        assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::TooOld(other, 4)]);
-        levels.record(other, 5, false);
+        levels.record(other, 5, true);
+        assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::TooOld(other, 5)]);
+        let earlier = Release { feature_level: 5, service_versions: None, finalizing: true };
+        levels.follow_finalizing(earlier);
+        assert!(!levels.is_finalizing(), "that is the marker of an earlier upgrade");
+        levels.record(other, 6, false);
         assert_eq!(levels.obstacles(&members, |node| node != other), [Obstacle::Absent(other)]);
         assert_eq!(levels.obstacles(&members, |_| true), []);
 
-        levels.record(other, 5, true);
-        let release = Release { feature_level: 5, service_versions: None, finalizing: true };
+        levels.record(other, 6, true);
+        let release = Release { feature_level: 6, service_versions: None, finalizing: true };
         levels.follow_finalizing(release);
         levels.store_markers(Nanos(0), &mut outputs);
         assert!(matches!(outputs.pop(), Some(Output::Store(Record::Finalizing))));
         assert_eq!(levels.common_level(&members, |_| true), 4, "its own marker is not durable");
         levels.finalizing_marker_stored();
-        assert_eq!(levels.common_level(&members, |_| true), 5);
-        levels.record(other, 5, false);
+        assert_eq!(levels.common_level(&members, |_| true), 6);
+        levels.record(other, 6, false);
         assert_eq!(levels.common_level(&members, |_| true), 4, "the other member was emptied");
     }
 

@@ -378,6 +378,9 @@ impl ClientConfig {
     pub(super) fn attended_client(&self) -> Result<UdpClient, ConnectError> {
         let mut host = self.polled_client()?;
         host.client.set_gather(self.gathers);
+        if self.strict_order {
+            host.client.require_strict_order();
+        }
         Ok(host)
     }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use super::files::{DiskError, FileDisk, LOCK_NAME};
 use super::ownership::create_directory_like;
-use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::frame::levels::level_of_backup_marker;
 use quorate_journal::Disk;
 use quorate_journal::backup::MANIFEST_NAME;
 use quorate_journal::output::copy::is_output_file;
@@ -164,7 +164,7 @@ fn with_advice(error: io::Error) -> io::Error {
 fn is_of_a_backup(name: &str) -> bool {
     let bare = name.strip_suffix(".new").unwrap_or(name);
     bare == MANIFEST_NAME
-        || bare == LEVEL_5_MARKER
+        || level_of_backup_marker(bare).is_some()
         || parse_segment_name(bare).is_some()
         || parse_snapshot_name(bare).is_some()
         || is_output_file(bare)

@@ -7,7 +7,7 @@
 //! snapshots/<position>.qsnap   unchanged copies
 //! snapshots/.*                 the service, its settings, and the hashes that check a replay
 //! output/                      the messages of the entries up to the backup's end
-//! needs-newer-quorate-*        at feature level 5; keeps older releases out, also after a restore
+//! needs-newer-quorate-*        from feature level 5; keeps older releases out, also after a restore
 //! ```
 //!
 //! A backup needs no cooperation from a running node, because the durable log and the snapshots do not
@@ -48,7 +48,7 @@ use super::state::{description, replay_hashes, service_name};
 use super::storage::DurableFile;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::crc::crc32c;
-use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER};
 use quorate_base::types::{Commit, CutEpoch, Generation, GroupId, Position};
 
 /// A throttle, called with the size of each piece of I/O. It may sleep, and an error aborts the work.
@@ -56,9 +56,14 @@ pub type Pace<'a> = dyn FnMut(usize) -> io::Result<()> + 'a;
 
 /// The lock file that marks a directory as in use. It is not part of a backup.
 const LOCK_NAME: &str = "lock";
-/// The small files that describe the log. A directory listing omits all but the marker.
-const SIDE_FILES: &[&str] =
-    &[description::OF_BACKUP, service_name::FILE, replay_hashes::HASHES_NAME, LEVEL_5_MARKER];
+/// The small files that describe the log. A directory listing omits all but the markers.
+const SIDE_FILES: &[&str] = &[
+    description::OF_BACKUP,
+    service_name::FILE,
+    replay_hashes::HASHES_NAME,
+    LEVEL_5_MARKER,
+    LEVEL_6_MARKER,
+];
 /// Bytes copied at once.
 const PIECE_BYTES: usize = 256 * 1024;
 

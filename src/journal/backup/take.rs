@@ -22,7 +22,7 @@ use crate::state::replay_hashes::{HASHES_NAME, read_records};
 use crate::storage::small_file;
 use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
 use quorate_base::frame::Predecessor;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_5_MARKER, image_needs_level_5, level_in};
+use quorate_base::frame::levels::{finalized_level_of_image, level_in, level_of_backup_marker};
 use quorate_base::frame::versions::version_in;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::{GroupId, NodeId, Position, Timestamp};
@@ -117,7 +117,7 @@ pub fn take_with<S: Disk, T: Disk>(
             snapshots_max: &mut snapshots_max,
             left_out: Vec::new(),
             service_version: 0,
-            needs_level_5: false,
+            level: 0,
         };
         if let Some(manifest) = attempt.run(description)? {
             return Ok(Taken { manifest, left_out: attempt.left_out });
@@ -141,8 +141,8 @@ struct Attempt<'a, 'p, S, T> {
     left_out: Vec<Flaw>,
     /// The highest version in the snapshots and entries copied so far.
     service_version: u32,
-    /// One of those is at feature level 5, which release 0.1.2 would apply as if it were level 4.
-    needs_level_5: bool,
+    /// Their highest feature level. An older release would apply them by the rules of its own.
+    level: u64,
 }
 
 impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
@@ -243,13 +243,15 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         description: Option<&Description>,
         hashes: &[u8],
     ) -> io::Result<Option<Vec<u8>>> {
+        // The node's own marker may be newer than the end of the backup, or not stored yet.
+        if let Some(level) = level_of_backup_marker(name) {
+            return Ok((level <= self.level).then(|| format!("feature level {level}\n").into()));
+        }
         match name {
             OF_BACKUP => Ok(description.cloned().map(|mut description| {
                 description.set("service_version", self.service_version);
                 description.encode().into_bytes()
             })),
-            // The node's own marker may be newer than the end of the backup, or not stored yet.
-            LEVEL_5_MARKER => Ok(self.needs_level_5.then(|| b"feature level 5\n".to_vec())),
             HASHES_NAME => Ok((!hashes.is_empty()).then(|| hashes.to_vec())),
             _ => small_file::read(self.from, name),
         }
@@ -322,7 +324,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
             Ok(stamp) => {
                 self.service_version = self.service_version.max(stamp.service_version);
                 let start = self.image_start(position).map_err(failed("reading", &name))?;
-                self.needs_level_5 |= image_needs_level_5(&start);
+                self.level = self.level.max(finalized_level_of_image(&start));
                 return Ok(true);
             }
             // The snapshot itself may be intact.
@@ -417,7 +419,7 @@ impl<S: Disk, T: Disk> Attempt<'_, '_, S, T> {
         let place = follow(&target, &header, limit, |found, before| {
             let version = version_in(&found.header, found.payload);
             self.service_version = self.service_version.max(version.unwrap_or(0));
-            self.needs_level_5 |= level_in(&found.header, found.payload) >= Some(LEVEL_5);
+            self.level = self.level.max(level_in(&found.header, found.payload).unwrap_or(0));
             note(before);
             Ok(())
         });

@@ -300,6 +300,9 @@ impl Rejection {
     /// The command was not applied, because an earlier one of the same client ended with
     /// [`Rejection::COMMAND_MISMATCH`]. Take the session over to continue it.
     pub const AFTER_MISMATCH: Self = Self(0xFF21);
+    /// The service did not see the command, because its session has strict order, and the engine has
+    /// rejected an earlier one. Take the session over to continue it.
+    pub const AFTER_REJECTION: Self = Self(0xFF22);
 
     /// Explains the rejection to a user who may not know the service's codes. `payload` is the reply
     /// that came with it, or empty.
@@ -370,6 +373,10 @@ impl Rejection {
             Self::COMMAND_MISMATCH => Some(
                 "the session has already used this command's number for another command; take the \
                  session over instead of resuming it",
+            ),
+            Self::AFTER_REJECTION => Some(
+                "the session has strict order, and the engine has rejected an earlier command; take \
+                 the session over to continue",
             ),
             Self::AFTER_MISMATCH => Some(
                 "an earlier command of this client reused the number of another command; take the \

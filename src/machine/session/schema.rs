@@ -41,6 +41,14 @@ pub struct RecordedSchema {
 }
 
 impl RecordedSchema {
+    /// Whether a rejection comes from the engine or the typed layer, and not from the service's rules.
+    #[cold]
+    pub(super) fn is_refusal(&self, why: Rejection) -> bool {
+        /// `typed::UNKNOWN_MESSAGE`. A service without a schema has its own meaning for this code.
+        const UNKNOWN_MESSAGE: Rejection = Rejection(2);
+        why.0 >= Rejection::ENGINE || why == UNKNOWN_MESSAGE && !self.json.is_empty()
+    }
+
     pub(super) fn new(build: Option<&'static dyn BuildSchema>) -> Self {
         let room = || Vec::with_capacity(build.map_or(0, |build| build.json().len()));
         let (json, parts) = (room(), room());

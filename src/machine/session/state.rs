@@ -18,7 +18,7 @@ use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::replies::Answer;
 use super::schema::RecordedSchema;
-use super::table::{SessionLimits, Sessions, Verdict};
+use super::table::{Order, SessionLimits, Sessions, Verdict};
 use crate::service::hash::Fingerprint;
 use crate::service::identities::Identities;
 use crate::service::image::{
@@ -39,12 +39,14 @@ use quorate_base::frame::fix_operation::Operation;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Change, SessionCredential};
 use quorate_base::frame::levels::{
-    IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, LEVEL_4, LEVEL_5, OUTPUT_LEVEL, switched_level,
+    IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6, LEVEL_4, LEVEL_5, LEVEL_6,
+    OUTPUT_LEVEL, switched_level,
 };
 use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::{LIST_IMAGE, ListImage, MemberList};
+use quorate_base::frame::order::strict_order_in;
 use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
 use quorate_base::frame::payload::{
     EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
@@ -60,9 +62,9 @@ use quorate_base::types::{
 };
 
 const MAGIC: [u8; 4] = IMAGE_MAGIC;
-/// The image version once a limit has been raised, which needs feature level 5.
+/// The image version at feature level 5, once a limit has been raised.
 const VERSION_WITH_LIMITS: u32 = 10;
-/// The image version from feature level 5 on.
+/// The image version at feature level 5 otherwise.
 const VERSION: u32 = IMAGE_VERSION_AT_LEVEL_5;
 /// The image version at feature level 4.
 const VERSION_AT_LEVEL_4: u32 = 8;
@@ -77,12 +79,13 @@ const BEFORE_LOCATIONS_BYTES: usize =
 
 /// Reads the start of an image, and returns its version.
 fn read_version(reader: &mut dyn Read) -> io::Result<u32> {
-    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=VERSION_WITH_LIMITS)
+    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_6)
 }
 
 /// The feature level that an image version stands for.
 const fn level_of(version: u32) -> u64 {
     match version {
+        IMAGE_VERSION_AT_LEVEL_6.. => LEVEL_6,
         VERSION.. => LEVEL_5,
         VERSION_AT_LEVEL_4 => LEVEL_4,
         VERSION_AT_LEVEL_3 => OUTPUT_LEVEL,
@@ -219,7 +222,7 @@ pub struct State<S> {
     effects: RefCell<Effects>,
     output: RefCell<Output>,
     identities: Identities,
-    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_5`]. The state does not record levels 1 and 2.
+    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_6`]. The state does not record levels 1 and 2.
     feature_level: u64,
     /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
     allows_runs: bool,
@@ -396,7 +399,7 @@ impl<S: Service> State<S> {
     pub fn has_collected(&mut self) -> bool {
         self.output.get_mut().exceeds(0)
     }
-    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_5`].
+    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_6`].
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
@@ -681,8 +684,8 @@ impl<S: Service> State<S> {
         self.schema.add_to_hash(hash).finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | schema (from version 8) | raised limits (version 10) | sessions |
-    /// holders and command digests (from version 9) | timers | events | output and identities (from version 7) |
+    /// service version u64 | controls | locations | schema (from version 8) | raised limits (from version 10) | sessions |
+    /// holders and command digests (from version 9) | orders (from version 11) | timers | events | output and identities (from version 7) |
     /// service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
@@ -690,8 +693,9 @@ impl<S: Service> State<S> {
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         let version = match self.feature_level {
+            LEVEL_6.. => IMAGE_VERSION_AT_LEVEL_6,
             _ if self.limits.hash != 0 => VERSION_WITH_LIMITS,
-            LEVEL_5.. => VERSION,
+            LEVEL_5 => VERSION,
             LEVEL_4 => VERSION_AT_LEVEL_4,
             OUTPUT_LEVEL => VERSION_AT_LEVEL_3,
             _ => VERSION_WITHOUT_OUTPUT,
@@ -717,12 +721,15 @@ impl<S: Service> State<S> {
         if self.feature_level >= LEVEL_4 {
             self.schema.snapshot(writer)?;
         }
-        if version == VERSION_WITH_LIMITS {
+        if version >= VERSION_WITH_LIMITS {
             self.limits.snapshot(writer)?;
         }
         self.sessions.snapshot(writer)?;
         if self.feature_level >= LEVEL_5 {
             self.sessions.snapshot_takeovers(writer)?;
+        }
+        if self.feature_level >= LEVEL_6 {
+            self.sessions.snapshot_orders(writer)?;
         }
         self.effects.borrow().snapshot(writer)?;
         if self.feature_level >= OUTPUT_LEVEL {
@@ -805,13 +812,16 @@ impl<S: Service> State<S> {
         }
         self.run_next = Default::default();
         self.sessions.clear();
-        let has_limits = image_version == VERSION_WITH_LIMITS;
+        let has_limits = image_version >= VERSION_WITH_LIMITS;
         let raised = if has_limits { Limits::read(reader)? } else { PerLimit::default() };
         self.restore_limits(raised, checks_build)?;
         self.sessions.use_level_4(self.feature_level >= LEVEL_4, &mut self.scratch);
         self.sessions.restore(reader)?;
         if self.feature_level >= LEVEL_5 {
             self.sessions.restore_takeovers(reader)?;
+        }
+        if self.feature_level >= LEVEL_6 {
+            self.sessions.restore_orders(reader)?;
         }
         self.verifier.restored(self.sequence, self.sessions.all_replies());
         self.select_limits_of_effects();
@@ -849,8 +859,18 @@ impl<S: Service> State<S> {
             && let Some(record) = HolderRecord::read(payload)
         {
             let id = record.session();
+            // A client that is only recorded again stays halted.
+            let is_other = self.sessions.holder(id).is_none_or(|it| it.client != record.client());
+            if is_other && record.resets_order() {
+                self.sessions.set_order(id, Order::Loose);
+            }
             let nonce = self.sessions.set_holder(id, record.holder());
             return nonce.map_or(Outcome::None, |nonce| Outcome::SessionOpened { id, nonce });
+        }
+        if self.feature_level >= LEVEL_6
+            && let Some(id) = strict_order_in(payload).filter(|id| !self.sessions.is_strict(*id))
+        {
+            self.sessions.set_order(id, Order::Strict);
         }
         let value = setting.value.get();
         if self.feature_level >= LEVEL_5

@@ -1,11 +1,13 @@
 //! The table of sessions.
 
 mod kept;
+mod order;
 mod prefetch;
 mod room;
 mod takeovers;
 
 use self::kept::{OpenSession, Store};
+pub(super) use self::order::Order;
 use super::replies::{Answer, StoredReply};
 use crate::service::hash::Fingerprint;
 use crate::service::index::Index;
@@ -106,7 +108,7 @@ pub struct Sessions {
     newest: u32,
     /// The sum of the slots' `digest` fields.
     sum: u64,
-    /// The sum of the digests of the sessions' holders.
+    /// The sum of the digests of the sessions' holders and orders.
     holders_sum: u64,
     /// Local, not replicated.
     last_holders: takeovers::LastHolders,
@@ -124,6 +126,7 @@ pub struct Sessions {
 struct Slot {
     info: SessionInfo,
     holder: Option<Holder>,
+    order: Order,
     /// The digests of the commands through this one are unknown.
     digests_after: u64,
     /// No reply after this command is stored in chunks: local, not replicated.
@@ -239,6 +242,7 @@ impl Sessions {
         open.forget_through(ClientSequence(u64::MAX));
         open.store.pages.give_back(open.table, open.slot.info.last.0.wrapping_add(1));
         self.update_digests();
+        self.holders_sum = self.holders_sum.wrapping_sub(self.slots[index].order_digest());
         let Slot { info, digest, older, newer, .. } = self.slots[index];
         self.sum = self.sum.wrapping_sub(digest);
         self.holders_sum = self.holders_sum.wrapping_sub(self.slots[index].holder_digest());
@@ -467,6 +471,7 @@ impl Slot {
             active: Timestamp(0),
         },
         holder: None,
+        order: Order::Loose,
         digests_after: 0,
         long_through: 0,
         index: 0,

@@ -18,7 +18,7 @@ use super::gateway::Origin;
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::holder::{Holder, HolderRecord};
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, SessionId};
 use quorate_journal::SegmentMemory;
@@ -208,7 +208,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Decision::Record if hello.opens && self.planted(Mutant::NameWithoutFence) => {
                 return Admission::Welcome;
             }
-            Decision::Record if !opened => return Admission::Later,
+            Decision::Record if !self.may_append(now) => return Admission::Later,
             Decision::Record => self.start_takeover(now, session, hello),
             Decision::Replaced => {
                 self.refuse_claim(now, from, nonce, REFUSE_REPLACED, 0, sender.client);
@@ -240,7 +240,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && decide(sender, claimant.standing, holder, None) == Decision::Replaced
     }
 
-    fn channel_client(&self, channel: ChannelIndex) -> Holder {
+    pub(super) fn channel_client(&self, channel: ChannelIndex) -> Holder {
         let client = self.clients.ingress[channel.0 as usize].client;
         Holder { client, epoch: self.clients.channels.end(channel).epoch() }
     }
@@ -248,7 +248,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the record for the hello's client, and closes the channel of the previous one.
     fn start_takeover(&mut self, now: Now, session: SessionId, hello: &PendingHello) {
         self.state.sessions_mut().hear(session, now.at); // even if the log has no room
-        let record = HolderRecord::new(session, hello.sender());
+        // A client that resumes may resend the commands that follow a rejected one.
+        let resets = hello.takes_over || !hello.claimant.is_strict;
+        let record = HolderRecord::new(session, hello.sender())
+            .with_order_reset(resets && self.state.feature_level() >= LEVEL_6);
         if !self.append_for_hello(now, *hello, Kind::GroupSetting, &[record.as_bytes()]) {
             return;
         }

@@ -155,7 +155,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
-    fn may_append(&self, now: Now) -> bool {
+    pub(super) fn may_append(&self, now: Now) -> bool {
         matches!(&self.work, Work::Leader(leading)
             if leading.opened && !leading.pauses() && leading.accepts(now.at))
     }

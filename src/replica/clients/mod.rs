@@ -21,6 +21,7 @@ pub mod identities;
 mod invitations;
 pub mod key_census;
 mod local_reads;
+mod order;
 mod queries;
 mod release;
 mod replies;
@@ -142,6 +143,8 @@ pub(super) struct Clients {
     pub(super) pack_runs: bool,
     reply_run: Box<[u8; RUN_BYTES_MAX]>,
     expiry_at: Nanos,
+    /// The channels from this one on may have strict clients that were welcomed below feature level 6.
+    unrecorded_from: Option<ChannelIndex>,
     /// The channel that was last checked for replies to release.
     release_cursor: usize,
     /// Below this position the log may hold commands that no channel accounts for: those of earlier
@@ -236,6 +239,7 @@ impl Clients {
             pack_runs: true,
             reply_run: Box::new([0; RUN_BYTES_MAX]),
             expiry_at: Nanos(0),
+            unrecorded_from: None,
             release_cursor: 0,
             untracked_end: Position(0),
         }
@@ -442,16 +446,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> bool {
         let full = self.clients.hellos.len() == HELLOS_MAX;
         if full || !self.append_entry(now, kind, parts) {
-            let reason = if self.lacks_space(!full) {
-                RefuseReason::NoSpace
-            } else {
-                RefuseReason::BackPressure
-            };
-            self.refuse(now, hello.from, U64::new(hello.nonce), reason);
+            self.refuse_for_lack_of_room(now, &hello, !full);
             return false;
         }
         self.clients.hellos.push_back(hello);
         true
+    }
+
+    fn refuse_for_lack_of_room(&mut self, now: Now, hello: &PendingHello, is_log_full: bool) {
+        let lacks_space = self.lacks_space(is_log_full);
+        let reason = if lacks_space { RefuseReason::NoSpace } else { RefuseReason::BackPressure };
+        self.refuse(now, hello.from, U64::new(hello.nonce), reason);
     }
 
     /// Answers the waiting hello once its session-open entry or holder record is applied.
@@ -507,6 +512,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Admission::Welcome => {}
             Admission::Handled => return true,
             Admission::Later => return false,
+        }
+        let channel = self.clients.channels.find(session);
+        let is_repeated = channel.is_some_and(|it| self.channel_client(it) == hello.sender());
+        if hello.claimant.is_strict && !is_repeated && !self.record_strict_order(now, session) {
+            if !self.may_append(now) {
+                return false;
+            }
+            self.refuse_for_lack_of_room(now, &hello, true);
+            return true;
         }
         let comparison =
             Comparison::new(last, mismatched).filter(|_| self.state.feature_level() >= LEVEL_5);
@@ -680,6 +694,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if now.at >= self.clients.expiry_at && opened && !transfer_target {
             self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
             self.expire_session(now);
+            self.record_earlier_orders(now);
             if self.state.sessions().is_short_of_reply_space() {
                 self.release_replies(now);
             }

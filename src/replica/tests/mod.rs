@@ -10,6 +10,7 @@ mod local_reads;
 mod losses;
 mod matching;
 mod one_gateway;
+mod order;
 mod release;
 mod roles;
 mod runs;

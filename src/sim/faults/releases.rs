@@ -1,4 +1,4 @@
-//! Mixed releases. A node with an older release runs this code, but reports feature level 2, 3 or 4.
+//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 5.
 //!
 //! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In half of the other
 //! runs, a node whose disk is replaced comes back with one for a while.
@@ -25,10 +25,12 @@ impl Machine {
     /// The feature level of the node's release.
     pub(crate) fn feature_level(&self, plan: &Plan) -> u64 {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
+        let is_from_level_5 = plan.seed % 5 == 4 && plan.mutant.is_none();
+        let previous = if is_from_level_5 { LEVEL_5 } else { LEVEL_4 };
         match (plan.seed % 3, self.node) {
-            _ if self.finalizing.is_rolled_back() => LEVEL_4,
+            _ if self.finalizing.is_rolled_back() => previous,
             _ if !is_old || plan.guest.is_some() => NEWEST_LEVEL,
-            _ if plan.seed % 5 == 2 => LEVEL_4,
+            _ if plan.seed % 5 == 2 || is_from_level_5 => previous,
             // Some runs mix two older releases, and may switch twice.
             (1, _) | (2, 0) => OUTPUT_LEVEL,
             _ => SERVICE_LEVEL,

@@ -27,7 +27,7 @@ use quorate_base::frame::Predecessor;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::identities::Change;
-use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER};
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::{
@@ -397,9 +397,10 @@ impl Machine {
             settings.read_back_bytes = 0;
         }
         settings.mutants = plan.mutants();
-        settings.known_names = [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER, LEVEL_5_MARKER]
-            .map(str::to_owned)
-            .into();
+        settings.known_names =
+            [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER, LEVEL_5_MARKER, LEVEL_6_MARKER]
+                .map(str::to_owned)
+                .into();
         settings
     }
 

@@ -11,6 +11,7 @@ pub const ID_BIT: u64 = 1 << 63;
 pub const SESSION_FENCED_ONLY: u64 = 1 << 63;
 
 const MISMATCHED: u64 = 1 << 8;
+const STRICT: u64 = 1 << 9;
 
 /// How a client came by its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -32,6 +33,8 @@ pub struct Claimant {
     pub standing: ClaimKind,
     /// It has sent other bytes under a used number, so none of its new commands may be applied.
     pub mismatched: bool,
+    /// It wants no command to be applied after one that the engine has rejected.
+    pub is_strict: bool,
 }
 
 impl Claimant {
@@ -43,7 +46,9 @@ impl Claimant {
 
     #[must_use]
     pub fn words(self) -> [u64; 2] {
-        [self.id, self.standing as u64 | if self.mismatched { MISMATCHED } else { 0 }]
+        let flags =
+            (u64::from(self.mismatched) * MISMATCHED) | (u64::from(self.is_strict) * STRICT);
+        [self.id, self.standing as u64 | flags]
     }
 
     #[must_use]
@@ -56,6 +61,6 @@ impl Claimant {
             2 => ClaimKind::Holds,
             _ => ClaimKind::Unrecorded,
         };
-        Self { id, standing, mismatched: word & MISMATCHED != 0 }
+        Self { id, standing, mismatched: word & MISMATCHED != 0, is_strict: word & STRICT != 0 }
     }
 }

@@ -198,7 +198,7 @@ impl Driver {
         let mut ended = Vec::new();
         let work = self.carrier.poll(&mut |id, event| match (event, self.lines.get_mut(&id)) {
             (Event::Answer(answer), Some(line)) => line.hear(&answer),
-            (Event::Loss(event), Some(line)) => line.events.send(event),
+            (Event::Loss(event), Some(line)) => line.report_loss(event),
             (Event::Answer(_) | Event::Loss(_), None) => {}
             (Event::Opened, _) => _ = self.unattached.insert(id),
             (Event::Ended(end), _) => ended.push((id, end)),

@@ -37,6 +37,7 @@ impl SharedGateway {
     pub fn new(config: &ClientConfig) -> io::Result<Self> {
         let mut channel = config.clone();
         (channel.credential_file, channel.resume, channel.session_name) = (None, None, None);
+        channel.strict_order = false;
         let carrier = Multiplexed {
             config: channel,
             host: None,
@@ -112,6 +113,7 @@ impl Carrier for Multiplexed {
         let mut options = SessionOptions::named(&config.name);
         options.timeout_ns = nanoseconds(config.session_timeout);
         (options.resume, options.take_over) = (config.resume, config.take_over);
+        options.strict_order = config.strict_order;
         options.session_name.clone_from(&config.session_name);
         let key = match config.credential()? {
             Some(credential) => host.open_as(options, &credential)?,

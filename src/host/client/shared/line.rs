@@ -101,7 +101,7 @@ pub(super) struct Line {
     id: LineId,
     config: ClientConfig,
     backlog: Arc<Backlog>,
-    pub(super) events: EventSender,
+    events: EventSender,
     queue: VecDeque<Job>,
     /// The senders that wait for room.
     waiters: VecDeque<Job>,
@@ -147,6 +147,7 @@ impl Line {
         self.next_deadline = self.next_deadline.min(job.deadline);
         if let Operation::TakeOver(ticket) = job.operation {
             (self.config.take_over, self.config.stop_on_expiry) = (Some(ticket), true);
+            self.config.strict_order = true;
         }
         if !matches!(job.operation, Operation::Room) {
             self.keep_unless_stopped(job);
@@ -332,8 +333,8 @@ impl Line {
         }
     }
 
-    /// Whether the first job is a command beyond a strict client's own `in_flight_max`. That bounds
-    /// how many commands can pass one that the engine rejects, whatever a gateway allows.
+    /// Whether the first job is a command beyond a strict client's own `in_flight_max`. Below feature
+    /// level 6, that bounds how many commands can pass one that the engine rejects.
     fn must_await_answers(&self) -> bool {
         self.session.unanswered.len() >= self.config.in_flight_max.max(1)
             && self.backlog.is_strict.load(Relaxed)
@@ -436,6 +437,14 @@ impl Line {
             return false;
         }
         carrier.state(self.id).is_some()
+    }
+
+    /// Reports acknowledged commands that are lost. A later command must not pass them.
+    pub(super) fn report_loss(&mut self, event: ClientEvent) {
+        if matches!(event, ClientEvent::CommandsLost(_)) {
+            self.keep_order();
+        }
+        self.events.send(event);
     }
 
     fn report(&mut self, status: Status) {

@@ -102,6 +102,9 @@ impl Response {
             {
                 Err(ClientError::Stopped(StopCause::NumberReused))
             }
+            Outcome::Rejected { code } if code == Rejection::AFTER_REJECTION.0 => {
+                Err(ClientError::Stopped(StopCause::CommandNotSent))
+            }
             Outcome::Rejected { code } => Err(ClientError::Rejected(Rejection(code), bytes)),
             Outcome::TooLong => Err(ClientError::NotSent("it exceeds the size limit".to_owned())),
             Outcome::Forgotten | Outcome::Unknown => Err(ClientError::Unknown),

@@ -29,7 +29,7 @@ use crate::segment::files::LogFiles;
 use crate::segment::reader::{Found, FrameWalker};
 use crate::snapshot::{SnapshotReader, Stamp, snapshot_name};
 use crate::storage::{Disk, segment_name};
-use quorate_base::frame::levels::{LEVEL_5, image_needs_level_5, level_in};
+use quorate_base::frame::levels::{finalized_level_of_image, level_in};
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::skip::{Resolution, SKIPPED_MAX};
 use quorate_base::frame::versions::version_in;
@@ -110,7 +110,8 @@ pub struct Contents {
     pub members: Option<(Sequence, MemberList)>,
     /// Why a target time may not be the time that the operator means.
     pub clock_step: Option<ClockStep>,
-    needs_level_5: bool,
+    /// The highest feature level of the kept snapshots and entries.
+    level: u64,
     /// The end of the frame that holds `kept`, or of the padding after it.
     pub end: Predecessor,
     /// The restored frames equal the original ones up to here.
@@ -155,14 +156,14 @@ impl<'a, D: Disk> Plan<'a, D> {
         let mut earliest = None;
         let mut snapshots = Vec::new();
         for position in backup.snapshots() {
-            let (stamp, needs_level_5) = read_snapshot(from, &backup, position)
+            let (stamp, level) = read_snapshot(from, &backup, position)
                 .map_err(failed("reading", snapshot_name(position)))?;
             earliest.get_or_insert(stamp.before.sequence);
             let members = members_in_snapshot(from, backup.group, position);
             joined.add_members(members);
             if stamp.before.sequence <= contents.kept.sequence {
                 contents.members = contents.members.or(members);
-                contents.add_snapshot(&stamp, needs_level_5);
+                contents.add_snapshot(&stamp, level);
                 snapshots.push(stamp);
             }
         }
@@ -256,12 +257,12 @@ impl Contents {
             self.members = Some((header.sequence(), MemberList::read(payload)));
         }
         self.service_version = self.service_version.max(version_in(header, payload).unwrap_or(0));
-        self.needs_level_5 |= level_in(header, payload) >= Some(LEVEL_5);
+        self.level = self.level.max(level_in(header, payload).unwrap_or(0));
     }
 
-    fn add_snapshot(&mut self, stamp: &Stamp, needs_level_5: bool) {
+    fn add_snapshot(&mut self, stamp: &Stamp, level: u64) {
         self.service_version = self.service_version.max(stamp.service_version);
-        self.needs_level_5 |= needs_level_5;
+        self.level = self.level.max(level);
         // The snapshot was taken after the padding that follows the last entry.
         if stamp.before.position > self.end.position {
             (self.end, self.unchanged_to) = (stamp.before, stamp.before.position);
@@ -269,14 +270,14 @@ impl Contents {
     }
 }
 
-/// Returns a snapshot's stamp, and whether its state is at feature level 5.
+/// Returns a snapshot's stamp, and the feature level of its state if that needs a marker.
 fn read_snapshot(
     disk: &impl Disk,
     backup: &Manifest,
     position: Position,
-) -> io::Result<(Stamp, bool)> {
+) -> io::Result<(Stamp, u64)> {
     let image = SnapshotReader::open(disk, backup.group, position).map_err(io::Error::other)?;
     let (stamp, mut start) = (image.stamp().clone(), Vec::new());
     image.take(8).read_to_end(&mut start)?;
-    Ok((stamp, image_needs_level_5(&start)))
+    Ok((stamp, finalized_level_of_image(&start)))
 }

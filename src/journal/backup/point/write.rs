@@ -16,7 +16,7 @@ use crate::state::description::{Description, OF_BACKUP};
 use crate::state::replay_hashes::HASHES_NAME;
 use crate::state::service_name;
 use crate::storage::{Disk, DurableFile, segment_name, small_file};
-use quorate_base::frame::levels::LEVEL_5_MARKER;
+use quorate_base::frame::levels::BACKUP_MARKERS;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::skip::Resolution;
 use quorate_base::frame::{FrameHeader, Kind, Predecessor, crc, span};
@@ -99,8 +99,10 @@ impl<D: Disk> Plan<'_, D> {
             description.set("service_version", self.contents.service_version);
             small_file::replace(to, OF_BACKUP, description.encode().as_bytes())?;
         }
-        if self.contents.needs_level_5 {
-            small_file::replace(to, LEVEL_5_MARKER, b"feature level 5\n")?;
+        for (level, marker) in BACKUP_MARKERS {
+            if level <= self.contents.level {
+                small_file::replace(to, marker, format!("feature level {level}\n").as_bytes())?;
+            }
         }
         Ok(())
     }

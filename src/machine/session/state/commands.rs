@@ -10,6 +10,7 @@ use super::{Applied, Outcome, State};
 use crate::service::level_scope::LevelScope;
 use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
+use crate::session::table::Order;
 use crate::session::{Answer, Verdict, command_digest};
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
 use quorate_base::frame::payload::{CommandPrefix, batch_items};
@@ -143,7 +144,7 @@ impl<S: Service> State<S> {
         items
     }
 
-    /// Applies a batch or a skipped command. Without them, the other paths need not keep the context
+    /// Applies a batch, or skips a command. Without them, the other paths need not keep the context
     /// and the reply in memory.
     #[inline(never)]
     fn unusual_command(
@@ -181,6 +182,11 @@ impl<S: Service> State<S> {
             *other = self.out_of_order(session, first, received, bytes);
             return None;
         };
+        let order = open.order();
+        if order == Order::Halted && !skip {
+            return self.unusual_command(prefix, kind, bytes, true, other);
+        }
+        let mut halts = false;
         open.forget_through(ClientSequence(received));
         // Borrowed once, so that the loop does not load and check its length for each command.
         let scratch = &mut *self.scratch;
@@ -200,7 +206,11 @@ impl<S: Service> State<S> {
                         .identifying(&self.identities);
                     let mut reply = Reply::new(scratch);
                     let result = if skip {
-                        Err(Rejection::SKIPPED)
+                        Err(if order == Order::Halted {
+                            Rejection::AFTER_REJECTION
+                        } else {
+                            Rejection::SKIPPED
+                        })
                     } else {
                         let fits = |length| replies.fits(length);
                         transaction(&mut self.service, kind, bytes, &context, &mut reply, fits)
@@ -230,6 +240,7 @@ impl<S: Service> State<S> {
                                 *other = Outcome::None;
                                 return Break(None);
                             }
+                            halts = order == Order::Strict && self.schema.is_refusal(rejection);
                             let digest = command_digest(kind, bytes);
                             // The payload is optional: without room for it, the code alone is stored.
                             let bytes = reply.rejection_bytes();
@@ -242,7 +253,7 @@ impl<S: Service> State<S> {
                     };
                     let (output, next) =
                         (self.output.get_mut(), Sequence(sequence.0.wrapping_add(1)));
-                    let stops = sequence >= through || output.exceeds(output_bytes);
+                    let stops = halts || sequence >= through || output.exceeds(output_bytes);
                     let Some(command) = (if stops { None } else { fetch(next) }) else {
                         // For the commands before the last, the next `begin` has done this.
                         self.effects.get_mut().keep();
@@ -258,6 +269,9 @@ impl<S: Service> State<S> {
                 },
             );
             if let Break(replied) = flow {
+                if halts {
+                    self.sessions.set_order(session, Order::Halted);
+                }
                 if self.mutants.asserts_hot_path() && replied.is_some() {
                     let last = self.sessions.info(session).map(|info| info.last);
                     assert_eq!(last, Some(client_sequence), "each command advances its session");

@@ -5,7 +5,8 @@
 //! * Results depend on the limits in force, and never on the room.
 //! * A state whose room is [fixed](State::fix_room) does not allocate for a higher limit. It stops
 //!   at the entry instead. Any other state grows, so tools can replay a log without knowing the room.
-//! * Until a limit is raised, the image and the state hash have no trace of this module.
+//! * Until a limit is raised, the state hash has no trace of this module. Nor has the image, below
+//!   feature level 6.
 
 use std::io::{self, Read, Write};
 
@@ -71,7 +72,6 @@ impl Limits {
     /// Reads what [`Limits::snapshot`] wrote.
     pub(super) fn read(reader: &mut dyn Read) -> io::Result<PerLimit> {
         let raised: PerLimit = read_words(reader)?;
-        require(raised != PerLimit::default(), "number of raised limits", 0)?;
         for (id, value) in LimitId::all().zip(raised) {
             require(value <= id.maximum(), id.name(), value)?;
         }

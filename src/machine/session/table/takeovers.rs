@@ -99,7 +99,7 @@ impl Sessions {
         Some(slot.info.nonce)
     }
 
-    /// A hash of all holders. It is 0 if there are none.
+    /// A hash of all holders and strict orders. It is 0 if there are none.
     pub(in crate::session) fn holders_hash(&self) -> u64 {
         self.holders_sum
     }

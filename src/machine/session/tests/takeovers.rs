@@ -2,7 +2,8 @@
 
 use super::*;
 use quorate_base::frame::holder::{Holder, HolderRecord};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6};
+use quorate_base::frame::order::strict_order_record;
 use quorate_base::frame::payload::TermStart;
 
 const SESSION: SessionId = SessionId(1);
@@ -86,4 +87,50 @@ fn snapshot_with_a_changed_digest_is_refused() {
     let at = image.windows(4).position(|bytes| bytes == digest.to_le_bytes()).expect("stored");
     image[at] ^= 1;
     assert!(log.state.restore(&mut image.as_slice()).is_err());
+}
+
+#[test]
+fn strict_session_is_halted_from_the_engines_rejection_until_another_client_takes_over() {
+    let mut log = with_session(LEVEL_6);
+    let make_strict = |log: &mut Log<Echo>| {
+        log.entry(Kind::GroupSetting, strict_order_record(SESSION).as_bytes());
+    };
+    let record = |log: &mut Log<Echo>, client, resets| {
+        let record = HolderRecord::new(SESSION, Holder { client, epoch: 9 });
+        log.entry(Kind::GroupSetting, record.with_order_reset(resets).as_bytes());
+    };
+    let mut last = 0;
+    let mut send = |log: &mut Log<Echo>, bytes: usize, answer| {
+        *log = restored(log);
+        last += 1;
+        assert_eq!(
+            log.command(SESSION, last, last - 1, &vec![0; bytes]),
+            replied(SESSION, last, answer)
+        );
+    };
+    let [no_space, halted] =
+        [Rejection::REPLY_SPACE, Rejection::AFTER_REJECTION].map(Answer::Rejected);
+    send(&mut log, 1000, no_space);
+    record(&mut log, 7, true);
+    make_strict(&mut log);
+    send(&mut log, 1, Answer::Applied);
+    send(&mut log, 1000, no_space);
+    send(&mut log, 1, halted);
+    make_strict(&mut log);
+    record(&mut log, 7, true);
+    record(&mut log, 8, false);
+    send(&mut log, 1, halted);
+    record(&mut log, 9, true);
+    send(&mut log, 1, Answer::Applied);
+
+    make_strict(&mut log);
+    log.close(SESSION);
+    assert_eq!(log.state.sessions().holders_hash(), 0);
+}
+
+#[test]
+fn record_of_strict_order_has_no_effect_below_level_6() {
+    let mut log = with_session(LEVEL_5);
+    log.entry(Kind::GroupSetting, strict_order_record(SESSION).as_bytes());
+    assert!(!log.state.sessions().is_strict(SESSION));
 }

@@ -176,13 +176,14 @@ fn command_that_the_engine_rejects_stops_the_later_ones() {
     let engine = builder.set("group.session_reply_bytes", "1048576").open(Echo::new()).unwrap();
     let mut config = ClientConfig::of(engine.settings());
     (config.timeout, config.session_timeout) = (PATIENCE, PATIENCE);
-    // The gateway itself would allow a deep pipeline.
     let gateway = SharedGateway::new(&config).unwrap();
     let [lax, greedy] = [(); 2].map(|()| connect(config.clone(), false));
     // A session's last reply is never released.
     greedy.execute(&vec![0; (1 << 20) - 1024]).wait().unwrap();
-    (config.strict_order, config.in_flight_max) = (true, 1);
-    for client in [Client::unconnected(config.clone()).unwrap(), gateway.unconnected(config)] {
+    config.strict_order = true;
+    for client in
+        [Client::unconnected(config.clone()).unwrap(), gateway.unconnected(config.clone())]
+    {
         let client: Client = client;
         let (rejected, later) = (client.execute(&[0; 2000]), client.execute(b"later"));
         let result = rejected.wait();
@@ -191,6 +192,13 @@ fn command_that_the_engine_rejects_stops_the_later_ones() {
         assert_eq!(client.query(b"").wait().unwrap()[..8], 1_u64.to_le_bytes());
     }
     assert!(lax.execute(&[0; 2000]).wait().is_err() && lax.execute(b"later").wait().is_ok());
+
+    let open = || Client::open_session(config.clone(), "gateway-1").wait().unwrap();
+    let (named, _): (Client, _) = open();
+    let (rejected, later) = (named.execute(&[0; 2000]), named.execute(b"later"));
+    assert!(rejected.wait().is_err());
+    assert_stopped(later);
+    assert_eq!(open().0.execute(b"after a takeover").wait().unwrap(), b"after a takeover");
 }
 
 #[test]

@@ -174,4 +174,9 @@ fn standby_gateway_of_the_manual_applies_each_order_once() {
     let reported: std::collections::BTreeSet<_> =
         reports.lines().map(|line| line.trim_end_matches(" (stored)").to_owned()).collect();
     assert_eq!(reported, (1..=300).map(|number| format!("{number} order-{number}")).collect());
+
+    let (last, _): (Client, _) = Client::open_session(node.direct(), "gateway-1").wait().unwrap();
+    last.end_session().wait().unwrap();
+    let again = example::forward(&arguments("primary"), Cursor::new(orders(1, 300)), Vec::new());
+    assert!(again.unwrap_err().to_string().contains("may have expired"));
 }

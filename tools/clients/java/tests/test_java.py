@@ -155,6 +155,8 @@ def test_standby_gateway_example_continues_after_the_primary(java, ledger):
         assert gateway("standby", orders) == ["3 0"]
         # The cluster remembers as little of an expired session as of this one.
         assert "may have expired" in gateway("standby", orders, f"unused-{first}", status=1)
+        Path(f"{ledger.client_file}.expired-{first}.used").touch()
+        assert "may have expired" in gateway("primary", orders, f"expired-{first}", status=1)
 
 
 def test_junit(java, sequencer, ledger):
