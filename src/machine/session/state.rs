@@ -685,8 +685,8 @@ impl<S: Service> State<S> {
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
     /// service version u64 | controls | locations | schema (from version 8) | raised limits (from version 10) | sessions |
-    /// holders and command digests (from version 9) | orders (from version 11) | timers | events | output and identities (from version 7) |
-    /// service | state hash u64`. Of each control, in the order of their keys:
+    /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
+    /// output and identities (from version 7) | service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
     /// # Errors

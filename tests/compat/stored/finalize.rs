@@ -138,7 +138,7 @@ fn limit_rises_only_after_the_upgrade_is_finalized() {
 
 #[test]
 fn cluster_that_an_earlier_release_has_finalized_waits_for_the_operator_again() {
-    let mut fixture = Fixture::unpack("9e3cac74", "backup", &["node-0.toml"]);
+    let mut fixture = Fixture::unpack("9e3cac74", "backup-4", &["node-0.toml"]);
     fixture.restore_as_new_group();
     let group = &mut fixture.group;
     fs::write(group.data(0).join("needs-newer-quorate-finalizing-level-5"), "").unwrap();
