@@ -63,6 +63,9 @@ pub(super) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
 }
 
 /// Reads what `write_value` wrote: the encoded value, and its layout.
+///
+/// # Errors
+/// The reader's errors, and `UnexpectedEof` if the value is cut short.
 pub fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> {
     let mut decoder = Decoder::of::<()>(reader)?;
     decoder.fill(u64::MAX)?;

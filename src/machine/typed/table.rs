@@ -333,8 +333,7 @@ mod tests {
     #[test]
     fn reserved_room_is_enough_and_is_all_that_a_release_keeps() {
         for count in [100, 3_000, 20_000_u64] {
-            let mut table = Table::default();
-            table.hasher = KeyHasher::fixed();
+            let mut table = Table { hasher: KeyHasher::fixed(), ..Table::default() };
             table.reserve(count as usize);
             let reserved = room(&table);
             (0..count).for_each(|key| table.insert(key, key));
