@@ -6,7 +6,8 @@ mod prefetch;
 mod room;
 mod takeovers;
 
-use self::kept::{OpenSession, Store};
+pub(super) use self::kept::OpenSession;
+use self::kept::Store;
 pub(super) use self::order::Order;
 use super::replies::{Answer, StoredReply};
 use crate::service::hash::Fingerprint;

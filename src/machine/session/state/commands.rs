@@ -10,7 +10,7 @@ use super::{Applied, Outcome, State};
 use crate::service::level_scope::LevelScope;
 use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
-use crate::session::table::Order;
+use crate::session::table::OpenSession;
 use crate::session::{Answer, Verdict, command_digest};
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
 use quorate_base::frame::payload::{CommandPrefix, batch_items};
@@ -21,6 +21,15 @@ use quorate_base::types::{ClientSequence, Sequence, SessionId};
 
 /// The fields of [`Outcome::Replied`].
 type Replied = (SessionId, ClientSequence, Answer);
+
+/// Why [`State::commands`] ends.
+enum Stop {
+    Replied(ClientSequence, Answer),
+    /// The engine has rejected this command, which may halt its session.
+    Refused(ClientSequence, Rejection),
+    /// This build cannot apply the command.
+    Undecided,
+}
 
 /// How far one call may apply a frame's commands. It always applies one.
 #[derive(Clone, Copy, Debug)]
@@ -54,10 +63,16 @@ impl<S: Service> State<S> {
             return None;
         };
         if skip || kind != Kind::Command {
-            return self.unusual_command(prefix, kind, bytes, skip, other);
+            return self.unusual_command(
+                prefix,
+                kind,
+                bytes,
+                skip.then_some(Rejection::SKIPPED),
+                other,
+            );
         }
         let reach = Reach::new(self.sequence, 0);
-        self.commands(prefix, Kind::Command, bytes, false, reach, other, |_| None)
+        self.commands(prefix, Kind::Command, bytes, None, reach, other, |_| None)
     }
 
     #[inline(never)]
@@ -112,13 +127,19 @@ impl<S: Service> State<S> {
         entering(sequence);
         let first = items.next().unwrap_or_default();
         if skip {
-            return self.unusual_command(&prefix, Kind::Command, first, true, other);
+            return self.unusual_command(
+                &prefix,
+                Kind::Command,
+                first,
+                Some(Rejection::SKIPPED),
+                other,
+            );
         }
         let replied = self.commands(
             &prefix,
             Kind::Command,
             first,
-            false,
+            None,
             reach,
             other,
             #[inline(always)]
@@ -152,7 +173,7 @@ impl<S: Service> State<S> {
         prefix: &CommandPrefix,
         kind: Kind,
         bytes: &[u8],
-        skip: bool,
+        skip: Option<Rejection>,
         other: &mut Outcome,
     ) -> Option<Replied> {
         let reach = Reach::new(self.sequence, 0);
@@ -167,7 +188,7 @@ impl<S: Service> State<S> {
         prefix: &CommandPrefix,
         kind: Kind,
         mut bytes: &'a [u8],
-        skip: bool,
+        skip: Option<Rejection>,
         Reach { through, output_bytes }: Reach,
         other: &mut Outcome,
         mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
@@ -178,15 +199,11 @@ impl<S: Service> State<S> {
         let received = prefix.received_through.get();
         let entry = self.context(session, first);
         let (mut sequence, mut client_sequence, time) = (self.sequence, first, self.time);
-        let Some(mut open) = self.sessions.edit(session).filter(|open| open.expects(first)) else {
-            *other = self.out_of_order(session, first, received, bytes);
-            return None;
+        let is_due =
+            |open: &OpenSession<'_>| open.expects(first) && (skip.is_some() || !open.is_halted());
+        let Some(mut open) = self.sessions.edit(session).filter(is_due) else {
+            return self.out_of_turn(prefix, kind, bytes, other);
         };
-        let order = open.order();
-        if order == Order::Halted && !skip {
-            return self.unusual_command(prefix, kind, bytes, true, other);
-        }
-        let mut halts = false;
         open.forget_through(ClientSequence(received));
         // Borrowed once, so that the loop does not load and check its length for each command.
         let scratch = &mut *self.scratch;
@@ -205,12 +222,8 @@ impl<S: Service> State<S> {
                         .publishing(&self.output)
                         .identifying(&self.identities);
                     let mut reply = Reply::new(scratch);
-                    let result = if skip {
-                        Err(if order == Order::Halted {
-                            Rejection::AFTER_REJECTION
-                        } else {
-                            Rejection::SKIPPED
-                        })
+                    let result = if let Some(why) = skip {
+                        Err(why)
                     } else {
                         let fits = |length| replies.fits(length);
                         transaction(&mut self.service, kind, bytes, &context, &mut reply, fits)
@@ -238,9 +251,8 @@ impl<S: Service> State<S> {
                             if self.schema.lacks(kind, bytes, self.version, rejection) {
                                 self.stopped = self.schema.blame_command(sequence);
                                 *other = Outcome::None;
-                                return Break(None);
+                                return Break(Stop::Undecided);
                             }
-                            halts = order == Order::Strict && self.schema.is_refusal(rejection);
                             let digest = command_digest(kind, bytes);
                             // The payload is optional: without room for it, the code alone is stored.
                             let bytes = reply.rejection_bytes();
@@ -248,17 +260,22 @@ impl<S: Service> State<S> {
                             let (answer, (buffer, length)) =
                                 (Answer::Rejected(rejection), reply.parts());
                             replies.push(client_sequence, sequence, digest, answer, buffer, length);
+                            if self.schema.is_refusal(rejection) {
+                                self.effects.get_mut().keep();
+                                self.reply_bytes = length;
+                                return Break(Stop::Refused(client_sequence, rejection));
+                            }
                             answer
                         }
                     };
                     let (output, next) =
                         (self.output.get_mut(), Sequence(sequence.0.wrapping_add(1)));
-                    let stops = halts || sequence >= through || output.exceeds(output_bytes);
+                    let stops = sequence >= through || output.exceeds(output_bytes);
                     let Some(command) = (if stops { None } else { fetch(next) }) else {
                         // For the commands before the last, the next `begin` has done this.
                         self.effects.get_mut().keep();
                         self.reply_bytes = reply.parts().1;
-                        return Break(Some((session, client_sequence, answer)));
+                        return Break(Stop::Replied(client_sequence, answer));
                     };
                     output.next_entry();
                     client_sequence.0 = client_sequence.0.wrapping_add(1);
@@ -268,17 +285,46 @@ impl<S: Service> State<S> {
                     }
                 },
             );
-            if let Break(replied) = flow {
-                if halts {
-                    self.sessions.set_order(session, Order::Halted);
+            let (number, answer) = match flow {
+                Continue(()) => continue,
+                Break(Stop::Undecided) => return None,
+                Break(Stop::Replied(number, answer)) => (number, answer),
+                Break(Stop::Refused(number, why)) => {
+                    self.sessions.halt_if_strict(session);
+                    (number, Answer::Rejected(why))
                 }
-                if self.mutants.asserts_hot_path() && replied.is_some() {
-                    let last = self.sessions.info(session).map(|info| info.last);
-                    assert_eq!(last, Some(client_sequence), "each command advances its session");
-                }
-                return replied;
+            };
+            if self.mutants.asserts_hot_path() {
+                let last = self.sessions.info(session).map(|info| info.last);
+                assert_eq!(last, Some(client_sequence), "each command advances its session");
             }
+            return Some((session, number, answer));
         }
+    }
+
+    /// A command that is not the next one of an open session, or whose session is halted.
+    #[cold]
+    #[inline(never)]
+    fn out_of_turn(
+        &mut self,
+        prefix: &CommandPrefix,
+        kind: Kind,
+        bytes: &[u8],
+        other: &mut Outcome,
+    ) -> Option<Replied> {
+        let session = SessionId(prefix.session.get());
+        let number = ClientSequence(prefix.client_sequence.get());
+        if self.sessions.judge(session, number) == Verdict::Apply {
+            return self.unusual_command(
+                prefix,
+                kind,
+                bytes,
+                Some(Rejection::AFTER_REJECTION),
+                other,
+            );
+        }
+        *other = self.out_of_order(session, number, prefix.received_through.get(), bytes);
+        None
     }
 
     /// A command that is not the next one of an open session.

@@ -33,8 +33,8 @@ impl Slot {
 
 impl OpenSession<'_> {
     #[inline(always)]
-    pub(in crate::session) fn order(&self) -> Order {
-        self.slot.order
+    pub(in crate::session) fn is_halted(&self) -> bool {
+        self.slot.order == Order::Halted
     }
 }
 
@@ -44,6 +44,13 @@ impl Sessions {
     #[must_use]
     pub fn is_strict(&self, session: SessionId) -> bool {
         self.by_id.get(session.0).is_some_and(|at| self.slots[at as usize].order != Order::Loose)
+    }
+
+    #[cold]
+    pub(in crate::session) fn halt_if_strict(&mut self, session: SessionId) {
+        if self.is_strict(session) {
+            self.set_order(session, Order::Halted);
+        }
     }
 
     #[cold]
