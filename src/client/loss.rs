@@ -83,8 +83,23 @@ impl Losses {
             return true;
         }
         // The generation may never have had the session, or may have ended it after any command.
-        self.in_doubt = self.at_risk(leader.generation, session, ClientSequence(0), acknowledged);
+        self.doubt_all(leader, session, acknowledged);
         false
+    }
+
+    /// Reports all acknowledged commands as doubtful, if the leader's generation is new.
+    pub(super) fn doubt_all(
+        &mut self,
+        leader: Leadership,
+        session: SessionId,
+        acknowledged: ClientSequence,
+    ) {
+        self.in_doubt = self.at_risk(leader.generation, session, ClientSequence(0), acknowledged);
+    }
+
+    /// Whether the last accepted welcome lacks acknowledged commands.
+    pub(super) fn has_lost(&self) -> bool {
+        self.reported.is_some()
     }
 
     /// The acknowledged commands after `kept` that were not reported yet, if `generation` is new.

@@ -20,6 +20,7 @@ use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Leadership, SessionId};
 use quorate_stream::auth::channel_mac::ChannelMac;
 use quorate_stream::auth::proof::Prover;
+use quorate_stream::channel::claimant::Claimant;
 use quorate_stream::channel::message::{RequestHeader, RequestKind};
 use quorate_stream::transport::datagram::{
     HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
@@ -199,7 +200,21 @@ impl Protocol {
     /// Looks for lost commands in a checked welcome: see [`Losses::on_welcome`].
     pub(super) fn audit_welcome(&mut self, leader: Leadership, body: &WelcomeBody) -> bool {
         let last = ClientSequence(body.last_client_sequence.get());
-        self.losses.on_welcome(leader, self.id, last, self.acknowledged())
+        let is_accepted = self.losses.on_welcome(leader, self.id, last, self.acknowledged());
+        if is_accepted {
+            self.hold.generation = Claimant::mark_of(leader.generation);
+        }
+        is_accepted
+    }
+
+    /// Call it for [`Refused::Replaced`]. In a new generation, the client cannot learn any more which of
+    /// its commands were kept.
+    pub(super) fn note_replaced(&mut self, leader: Leadership) {
+        self.losses.doubt_all(leader, self.id, self.acknowledged());
+    }
+
+    pub(super) fn is_named(&self) -> bool {
+        self.name.is_some()
     }
 
     /// Call it for [`Refused::Unknown`]: see [`Losses::on_unknown_session`].
@@ -228,6 +243,10 @@ impl Protocol {
         let last = ClientSequence(body.last_client_sequence.get());
         if self.hold.claims() && self.answered_through > last {
             return Err(CloseCause::SessionLost);
+        }
+        // Resending would make the leader close the session, which the name's next client needs.
+        if self.is_named() && self.losses.has_lost() {
+            return Err(CloseCause::GaveUp);
         }
         if self.hold.recalls() {
             self.next_command = ClientSequence(last.0.saturating_add(1));

@@ -392,7 +392,10 @@ impl Session {
                 search.epoch = self.protocol.epoch;
                 match refused {
                     Refused::NotOurs | Refused::ForNow(None) => return None,
-                    Refused::Replaced => self.phase = Phase::Closed(CloseCause::SessionLost),
+                    Refused::Replaced => {
+                        self.protocol.note_replaced(header.leadership());
+                        self.phase = Phase::Closed(CloseCause::SessionLost);
+                    }
                     Refused::NeedsUpgrade => self.phase = Phase::Closed(CloseCause::GaveUp),
                     Refused::LowEpoch => {
                         let ask = search.on_invitation(now, from);
@@ -545,8 +548,12 @@ impl Session {
         }
         let sent = self.close_sent && self.end.acknowledged() == self.outbox.tail();
         let is_late = now.since(since.max(self.waits_since)) >= self.close_timeout_ns();
-        if self.protocol.id.0 == 0 || sent || is_late {
+        if self.protocol.id.0 == 0 || (sent || is_late) && !self.protocol.is_named() {
             self.end_with(CloseCause::Asked, handler);
+        } else if self.is_open() && sent {
+            // The name's next client depends on the close. A leader confirms that it has been applied
+            // by refusing the session as unknown.
+            self.search(now, Some(self.end.peer()));
         } else if self.is_open() && !self.close_sent {
             let header = self.protocol.bare_request(RequestKind::Close);
             if let Ok(place) = self.outbox.find_room(header.length.get()) {
@@ -678,7 +685,9 @@ impl Session {
         }
         let closing = match self.closing {
             Some(since) if self.outbox.unanswered() == 0 => {
-                if self.close_sent {
+                if self.protocol.is_named() && (self.close_sent || !self.is_open()) {
+                    Nanos(u64::MAX)
+                } else if self.close_sent {
                     since.max(self.waits_since).plus(self.close_timeout_ns())
                 } else {
                     Nanos(0)

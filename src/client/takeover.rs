@@ -47,6 +47,8 @@ pub(super) struct Hold {
     pub(super) replaced: bool,
     /// See [`Claimant::is_strict`].
     pub(super) is_strict: bool,
+    /// See [`Claimant::generation`].
+    pub(super) generation: u32,
     pub(super) mismatch: Option<ClientSequence>,
 }
 
@@ -60,6 +62,7 @@ impl Hold {
             recalls: false,
             replaced: false,
             is_strict: false,
+            generation: 0,
             mismatch: None,
         }
     }
@@ -75,6 +78,7 @@ impl Hold {
             standing: self.standing,
             mismatched: self.mismatch.is_some(),
             is_strict: self.is_strict,
+            generation: self.generation,
         }
     }
 

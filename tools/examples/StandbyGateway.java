@@ -38,9 +38,12 @@ public final class StandbyGateway {
     try (Client client = session.client()) {
       Schema schema = client.schema().get();
       for (StoredReply it : session.replies()) {
-        String result = it.rejection() == ServiceException.CODE
+        if (it.isRejected() && it.rejection() != ServiceException.CODE) {
+          fail("order " + it.number() + ": the engine has rejected it with code " + it.rejection());
+        }
+        String result = it.isRejected()
             ? "rejected: " + schema.decode(Schema.Part.ERROR, it.bytes())
-            : it.isRejected() ? "rejected" : schema.decode(Schema.Part.REPLY, it.bytes());
+            : schema.decode(Schema.Part.REPLY, it.bytes());
         System.out.println(it.number() + " " + result + " (stored)");
       }
       BufferedReader input = new BufferedReader(new InputStreamReader(System.in, "UTF-8"));

@@ -29,7 +29,8 @@ pub(crate) fn forward(
     for stored in takeover.replies {
         let result = match stored.outcome {
             Outcome::Applied => String::from_utf8_lossy(&stored.reply).into_owned(),
-            rejected => rejected.to_string(),
+            Outcome::Rejected { code: ..0xFF00 } => stored.outcome.to_string(),
+            halt => return Err(format!("order {}: {halt}", stored.number.0).into()),
         };
         writeln!(report, "{} {result} (stored)", stored.number.0)?;
     }

@@ -191,11 +191,13 @@ impl Carried {
         {
             let waited = now.since(*self.waits_since.get_or_insert(now));
             let waited = waited.saturating_sub(allowance_ns);
-            // A session whose close stays unconfirmed expires.
-            let is_late = waited >= channel.close_timeout_ns();
+            // A session whose close stays unconfirmed expires. A named one must be sure.
+            let is_late = waited >= channel.close_timeout_ns() && !self.protocol.is_named();
+            let may_repeat =
+                self.link == Link::Attached || self.is_attached() && self.protocol.is_named();
             if self.wants_close() && (self.protocol.id.0 == 0 || is_late) {
                 self.ended = Some(SessionEvent::Closed(CloseCause::Asked));
-            } else if self.link == Link::Attached && waited >= channel.answer_timeout_ns() {
+            } else if may_repeat && waited >= channel.answer_timeout_ns() {
                 self.detach(now);
             }
         }
@@ -306,6 +308,7 @@ impl Carried {
         match (refused, self.protocol.obstacle) {
             (Refused::NotOurs, _) => {}
             (Refused::Replaced, _) => {
+                self.protocol.note_replaced(leader);
                 self.ended = Some(SessionEvent::Closed(CloseCause::SessionLost));
             }
             (Refused::Unknown(_), _) if self.protocol.ends_probe(leader) => self.detach(now),

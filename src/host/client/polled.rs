@@ -10,6 +10,7 @@ use super::events::{ClientEvent, ClientEvents, EventSender, Status};
 use super::exit::{self, Unread};
 use super::file::ClientConfig;
 use super::session::{ConnectError, NO_LEADER, UdpClient};
+use super::shared::ClientError;
 use super::stop::StopCause;
 use quorate_base::types::{ClientSequence, Nanos, Sequence};
 use quorate_client::{
@@ -148,10 +149,10 @@ impl Session {
         }
     }
 
-    fn end(&mut self) {
+    fn end(&mut self, timeout_ns: u64) {
         let now = self.host.now();
         self.host.client.close(now);
-        self.poll_while(CLOSE_NS, |_| true);
+        self.poll_while(timeout_ns, |_| true);
         self.give_up();
     }
 
@@ -420,10 +421,21 @@ impl PolledClient {
         stored.filter_map(|answer| answer.failure.as_ref()).for_each(Unread::mark_read);
     }
 
-    /// Ends the session, also a named one, after the outstanding answers. It waits up to 1 s. If the
-    /// cluster is out of reach for that long, the session expires instead.
-    pub fn end_session(&mut self) {
-        self.session.lock_to_poll().end();
+    /// Ends the session, also a named one, after the outstanding answers.
+    ///
+    /// # Errors
+    /// The client has stopped, or the cluster has not confirmed the end of a named session within
+    /// [`ClientConfig::timeout`]. The session may then still be open.
+    pub fn end_session(&mut self) -> Result<(), ClientError> {
+        let mut session = self.session.lock_to_poll();
+        session.end(if self.name.is_some() { self.timeout_ns } else { CLOSE_NS });
+        match session.state() {
+            _ if session.host.client.is_replaced() => {
+                Err(ClientError::Stopped(StopCause::Replaced))
+            }
+            ClientState::Closed(CloseCause::Asked | CloseCause::SessionLost) => Ok(()),
+            _ => Err(ClientError::Unknown),
+        }
     }
 }
 
@@ -433,7 +445,7 @@ impl Drop for PolledClient {
         if self.name.is_some() {
             session.poll_while(CLOSE_NS, |session| session.host.client.unanswered() > 0);
         } else if !session.is_taking_over {
-            session.end();
+            session.end(CLOSE_NS);
         }
         session.give_up();
         session.answers.queue.clear();

@@ -27,17 +27,21 @@ pub enum StopCause {
     /// The program has closed the client of a named session, or ended that session.
     #[error("the program has closed the client")]
     Closed,
+    /// A recovery has discarded acknowledged commands of a named session. The session is still open.
+    #[error("a recovery has discarded acknowledged commands; open the session again to continue")]
+    CommandsLost,
 }
 
 impl StopCause {
     /// In the order of their declaration, in which a later one overrides an earlier one.
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::CommandNotSent,
         Self::NumberReused,
         Self::TakeoverFailed,
         Self::SessionExpired,
         Self::Replaced,
         Self::Closed,
+        Self::CommandsLost,
     ];
 
     /// Whether the client still has its session, and refuses only commands.

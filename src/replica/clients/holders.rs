@@ -209,6 +209,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return Admission::Welcome;
             }
             Decision::Record if !self.may_append(now) => return Admission::Later,
+            // Its own record is lost, and epochs do not order the clients of two generations.
+            Decision::Record
+                if hello.claimant.is_from_another(self.fence.generation)
+                    && holder.is_some_and(|holder| holder.client != sender.client) =>
+            {
+                self.refuse_claim(now, from, nonce, REFUSE_REPLACED, 0, sender.client);
+            }
             Decision::Record => self.start_takeover(now, session, hello),
             Decision::Replaced => {
                 self.refuse_claim(now, from, nonce, REFUSE_REPLACED, 0, sender.client);

@@ -7,7 +7,8 @@ use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::link::ControlToCore;
 use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
 use quorate_client::{
-    Client, ClientState, CommandRange, Gateway, SessionEvent, SessionKey, SessionOptions,
+    Client, ClientSettings, ClientState, CommandRange, Gateway, SessionEvent, SessionKey,
+    SessionOptions,
 };
 
 enum Library {
@@ -212,4 +213,54 @@ fn ordinary_expiry_puts_no_command_in_doubt() {
         rig.until(|rig| rig.state().is_none());
         assert_eq!(rig.reports, []);
     });
+}
+
+/// A client that has opened the session "gateway-1".
+fn named(world: &mut World, number: u16) -> Box<Client<TestNetwork>> {
+    let network = TestNetwork { own: super::address(2000 + number), ..network(world) };
+    let settings = ClientSettings { seed: number.into(), ..client_settings() };
+    let mut client = Client::open_session(settings, "gateway-1", network).unwrap();
+    assert!(world.run(400_000, |world| {
+        client.poll(world.now, |_| {});
+        client.state() == ClientState::Open
+    }));
+    Box::new(client)
+}
+
+fn named_rig() -> Rig {
+    let mut world = world(LEVEL_5, Faults::default());
+    let library = Library::Own(named(&mut world, 0));
+    Rig { world, library, answers: 0, reports: Vec::new() }
+}
+
+#[test]
+fn client_of_a_lost_takeover_does_not_replace_the_client_of_the_new_generation() {
+    let mut rig = named_rig();
+    rig.leave_behind();
+    // Each takeover raises the epoch.
+    for number in 1..=4 {
+        rig.library = Library::Own(named(&mut rig.world, number));
+    }
+    rig.execute(2);
+    rig.lead_alone(recovered());
+    rig.restore_quorum();
+    let successor = named(&mut rig.world, 5);
+    rig.until(|rig| rig.state().is_none());
+    assert_eq!(rig.reports, [("doubt", 1, 2)]);
+    let holder = rig.world.nodes[1].core.state.sessions().holder(successor.session().unwrap());
+    assert_eq!(holder.unwrap().client, successor.id());
+}
+
+#[test]
+fn named_session_outlives_the_loss_of_its_commands_with_one_in_flight() {
+    let mut rig = named_rig();
+    rig.execute(1);
+    rig.leave_behind();
+    rig.execute(2);
+    rig.send();
+    rig.lead_alone(recovered());
+    rig.restore_quorum();
+    rig.until(|rig| rig.state().is_none());
+    assert_eq!(rig.reports, [("lost", 2, 3)]);
+    assert_eq!(named(&mut rig.world, 1).takeover().unwrap().last_applied.0, 1);
 }

@@ -3,6 +3,8 @@
 //! The two words travel in header fields that leaders of release 0.1.2 ignore, and that clients of
 //! that release leave at 0.
 
+use quorate_base::types::Generation;
+
 /// Set in the id of every client that sends one.
 pub const ID_BIT: u64 = 1 << 63;
 
@@ -35,9 +37,23 @@ pub struct Claimant {
     pub mismatched: bool,
     /// It wants no command to be applied after one that the engine has rejected.
     pub is_strict: bool,
+    /// The [mark](Claimant::mark_of) of the generation that welcomed it last, or 0 if that is unknown.
+    pub generation: u32,
 }
 
 impl Claimant {
+    /// A short form of a generation, which is never 0.
+    #[must_use]
+    pub fn mark_of(generation: Generation) -> u32 {
+        (generation.random ^ generation.counter.rotate_left(16)).max(1)
+    }
+
+    /// Whether another generation has welcomed it last.
+    #[must_use]
+    pub fn is_from_another(self, generation: Generation) -> bool {
+        self.generation != 0 && self.generation != Self::mark_of(generation)
+    }
+
     /// Whether the client is of a release before 0.1.3, and so has said nothing about itself.
     #[must_use]
     pub fn is_old(self) -> bool {
@@ -48,7 +64,7 @@ impl Claimant {
     pub fn words(self) -> [u64; 2] {
         let flags =
             (u64::from(self.mismatched) * MISMATCHED) | (u64::from(self.is_strict) * STRICT);
-        [self.id, self.standing as u64 | flags]
+        [self.id, self.standing as u64 | flags | u64::from(self.generation) << 32]
     }
 
     #[must_use]
@@ -61,6 +77,12 @@ impl Claimant {
             2 => ClaimKind::Holds,
             _ => ClaimKind::Unrecorded,
         };
-        Self { id, standing, mismatched: word & MISMATCHED != 0, is_strict: word & STRICT != 0 }
+        Self {
+            id,
+            standing,
+            mismatched: word & MISMATCHED != 0,
+            is_strict: word & STRICT != 0,
+            generation: (word >> 32) as u32,
+        }
     }
 }

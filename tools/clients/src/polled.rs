@@ -325,7 +325,7 @@ pub extern "C" fn quorate_client_detach(client: Option<&Client>) -> Status {
 /// Ends the session, also a named one. The client must still be freed.
 #[no_mangle]
 pub extern "C" fn quorate_client_end_session(client: Option<&Client>) -> Status {
-    call(|| session(client).map(|mut client| client.end_session()))
+    call(|| session(client)?.end_session().map_err(|error| Failure::from(&error)))
 }
 
 /// Closes the session and frees the client. Waits up to 1 s for the group, and discards the

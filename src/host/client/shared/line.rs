@@ -283,14 +283,10 @@ impl Line {
             {
                 return Poll::Pending;
             }
-            Some(operation @ (Operation::Close | Operation::EndSession)) => {
-                if self.is_named() && *operation == Operation::Close {
+            Some(Operation::EndSession) if self.is_named() => return self.end_named(carrier),
+            Some(Operation::Close | Operation::EndSession) => {
+                if self.is_named() {
                     carrier.abandon(self.id);
-                } else if self.is_named()
-                    && self.session.closed_by.is_none()
-                    && carrier.state(self.id).is_some_and(|state| state != ClientState::Open)
-                {
-                    return Poll::Pending;
                 }
                 self.queue[0].deadline = NEVER; // `CLOSE_NS` applies from here
                 return self.close(carrier, now).map(|()| Ok(Step::Done(Response::default())));
@@ -402,6 +398,24 @@ impl Line {
         Poll::Ready(())
     }
 
+    /// Ends a named session, and waits until the cluster has applied that.
+    fn end_named(&mut self, carrier: &mut dyn Carrier) -> Poll<Result<Step, ClientError>> {
+        // After these, the session may still be open, and is not this client's to end.
+        let bars =
+            |cause: &StopCause| !cause.keeps_session() && *cause != StopCause::SessionExpired;
+        if let Some(cause) = self.stop.filter(bars) {
+            return Poll::Ready(Err(ClientError::Stopped(cause)));
+        }
+        if self.session.closed_by.replace(NEVER).is_none() {
+            carrier.close(self.id);
+        }
+        if carrier.state(self.id).is_some() {
+            return Poll::Pending;
+        }
+        self.take_session();
+        Poll::Ready(Ok(Step::Done(Response::default())))
+    }
+
     /// Ends the session of an abandoned client after its requests. Returns whether that is done.
     pub(super) fn wind_up(&mut self, carrier: &mut dyn Carrier, now: Nanos) -> bool {
         if self.is_abandoned
@@ -441,8 +455,10 @@ impl Line {
 
     /// Reports acknowledged commands that are lost. A later command must not pass them.
     pub(super) fn report_loss(&mut self, event: ClientEvent) {
-        if matches!(event, ClientEvent::CommandsLost(_)) {
-            self.keep_order();
+        match event {
+            ClientEvent::CommandsLost(_) if self.is_named() => self.stop(StopCause::CommandsLost),
+            ClientEvent::CommandsLost(_) => self.keep_order(),
+            _ => {}
         }
         self.events.send(event);
     }
@@ -566,6 +582,13 @@ impl Line {
                 continue;
             }
             self.backlog.release(&job.operation);
+            if job.operation == Operation::EndSession && self.session.closed_by == Some(NEVER) {
+                carrier.abandon(self.id);
+                self.take_session();
+                self.refuse_jobs(StopCause::Closed);
+                job.responder.end(Err(ClientError::Unknown));
+                continue;
+            }
             if let Some(cause) = self.note_failure(&job.operation, carrier) {
                 self.refuse_jobs(cause);
             }

@@ -293,6 +293,9 @@ impl<M: 'static> Client<M> {
 
     /// As [`close`](Self::close), but also ends a named session. The service sees the session close,
     /// and the name's next session starts with command 1.
+    ///
+    /// For a named session, it succeeds only once the cluster has applied the end. It fails if the client
+    /// was replaced, and with [`ClientError::Unknown`] after a timeout.
     pub fn end_session(self) -> Pending<()> {
         Pending::new(self.start(Operation::EndSession), |ended| ended.map(drop))
     }

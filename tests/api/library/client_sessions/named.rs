@@ -100,3 +100,25 @@ fn bad_name_is_refused_with_its_length() {
         assert!(error.to_string().contains(&format!("has {} bytes", name.len())), "{error}");
     }
 }
+
+#[test]
+fn end_of_a_session_succeeds_only_if_the_cluster_has_applied_it() {
+    let node = Node::start();
+    for (name, through_gateway) in [("gateway-1", false), ("gateway-2", true)] {
+        let (hasty, _) = open(&node.relayed(), name, through_gateway);
+        hasty.execute(b"one").wait().unwrap();
+        node.relay.set_up(false);
+        // Longer than an unnamed client waits for its close.
+        let ended = hasty.with_timeout(Duration::from_millis(1300)).end_session().wait();
+        assert!(matches!(ended, Err(ClientError::Unknown)), "{ended:?}");
+        let (replaced, takeover) = open(&node.direct(), name, through_gateway);
+        assert_eq!(takeover.last_applied.0, 1);
+        node.relay.set_up(true);
+
+        let (last, _) = open(&node.relayed(), name, through_gateway);
+        let ended = replaced.end_session().wait();
+        assert!(matches!(ended, Err(ClientError::Stopped(StopCause::Replaced))), "{ended:?}");
+        last.end_session().wait().unwrap();
+        assert_eq!(open(&node.direct(), name, through_gateway).1, Takeover::default());
+    }
+}

@@ -250,10 +250,7 @@ extern "system" fn Java_io_quorate_Native_polledEndSession(
     class: Class,
     polled: &mut Polled,
 ) {
-    env.call(class, || {
-        polled.client.end_session();
-        Ok(())
-    });
+    env.call(class, || polled.client.end_session().map_err(|error| Failure::from(&error)));
 }
 
 #[unsafe(no_mangle)]
