@@ -82,7 +82,7 @@ class SessionChecks {
       assertLastReply(second, 1, sequence);
       Takeover<PolledClient> third = PolledClient.openSession(config(), name);
       failure(ReplacedException.class, second.client().execute(COMMAND));
-      second.client().endSession();
+      assertThrows(ReplacedException.class, second.client()::endSession);
       assertEquals(2, send(() -> third.client().send(COMMAND)));
       third.client().poll(PATIENCE);
       assertLastReply(third, 1, sequence);
