@@ -28,12 +28,16 @@ const DRIFT: &str = "a snapshot of a map that was changed through equal keys wit
                      run `quorate upgrade finalize`, and then send any command. If a hand-written \
                      `Replicated` or a raw `Service` holds the map, the command must change that map";
 
+/// A restore inserts this many entries in a row, so that their cache misses overlap.
+const RESTORE_BATCH: usize = 256;
+
 /// What the macro below needs of a [`BTreeMap`], under the names that a [`Table`] has.
 trait LikeTable<K, V>: Sized {
     fn take(&mut self) -> Self;
     fn release(&mut self) {
         self.take();
     }
+    fn expect(&mut self, _additional: usize) {}
     fn merged(&self) -> btree_map::Iter<'_, K, V>;
 }
 
@@ -307,9 +311,20 @@ macro_rules! map {
                 self.entries.release();
                 let read = reader.map_or(Ok(()), |reader| {
                     let mut decoder = Decoder::of::<Vec<(K, V)>>(reader)?;
-                    for _ in 0..decoder.take::<usize>()? {
-                        let (key, value) = decoder.take()?;
-                        self.entries.insert(key, value);
+                    let (count, mut batch, mut room) = (decoder.take::<usize>()?, Vec::new(), 0);
+                    for read in 1..=count {
+                        batch.push(decoder.take::<(K, V)>()?);
+                        if batch.len() < RESTORE_BATCH && read < count {
+                            continue;
+                        }
+                        if read > room {
+                            // The count alone must not decide how much is allocated.
+                            room = count.min(read.saturating_mul(32));
+                            self.entries.expect(room - self.entries.len());
+                        }
+                        for (key, value) in batch.drain(..) {
+                            self.entries.insert(key, value);
+                        }
                     }
                     decoder.finish()
                 });

@@ -209,9 +209,14 @@ impl<K: Ord + Hash, V> Table<K, V> {
     }
 
     pub(super) fn reserve(&mut self, additional: usize) {
+        self.reserved = self.reserved.max(self.len.saturating_add(additional));
+        self.expect(additional);
+    }
+
+    /// Makes room for `additional` more entries, which removals and a release may free again.
+    pub(super) fn expect(&mut self, additional: usize) {
         let (hasher, wanted) = (self.hasher, self.len.saturating_add(additional));
         let rehash = |(key, _): &(K, V)| hasher.hash_one(key);
-        self.reserved = self.reserved.max(wanted);
         if self.parts.is_empty() && wanted <= Self::PART_ENTRIES {
             return self.whole.reserve(additional, rehash);
         }
@@ -243,7 +248,10 @@ impl<K: Ord + Hash, V> Table<K, V> {
     }
 
     /// Iterates in key order. It sorts each part and merges them, which needs four bytes for each entry.
-    pub(super) fn merged(&self) -> impl Iterator<Item = (&K, &V)> {
+    pub(super) fn merged(&self) -> impl Iterator<Item = (&K, &V)>
+    where
+        K: Clone,
+    {
         fn at<K, V>(table: &HashTable<(K, V)>, bucket: u32) -> &(K, V) {
             table.get_bucket(bucket as usize).expect("the table has listed the bucket")
         }
@@ -253,15 +261,18 @@ impl<K: Ord + Hash, V> Table<K, V> {
             (table, buckets)
         };
         let mut runs: Vec<_> = self.tables().map(sort).collect();
+        // It has copies of the keys, because references would point to thousands of different pages.
         let mut heads: BinaryHeap<_> = (runs.iter().enumerate())
-            .filter_map(|(run, (table, left))| Some(Reverse((&at(table, *left.last()?).0, run))))
+            .filter_map(|(run, (table, left))| {
+                Some(Reverse((at(table, *left.last()?).0.clone(), run)))
+            })
             .collect();
         core::iter::from_fn(move || {
             let mut head = heads.peek_mut()?;
             let (table, left) = &mut runs[head.0.1];
             let (key, value) = at(table, left.pop()?);
             match left.last() {
-                Some(next) => head.0.0 = &at(table, *next).0,
+                Some(next) => head.0.0.clone_from(&at(table, *next).0),
                 None => drop(PeekMut::pop(head)),
             }
             Some((key, value))
@@ -349,7 +360,7 @@ mod tests {
 
     #[test]
     fn keys_with_one_hash_do_not_blow_up_the_directory() {
-        #[derive(PartialEq, Eq, PartialOrd, Ord)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
         struct Same(u32);
         impl Hash for Same {
             fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
