@@ -119,7 +119,8 @@ impl<N: Network> Client<N> {
     }
     /// Returns, once, the acknowledged commands of a session that the cluster no longer has after a
     /// forced recovery, a site take-over or a restore. The session may have been discarded with all of
-    /// them, or may have expired with some or none of them lost.
+    /// them, or may have expired with some or none of them lost. The same is reported if the new
+    /// history gives the session to another client.
     #[inline]
     pub fn take_commands_in_doubt(&mut self) -> Option<CommandRange> {
         self.session.protocol.losses.in_doubt.take()
@@ -357,7 +358,8 @@ impl<N: Network> Client<N> {
     }
 
     /// Stops accepting requests, and closes the session once all are answered. Keep polling until
-    /// [`ClientState::Closed`].
+    /// [`ClientState::Closed`]. A named session reaches that state only once the cluster has applied
+    /// the close.
     pub fn close(&mut self, now: Nanos) {
         self.session.seal();
         self.session.closing.get_or_insert(now);

@@ -37,11 +37,12 @@ pub enum ClientEvent {
     /// This many events were dropped here, because the program did not take them in time.
     Overflowed(u64),
     /// A forced recovery, a site take-over or a restore has discarded these acknowledged commands.
-    /// The session still answers queries, but the cluster closes it at its next command.
+    /// The session still answers queries, but the cluster closes it at its next command. The client
+    /// of a named session stops instead, and leaves the session open.
     CommandsLost(CommandRange),
-    /// After a forced recovery, a site take-over or a restore, the cluster no longer has the session.
-    /// Any number of these acknowledged commands, counted from the last, may be gone with it.
-    /// `SessionExpired` follows.
+    /// After a forced recovery, a site take-over or a restore, the cluster no longer has the session,
+    /// or another client has it. Any number of these acknowledged commands, counted from the last, may
+    /// be gone. `SessionExpired` or `Replaced` follows.
     CommandsInDoubt(CommandRange),
 }
 

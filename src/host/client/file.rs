@@ -76,8 +76,8 @@ pub struct ClientConfig {
     pub stop_on_expiry: bool,
     /// Whether a [`Client`](crate::client::shared::Client) refuses all later commands once one was not sent, was
     /// lost with its session, or was rejected by the engine. The commands that reach the log are then
-    /// always a prefix of the calls. Those that were in flight when the engine rejected one can still
-    /// be applied, unless `in_flight_max` is 1. The service's own rejection does not stop the client.
+    /// always a prefix of the calls. From feature level 6, the cluster also rejects the commands that
+    /// were in flight behind a rejected one. The service's own rejection does not stop the client.
     /// The default is `false`.
     pub strict_order: bool,
     gathers: bool,

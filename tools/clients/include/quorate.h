@@ -65,7 +65,7 @@
 #define QUORATE_EVENT_COMMANDS_LOST 7
 
 // After such a recovery the cluster no longer has the session, so its acknowledged commands may be
-// lost. QUORATE_EVENT_SESSION_EXPIRED follows.
+// lost. QUORATE_EVENT_SESSION_EXPIRED or QUORATE_EVENT_REPLACED follows.
 #define QUORATE_EVENT_COMMANDS_IN_DOUBT 8
 
 // The size of the longest ticket, with its NUL.

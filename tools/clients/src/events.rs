@@ -27,7 +27,7 @@ pub const QUORATE_EVENT_OVERFLOWED: u32 = 6;
 /// quorate_events_next_range. The cluster closes the session at its next command.
 pub const QUORATE_EVENT_COMMANDS_LOST: u32 = 7;
 /// After such a recovery the cluster no longer has the session, so its acknowledged commands may be
-/// lost. QUORATE_EVENT_SESSION_EXPIRED follows.
+/// lost. QUORATE_EVENT_SESSION_EXPIRED or QUORATE_EVENT_REPLACED follows.
 pub const QUORATE_EVENT_COMMANDS_IN_DOUBT: u32 = 8;
 
 /// The events of one client, from its creation on. If a client has several of these handles, each

@@ -1,7 +1,8 @@
 //! Waiting for room in a shared client's queue.
 //!
-//! Under strict order a sender takes its place when it is called. Whoever queues a command first
-//! queues those of all earlier places, so nobody depends on another thread or task to run.
+//! Under strict order, each call of `send` gets its position in the queue when it is made, even if it
+//! must then wait. A later call that queues a command first queues the commands of all waiting calls.
+//! The order therefore never depends on when another thread or task runs.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicBool;

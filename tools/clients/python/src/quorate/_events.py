@@ -34,7 +34,7 @@ class EventKind(enum.Enum):
     The cluster closes the session at its next command.
     """
     COMMANDS_IN_DOUBT = 8
-    """After such a recovery the cluster no longer has the session, so those may be lost. SESSION_EXPIRED follows."""
+    """After such a recovery the client no longer has its session, so those may be lost."""
 
 
 @dataclass(frozen=True)
