@@ -38,6 +38,6 @@ pub use digest::command_digest;
 pub use locations::{Locations, RecordRefusal};
 pub use replies::{Answer, Chunks, StoredReply};
 pub use replies::{Kept, SHORT_BYTES};
-pub use state::Reach;
 pub use state::{Applied, Outcome, State, StateLimits, read_locations, read_schema};
+pub use state::{Pace, Reach};
 pub use table::{SessionInfo, SessionLimits, Sessions, SessionsFull, Verdict};

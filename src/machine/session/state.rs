@@ -12,7 +12,7 @@ use std::io::{self, Read, Write};
 
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-pub use self::commands::Reach;
+pub use self::commands::{Pace, Reach};
 use self::limits::Limits;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;

@@ -34,7 +34,7 @@ pub(crate) fn apply_run<S: Service>(
     position: Position,
     header: &FrameHeader,
     payload: &[u8],
-    reach: Reach,
+    reach: Reach<'_>,
     other: &mut Outcome,
 ) -> Option<(SessionId, ClientSequence, Answer)> {
     set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
@@ -51,7 +51,7 @@ pub(crate) fn apply_mixed_run<S: Service>(
     position: Position,
     header: &FrameHeader,
     payload: &[u8],
-    reach: Reach,
+    reach: Reach<'_>,
     other: &mut Outcome,
     mut replied: impl FnMut(&State<S>, SessionId, ClientSequence, Answer),
 ) -> Option<(SessionId, ClientSequence, Answer)> {

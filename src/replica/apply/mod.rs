@@ -7,6 +7,7 @@
 //!   state's sequence number says where to continue.
 //! * A leader's term opens only when its term start entry is applied.
 
+pub mod batch;
 pub mod current_entry;
 mod hash_reports;
 pub mod output;
@@ -15,6 +16,7 @@ mod output_tests;
 mod pause;
 mod versions;
 
+use self::batch::{Batch, Timing};
 use self::hash_reports::HashReports;
 use self::output::OutputTap;
 use self::pause::Pause;
@@ -31,7 +33,7 @@ use quorate_machine::service::Service;
 use quorate_machine::session::{Outcome, Reach, State};
 use quorate_stream::transport::network::Network;
 
-/// Maximum entries applied in one duty cycle. This bounds the cycle's length, not the throughput.
+/// Maximum entries applied in one duty cycle. [`Batch`] also ends them by time.
 const APPLY_ENTRIES_MAX: usize = RUN_COMMANDS_MAX;
 
 /// The consumers of applied entries, and the pause that holds applying back.
@@ -41,6 +43,7 @@ pub(super) struct Applier {
     pause: Option<Pause>,
     checkpoints: Option<Checkpoints>,
     hash_reports: HashReports,
+    timing: Timing,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -76,6 +79,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut hash_at = Sequence((self.state.sequence().0 + 1).next_multiple_of(interval));
         let hash_after = hash_reports::end_of_second(self.state.time());
         let mut outcome = Outcome::None;
+        let batch = Batch::begin(&self.applier.timing, self.state.sequence());
         let mut frames = self.log.frames(at, end);
         while let Some((position, header, payload)) = frames.next() {
             let kind = header.kind().expect("only verified frames are applied");
@@ -88,7 +92,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 let stop = if header.timestamp() > hash_after { before.next() } else { hash_at };
                 let through =
                     if self.planted(Mutant::HashAfterRun) { header.sequence() } else { stop };
-                let reach = Reach::new(through, self.applier.output.room());
+                let reach = batch.paces(Reach::new(through, self.applier.output.room()));
                 let (state, other) = (&mut self.state, &mut outcome);
                 let replied = if leads && header.is_mixed_run() {
                     if before.next() == header.first_sequence() {
@@ -121,6 +125,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             applied += count as usize;
             (term, chain) = (header.term(), header.chain());
             let sequence = self.state.sequence();
+            let is_over = batch.ends_with(sequence);
             let mark = if self.planted(Mutant::MarkWholeRun) { frame_end } else { at };
             if self.state.has_collected() && !self.applier.output.append(&self.state, mark, chain) {
                 pause_at = at;
@@ -129,7 +134,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if let Some((session, command, answer)) = replied {
                 commands += count;
                 if leads
-                    && at == frame_end
+                    && (at == frame_end || is_over)
                     && let Some(channel) = self.clients.reply(&self.state, session, command, answer)
                     && chosen
                 {
@@ -180,10 +185,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     break;
                 }
             }
-            if at >= pause_at || applied == APPLY_ENTRIES_MAX {
+            if at >= pause_at || applied == APPLY_ENTRIES_MAX || is_over {
                 break;
             }
         }
+        batch.end(&mut self.applier.timing, self.state.sequence());
         self.counters.commands_applied += commands;
         assert!(applied > 0, "committed entries are held until they are applied");
         self.state.verify(at, chain);

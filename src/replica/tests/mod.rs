@@ -1,5 +1,6 @@
 //! Tests of whole clusters of cores.
 
+mod batches;
 mod clients;
 mod distance;
 mod forward;

@@ -38,12 +38,12 @@ pub(super) fn connect(world: &mut World, settings: ClientSettings) -> Client<Tes
 }
 
 /// A command whose length and bytes depend on its number.
-fn command(number: u64) -> Vec<u8> {
+pub(super) fn command(number: u64) -> Vec<u8> {
     vec![number as u8; if number % 2000 == 1999 { 5000 } else { number as usize % 9 }]
 }
 
 /// Polls until all is answered. Checks that the replies echo the commands from `first` on.
-fn collect(world: &mut World, client: &mut Client<TestNetwork>, first: u64) -> u64 {
+pub(super) fn collect(world: &mut World, client: &mut Client<TestNetwork>, first: u64) -> u64 {
     let (mut next, mut last) = (first, Sequence(0));
     assert!(world.run(100_000, |world| {
         client.poll(world.now, |answer| {

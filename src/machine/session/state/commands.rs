@@ -31,21 +31,55 @@ enum Stop {
     Undecided,
 }
 
+/// Decides from time to time whether the commands of a frame go on being applied.
+pub trait Pace: core::fmt::Debug {
+    /// Returns the entry after which to ask again, or `applied` to stop.
+    fn look(&self, applied: Sequence) -> Sequence;
+}
+
 /// How far one call may apply a frame's commands. It always applies one.
 #[derive(Clone, Copy, Debug)]
-pub struct Reach {
+pub struct Reach<'a> {
     /// The last entry to apply.
     through: Sequence,
+    /// The entry after which `pace` is asked. It is at most `through`, so one comparison serves both.
+    look_at: Sequence,
+    pace: Option<&'a dyn Pace>,
     /// No further command starts once the collected messages exceed this many bytes.
     output_bytes: usize,
 }
 
-impl Reach {
+impl<'a> Reach<'a> {
     /// With `output_bytes` of 0, the call ends after each command that publishes.
     #[inline(always)]
     #[must_use]
     pub fn new(through: Sequence, output_bytes: usize) -> Self {
-        Self { through, output_bytes: output_bytes.min(COLLECTED_BYTES_MAX) }
+        let output_bytes = output_bytes.min(COLLECTED_BYTES_MAX);
+        Self { through, look_at: through, pace: None, output_bytes }
+    }
+
+    /// Lets `pace` end the call earlier. It is first asked after the entry `look_at`.
+    #[inline(always)]
+    #[must_use]
+    pub fn paced(self, pace: &'a dyn Pace, look_at: Sequence) -> Self {
+        Self { look_at: look_at.min(self.through), pace: Some(pace), ..self }
+    }
+
+    #[inline(always)]
+    fn at_most(self, last: Sequence) -> Self {
+        Self { through: self.through.min(last), look_at: self.look_at.min(last), ..self }
+    }
+
+    /// Whether `applied` is the last entry of the call.
+    #[inline(always)]
+    fn ends_with(&mut self, applied: Sequence) -> bool {
+        if applied < self.look_at {
+            return false;
+        }
+        let Some(pace) = self.pace.filter(|_| applied < self.through) else { return true };
+        rarely();
+        self.look_at = pace.look(applied).min(self.through);
+        self.look_at <= applied
     }
 }
 
@@ -99,7 +133,7 @@ impl<S: Service> State<S> {
         &mut self,
         header: &FrameHeader,
         payload: &[u8],
-        mut reach: Reach,
+        reach: Reach<'_>,
         other: &mut Outcome,
         mut entering: impl FnMut(Sequence),
     ) -> Option<Replied> {
@@ -123,7 +157,7 @@ impl<S: Service> State<S> {
         let mut items = self.items_from(body, index);
         // A client that confirms replies in advance makes each command drop the previous reply.
         let singly = has_skip || prefix.received_through >= prefix.client_sequence;
-        reach.through = if singly { sequence } else { reach.through.min(header.sequence()) };
+        let reach = reach.at_most(if singly { sequence } else { header.sequence() });
         entering(sequence);
         let first = items.next().unwrap_or_default();
         if skip {
@@ -189,7 +223,7 @@ impl<S: Service> State<S> {
         kind: Kind,
         mut bytes: &'a [u8],
         skip: Option<Rejection>,
-        Reach { through, output_bytes }: Reach,
+        mut reach: Reach<'_>,
         other: &mut Outcome,
         mut fetch: impl FnMut(Sequence) -> Option<&'a [u8]>,
     ) -> Option<Replied> {
@@ -208,7 +242,7 @@ impl<S: Service> State<S> {
         // Borrowed once, so that the loop does not load and check its length for each command.
         let scratch = &mut *self.scratch;
         loop {
-            let most = open.make_room().min(through.0.saturating_sub(sequence.0) + 1);
+            let most = open.make_room().min(reach.through.0.saturating_sub(sequence.0) + 1);
             let flow = open.record(
                 most,
                 time,
@@ -270,7 +304,7 @@ impl<S: Service> State<S> {
                     };
                     let (output, next) =
                         (self.output.get_mut(), Sequence(sequence.0.wrapping_add(1)));
-                    let stops = sequence >= through || output.exceeds(output_bytes);
+                    let stops = output.exceeds(reach.output_bytes) || reach.ends_with(sequence);
                     let Some(command) = (if stops { None } else { fetch(next) }) else {
                         // For the commands before the last, the next `begin` has done this.
                         self.effects.get_mut().keep();

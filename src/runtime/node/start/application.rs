@@ -66,6 +66,7 @@ fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
     core.set_pack_runs(settings.node.pack_runs);
     core.set_query_runner(query_shield::run);
     core.keep_stages(settings.node.stages_every, || SystemClock.now());
+    core.time_batches(|| SystemClock.now(), settings.threads.own_cycles);
     Assembled {
         core: Box::new(move |thread: &mut CoreThread| thread.run(&mut core)),
         syncer,

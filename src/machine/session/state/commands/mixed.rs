@@ -19,7 +19,7 @@ impl<S: Service> State<S> {
         &mut self,
         header: &FrameHeader,
         payload: &[u8],
-        reach: Reach,
+        reach: Reach<'_>,
         other: &mut Outcome,
         entering: &mut dyn FnMut(Sequence),
         replied: &mut dyn FnMut(&Self, SessionId, ClientSequence, Answer),
@@ -31,7 +31,7 @@ impl<S: Service> State<S> {
             .start_entry(Kind::Command, &FrameHeader { sequence: sequence.0.into(), ..*header });
         // Only the first command of a call can be skipped.
         let has_skip = self.skipped.touches(header.chain());
-        let through = if has_skip { sequence } else { reach.through.min(header.sequence()) };
+        let mut reach = reach.at_most(if has_skip { sequence } else { header.sequence() });
         let body = payload.get(COMMAND_PREFIX_BYTES..).unwrap_or_default();
         let mut items = self.items_from(body, index);
         if index == 0 {
@@ -47,7 +47,7 @@ impl<S: Service> State<S> {
                 replied(self, session, command, answer);
             }
             let output = self.output.get_mut();
-            if reply.is_none() || sequence >= through || output.exceeds(reach.output_bytes) {
+            if reply.is_none() || output.exceeds(reach.output_bytes) || reach.ends_with(sequence) {
                 self.run_next = (sequence.next(), body.len() - items.0.len());
                 return reply;
             }
