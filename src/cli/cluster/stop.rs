@@ -152,7 +152,7 @@ fn wait_for_member(other: &LocatedMember, deadline: &Deadline) -> bool {
     })
 }
 
-/// A node closes its socket before it unlocks its data directory, which the next command may need.
+/// A node unlocks its data directory last, when its ports are free for the next start.
 pub(crate) fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
     let Ok(lock) = File::open(data_dir.join(LOCK_NAME)) else { return };
     let deadline = Instant::now() + timeout;

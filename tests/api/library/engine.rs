@@ -535,3 +535,49 @@ fn open_restarting_restarts_the_node_on_a_custom_environment() {
     assert_eq!(add(&primary, 1).unwrap(), 13, "the restarted node replays the same storage");
     assert_eq!(primary.stop(), Ended::Orderly);
 }
+
+#[test]
+fn data_directory_stays_locked_until_the_core_has_ended() {
+    /// A state that takes long to free, as a large one does.
+    #[derive(Clone, Default)]
+    struct Large(Sum);
+
+    impl Drop for Large {
+        fn drop(&mut self) {
+            if std::thread::current().name() == Some("quorate-core") {
+                std::thread::sleep(Duration::from_millis(500));
+                self.0.tell("freed".into());
+            }
+        }
+    }
+
+    impl Service for Large {
+        fn name(&self) -> &'static str {
+            "large"
+        }
+        fn begin(&mut self) {}
+        fn keep(&mut self) {}
+        fn roll_back(&mut self) {}
+        fn apply(&mut self, _: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+            Ok(())
+        }
+        fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
+            Ok(())
+        }
+        fn restore(&mut self, _: &mut dyn Read) -> io::Result<()> {
+            Ok(())
+        }
+        fn state_hash(&self) -> u64 {
+            0
+        }
+    }
+
+    let (folder, large) = (Folder::new(), Large::default());
+    let engine = folder.builder().open(large.clone()).unwrap();
+    let lock = std::fs::File::open(engine.settings().node.data_dir.join("lock")).unwrap();
+    std::thread::scope(|scope| {
+        scope.spawn(|| drop(engine));
+        lock.lock_shared().unwrap();
+        assert!(large.0.heard("freed"));
+    });
+}

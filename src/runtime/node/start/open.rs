@@ -144,6 +144,7 @@ impl Opened {
         // Before the lock file is written, and again on the storage itself, which may be elsewhere.
         check_service(&BesideDisk::new(directory), settings, service)?;
         let lock = if dry_run { FileDisk::open_unchanged } else { FileDisk::open };
+        handles.monitoring.hold_lock(None); // that of the run before a restart
         let folder = lock(directory).map_err(NodeError::Disk)?;
         let disk = storage.disk(&folder)?;
         check_service(&disk, settings, service)?;

@@ -1,7 +1,7 @@
 //! The threads that answer probes. They start before the node opens its data directory, and outlive its restarts.
 
 use std::io;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use crate::admin::health_socket::HealthSocket;
 use crate::admin::vitals::{Phase, Vitals};
@@ -12,6 +12,7 @@ use crate::http::server::HttpServer;
 #[cfg(feature = "http")]
 use crate::node::NodeError;
 use quorate_host::config::Settings;
+use quorate_io::disk::files::FileDisk;
 
 /// The threads end when this is dropped.
 #[derive(Default)]
@@ -20,6 +21,8 @@ pub(crate) struct Monitoring {
     socket: OnceLock<HealthSocket>,
     #[cfg(feature = "http")]
     http: OnceLock<HttpServer>,
+    /// The lock of the data directory. As the last field, it is released after the ports are closed.
+    lock: Mutex<Option<FileDisk>>,
 }
 
 impl Monitoring {
@@ -32,6 +35,11 @@ impl Monitoring {
         let _ = self.open_http(settings, service);
         #[cfg(not(feature = "http"))]
         let _ = service;
+    }
+
+    /// Keeps the data directory locked while these threads run, or stops doing so.
+    pub(crate) fn hold_lock(&self, lock: Option<FileDisk>) {
+        *self.lock.lock().unwrap_or_else(PoisonError::into_inner) = lock;
     }
 
     pub(crate) fn open_socket(&self, settings: &Settings) -> io::Result<()> {

@@ -44,7 +44,7 @@ pub(crate) struct Threads {
     pub(crate) control_thread: ControlThread,
     pub(crate) sources: Sources,
     pub(crate) core_number: Arc<AtomicU32>,
-    /// The data directory stays locked until the threads that write the log have exited.
+    /// The lock of the data directory.
     pub(crate) lock: FileDisk,
 }
 
@@ -86,7 +86,7 @@ impl Threads {
             control_thread.events.host_refused(refused.to_string());
         }
         let (refusals, refused) = bounded::<Refused>(8);
-        let named = |name: &str| thread::Builder::new().name(format!("quorate-{name}"));
+        let named = |name: &'static str| Named { name, lock: lock.clone() };
         let mut others = Vec::new();
         let (core_cpu, fifo) = (placement.core_cpu, placement.scheduling == Scheduling::Fifo);
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
@@ -108,27 +108,15 @@ impl Threads {
             });
         })?);
         let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());
-        let (failures, sync_lock) = (control_thread.storage.sync_failures.0.clone(), lock.clone());
+        let failures = control_thread.storage.sync_failures.0.clone();
         others.push(named("sync").spawn(move || {
             pin(sync_cpu, &told);
             drop(told);
             sync_thread.run(&failures);
-            drop(sync_lock);
         })?);
-        let (writer_lock, keeper_lock) = (lock.clone(), lock.clone());
-        others.push(named("output").spawn(move || {
-            output_writer.run();
-            drop(writer_lock);
-        })?);
-        others.push(named("outsync").spawn(move || {
-            output_keeper.run();
-            drop(keeper_lock);
-        })?);
-        let snapshot_lock = lock.clone();
-        others.push(named("keeper").spawn(move || {
-            run_allocator(keeper_thread);
-            drop(lock);
-        })?);
+        others.push(named("output").spawn(move || output_writer.run())?);
+        others.push(named("outsync").spawn(move || output_keeper.run())?);
+        others.push(named("keeper").spawn(move || run_allocator(keeper_thread))?);
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
         others.push(named("snapshot").spawn(move || {
             if let Err(refusal) = background::stand_back(background::Work::Paced) {
@@ -136,7 +124,6 @@ impl Threads {
             }
             drop(told);
             let _ = guard.run(Activity::Snapshot, || snapshot_thread.run());
-            drop(snapshot_lock);
         })?);
         if let Some(carrier) = carrier {
             others.push(named("lane").spawn(move || carrier.run())?);
@@ -153,6 +140,7 @@ impl Threads {
         if let Some(supervisor) = edges.supervisor {
             others.push(named("modules").spawn(supervisor)?);
         }
+        control_thread.monitor.probes.hold_lock(Some(lock.clone()));
         control_thread.monitor.probes.vitals.run(Arc::clone(&control_thread.shared), settings.disk);
         let (control_cpu, told) = (placement.control_cpu, refusals);
         let control = named("control").spawn(move || {
@@ -161,6 +149,27 @@ impl Threads {
             control_thread.run(sources, &refused)
         })?;
         Ok((control, others))
+    }
+}
+
+/// A thread that keeps the data directory locked until it has closed its files and sockets. Whoever
+/// gets the lock next can therefore also open the node's ports.
+struct Named {
+    name: &'static str,
+    lock: FileDisk,
+}
+
+impl Named {
+    fn spawn<T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> std::io::Result<JoinHandle<T>> {
+        let Self { name, lock } = self;
+        thread::Builder::new().name(format!("quorate-{name}")).spawn(move || {
+            let result = work();
+            drop(lock);
+            result
+        })
     }
 }
 
