@@ -21,6 +21,7 @@ mod counters;
 mod durability;
 mod members;
 pub mod outlet;
+mod query;
 mod repair;
 mod role;
 mod stages;
@@ -38,6 +39,7 @@ pub use counters::{
     Cell, Column, EventWords, FollowerWords, Layout, OldClientWords, Shared, SharedPage,
     SharedWords, StageWords, Table, ThreadOf, ThreadWords,
 };
+pub use query::QueryId;
 pub use repair::{RepairCommand, RepairReport};
 pub use role::CoreRole;
 pub use stages::{EntryStages, STAGES_TABLE, Stage};
@@ -204,6 +206,10 @@ pub enum ControlToCore {
         asker: NodeId,
         question: MatchQuestion,
     },
+    /// The core of this leadership's leader is stalled, and has committed the log up to `commit`.
+    LeaderCommitted { leadership: Leadership, commit: Position },
+    /// This query stalls another node. Reject it if its client sends it here.
+    RejectQuery(QueryId),
     /// Stop acknowledging and answer [`CoreToControl::Stopped`].
     Stop,
 }

@@ -1,6 +1,6 @@
 //! Everything that one control datagram can carry: an election message with the sender's
-//! configuration and release, a message about skipped entries, a limit on the log's growth, or a
-//! node's room.
+//! configuration and release, a message about skipped entries, a limit on the log's growth, a
+//! node's room, or a notice of a stalled core.
 
 use crate::admission::GroupConstants;
 use crate::cluster::limits::RoomReport;
@@ -9,6 +9,7 @@ use crate::forced_recovery::online::Notice;
 use crate::forced_recovery::precedence::HistoryNotice;
 use crate::message::{ControlDatagram, ControlError, Envelope, feature_level};
 use crate::monitor::backlog::{decode_limit, encode_limit};
+use crate::monitor::stall::StallNotice;
 use crate::sites::progress::ProgressReport;
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::types::{GroupId, NodeId, Timestamp};
@@ -25,6 +26,8 @@ pub enum Datagram {
     Progress(NodeId, ProgressReport),
     /// Only at feature level 5.
     Room(NodeId, RoomReport),
+    /// Only at feature level 6.
+    Stall(NodeId, StallNotice),
 }
 
 /// What a node says about itself beside an election message.
@@ -58,6 +61,7 @@ impl Datagram {
             Self::Skip(from, message) => message.encode(group, from),
             Self::Progress(from, report) => report.encode(group, from),
             Self::Room(from, report) => report.encode(group, from),
+            Self::Stall(from, notice) => notice.encode(group, from),
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
             Self::Election(envelope, Sender { constants, skipped, release, notice, history }) => {
                 let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
@@ -88,6 +92,9 @@ impl Datagram {
         if let Some((from, report)) = RoomReport::decode(bytes, group) {
             return Ok(Self::Room(from, report));
         }
+        if let Some((from, notice)) = StallNotice::decode(bytes, group) {
+            return Ok(Self::Stall(from, notice));
+        }
         let (envelope, constants) = Envelope::decode(bytes, group)?;
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
@@ -107,6 +114,7 @@ impl Datagram {
             | Self::Skip(from, _)
             | Self::Progress(from, _)
             | Self::Room(from, _)
+            | Self::Stall(from, _)
             | Self::IntakeLimit(from, _) => from,
         }
     }

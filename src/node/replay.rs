@@ -65,6 +65,8 @@ pub struct OutputSetup<'a, S> {
 /// How far a replay has got.
 #[derive(Clone, Copy)]
 pub enum Progress {
+    /// This much of a snapshot's bytes is restored.
+    Restoring { done: u64, total: u64 },
     /// The state is at `from`, and the entries up to `goal` follow.
     Restored { from: Position, goal: Position },
     /// The entry that ends here is applied.
@@ -91,7 +93,9 @@ pub fn replay<D: Disk + Clone, M, V, S: Service>(
 ) -> Result<Replay<D>, ReplayFailure> {
     let (commit, tail) = (recovered.known_commit.position(), recovered.tail.position);
     // Only the snapshot at first: which entries are applied depends on the log after it.
-    let restored = log.replay(Commit::default(), tail, state).map_err(ReplayFailure::Log)?;
+    let on_read = |done, total| progress(Progress::Restoring { done, total });
+    let restored = log.replay_reporting(Commit::default(), tail, state, &on_read);
+    let restored = restored.map_err(ReplayFailure::Log)?;
     let replay = StartupReplay::prepare(log, files, restored.at, commit, tail, state)?;
     let (from, goal) = (restored.at.before.position, replay.goal());
     progress(Progress::Restored { from, goal });

@@ -418,6 +418,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::MatchQuestion { asker, question } => {
                 self.on_match_question(asker, &question);
             }
+            ControlToCore::LeaderCommitted { leadership, commit } => {
+                self.on_leader_committed(leadership, commit);
+            }
+            ControlToCore::RejectQuery(id) => self.serving.queries.reject(now.at, id),
             ControlToCore::Stop => {
                 self.halt();
                 self.record_checkpoint(now, true);

@@ -114,6 +114,21 @@ tests:
             exp_annotations:
               summary: "The service panicked on a query on a. See event Q-1500."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratequerypanicked"
+  - name: SlowRequest
+    interval: 10s
+    input_series:
+      - {series: 'quorate_slow_requests_total{job="quorate",instance="a"}', values: 0x30 1x120}
+      - {series: 'quorate_slow_request_seconds{job="quorate",instance="a",kind="query",request="Total"}', values: _x31 1.5x120}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QuorateSlowRequest}
+      - eval_time: 6m
+        alertname: QuorateSlowRequest
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a, kind: query, request: Total}
+            exp_annotations:
+              summary: "The query Total stalled a for 1.5 s. See event Q-1506."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateslowrequest"
+      - {eval_time: 20m, alertname: QuorateSlowRequest}
   - name: ConsumerStalled
     interval: 10s
     input_series:

@@ -59,6 +59,12 @@ groups:
         annotations:
           summary: "The service panicked on a query on {{ $labels.instance }}. See event Q-1500."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratequerypanicked"
+      - alert: QuorateSlowRequest
+        expr: quorate_slow_request_seconds and ignoring (kind, request) increase(quorate_slow_requests_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.kind }} {{ $labels.request }} stalled {{ $labels.instance }} for {{ $value }} s. See event Q-1506."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateslowrequest"
       - alert: QuorateConsumerStalled
         expr: sum without (code) (increase(quorate_events_total{code="Q-1502"}[3m])) > 0
         labels: {severity: warning}

@@ -248,7 +248,17 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
     if let Some(taking) = &status.catch_up.taking {
         let (position, goal, from) = (taking.position, taking.goal, taking.from);
         let rate = taking.bytes_per_second / 1_000_000;
-        line(out, "catch_up", &format!("{position} of {goal}, from node {from}, {rate} MB/s"))?;
+        let what = if taking.snapshot.is_some() { " bytes of a snapshot" } else { "" };
+        let text = format!("{position} of {goal}{what}, from node {from}, {rate} MB/s");
+        line(out, "catch_up", &text)?;
+    }
+    if let Some(progress) = &status.snapshot.progress {
+        line(out, "snapshot", &progress.to_string())?;
+    }
+    if let Some(last) = &status.slow_requests.last {
+        let (kind, name, ms) = (&last.kind, &last.name, last.duration_ms);
+        let count = status.slow_requests.count;
+        line(out, "slow_request", &format!("{kind} {name}, {ms} ms; {count} in all (Q-1506)"))?;
     }
     if let Some(entry) = &status.paused_before {
         line(out, "paused_before", &format!("entry {entry} (Q-1271)"))?;

@@ -6,12 +6,12 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate_base::limits::REPLY_BYTES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::{Position, Sequence};
 use quorate_io::disk::archive::history_of;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
+use quorate_io::process::background;
 use quorate_machine::service::{MessageKind, Rejection, Reply};
 use quorate_machine::session::State;
 use quorate_replica::{Place, ReplayLog};
@@ -25,7 +25,10 @@ use crate::failure::{Failure, Outcome};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
 
-/// Rebuild the service's state at any entry, and print its hash
+/// The largest answer to a query. No session has to carry it.
+const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Rebuild the service's state at any entry, and print its hash or run reports on it
 ///
 /// Reads the committed log on this node's disk, starting from the newest snapshot at or before the entry. The node may be
 /// running or stopped, and no file is changed. Exits with 1 if the log does not hold the entry or a query is rejected, and
@@ -41,6 +44,9 @@ pub(crate) struct Args {
     #[arg(long)]
     from_start: bool,
     /// Query the rebuilt state (repeatable)
+    ///
+    /// A query may take any time, and its answer up to 64 MiB. The program then runs at the lowest priority, so that it
+    /// delays no node.
     #[arg(long, value_name = "QUERY")]
     query: Vec<String>,
     /// Print one JSON object
@@ -64,6 +70,11 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         &history_of(directory, group.id).map_err(|error| Failure::file(directory, error))?;
     let codec = program.codec(group);
     let queries = parse_queries(args, codec)?;
+    if !queries.is_empty()
+        && let Err(refused) = background::stand_back(background::Work::Guest)
+    {
+        complain(&format_args!("warning: {refused}"));
+    }
     let disk = BesideDisk::new(directory);
     check_service(&disk, &settings, codec.name()).map_err(Failure::failed)?;
     let end = end_position(directory, args.to)?;
@@ -90,7 +101,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         Failure::file(directory, format_args!("cannot replay the log: {failure}"))
     })?;
 
-    let mut buffer = vec![0; REPLY_BYTES_MAX];
+    let mut buffer = vec![0; ANSWER_BYTES_MAX];
     let answers = queries.iter().map(|query| {
         let mut reply = Reply::new(&mut buffer);
         let result = state.query(query, &mut reply);

@@ -1,16 +1,20 @@
 //! `quorate snapshot`: makes a running node take a snapshot.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use quorate_host::config::units;
+use quorate_runtime::terminal::complain;
 use serde_json::json;
 
 use crate::admin::NodeFlags;
 use crate::failure::{Outcome, print_line};
 
+/// The time between two lines about the progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
 /// Take a snapshot of a running node's state
 ///
-/// Waits until the snapshot is on disk. Exits with 1 if no snapshot was taken.
+/// Waits until the snapshot is on disk, and shows its progress on stderr. Exits with 1 if no snapshot was taken.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -25,7 +29,13 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let (target, _) = args.node.target_within(args.wait)?;
-    let snapshot = target.admin().snapshot(Duration::from_secs(args.wait))?;
+    let mut shown = Instant::now();
+    let snapshot = target.admin().snapshot_showing(Duration::from_secs(args.wait), |progress| {
+        if shown.elapsed() >= PROGRESS_INTERVAL {
+            shown = Instant::now();
+            complain(progress);
+        }
+    })?;
     if args.json {
         return Ok(print_line(json!(snapshot)));
     }

@@ -60,12 +60,13 @@ use crate::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
 use crate::monitor::histories::Histories;
 use crate::monitor::intake::IntakeLimiter;
 use crate::monitor::peer_progress::PeerProgress;
+use crate::monitor::stall::{CoreSample, Stalls};
 use crate::monitor::view::View;
 use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::sites::progress::Progress;
 use crate::sites::switch::Switch;
 use quorate_base::frame::levels::{
-    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, NAMES_LEVEL, SERVICE_LEVEL,
+    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, NAMES_LEVEL, SERVICE_LEVEL,
 };
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
@@ -108,6 +109,8 @@ pub enum Input<'a> {
     Addresses(&'a MemberList),
     /// A cycle begins, with this sample of the core's status.
     Sample(CoreStatus),
+    /// How long the core has been at its current work.
+    Stall(CoreSample),
     Core(CoreToControl),
     CatchUp(CatchUpInput),
     /// The log rate that this node's snapshots can keep up with, while they are behind.
@@ -149,6 +152,7 @@ pub struct Controller {
     /// The members for which the last cluster stop does not wait.
     not_stopped: Vec<NodeId>,
     intake: IntakeLimiter,
+    stalls: Stalls,
     site_progress: Progress,
     site_switch: Switch,
     /// During a site switch: the end of the first member list of it that this node saw.
@@ -199,6 +203,7 @@ impl Controller {
             cluster_stop: Closing::default(),
             not_stopped: Vec::new(),
             intake: IntakeLimiter::new(own, mutants),
+            stalls: Stalls::default(),
             site_progress: Progress::default(),
             site_switch: Switch::new(own, leader_timeout_ns, mutants),
             site_switch_start: None,
@@ -226,6 +231,7 @@ impl Controller {
             Input::Members(list) => self.adopt_members(now, list),
             Input::Addresses(list) => self.addresses.locate(list),
             Input::Sample(status) => self.sample(now, status),
+            Input::Stall(core) => self.report_stall(now, core),
             Input::Core(notification) => self.on_core(now, notification),
             Input::CatchUp(input) => self.catch_up.handle(now, input),
             Input::Backlog(limit) => self.intake.set_own(limit),
@@ -438,11 +444,28 @@ impl Controller {
         if self.levels.in_use() >= LEVEL_5
             && let Some(report) = self.limits.take_report(now)
         {
-            let nodes = self.members.list().members().map(ListedMember::node);
-            let others: Vec<_> = nodes.filter(|node| *node != self.own).collect();
-            for node in others {
-                self.send(node, &Datagram::Room(self.own, report));
-            }
+            self.broadcast(&Datagram::Room(self.own, report));
+        }
+    }
+
+    fn report_stall(&mut self, now: Nanos, core: CoreSample) {
+        // While the election leads, the core follows no other leader, so this is a prefix of its log.
+        let (commit, applied) = (self.commit().0, position(&self.shared.words().applied));
+        let led = self.election.role().filter(|_| self.election.leads() && commit > applied);
+        let (unapplied, timeout_ns) =
+            (led.map(|it| (it, commit)), self.election.leader_timeout_ns());
+        if self.levels.in_use() >= LEVEL_6
+            && let Some(notice) = self.stalls.notice(now, core, unapplied, timeout_ns)
+        {
+            self.broadcast(&Datagram::Stall(self.own, notice));
+        }
+    }
+
+    fn broadcast(&mut self, datagram: &Datagram) {
+        let nodes = self.members.list().members().map(ListedMember::node);
+        let others: Vec<_> = nodes.filter(|node| *node != self.own).collect();
+        for node in others {
+            self.send(node, datagram);
         }
     }
 

@@ -108,9 +108,16 @@ impl Controller {
             }
             Datagram::Progress(node, report) if is_listed => self.on_progress(now, node, report),
             Datagram::Room(node, ref report) if is_listed => self.limits.receive(node, report),
-            Datagram::IntakeLimit(..) | Datagram::Progress(..) | Datagram::Room(..) => {
-                return Admission::Rejected;
+            Datagram::Stall(node, notice) if is_listed => {
+                let led = self.election.role().filter(|_| self.election.is_led_by(node));
+                for request in self.stalls.receive(now, (node, led), notice) {
+                    self.outputs.push(Output::ToCore(request));
+                }
             }
+            Datagram::IntakeLimit(..)
+            | Datagram::Progress(..)
+            | Datagram::Room(..)
+            | Datagram::Stall(..) => return Admission::Rejected,
         }
         Admission::Consumed
     }

@@ -82,7 +82,7 @@ impl Transfer {
 
 impl Election {
     /// The leadership in which this node leads or follows. After a reservation it is older than `current_term`.
-    pub(super) fn role(&self) -> Option<Leadership> {
+    pub(crate) fn role(&self) -> Option<Leadership> {
         match &self.phase {
             Phase::Leading(leader_state) => Some(leader_state.leadership()),
             Phase::Following { target, .. } => Some(target.leadership),

@@ -514,6 +514,9 @@ catalogue! {
     1505 HOOK_FAILED Error
         "A limit refused a call in a session or upgrade hook, whose other changes remain."
         "Check `Cx::failure` there, or defer the call to a timer.",
+    1506 SLOW_REQUEST Warning
+        "A command or a query kept the node from all other work for 100 ms or more, or has run for 5 s. Reported at most once a second."
+        "Divide the command's work, or run the query as a report.",
     1540 FIX_LOGGED_ON Info
         "A counterparty logged on. FIX events appear only on a gateway's stderr."
         "",

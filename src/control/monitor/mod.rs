@@ -1,5 +1,5 @@
 //! Monitors of this node and its peers: disk health, wall clocks, state hashes, log progress,
-//! snapshot backlog, other histories, and the quorum.
+//! snapshot backlog, other histories, a stalled core, and the quorum.
 
 pub mod backlog;
 pub mod clock;
@@ -8,5 +8,6 @@ pub mod histories;
 pub(crate) mod intake;
 pub mod lasting;
 pub mod peer_progress;
+pub mod stall;
 pub mod state_hashes;
 pub mod view;

@@ -7,6 +7,7 @@ pub mod cpu;
 pub mod false_clock;
 pub mod fork_server;
 pub mod host_process;
+pub mod lent;
 pub mod lock_holders;
 pub mod open_files;
 pub mod panic_shield;

@@ -281,6 +281,8 @@ impl Rejection {
     pub const SKIPPED: Self = Self(0xFF09);
     /// The service panicked on the query.
     pub const QUERY_PANICKED: Self = Self(0xFF0A);
+    /// The query has stalled another node for so long that its client turned to this one.
+    pub const QUERY_TOO_SLOW: Self = Self(0xFF0B);
     /// The published message exceeds 32 KiB.
     pub const MESSAGE_TOO_LONG: Self = Self(0xFF10);
     /// The transaction has published too much.
@@ -355,6 +357,10 @@ impl Rejection {
             Self::QUERY_PANICKED => {
                 Some("the service panicked on the query; see the node's event Q-1500")
             }
+            Self::QUERY_TOO_SLOW => Some(
+                "the query has stalled a node (Q-1506), and is not run on another; run it as a \
+                 report, with `replay --query`",
+            ),
             Self::REPLY_SPACE => Some("the space for stored replies is full"),
             Self::TIMERS_FULL => Some("too many timers are pending"),
             Self::UNIT_TIMERS_FULL => Some("the transaction changes too many timers"),

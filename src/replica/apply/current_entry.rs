@@ -1,6 +1,8 @@
-//! The entry that this thread is applying, so that a panic can be attributed to it.
+//! The entry that this thread is applying, so that a panic or a stall can be attributed to it.
 
 use core::cell::Cell;
+use core::sync::atomic::AtomicU64;
+use core::sync::atomic::Ordering::Relaxed;
 
 use quorate_base::frame::FrameHeader;
 use quorate_base::frame::entry_id::EntryId;
@@ -14,15 +16,17 @@ const NONE: EntryId = EntryId { sequence: Sequence(0), position: Position(0), ch
 
 thread_local! {
     static CURRENT: Cell<EntryId> = const { Cell::new(NONE) };
-    /// Inside a run, the command that is being applied. `CURRENT` then has the run's first one.
-    static IN_RUN: Cell<Sequence> = const { Cell::new(Sequence(0)) };
+    /// The entry's sequence number, or 0. Inside a run, `CURRENT` has the run's first command.
+    static SEQUENCE: AtomicU64 = const { AtomicU64::new(0) };
 }
 
 /// Runs `apply` for the frame at `position`. A panic leaves the entry recorded.
 #[inline(always)]
 pub(crate) fn during<T>(position: Position, header: &FrameHeader, apply: impl FnOnce() -> T) -> T {
     set(EntryId::of(position, header));
+    enter(header.sequence());
     let applied = apply();
+    enter(Sequence(0));
     set(NONE);
     applied
 }
@@ -38,8 +42,8 @@ pub(crate) fn apply_run<S: Service>(
     other: &mut Outcome,
 ) -> Option<(SessionId, ClientSequence, Answer)> {
     set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
-    let replied = state.apply_run(header, payload, reach, other, |sequence| IN_RUN.set(sequence));
-    IN_RUN.set(Sequence(0));
+    let replied = state.apply_run(header, payload, reach, other, enter);
+    enter(Sequence(0));
     set(NONE);
     replied
 }
@@ -56,9 +60,8 @@ pub(crate) fn apply_mixed_run<S: Service>(
     mut replied: impl FnMut(&State<S>, SessionId, ClientSequence, Answer),
 ) -> Option<(SessionId, ClientSequence, Answer)> {
     set(EntryId { sequence: header.first_sequence(), position, checksum: header.chain() });
-    let entering = &mut |sequence| IN_RUN.set(sequence);
-    let last = state.apply_mixed_run(header, payload, reach, other, entering, &mut replied);
-    IN_RUN.set(Sequence(0));
+    let last = state.apply_mixed_run(header, payload, reach, other, &mut enter, &mut replied);
+    enter(Sequence(0));
     set(NONE);
     last
 }
@@ -68,11 +71,21 @@ fn set(entry: EntryId) {
     CURRENT.with(|current| current.set(entry));
 }
 
+#[inline(always)]
+fn enter(sequence: Sequence) {
+    SEQUENCE.with(|current| current.store(sequence.0, Relaxed));
+}
+
+/// Passes the word that holds the number of the entry that this thread is applying, or else 0.
+pub fn with_sequence<T>(call: impl FnOnce(&AtomicU64) -> T) -> T {
+    SEQUENCE.with(call)
+}
+
 /// The entry that this thread is applying, or was applying when it panicked.
 #[must_use]
 pub fn get() -> Option<EntryId> {
     let first = Some(CURRENT.get()).filter(|entry| *entry != NONE)?;
-    let sequence = IN_RUN.get().max(first.sequence);
+    let sequence = Sequence(with_sequence(|it| it.load(Relaxed))).max(first.sequence);
     let position =
         quorate_base::frame::run::entry_position(first.position, sequence.0 - first.sequence.0);
     Some(EntryId { sequence, position, ..first })
@@ -80,6 +93,6 @@ pub fn get() -> Option<EntryId> {
 
 /// Forgets the entry of a panic that has been reported.
 pub fn clear() {
-    IN_RUN.set(Sequence(0));
+    enter(Sequence(0));
     set(NONE);
 }

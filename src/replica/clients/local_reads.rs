@@ -20,13 +20,16 @@ use core::net::SocketAddr;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, IntoBytes};
 
+use super::queries;
 use crate::cluster::members::moved;
 use crate::core::{Core, Now, Work};
 use crate::leader::quorum;
 use crate::settings::{CoreSettings, PEERS_MAX};
+use quorate_base::frame::crc::crc32c;
 use quorate_base::limits::{LOCAL_QUERIES_MAX, LOCAL_QUESTION_BYTES_MAX, LOCAL_REPLY_BYTES_MAX};
+use quorate_base::link::QueryId;
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{Generation, Leadership, Nanos, Position, Sequence, SessionId, Term};
+use quorate_base::types::{Generation, Leadership, Nanos, Position, Sequence, Term};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::HotLog;
 use quorate_machine::service::{Rejection, Reply, Service};
@@ -333,6 +336,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.serving.locals.free.push(waiting.place);
             self.answer_local(now, &waiting, outcome);
             done += 1;
+            if self.serving.queries.ends_cycle {
+                break;
+            }
         }
         done + usize::from(asked)
     }
@@ -361,19 +367,21 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn answer_local(&mut self, now: Now, waiting: &Waiting, outcome: LocalOutcome) {
-        let start = waiting.place * LOCAL_QUESTION_BYTES_MAX;
+        let (start, at) = (waiting.place * LOCAL_QUESTION_BYTES_MAX, (now.at, self.seen()));
         let Locals { questions, reply, .. } = &mut self.serving.locals;
         let question = &questions[start..start + waiting.length];
         let mut reply = Reply::new(reply);
-        let (mut outcome, mut code) = (outcome, 0);
+        let (mut outcome, mut code, mut earlier) = (outcome, 0, None);
         if outcome == LocalOutcome::Answered {
             self.counters.local_answers += 1;
-            if let Err(rejection) =
-                self.serving.queries.answer(&mut self.state, SessionId(0), question, &mut reply)
-            {
+            let (asker, number) = (waiting.nonce.get(), waiting.number.get());
+            let id = QueryId { asker, number, mark: crc32c(0, question).into(), is_local: true };
+            let asked = queries::Asked { id, request: question };
+            let answered = self.serving.queries.answer(&mut self.state, at, asked, &mut reply);
+            if let Err(rejection) = answered.result {
                 (outcome, code) = (LocalOutcome::Rejected, rejection.0);
-                reply.truncate(reply.rejection_bytes());
             }
+            earlier = answered.is_kept.then_some(answered.seen);
         } else {
             self.counters.local_refusals += 1;
             if outcome == LocalOutcome::Rejected {
@@ -383,6 +391,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let length = reply.written().len();
         let mut answer = self.local_answer(now, waiting.nonce, waiting.number, outcome);
         (answer.code, answer.length) = (U16::new(code), U32::new(length as u32));
+        if let Some(seen) = earlier {
+            (answer.term, answer.lag) = (U32::new(seen.term.0), U64::new(ANY_AGE_NS));
+            (answer.applied, answer.sequence) =
+                (U64::new(seen.applied.0), U64::new(seen.sequence.0));
+        }
         let mut header = self.header(DatagramKind::LocalAnswer, now);
         if let Work::Follower(following) = &self.work {
             header.commit = U64::new(self.commit.0.max(following.leader_commit()).0);

@@ -22,7 +22,7 @@ mod invitations;
 pub mod key_census;
 mod local_reads;
 mod order;
-mod queries;
+pub mod queries;
 mod release;
 mod replies;
 mod resent;
@@ -43,7 +43,7 @@ use self::identities::Caller;
 use self::identities::IdentityState;
 use self::invitations::Invitations;
 use self::local_reads::Locals;
-use self::queries::Queries;
+use self::queries::{Asked, Queries};
 use self::resent::Comparison;
 use self::text::Text;
 use super::core::{Core, HelloBytes, Now, Work};
@@ -58,6 +58,7 @@ use quorate_base::frame::run::mixed::Mixer;
 use quorate_base::limits::{
     LANE_MESSAGE_BYTES_MAX, LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, REPLY_BYTES_MAX, RUN_BYTES_MAX,
 };
+use quorate_base::link::QueryId;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
@@ -791,16 +792,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.clients.queries.pop_front();
                 continue;
             }
-            if !self.answer_query(query.channel, query.session) {
+            if !self.answer_query(now, query.channel, query.session) {
                 return; // no room for the answer now
             }
             self.clients.queries.pop_front();
             self.clients.ingress[query.channel.0 as usize].queries = false;
             self.clients.channels.consume(now.at, query.channel);
+            if self.serving.queries.ends_cycle {
+                return;
+            }
         }
     }
 
-    fn answer_query(&mut self, channel: ChannelIndex, session: SessionId) -> bool {
+    fn answer_query(&mut self, now: Now, channel: ChannelIndex, session: SessionId) -> bool {
+        let (at, mark) = ((now.at, self.seen()), self.clients.channels.end(channel).epoch());
         let Clients { channels, scratch, .. } = &mut self.clients;
         let Ok(Some(message)) = channels.message(channel) else { return true };
         let number = message.request().client_sequence();
@@ -811,12 +816,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         message.payload.copy_to(question);
         let mut reply = Reply::new(space);
-        let answered = self.serving.queries.answer(&mut self.state, session, question, &mut reply);
-        let (kind, code) = match answered {
+        let id = QueryId { asker: session.0, number: number.0, mark, is_local: false };
+        let asked = Asked { id, request: question };
+        let answered = self.serving.queries.answer(&mut self.state, at, asked, &mut reply);
+        let (kind, code) = match answered.result {
             Ok(()) => (AnswerKind::Applied, 0),
             Err(rejection) => (AnswerKind::Rejected, rejection.0),
         };
-        let mut header = AnswerHeader::new(kind, number, self.state.sequence());
+        let mut header = AnswerHeader::new(kind, number, answered.seen.sequence);
         header.flags = ANSWER_TO_QUERY;
         header.code = code.into();
         channels.answer(channel, header, &[reply.written()]).is_ok()

@@ -507,6 +507,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    /// Takes the commit position of a stalled leader, as from a heartbeat. It is no sign of life.
+    pub(super) fn on_leader_committed(&mut self, leadership: Leadership, commit: Position) {
+        if let Work::Follower(following) = &mut self.work
+            && leadership == self.fence
+        {
+            following.leader_commit = following.leader_commit.max(commit);
+            self.advance_follower_commit();
+        }
+    }
+
     /// Adopts the leader's commit position, as far as this node has verified the leader's log.
     fn advance_follower_commit(&mut self) {
         let Work::Follower(following) = &self.work else { return };

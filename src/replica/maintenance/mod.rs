@@ -3,6 +3,7 @@
 //! Nothing here has access to a `Core`.
 
 pub mod output_start;
+pub mod progress;
 pub mod recorder;
 pub(super) mod replay;
 #[cfg(test)]

@@ -10,6 +10,7 @@
 
 use std::io;
 
+use super::progress::{Counted, OnRead};
 use crate::apply::current_entry;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
@@ -81,11 +82,23 @@ impl<D: Disk> ReplayLog<'_, D> {
         tail: Position,
         state: &mut State<S>,
     ) -> Result<Replayed, ReadFailure> {
+        self.replay_reporting(commit, tail, state, &|_, _| {})
+    }
+
+    /// As [`ReplayLog::replay`], and reports the progress of the restore.
+    #[doc(hidden)]
+    pub fn replay_reporting<S: Service>(
+        &self,
+        commit: Commit,
+        tail: Position,
+        state: &mut State<S>,
+        on_read: OnRead<'_>,
+    ) -> Result<Replayed, ReadFailure> {
         let newest_first = snapshots(self.disk).unwrap_or_default().into_iter().rev();
         let above = newest_first.take_while(|&position| position > tail);
         let mut refused: Vec<_> =
             above.map(|position| (position, self.is_above(position))).collect();
-        let (snapshot, others) = self.restore(tail, state);
+        let (snapshot, others) = self.restore_reporting(tail, state, on_read);
         if let Some((position, SnapshotError::ServiceVersion(why))) = others.last() {
             return Err(stopped(*position, *why));
         }
@@ -226,6 +239,15 @@ impl<D: Disk> ReplayLog<'_, D> {
         limit: Position,
         state: &mut State<S>,
     ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
+        self.restore_reporting(limit, state, &|_, _| {})
+    }
+
+    fn restore_reporting<S: Service>(
+        &self,
+        limit: Position,
+        state: &mut State<S>,
+        on_read: OnRead<'_>,
+    ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
         let positions = match snapshots(self.disk) {
             Ok(positions) => positions,
             Err(error) => return (None, vec![(Position(0), SnapshotError::Host(error))]),
@@ -237,7 +259,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         if let Err(error) = state.snapshot(&mut before) {
             return (None, vec![(newest, SnapshotError::State(error))]);
         }
-        let (stamp, refused) = self.restore_among(&positions, limit, state);
+        let (stamp, refused) = self.restore_among(&positions, limit, state, on_read);
         if stamp.is_none() {
             let again = state.restore(&mut before.as_slice());
             again.expect("a service restores what it wrote itself");
@@ -252,10 +274,11 @@ impl<D: Disk> ReplayLog<'_, D> {
         positions: &[Position],
         limit: Position,
         state: &mut State<S>,
+        on_read: OnRead<'_>,
     ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
         let mut refused = Vec::new();
         for &position in positions.iter().rev().filter(|&&at| at <= limit) {
-            match self.restore_one(position, state) {
+            match self.restore_one(position, state, on_read) {
                 Ok(stamp) => return (Some(stamp), refused),
                 Err(error) => refused.push((position, error)),
             }
@@ -271,10 +294,11 @@ impl<D: Disk> ReplayLog<'_, D> {
         &self,
         position: Position,
         state: &mut State<S>,
+        on_read: OnRead<'_>,
     ) -> Result<Stamp, SnapshotError> {
         let reader = SnapshotReader::open(self.disk, self.group, position)?;
         self.confirm(reader.stamp())?;
-        self.load(reader, state)
+        self.load(reader, state, on_read)
     }
 
     /// Restores the snapshot with the stamp `from`, which the log need not confirm, applies the log
@@ -289,7 +313,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         state: &mut State<S>,
     ) -> io::Result<()> {
         let reader = SnapshotReader::open(self.disk, self.group, from.before.position);
-        reader.and_then(|reader| self.load(reader, state)).map_err(io::Error::other)?;
+        reader.and_then(|reader| self.load(reader, state, &|_, _| {})).map_err(io::Error::other)?;
         // A later record can skip one of these entries. The search ends where the log does.
         let _ = self.find_skipped(Place::of(from), Position(u64::MAX), state.skipped_mut());
         let at = self.apply(Place::of(from), limit, u64::MAX, state).map_err(io::Error::other)?;
@@ -311,12 +335,15 @@ impl<D: Disk> ReplayLog<'_, D> {
         &self,
         mut reader: SnapshotReader<D::File>,
         state: &mut State<S>,
+        on_read: OnRead<'_>,
     ) -> Result<Stamp, SnapshotError> {
         let stamp = reader.stamp().clone();
         let position = stamp.before.position;
         let runnable = state.check_version(stamp.service_version, stamp.before.sequence);
         runnable.map_err(SnapshotError::ServiceVersion)?;
-        if let Err(error) = state.restore(&mut reader) {
+        if let Err(error) =
+            state.restore(&mut Counted::new(&mut reader, stamp.state_bytes, on_read))
+        {
             let Some(why) = error.get_ref().and_then(|inner| inner.downcast_ref().copied()) else {
                 return Err(unreadable(error));
             };

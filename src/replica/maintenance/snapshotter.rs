@@ -23,6 +23,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use self::first_state::{FirstState, Pace};
 use self::output_rebuild::Rebuilds;
+use super::progress::{Counted, Progress};
 use super::replay::{Place, ReplayLog};
 use quorate_base::frame::skip::Skipped;
 use quorate_base::link::Shared;
@@ -121,11 +122,13 @@ pub struct Snapshotter<D, S> {
     checkpoint: Option<Checkpoint>,
     output: OutputFloor,
     rebuilds: Rebuilds<S>,
+    progress: Arc<Progress>,
 }
 
 /// A snapshot in progress: `state` is being replayed from `at` to `goal`.
 struct Work<S> {
     state: Box<State<S>>,
+    from: Position,
     at: Place,
     goal: Position,
 }
@@ -165,6 +168,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             checkpoint: None,
             output: OutputFloor::default(),
             rebuilds: Rebuilds::default(),
+            progress: Arc::default(),
         })
     }
 
@@ -187,6 +191,12 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// How far the log has been replayed: the position of the snapshot in progress, or else of the newest one.
     pub fn replayed(&self) -> Position {
         self.work.as_ref().map_or(self.newest, |work| work.at.before.position)
+    }
+
+    /// Where another thread can read the progress of a snapshot.
+    #[doc(hidden)]
+    pub fn progress(&self) -> Arc<Progress> {
+        Arc::clone(&self.progress)
     }
 
     /// Whether a snapshot is in progress.
@@ -250,6 +260,13 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             None => self.begin(now, pace),
             Some(work) => self.advance(work, pace),
         };
+        match &self.work {
+            Some(Work { from, at, goal, .. }) => {
+                let total = goal.0.saturating_sub(from.0);
+                self.progress.set("replaying", at.before.position.since(*from), Some(total));
+            }
+            None => self.progress.clear(),
+        }
         done.unwrap_or_else(|error| {
             self.not_before = now.plus(RETRY_NS);
             self.events.push_back(SnapshotEvent::Failed { error, answers: self.answers });
@@ -284,7 +301,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         }
         let positions = snapshots(&self.disk)?;
         let mut state = self.first_state(pace)?;
-        let (stamp, refused) = self.log().restore_among(&positions, goal, &mut state);
+        let on_read = |done, total| self.progress.set("restoring", done, Some(total));
+        let (stamp, refused) = self.log().restore_among(&positions, goal, &mut state, &on_read);
         let spoilt = stamp.is_none() && !refused.is_empty();
         for (position, error) in refused {
             self.refuse(position, error);
@@ -295,7 +313,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         }
         let at = stamp.as_ref().map_or_else(|| Place::genesis(self.settings.group), Place::of);
         self.prepare(&mut state);
-        self.work = Some(Work { state, at, goal });
+        self.work = Some(Work { state, from: at.before.position, at, goal });
         Ok(1)
     }
 
@@ -383,7 +401,10 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let opened = SnapshotReader::open(&self.disk, self.settings.group, position);
         let mut reader = opened.map_err(io::Error::other)?;
         let mut state = self.first_state(pace)?;
-        let restored = state.restore(&mut reader).and_then(|()| reader.finish());
+        let on_read = |done, total| self.progress.set("checking", done, Some(total));
+        let total = reader.stamp().state_bytes;
+        let restored = state.restore(&mut Counted::new(&mut reader, total, &on_read));
+        let restored = restored.and_then(|()| reader.finish());
         self.service = Some(state.into_service());
         let Err(error) = restored else { return Ok(()) };
         if error.raw_os_error().is_some() {
@@ -397,7 +418,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     fn write(&self, work: &Work<S>, pace: Pace<'_>) -> io::Result<Stamp> {
         let Work { state, at, .. } = work;
         let position = at.before.position;
-        let mut writer = SnapshotWriter::create(&self.disk, at.before, pace)?;
+        let mut writing = self.progress.counting("writing", None, pace);
+        let mut writer = SnapshotWriter::create(&self.disk, at.before, &mut writing)?;
         state.snapshot(&mut writer)?;
         let stamp = writer.finish(Stamp {
             group: self.settings.group,
@@ -410,8 +432,10 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             state_bytes: 0,
             blocks_crc: 0,
         })?;
+        drop(writing);
         // Verify it first, because it lets older snapshots and segments be deleted.
-        match verify(&self.disk, self.settings.group, position, pace) {
+        let mut verifying = self.progress.counting("verifying", Some(stamp.state_bytes), pace);
+        match verify(&self.disk, self.settings.group, position, &mut verifying) {
             Ok(_) => Ok(stamp),
             Err(SnapshotError::Host(error)) => Err(error), // the file may be intact
             Err(error) => {

@@ -14,7 +14,7 @@ use super::members::{ChangeAccepted, ChangeState, Members};
 use super::protocol::response::{Queued, Transferring};
 use super::protocol::views::{Accepted, SettingsStatus, Verbatim};
 use super::protocol::{MemberAction, MemberRequest, Refusal, Reply, Request, Route, Setting};
-use super::status::{Capacity, Snapshot, Status, VoterStatus};
+use super::status::{Capacity, Snapshot, SnapshotProgress, Status, VoterStatus};
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
@@ -156,10 +156,30 @@ impl AdminClient<'_> {
 
     /// Requests a snapshot, and waits until it is on disk.
     pub fn snapshot(self, timeout: Duration) -> Result<Snapshot, AdminError> {
+        self.snapshot_showing(timeout, |_| {})
+    }
+
+    /// As [`Admin::snapshot`], and passes the node's progress to `show` meanwhile.
+    #[doc(hidden)]
+    pub fn snapshot_showing(
+        self,
+        timeout: Duration,
+        mut show: impl FnMut(&SnapshotProgress),
+    ) -> Result<Snapshot, AdminError> {
         let begin = Instant::now();
         let Queued { request } = self.ask(&Request::Snapshot)?;
         loop {
-            let snapshots = self.status()?.snapshot;
+            let snapshots = match self.status() {
+                // The node has taken the request, and a large snapshot can keep its host busy.
+                Err(AdminError::Unreachable { error, .. })
+                    if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut)
+                        && begin.elapsed() < timeout =>
+                {
+                    sleep(POLL_INTERVAL);
+                    continue;
+                }
+                status => status?.snapshot,
+            };
             if snapshots.answered >= request {
                 let reason = match (snapshots.failure.as_deref(), snapshots.newest) {
                     (Some(reason), _) => reason,
@@ -174,7 +194,8 @@ impl AdminClient<'_> {
                     timeout.as_secs()
                 )));
             }
-            sleep(POLL_INTERVAL);
+            snapshots.progress.iter().for_each(&mut show);
+            sleep((begin.elapsed() / 20).clamp(POLL_INTERVAL, 20 * POLL_INTERVAL));
         }
     }
 

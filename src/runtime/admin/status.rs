@@ -124,6 +124,8 @@ pub struct Status {
     pub health: Option<Health>,
     /// The progress of an upgrade. The text output has it until the upgrade is finalized.
     pub upgrade: Option<Upgrade>,
+    /// The commands and queries that took 100 ms or more (Q-1506).
+    pub slow_requests: SlowRequests,
     /// The limits that can be raised. The text output has a line `limit_NAME` for each.
     pub capacities: Vec<Capacity>,
 }
@@ -283,7 +285,39 @@ objects! {
         superseded: Option<String>,
     }
 
+    struct SlowRequests {
+        /// How many have ended since the node started.
+        count: u64,
+        /// The last one. The text output has it as `slow_request`.
+        last: Option<SlowRequest>,
+    }
+
+    struct SlowRequest {
+        /// `query`, or `entry` for a command or a timer.
+        kind: String,
+        /// The entry's number, or the name of the query's variant. Without a name, its first 8 bytes.
+        name: String,
+        /// The session that asked a query. Null for a local read.
+        session: Option<u64>,
+        /// How long it took.
+        duration_ms: u64,
+        /// It had not ended after that time.
+        is_running: bool,
+    }
+
+    struct SnapshotProgress {
+        /// `restoring` the previous snapshot, `replaying` the log, `writing`, `verifying` the file, or `checking` that the
+        /// service restores it.
+        step: String,
+        /// The bytes that this step has handled.
+        done_bytes: u64,
+        /// Its bytes in all. Null while writing.
+        total_bytes: Option<u64>,
+    }
+
     struct Snapshots {
+        /// The snapshot that is being taken. The text output has it as `snapshot`.
+        progress: Option<SnapshotProgress>,
         /// The newest snapshot.
         newest: Option<Snapshot>,
         /// The number of the last request for a snapshot that was answered.
@@ -654,7 +688,7 @@ impl Status {
             present control_dropped leader quorum since since_ms last_transfer diverged histories
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop scrub keys subscribers output_history
-            member_transports send_error elections latency health upgrade capacities
+            member_transports send_error elections latency health upgrade capacities slow_requests
         }
         let rest = Rest::deserialize(Value::Object(object))?;
         (status.identity, status.counters) = (rest.identity, rest.counters);
@@ -674,6 +708,18 @@ fn take<T: DeserializeOwned>(
         *field = T::deserialize(value).map_err(at_key)?;
     }
     Ok(())
+}
+
+impl std::fmt::Display for SnapshotProgress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (step, done) = (quorate_base::text::escape::text(&self.step), self.done_bytes);
+        match self.total_bytes.filter(|total| *total > 0) {
+            Some(total) => {
+                write!(f, "{step}, {}% ({done} of {total} bytes)", done.saturating_mul(100) / total)
+            }
+            None => write!(f, "{step}, {done} bytes"),
+        }
+    }
 }
 
 #[cfg(test)]

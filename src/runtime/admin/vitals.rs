@@ -40,6 +40,8 @@ pub(crate) struct Vitals {
 #[derive(Default)]
 struct State {
     phase: Phase,
+    /// The bytes of the snapshot that are restored, and its bytes in all.
+    restored: Option<(u64, u64)>,
     /// The first and the last position of the replay.
     replay: Option<(u64, u64)>,
     /// The counters of a running node, and a disk monitor that replaces the control thread's.
@@ -80,10 +82,14 @@ impl Vitals {
         *self.lock() = State { phase, ..State::default() };
     }
 
+    pub(crate) fn restored(&self, done: u64, total: u64) {
+        self.lock().restored = Some((done, total));
+    }
+
     pub(crate) fn start_replay(&self, from: Position, to: Position) {
         self.replayed(from);
         let replay = Some((from.0, to.0.max(from.0)));
-        *self.lock() = State { phase: Phase::Replaying, replay, running: None };
+        *self.lock() = State { phase: Phase::Replaying, replay, ..State::default() };
     }
 
     pub(crate) fn replayed(&self, to: Position) {
@@ -108,7 +114,7 @@ impl Vitals {
         let mut state = self.lock();
         let (now, phase, at) = (SystemClock.now(), state.phase, self.replayed.load(Relaxed));
         let replay = state.replay.map(|(from, to)| (at.clamp(from, to) - from, to - from));
-        let (done, total) = replay.unwrap_or_default();
+        let (done, total) = replay.or(state.restored).unwrap_or_default();
         let problems = Vec::from_iter(describe(phase, done, total));
         let mut health = Health { alive: true, problems, ..Health::default() };
         let (mut control_age_ns, mut disk_stalled) = (None, false);
@@ -143,7 +149,10 @@ fn describe(phase: Phase, done: u64, total: u64) -> Option<String> {
     let activity = match phase {
         Phase::Resolving => "starting: resolving its DNS name",
         Phase::Recovering => "starting: checking its log before the replay",
-        Phase::Restoring => "starting: restoring a snapshot before the replay",
+        Phase::Restoring if total == 0 => "starting: restoring a snapshot before the replay",
+        Phase::Restoring => &format!(
+            "starting: restoring a snapshot before the replay, {percent}% ({done} of {total} bytes)"
+        ),
         Phase::Replaying => {
             &format!("starting: replaying its log, {percent}% ({done} of {total} bytes)")
         }

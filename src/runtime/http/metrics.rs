@@ -173,6 +173,13 @@ fn consensus(page: &mut Page, status: &Status) {
 fn service(page: &mut Page, status: &Status) {
     page.metric("query_panics_total", "Queries on which the service panicked.")
         .value(status.counter("query_panics"));
+    page.metric("slow_requests_total", "Commands and queries that took 100 ms or more.")
+        .value(status.slow_requests.count);
+    page.metric("slow_request_seconds", "The duration of the last of them. The labels name it.");
+    if let Some(last) = &status.slow_requests.last {
+        let labels = [("kind", last.kind.as_str()), ("request", last.name.as_str())];
+        page.series(&labels, seconds_of_ms(last.duration_ms));
+    }
     page.metric("timers_pending", "Pending timers.").value(status.counter("timers_pending"));
     page.metric("timer_failures_total", "Timers that were rolled back.")
         .value(status.counter("timer_failures"));

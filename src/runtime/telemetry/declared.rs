@@ -263,6 +263,10 @@ events! {
     } "{text}";
     query_panicked(message: &str, location: Option<&str>; panic: Text<'_>) => QUERY_PANICKED
         "the service panicked on a query, which was rejected: {panic}";
+    slow_request(kind: &str, name: &str, session: Option<u64>, duration_ms: u64, running: bool)
+        => SLOW_REQUEST "{kind} {name}{} {} {duration_ms} ms, in which the node did nothing else",
+        session.map_or_else(String::new, |session| format!(" of session {session}")),
+        if running { "is still running after" } else { "took" };
     apply_paused(id: EntryId, unapplied: bool) => APPLY_PAUSED
         "applying is paused before entry {id}{}",
         if unapplied { "" } else { "; this node may have applied it before" };

@@ -561,6 +561,9 @@ fn data_directory_stays_locked_until_the_core_has_ended() {
         fn apply(&mut self, _: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
             Ok(())
         }
+        fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+            Ok(())
+        }
         fn snapshot(&self, _: &mut dyn Write) -> io::Result<()> {
             Ok(())
         }

@@ -29,6 +29,7 @@ mod reveno;
 mod schema;
 mod shared_memory;
 mod sites;
+mod slow;
 mod subscribers;
 mod survivors;
 mod upgrade;

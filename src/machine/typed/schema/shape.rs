@@ -148,6 +148,15 @@ impl Schema {
             .map_err(|error| InvalidSchema(super::printable(&error.to_string())))
     }
 
+    /// The names of the query's variants, in order.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn query_names(&self) -> Vec<String> {
+        let named = if let Shape::Type(key) = &self.query { self.types.get(key) } else { None };
+        let Shape::Enum(variants) = named.unwrap_or(&self.query) else { return Vec::new() };
+        variants.iter().map(|variant| variant.name.clone()).collect()
+    }
+
     /// If the type `key` has a new form and `bytes` are in it, returns its layout and its bytes.
     pub(super) fn new_form<'a>(&self, key: &str, bytes: &'a [u8]) -> Option<(&Shape, &'a [u8])> {
         let (version, shape, prefix) = self.changed.get(key)?;

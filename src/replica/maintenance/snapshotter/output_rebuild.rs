@@ -113,7 +113,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let (mut start, mut oldest) = (None, hole.end);
         for position in snapshots(&self.disk)?.into_iter().rev() {
             let mut state = self.first_state(pace)?;
-            let (stamp, mut refused) = self.log().restore_among(&[position], position, &mut state);
+            let (stamp, mut refused) =
+                self.log().restore_among(&[position], position, &mut state, &|_, _| {});
             if let Some(stamp) = stamp {
                 oldest = oldest.min(total(&state));
                 if oldest <= hole.start {

@@ -137,6 +137,8 @@ impl ControlThread {
     fn receive_election_input(&mut self, network: &mut AnyControl, now: Nanos) {
         self.cluster.levels.follow_gate(now, &mut self.controller);
         self.controller.handle(now, Input::Sample(CoreStatus::of(self.shared.words())));
+        let core = self.monitor.slow.sample(now, self.shared.words(), &mut self.events);
+        self.controller.handle(now, Input::Stall(core));
         self.receive_datagrams(network, now);
     }
 
@@ -251,7 +253,10 @@ impl ControlThread {
     /// The time until the next deadline of any state machine.
     fn sleep(&self, now: Nanos) -> Duration {
         let until = self.controller.deadline().min(self.locations.masters.deadline()).since(now);
-        Duration::from_nanos(until.clamp(Nanos::MILLISECOND, SLEEP_NS))
+        // A leader must see that its core is stalled before its followers time out.
+        let election = self.controller.election();
+        let look_ns = if election.leads() { election.leader_timeout_ns() / 3 } else { SLEEP_NS };
+        Duration::from_nanos(until.min(look_ns).clamp(Nanos::MILLISECOND, SLEEP_NS))
     }
 
     fn publish_liveness(&self, cycles: &Cycles, now: Nanos) {

@@ -101,6 +101,7 @@ impl ControlThread {
                 self.storage.snapshots.problem(),
             )),
             upgrade: Some(self.upgrade(now).summary()),
+            slow_requests: self.monitor.slow.status(),
             capacities: limits::status(&self.controller),
         }
     }

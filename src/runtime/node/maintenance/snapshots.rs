@@ -13,7 +13,7 @@ use super::retention::RetentionWork;
 use super::run_search::RunSearch;
 use super::scrub::ScrubWorker;
 use crate::admin::protocol::response::Queued;
-use crate::admin::status::{Snapshot, Snapshots};
+use crate::admin::status::{Snapshot, SnapshotProgress, Snapshots};
 use crate::erased::{AnyDisk, AnyService};
 use crate::node::threads::Common;
 use crate::node::threads::cycle_timer::Cycles;
@@ -28,6 +28,7 @@ use quorate_io::process::background;
 use quorate_io::wake::{Parker, Waker};
 use quorate_journal::repair::scrub::trouble_in;
 use quorate_journal::snapshot::{SnapshotError, Stamp};
+use quorate_replica::maintenance::progress::Progress;
 use quorate_replica::snapshotter::{SnapshotEvent, Snapshotter};
 
 /// The longest idle sleep, in nanoseconds. A snapshot request or a shutdown ends it early.
@@ -73,6 +74,7 @@ pub(crate) struct SnapshotHandler {
     events: Receiver<SnapshotEvent>,
     newest: Option<Stamp>,
     answered: u64,
+    progress: Arc<Progress>,
     failure: Option<Failure>,
     pub(crate) backlog: BacklogHandler,
 }
@@ -147,6 +149,7 @@ impl SnapshotThread {
             events,
             newest,
             answered: 0,
+            progress: machine.progress(),
             failure: None,
             backlog,
         };
@@ -362,6 +365,11 @@ impl SnapshotHandler {
 
     pub(crate) fn status(&self, slowed_by: Option<NodeId>) -> Snapshots {
         Snapshots {
+            progress: self.progress.get().map(|step| SnapshotProgress {
+                step: step.name.to_owned(),
+                done_bytes: step.done,
+                total_bytes: step.total,
+            }),
             newest: self.newest.as_ref().map(summary),
             answered: self.answered,
             failure: self.failure.as_ref().map(|failure| failure.text.clone()),

@@ -178,6 +178,7 @@ fn replay_and_report<S: Service>(
     let vitals = &opened.monitoring.vitals;
     vitals.enter(Phase::Restoring);
     let progress = |progress| match progress {
+        Progress::Restoring { done, total } => vitals.restored(done, total),
         Progress::Restored { from, goal } => vitals.start_replay(from, goal),
         Progress::Applied(end) => vitals.replayed(end),
     };

@@ -32,6 +32,7 @@ use crate::node::control::fix_sessions::FixHandler;
 use crate::node::control::monitor::Monitor;
 use crate::node::control::monitor::clock::ClockMonitor;
 use crate::node::control::monitor::network::NetworkMonitor;
+use crate::node::control::monitor::slow::SlowMonitor;
 use crate::node::control::security::Security;
 use crate::node::control::security::identities::IdentityHandler;
 use crate::node::control::security::rotation::RotationHandler;
@@ -205,6 +206,7 @@ pub(crate) fn wire(
     };
     let (output_threads, output) = output_threads(output.store, bells.output, time, &ended);
     let run_queue = RunQueueWatch::new(Arc::clone(&core_number), shared_cpu);
+    let of_core = (run_queue, SlowMonitor::new(Arc::clone(&core_thread.watch), schema));
     let durations = Arc::clone(&sync_thread.durations);
     let control_thread = ControlThread {
         group: settings.group.id,
@@ -223,7 +225,7 @@ pub(crate) fn wire(
             overwrite,
             forced,
         ),
-        monitor: Monitor::new(settings, identity, monitoring, monitor, wall, run_queue, durations),
+        monitor: Monitor::new(settings, identity, monitoring, monitor, wall, of_core, durations),
         security: Security { keys, identities, rotation },
         storage: NodeStorage {
             disk: control_disk,

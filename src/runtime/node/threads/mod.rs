@@ -10,6 +10,7 @@ pub(crate) mod panic_guard;
 pub mod placement;
 pub(crate) mod query_shield;
 pub(crate) mod run_queue;
+pub(crate) mod service_watch;
 pub(crate) mod spawn;
 
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use self::cycle_timer::{CpuWaits, Cycles};
 use self::disk_activity::DiskActivity;
+use self::service_watch::{SLOW_NS, ServiceWatch, Slow};
 use crate::erased::{AnyDisk, AnyView};
 use crate::telemetry::histogram::Histogram;
 use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
@@ -103,6 +105,7 @@ pub(crate) struct CoreThread {
     clock: SystemClock,
     wall: WallOffset,
     own_cycles: bool,
+    pub(crate) watch: Arc<ServiceWatch>,
     ended: Arc<AtomicBool>,
     shared: Shared,
 }
@@ -116,7 +119,16 @@ impl CoreThread {
     ) -> Self {
         let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
         let own_cycles = settings.own_cycles;
-        Self { idler, hurry, clock: SystemClock, wall, own_cycles, ended, shared }
+        Self {
+            idler,
+            hurry,
+            clock: SystemClock,
+            wall,
+            own_cycles,
+            watch: Arc::default(),
+            ended,
+            shared,
+        }
     }
 
     /// Runs until the node ends.
@@ -147,6 +159,10 @@ impl CoreThread {
             let began = at;
             at = self.clock.now();
             cycles.took(work > 0, at.since(began).saturating_sub(waits.take_ns()));
+            let slowest = core.take_slowest_step();
+            if slowest.ns >= SLOW_NS {
+                self.watch.was_slow(Slow::Entries(slowest));
+            }
             let network = core.network();
             let mail = || core.has_mail() || network.waits();
             self.idler.idle(work, deadlines, at, network.descriptors(), mail);

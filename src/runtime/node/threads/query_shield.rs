@@ -1,26 +1,40 @@
-//! Contains the panics of queries on the core thread, and passes them to the control thread.
+//! Runs the core thread's queries: contains their panics, times them, and passes both to the control thread.
 
 use std::cell::RefCell;
+use std::sync::Arc;
 
 use crossbeam_channel::Sender;
 
+use super::service_watch::{Query, SLOW_NS, ServiceWatch, Slow};
+use quorate_io::clock::SystemClock;
 use quorate_io::process::panic_shield::{Panic, Shield};
+use quorate_replica::clients::queries::{Asked, Ran};
 
 thread_local! {
-    static SHIELD: RefCell<Option<(Shield, Sender<Panic>)>> = const { RefCell::new(None) };
+    static SHIELD: RefCell<Option<(Shield, Sender<Panic>, Arc<ServiceWatch>)>> =
+        const { RefCell::new(None) };
 }
 
 /// Prepares the core thread for [`run`].
-pub(crate) fn install(shield: Shield, panics: Sender<Panic>) {
-    SHIELD.set(Some((shield, panics)));
+pub(crate) fn install(shield: Shield, panics: Sender<Panic>, watch: Arc<ServiceWatch>) {
+    SHIELD.set(Some((shield, panics, watch)));
 }
 
-/// Runs a query. Returns false if it has panicked.
-pub(crate) fn run(query: &mut (dyn FnMut() + Send)) -> bool {
+pub(crate) fn run(asked: Asked<'_>, work: &mut (dyn FnMut() + Send)) -> Ran {
     SHIELD.with_borrow_mut(|installed| {
-        let (shield, panics) = installed.as_mut().expect("the core thread installs it first");
-        let Err(cause) = shield.run(query) else { return true };
-        let _ = panics.try_send(cause); // full: an earlier panic waits to be reported
-        false
+        let (shield, panics, watch) =
+            installed.as_mut().expect("the core thread installs it first");
+        let (query, began) = (Query::of(asked), SystemClock.now());
+        watch.query_begins(began, query);
+        let result = shield.run(work);
+        watch.query_ends();
+        let ran = Ran { has_panicked: result.is_err(), ns: SystemClock.now().since(began) };
+        if ran.ns >= SLOW_NS {
+            watch.was_slow(Slow::Query(query, ran.ns));
+        }
+        if let Err(cause) = result {
+            let _ = panics.try_send(cause); // full: an earlier panic waits to be reported
+        }
+        ran
     })
 }

@@ -103,8 +103,10 @@ impl Threads {
             drop(told);
             let _ = guard.run(Activity::Core, || {
                 let shield = if is_built_in { Ok(Shield::default()) } else { Shield::new() };
-                query_shield::install(shield.expect("cannot start the thread for queries"), panics);
-                run_core(&mut core_thread);
+                let shield = shield.expect("cannot start the thread for queries");
+                let watch = Arc::clone(&core_thread.watch);
+                query_shield::install(shield, panics, Arc::clone(&watch));
+                watch.watch(|| run_core(&mut core_thread));
             });
         })?);
         let (sync_cpu, told) = (placement.sync_cpu, refusals.clone());

@@ -6,6 +6,7 @@ mod health;
 mod latency;
 pub(crate) mod network;
 mod service;
+pub(crate) mod slow;
 mod view;
 
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use self::health::HealthHandler;
 use self::latency::LatencyHandler;
 use self::network::NetworkMonitor;
 use self::service::ServiceMonitor;
+use self::slow::SlowMonitor;
 use self::view::ClusterView;
 use super::cluster::address_book::AddressBook;
 use crate::admin::status::Identity;
@@ -33,6 +35,7 @@ use quorate_io::clock::SystemClock;
 pub(crate) struct Monitor {
     pub(crate) identity: Identity,
     pub(crate) service: ServiceMonitor,
+    pub(crate) slow: SlowMonitor,
     /// The threads that answer health probes while this one cannot.
     pub(crate) probes: Arc<Monitoring>,
     pub(super) view: ClusterView,
@@ -54,12 +57,13 @@ impl Monitor {
         probes: Arc<Monitoring>,
         network: NetworkMonitor,
         clock: ClockMonitor,
-        run_queue: RunQueueWatch,
+        (run_queue, slow): (RunQueueWatch, SlowMonitor),
         sync_durations: Arc<Histogram>,
     ) -> Self {
         Self {
             identity,
             service: ServiceMonitor::new(),
+            slow,
             probes,
             view: ClusterView::new(SystemClock.now()),
             health: HealthHandler::new(settings.timing.heartbeat_ns),

@@ -1,0 +1,254 @@
+//! Commands, queries and snapshots that take long, on embedded nodes. Each waits at a gate, so that no test
+//! depends on how long anything takes.
+
+use std::io::{self, Read, Write};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+use quorate::client::{ClientConfig, ClientError, ReadConsistency};
+use quorate::config::ConfigBuilder;
+use quorate::typed::Replicated;
+use quorate::typed::prelude::*;
+use quorate::{Client, Engine, Rejection};
+
+use crate::group::{CALM, Group, PATIENCE, SMALL, STEADY, err, out};
+
+#[derive(Serialize, Deserialize)]
+enum Command {
+    Quick,
+    Slow,
+}
+
+#[derive(Serialize, Deserialize)]
+enum Query {
+    Quick,
+    Total,
+}
+
+/// Counts those who arrive, and holds them until it is opened.
+#[derive(Default)]
+struct Gate {
+    arrived: AtomicU64,
+    is_open: AtomicBool,
+}
+
+impl Gate {
+    fn pass(&self) {
+        self.arrived.fetch_add(1, SeqCst);
+        wait("the gate", || self.is_open.load(SeqCst));
+    }
+
+    fn wait_for(&self, count: u64) {
+        wait("the arrivals at the gate", || self.arrived.load(SeqCst) >= count);
+    }
+
+    /// Opens the gate after every client has given up its channel.
+    fn open_late(&self) {
+        std::thread::sleep(Duration::from_millis(400));
+        self.is_open.store(true, SeqCst);
+    }
+}
+
+state! {
+    struct Count {
+        value: Cell<u64>,
+    }
+}
+
+#[derive(Clone, Default)]
+struct Sluggish {
+    count: Count,
+    gate: Arc<Gate>,
+    /// Snapshots of a state with commands wait at the gate.
+    has_slow_snapshots: bool,
+}
+
+impl Replicated for Sluggish {
+    fn keep(&mut self) {
+        self.count.keep();
+    }
+    fn roll_back(&mut self) {
+        self.count.roll_back();
+    }
+    fn is_empty(&self) -> bool {
+        self.count.is_empty()
+    }
+    fn state_hash(&self) -> u64 {
+        self.count.state_hash()
+    }
+    fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
+        if self.has_slow_snapshots && *self.count.value.get() > 0 {
+            self.gate.pass();
+        }
+        self.count.snapshot(writer)
+    }
+    fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
+        self.count.restore(reader)?;
+        if self.has_slow_snapshots && *self.count.value.get() > 0 {
+            self.gate.pass();
+        }
+        Ok(())
+    }
+}
+
+impl Machine for Sluggish {
+    const NAME: &'static str = "sluggish";
+    type Command = Command;
+    type Reply = ();
+    type Error = ();
+    type Query = Query;
+    type Answer = u64;
+    type Event = ();
+
+    fn apply(&mut self, _: &mut Cx<'_, Self>, command: Command) -> Result<(), ()> {
+        if matches!(command, Command::Slow) {
+            self.gate.pass();
+        }
+        self.count.value.update(|count| *count += 1);
+        Ok(())
+    }
+
+    fn query(&self, query: Query) -> u64 {
+        if matches!(query, Query::Total) {
+            self.gate.pass();
+        }
+        *self.count.value.get()
+    }
+}
+
+fn wait(what: &str, mut until: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !until() {
+        assert!(Instant::now() < deadline, "waiting for {what}");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+}
+
+fn open(group: &Group, node: usize, service: &Sluggish) -> Engine {
+    Engine::node_of(ConfigBuilder::new().file(&group.nodes[node].file))
+        .open(service.clone())
+        .unwrap()
+}
+
+fn connect(group: &Group) -> Client<Sluggish> {
+    let mut config = ClientConfig::of(&group.nodes[0].settings);
+    config.timeout = PATIENCE;
+    Client::connect_with(config).wait().unwrap()
+}
+
+/// Starts a cluster in which every node has applied one command.
+fn start(
+    nodes: u16,
+    timing: &[&str],
+    service: &Sluggish,
+) -> (Group, Vec<Engine>, Client<Sluggish>) {
+    let group = Group::found(nodes, "echo", &[SMALL, timing, &["threads.idle=park"]].concat());
+    let engines = (0..usize::from(nodes)).map(|node| open(&group, node, service)).collect();
+    let client = connect(&group);
+    let (entry, ()) = client.execute_at(&Command::Quick).wait().unwrap();
+    for node in 0..usize::from(nodes) {
+        wait("the first command", || group.word(node, "applied_sequence") >= entry.0);
+    }
+    (group, engines, client)
+}
+
+fn reported(group: &Group, text: &str) -> bool {
+    (0..group.nodes.len()).any(|node| group.events(node).contains(text))
+}
+
+#[test]
+fn slow_query_of_a_lone_node_runs_once_and_is_answered() {
+    let service = Sluggish::default();
+    let (group, _nodes, client) = start(1, CALM, &service);
+    let total = client.query(&Query::Total);
+    service.gate.wait_for(1);
+    service.gate.open_late();
+    assert_eq!(total.wait().unwrap(), 1);
+    assert_eq!(client.query(&Query::Quick).wait().unwrap(), 1);
+    assert_eq!(service.gate.arrived.load(SeqCst), 1);
+    wait("the event", || reported(&group, "query Total of session"));
+    let last = &group.status(0).unwrap()["slow_requests"]["last"];
+    assert!(last["duration_ms"].as_u64().unwrap() >= 100, "{last}");
+
+    // The same query, asked anew, sees the later state.
+    client.execute(&Command::Quick).wait().unwrap();
+    assert_eq!(client.query(&Query::Total).wait().unwrap(), 2);
+}
+
+#[test]
+fn slow_local_read_runs_once_although_it_is_resent() {
+    let service = Sluggish::default();
+    let (_group, _nodes, client) = start(1, CALM, &service);
+    let patient = ReadConsistency { wait_ns: 30_000_000_000, ..ReadConsistency::default() };
+    let total = client.query_local(&Query::Total, patient);
+    service.gate.wait_for(1);
+    service.gate.open_late();
+    assert_eq!(total.wait().unwrap().1, 1);
+    // This one is answered after the resends of the first.
+    client.query_local(&Query::Quick, patient).wait().unwrap();
+    assert_eq!(service.gate.arrived.load(SeqCst), 1);
+}
+
+#[test]
+fn query_that_stalls_a_node_is_rejected_by_the_others() {
+    for is_local in [false, true] {
+        let service = Sluggish::default();
+        let (group, _nodes, client) = start(3, STEADY, &service);
+        let error = if is_local {
+            let brief = ReadConsistency { wait_ns: 2_000_000_000, ..ReadConsistency::default() };
+            client.query_local(&Query::Total, brief).wait().unwrap_err()
+        } else {
+            client.try_query(&Query::Total).wait().unwrap_err()
+        };
+        assert!(matches!(error, ClientError::Rejected(Rejection::QUERY_TOO_SLOW, _)), "{error}");
+        client.execute(&Command::Quick).wait().unwrap();
+        assert_eq!(service.gate.arrived.load(SeqCst), 1);
+        service.gate.is_open.store(true, SeqCst);
+        wait("the event", || reported(&group, "query Total"));
+    }
+}
+
+#[test]
+fn slow_command_runs_on_all_nodes_at_once() {
+    let service = Sluggish::default();
+    let (group, _nodes, client) = start(3, CALM, &service);
+    let terms = || (0..3).map(|node| group.word(node, "term")).max();
+    let before = terms();
+    // The core times entries together that follow quick ones.
+    let quick: Vec<_> = (0..20).map(|_| client.execute(&Command::Quick)).collect();
+    let (slow, last) = (client.execute_at(&Command::Slow), client.execute(&Command::Quick));
+    service.gate.wait_for(3);
+    assert_eq!(terms(), before);
+    service.gate.open_late();
+    let (entry, ()) = slow.wait().unwrap();
+    quick.into_iter().chain([last]).for_each(|pending| pending.wait().unwrap());
+    wait("the event", || reported(&group, &format!("entry {entry} took")));
+}
+
+#[test]
+fn snapshot_and_restart_show_their_progress() {
+    let service = Sluggish { has_slow_snapshots: true, ..Sluggish::default() };
+    let (group, nodes, client) = start(1, CALM, &service);
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| group.run(0, "snapshot", &[]));
+        service.gate.wait_for(1);
+        assert!(out(&group.run(0, "status", &[])).contains("writing, "));
+        std::thread::sleep(Duration::from_millis(2500));
+        service.gate.open_late();
+        let output = command.join().unwrap();
+        assert!(output.status.success() && err(&output).contains("writing, "), "{output:?}");
+    });
+    assert!(group.status(0).unwrap()["snapshot"]["progress"].is_null());
+
+    drop((client, nodes));
+    let service = Sluggish { has_slow_snapshots: true, ..Sluggish::default() };
+    std::thread::scope(|scope| {
+        let node = scope.spawn(|| open(&group, 0, &service));
+        service.gate.wait_for(1);
+        let health = out(&group.run(0, "health", &[]));
+        service.gate.is_open.store(true, SeqCst);
+        assert!(health.contains("restoring a snapshot") && health.contains("% ("), "{health}");
+        node.join().unwrap();
+    });
+}
