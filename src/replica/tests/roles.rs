@@ -489,3 +489,21 @@ fn cluster_stop_right_after_an_election_waits_for_the_term_to_open() {
     let stops = |notice: &CoreToControl| matches!(notice, CoreToControl::GroupStops { .. });
     assert!(world.run(20_000, |world| world.nodes[0].facts.iter().any(stops)));
 }
+
+#[test]
+fn follower_takes_a_stalled_leaders_commit_only_for_its_leadership_and_its_own_log() {
+    let mut world = World::new(3, Faults::default(), 30);
+    world.lead(1);
+    assert!(world.run(1000, |world| world.all_applied() && world.commit().0 > 0));
+    let before = world.commit();
+    world.append(1, 100);
+    assert!(world.run(1000, |world| world.nodes[1].core.log.tail().position > before));
+    world.cut_off(&[1]);
+    let tail = world.nodes[1].core.log.tail().position;
+    for (term, expected) in [(2, before), (1, tail)] {
+        let (leadership, commit) = (leadership(term), tail.plus(4096));
+        world.nodes[1].order(ControlToCore::LeaderCommitted { leadership, commit });
+        world.run(2, |_| false);
+        assert_eq!(world.nodes[1].core.commit.0, expected);
+    }
+}

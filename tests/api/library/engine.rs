@@ -577,7 +577,7 @@ fn data_directory_stays_locked_until_the_core_has_ended() {
 
     let (folder, large) = (Folder::new(), Large::default());
     let engine = folder.builder().open(large.clone()).unwrap();
-    let lock = std::fs::File::open(engine.settings().node.data_dir.join("lock")).unwrap();
+    let lock = fs::File::open(engine.settings().node.data_dir.join("lock")).unwrap();
     std::thread::scope(|scope| {
         scope.spawn(|| drop(engine));
         lock.lock_shared().unwrap();
