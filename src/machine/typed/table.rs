@@ -22,6 +22,8 @@ const DIRECTORY_SHIFT: u32 = 24;
 const SLOTS_PER_PART_MAX: usize = 16;
 /// A part with no more room than this is not worth shrinking.
 const SHRINK_ABOVE: usize = 64;
+/// The buckets that a `u16` can tell apart.
+const RUN_BUCKETS: usize = 1 << u16::BITS;
 
 #[derive(Clone)]
 pub(super) struct Table<K, V> {
@@ -247,36 +249,58 @@ impl<K: Ord + Hash, V> Table<K, V> {
         self.reserve(self.reserved);
     }
 
-    /// Iterates in key order. It sorts each part and merges them, which needs four bytes for each entry.
+    /// Iterates in key order. It sorts each part and merges them, which needs two bytes for each entry.
     pub(super) fn merged(&self) -> impl Iterator<Item = (&K, &V)>
     where
         K: Clone,
     {
-        fn at<K, V>(table: &HashTable<(K, V)>, bucket: u32) -> &(K, V) {
-            table.get_bucket(bucket as usize).expect("the table has listed the bucket")
-        }
-        let sort = |table| {
-            let mut buckets: Vec<_> = HashTable::iter_buckets(table).map(|it| it as u32).collect();
-            buckets.sort_unstable_by_key(|bucket| Reverse(&at::<K, V>(table, *bucket).0));
-            (table, buckets)
-        };
-        let mut runs: Vec<_> = self.tables().map(sort).collect();
+        let mut runs: Vec<_> = self.tables().flat_map(Run::all_of).collect();
         // It has copies of the keys, because references would point to thousands of different pages.
         let mut heads: BinaryHeap<_> = (runs.iter().enumerate())
-            .filter_map(|(run, (table, left))| {
-                Some(Reverse((at(table, *left.last()?).0.clone(), run)))
-            })
+            .filter_map(|(index, run)| Some(Reverse((run.first()?.0.clone(), index))))
             .collect();
         core::iter::from_fn(move || {
             let mut head = heads.peek_mut()?;
-            let (table, left) = &mut runs[head.0.1];
-            let (key, value) = at(table, left.pop()?);
-            match left.last() {
-                Some(next) => head.0.0.clone_from(&at(table, *next).0),
+            let run = &mut runs[head.0.1];
+            let (key, value) = run.first()?;
+            run.left.pop();
+            match run.first() {
+                Some((next, _)) => head.0.0.clone_from(next),
                 None => drop(PeekMut::pop(head)),
             }
             Some((key, value))
         })
+    }
+}
+
+/// The sorted entries of up to [`RUN_BUCKETS`] consecutive buckets, which is usually a whole part.
+struct Run<'a, K, V> {
+    table: &'a HashTable<(K, V)>,
+    base: usize,
+    /// Buckets, counted from `base`. That of the lowest key is the last.
+    left: Vec<u16>,
+}
+
+impl<'a, K: Ord, V> Run<'a, K, V> {
+    fn all_of(table: &'a HashTable<(K, V)>) -> impl Iterator<Item = Self> {
+        (0..table.num_buckets()).step_by(RUN_BUCKETS).map(move |base| {
+            let mut run = Self { table, base, left: Vec::new() };
+            let mut left = Vec::with_capacity(table.len().min(RUN_BUCKETS));
+            let offsets = table.iter_buckets().filter_map(|bucket| bucket.checked_sub(base));
+            left.extend(offsets.filter_map(|offset| u16::try_from(offset).ok()));
+            left.sort_unstable_by_key(|offset| Reverse(&run.at(*offset).0));
+            run.left = left;
+            run
+        })
+    }
+
+    fn at(&self, offset: u16) -> &'a (K, V) {
+        let entry = self.table.get_bucket(self.base + usize::from(offset));
+        entry.expect("the table has listed the bucket")
+    }
+
+    fn first(&self) -> Option<&'a (K, V)> {
+        self.left.last().map(|offset| self.at(*offset))
     }
 }
 
@@ -356,6 +380,15 @@ mod tests {
             table.release();
             assert_eq!((table.len(), room(&table)), (0, reserved));
         }
+    }
+
+    #[test]
+    fn part_with_more_buckets_than_one_run_is_merged_whole() {
+        let mut table =
+            Table { whole: HashTable::with_capacity(2 * RUN_BUCKETS), ..Table::default() };
+        (0..1_000_u64).for_each(|key| table.insert(key, key));
+        assert!(table.parts.is_empty());
+        assert!(table.merged().map(|(key, _)| *key).eq(0..1_000));
     }
 
     #[test]
