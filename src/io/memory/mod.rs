@@ -4,6 +4,7 @@ pub mod bus_error;
 pub mod heap;
 pub mod hot_tier;
 pub mod mapping;
+pub mod reserve;
 pub mod shared_page;
 mod spares;
 pub mod tier_copy;

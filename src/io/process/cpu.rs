@@ -97,7 +97,17 @@ fn set_affinity(cpus: &[usize]) -> Result<(), String> {
     Err(format!("{error}; this process may use CPUs {:?}", allowed_cpus()))
 }
 
-/// Keeps all memory of the process in RAM, now and later.
+/// The CPU time that the calling thread has used, in nanoseconds. It takes a system call.
+#[must_use]
+pub fn thread_time_ns() -> u64 {
+    let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
+    // SAFETY: the pointer is to a live `timespec`, which a failure leaves at 0.
+    unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
+    time.tv_sec.cast_unsigned() * Nanos::SECOND + time.tv_nsec.cast_unsigned()
+}
+
+/// Keeps all memory of the process in RAM. Memory that is mapped later is locked when it is first
+/// used, because `malloc` maps much more than it uses.
 ///
 /// # Errors
 /// The locked-memory limit is finite and the process lacks the privilege to exceed it. Nothing is
@@ -110,7 +120,8 @@ pub fn lock_memory() -> Result<(), Refused> {
         return Err(Refused { what: what.into(), why });
     }
     // SAFETY: takes flags only.
-    if unsafe { libc::mlockall(libc::MCL_CURRENT | libc::MCL_FUTURE) } == 0 {
+    let lock = |flags| unsafe { libc::mlockall(flags) } == 0;
+    if lock(libc::MCL_CURRENT) && lock(libc::MCL_FUTURE | libc::MCL_ONFAULT) {
         return Ok(());
     }
     Err(Refused::host(what, &io::Error::last_os_error()))
