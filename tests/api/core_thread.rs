@@ -449,9 +449,19 @@ fn the_core_thread_allocates_nothing_for_shared_memory_clients() {
     group.stop();
 }
 
-/// What a core may ask of the host after its start: datagrams, its sleep, its bell, its place in the run queue.
-const ALLOWED: [&str; 8] =
-    ["recvmmsg", "recvmsg", "sendmsg", "sendmmsg", "ppoll", "sched_yield", "read", "write"];
+/// What a core may ask of the host after its start: datagrams, its sleep, its bell, its place in the run queue,
+/// and its own CPU time.
+const ALLOWED: [&str; 9] = [
+    "recvmmsg",
+    "recvmsg",
+    "sendmsg",
+    "sendmmsg",
+    "ppoll",
+    "sched_yield",
+    "read",
+    "write",
+    "clock_gettime",
+];
 
 #[test]
 fn the_core_thread_makes_only_the_system_calls_of_the_list() {

@@ -425,6 +425,14 @@ shared_words! {
     run_found,
     /// Connected clients of older releases (core).
     old_client_count,
+    /// The core's longest duty cycle since the start, in ns of CPU time (core).
+    longest_cycle_cpu_ns,
+    /// What took half of that cycle or more: 1 entries, 2 a query, 0 neither (core).
+    longest_cycle_cause,
+    /// The first of those entries; with cause 0, the first that the cycle applied, if any (core).
+    longest_cycle_first,
+    /// The last of them (core).
+    longest_cycle_last,
     ;
     /// A leader's record of each peer; empty on other nodes (core).
     followers: FollowerWords * NODES_MAX,

@@ -476,7 +476,7 @@ pub const KEYS: &[Key] = &[
         "threads.own_cycles",
         ValueKind::Flag,
         Default::Flag(false),
-        "Exclude time spent waiting for the CPU from the core thread's cycle times. For measurements; costs two system calls per cycle.",
+        "Exclude time spent waiting for the CPU from the core thread's cycle times, and time each entry alone. For measurements; costs two system calls per cycle.",
     ),
     key(
         "threads.scheduling",

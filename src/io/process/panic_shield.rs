@@ -69,6 +69,12 @@ impl Shield {
         Ok(Self(Some(WorkerLink { jobs, results })))
     }
 
+    /// Whether the work runs on another thread than the caller's.
+    #[must_use]
+    pub const fn has_worker(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Runs `work`, and returns when it has finished or panicked.
     pub fn run(&mut self, work: Work<'_>) -> Result<(), Panic> {
         let Some(WorkerLink { jobs, results }) = &self.0 else { return catch(work) };

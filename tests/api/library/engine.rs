@@ -17,6 +17,7 @@ use quorate::control::event::Event;
 use quorate::environment::{Environment, InMemory, InProcess};
 use quorate::io::log_reader::{LogReader, ReadOptions};
 use quorate::io::memory::hot_tier::told_tier;
+use quorate::io::process::cpu::thread_time_ns;
 use quorate::link::ThreadOf;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
 use quorate::runtime::{Ended, EngineBuilder, EngineError, ExecuteError, UdpClient, ask};
@@ -36,6 +37,12 @@ const NOTHING_TO_ADD: u16 = 7;
 /// This question holds the core up for so long.
 const SLOW: &[u8] = b"take your time";
 const SLOW_FOR: Duration = Duration::from_millis(60);
+
+/// This amount takes [`SLOW_FOR`] of CPU time to add.
+const COSTLY: u64 = u64::MAX - 1;
+/// This amount allocates [`GROWTH_PAGES`] for good. Its reply is the thread's page faults so far.
+const GROWING: u64 = u64::MAX - 2;
+const GROWTH_PAGES: usize = 16;
 
 /// A sum; each command adds to it. Tells a test what was called.
 #[derive(Clone, Default, Debug)]
@@ -73,6 +80,15 @@ impl Service for Sum {
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
         let amount = command.try_into().map(u64::from_le_bytes).map_err(|_| Rejection(1))?;
+        if amount == COSTLY {
+            let until_ns = thread_time_ns() + SLOW_FOR.as_nanos() as u64;
+            while thread_time_ns() < until_ns {}
+        } else if amount == GROWING {
+            (0..GROWTH_PAGES).for_each(|_| self.tell("x".repeat(4096)));
+            let stat = fs::read_to_string("/proc/thread-self/stat").unwrap();
+            let faults = stat.rsplit(')').next().unwrap().split_whitespace().nth(7).unwrap();
+            return reply.write(&faults.parse::<u64>().unwrap().to_le_bytes());
+        }
         // After the change, so that there is something to roll back.
         self.total = self.total.wrapping_add(amount);
         if amount == 0 {
@@ -310,6 +326,32 @@ fn how_long_the_core_was_held_up_at_most_is_told() {
     let [over_100us, over_1ms] = [&core.over_100us, &core.over_1ms].map(told);
     assert!((1..=over_100us).contains(&over_1ms), "{over_1ms} of {over_100us}");
     assert!(over_100us < told(&core.cycles));
+}
+
+#[test]
+fn longest_cycle_is_in_cpu_time_and_names_its_entry() {
+    let folder = Folder::new();
+    let engine = folder.open();
+    add(&engine, COSTLY).unwrap();
+    let (words, read) = (engine.words(), |word: &AtomicU64| word.load(Ordering::Relaxed));
+    wait("it is counted", || read(&words.longest_cycle_cpu_ns) >= SLOW_FOR.as_nanos() as u64);
+    // These sleep for as long, so they use no CPU time.
+    (0..3).for_each(|_| drop(engine.query(SLOW, PATIENCE).unwrap()));
+    let entry = read(&words.applied_sequence);
+    let cause = [&words.longest_cycle_cause, &words.longest_cycle_last].map(read);
+    assert!(cause[0] == 1 && (1..=entry).contains(&cause[1]), "{cause:?} of {entry}");
+}
+
+#[test]
+#[cfg(target_env = "gnu")]
+fn core_takes_few_page_faults_while_the_state_grows() {
+    const COMMANDS: usize = 400;
+    let folder = Folder::new();
+    let engine = folder.open();
+    let faults: Vec<_> = (0..COMMANDS).map(|_| add(&engine, GROWING).unwrap()).collect();
+    let taken = (faults[COMMANDS - 1] - faults[0]) as usize;
+    // Usually there are none. The margin is for a busy host, where the other thread may be late.
+    assert!(taken < COMMANDS * GROWTH_PAGES / 2, "{taken}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 pub(crate) mod checked_time;
 pub(crate) mod cycle_timer;
 pub(crate) mod disk_activity;
+mod longest_cycle;
 pub(crate) mod monitoring;
 pub(crate) mod output;
 pub(crate) mod panic_guard;
@@ -20,6 +21,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use self::cycle_timer::{CpuWaits, Cycles};
 use self::disk_activity::DiskActivity;
+use self::longest_cycle::{Cycle, LongestCycle};
 use self::service_watch::{SLOW_NS, ServiceWatch, Slow};
 use crate::erased::{AnyDisk, AnyView};
 use crate::telemetry::histogram::Histogram;
@@ -29,6 +31,7 @@ use quorate_host::config::{Settings, ThreadSettings};
 use quorate_host::environment::LiveNetwork;
 use quorate_host::idle::{Deadlines, IdleKind, Idler};
 use quorate_io::clock::{SystemClock, WallOffset};
+use quorate_io::memory::reserve::Reserve;
 use quorate_io::process::background;
 use quorate_io::wake::{Parker, Waker, Woke};
 use quorate_journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
@@ -39,6 +42,8 @@ use quorate_replica::{Core, Now};
 
 /// How often the core thread publishes its counters, in nanoseconds.
 const COUNTERS_NS: u64 = 5 * Nanos::MILLISECOND;
+/// How often a busy core thread checks its reserve of memory, in nanoseconds.
+const RESERVE_NS: u64 = 500 * Nanos::MICROSECOND;
 /// The longest sleep of an idle sync thread, in nanoseconds. New entries or a shutdown wake it.
 const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 /// The shortest batching delay with memory durability, in nanoseconds. No acknowledgement waits for
@@ -106,6 +111,8 @@ pub(crate) struct CoreThread {
     wall: WallOffset,
     own_cycles: bool,
     pub(crate) watch: Arc<ServiceWatch>,
+    /// Memory for a service that allocates.
+    reserve: Option<Reserve>,
     ended: Arc<AtomicBool>,
     shared: Shared,
 }
@@ -126,6 +133,7 @@ impl CoreThread {
             wall,
             own_cycles,
             watch: Arc::default(),
+            reserve: None,
             ended,
             shared,
         }
@@ -140,8 +148,10 @@ impl CoreThread {
         let mut at = self.clock.now();
         let mut cycles = Cycles::new(ThreadOf::Core);
         let mut waits = self.own_cycles.then(CpuWaits::of_this_thread).unwrap_or_default();
-        let mut share_at = Nanos(0);
+        let mut longest = LongestCycle::new(at);
+        let (mut share_at, mut reserve_at) = (Nanos(0), Nanos(0));
         loop {
+            let applied_before = self.shared.words().applied_sequence.load(Ordering::Relaxed);
             let work = core.step(Now { at, time: self.wall.timestamp(at) });
             if self.ended.load(Ordering::Acquire) {
                 return;
@@ -151,6 +161,10 @@ impl CoreThread {
                 share_at = at.plus(COUNTERS_NS);
                 self.shared.words().core_clock.store(at.0, Ordering::Relaxed);
                 share(&cycles, core.network(), &self.shared);
+            }
+            if let Some(reserve) = self.reserve.as_mut().filter(|_| work > 0 && at >= reserve_at) {
+                reserve_at = at.plus(RESERVE_NS);
+                reserve.keep_up();
             }
             let deadlines = core.deadlines();
             let release = core.network().next_release();
@@ -163,6 +177,9 @@ impl CoreThread {
             if slowest.ns >= SLOW_NS {
                 self.watch.was_slow(Slow::Entries(slowest));
             }
+            let queries = query_shield::take_times();
+            let cycle = Cycle { began, ended: at, applied_before, slowest, queries };
+            longest.note(&cycle, self.shared.words());
             let network = core.network();
             let mail = || core.has_mail() || network.waits();
             self.idler.idle(work, deadlines, at, network.descriptors(), mail);

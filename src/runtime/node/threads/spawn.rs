@@ -21,6 +21,7 @@ use crate::node::{NodeError, host};
 use crate::subscription::server::Server;
 use quorate_host::config::{Scheduling, Settings};
 use quorate_io::disk::files::FileDisk;
+use quorate_io::memory::reserve::reserve;
 use quorate_io::process::background;
 use quorate_io::process::cpu::{self, Refused};
 use quorate_io::process::panic_shield::Shield;
@@ -93,6 +94,12 @@ impl Threads {
         let panics = control_thread.monitor.service.query_panics();
         // The queries of the built-in services do not panic, and need no worker.
         let is_built_in = control_thread.monitor.identity.service.parse::<ServiceKind>().is_ok();
+        // Nor do those services allocate.
+        if !is_built_in {
+            let (reserve, supplier) = reserve();
+            core_thread.reserve = Some(reserve);
+            others.push(named("memory").spawn(move || supplier.run())?);
+        }
         others.push(named("core").spawn(move || {
             core_number.store(cpu::this_thread().0.cast_unsigned(), Ordering::Release);
             core.leave_background();
