@@ -1,5 +1,6 @@
 //! `service`: a user's service in a temporary cluster with default settings, at its full rate and at fixed rates.
 
+mod longest_cycle;
 mod observers;
 mod series;
 mod turn;
@@ -101,7 +102,7 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
     let bytes = commands.iter().map(Vec::len).sum::<usize>() / commands.len();
     let offers = args.offers(bytes)?;
     let program = settings.program.to_string_lossy().into_owned();
-    let candidates = args.candidates(settings, &setup, &commands)?;
+    let candidates = args.candidates(settings, schema.as_ref(), &setup, &commands)?;
     turns.output.prepare()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
@@ -127,6 +128,9 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
     println!("medians over {rounds} rounds of {seconds} s\n{}", series::heading());
     for comparison in &all {
         print!("{}", comparison.to_text());
+    }
+    for comparison in &all {
+        print!("{}", comparison.cycles_to_text());
     }
     print!("{}", validity.to_text());
 
@@ -178,12 +182,14 @@ impl ServiceArgs {
     fn candidates<'a>(
         &self,
         settings: GroupSettings,
+        schema: Option<&'a Schema>,
         setup: &'a [Vec<u8>],
         commands: &'a [Vec<u8>],
     ) -> Result<Vec<Candidate<'a>>, Failure> {
         let own = Candidate {
             name: "service",
             settings,
+            schema,
             setup,
             commands,
             stream: self.subscribe,

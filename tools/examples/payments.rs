@@ -44,7 +44,8 @@ impl Machine for Payments {
     /// The new balance of the account that was opened or charged.
     type Reply = u64;
     type Error = Reject;
-    type Query = u64;
+    /// An account for its balance, or none for the sum of all balances.
+    type Query = Option<u64>;
     type Answer = Option<u64>;
     type Event = ();
 
@@ -75,8 +76,12 @@ impl Machine for Payments {
         }
     }
 
-    fn query(&self, account: u64) -> Option<u64> {
-        self.balances.get(&account).copied()
+    fn query(&self, account: Option<u64>) -> Option<u64> {
+        match account {
+            Some(account) => self.balances.get(&account).copied(),
+            // This visits every account, so ask for it in a report.
+            None => self.balances.sum(|_, balance| *balance).try_into().ok(),
+        }
     }
 }
 

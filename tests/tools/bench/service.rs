@@ -52,6 +52,18 @@ fn typed_service_is_compared_with_echo() {
 }
 
 #[test]
+fn longest_duty_cycle_is_reported_with_its_commands() {
+    let report = report(&format!("{PAYMENTS} --setup accounts.jsonl"));
+    let cycle = &report["loads"][0]["service"]["longest_cycle"];
+    assert!(cycle["cpu_us"].as_f64() > Some(0.0), "{report}");
+    // Which cycle is the longest differs from run to run, but its entries are always named.
+    let cause = cycle["cause"].as_str().unwrap();
+    assert!(!cause.contains("no longer in the log"), "{cause}");
+    let named = ["command Open", "command Transfer"].map(|name| cause.matches(name).count());
+    assert_eq!(cause.matches("command").count(), named.iter().sum::<usize>(), "{cause}");
+}
+
+#[test]
 fn rejected_commands_end_the_run_unless_they_are_allowed() {
     let refused = service(PAYMENTS);
     assert!(err(&refused).contains("a command was rejected"), "{}", err(&refused));

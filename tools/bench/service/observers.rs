@@ -1,4 +1,5 @@
-//! The threads that watch a cluster under load: one counts its snapshots, and one subscribes to a stream.
+//! The threads that watch a cluster under load: one counts its snapshots and finds its longest duty cycle,
+//! and one subscribes to a stream.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -11,8 +12,10 @@ use quorate::client::ClientConfig;
 use quorate::io::process::run_on;
 use quorate::runtime::ask_value;
 use quorate::runtime::config::Settings;
-use quorate::service::StreamName;
 use quorate::subscribe::{Start, Subscriber};
+
+use super::longest_cycle::LongestCycle;
+use super::turn::Candidate;
 
 /// How often the node is asked for its newest snapshot. Two snapshots within this time count as one.
 const SNAPSHOT_POLL: Duration = Duration::from_secs(1);
@@ -24,6 +27,8 @@ const MESSAGES_PER_LOOK: u64 = 64;
 pub(super) struct Observed {
     /// Snapshots that the node completed, including those of the warm-up.
     pub(super) snapshots: usize,
+    /// Since the nodes started, so it covers the setup too.
+    pub(super) longest_cycle: Option<LongestCycle>,
     pub(super) received: Option<Received>,
 }
 
@@ -35,27 +40,27 @@ pub(super) struct Received {
     pub(super) lag: Duration,
 }
 
-/// Runs `load`, which warms up and then measures for the given times. The threads run on `cpus`, as the nodes do.
+/// Runs `load`, which warms up and then measures for the given times. The threads run on the CPUs of the nodes.
 pub(super) fn observe<T>(
-    node: &Settings,
-    stream: Option<StreamName>,
-    cpus: &[usize],
+    nodes: &[Settings],
+    candidate: &Candidate<'_>,
     [warm_up, measured]: [Duration; 2],
     load: impl FnOnce() -> Result<T, Failure>,
 ) -> Result<(T, Observed), Failure> {
+    let (node, stream, cpus) = (&nodes[0], candidate.stream, &candidate.settings.allowed);
     let subscribe = |stream| Subscriber::new(&ClientConfig::of(node), stream, Start::New);
     let subscriber = stream.map(subscribe).transpose().map_err(subscriber_failed)?;
     let (begin, ended) = (Instant::now() + warm_up, &AtomicBool::new(false));
     thread::scope(|scope| {
-        let counter = scope.spawn(move || count_snapshots(node, cpus, ended));
+        let counter = scope.spawn(move || poll_nodes(nodes, candidate, ended));
         let reader = subscriber.map(|subscriber| {
             scope.spawn(move || receive(subscriber, &(begin..begin + measured), cpus, ended))
         });
         let result = load();
         ended.store(true, Ordering::Relaxed);
         counter.thread().unpark();
-        let (snapshots, received) = (join(counter), reader.map(join).transpose());
-        Ok((result?, Observed { snapshots: snapshots?, received: received? }))
+        let (polled, received) = (join(counter), reader.map(join).transpose());
+        Ok((result?, Observed { received: received?, ..polled? }))
     })
 }
 
@@ -67,16 +72,21 @@ fn unpin(cpus: &[usize]) -> Result<(), Failure> {
     run_on(cpus).map_err(Failure::host("setting the CPU affinity"))
 }
 
-fn count_snapshots(node: &Settings, cpus: &[usize], ended: &AtomicBool) -> Result<usize, Failure> {
-    unpin(cpus)?;
-    let mut positions = BTreeSet::new();
+fn poll_nodes(
+    nodes: &[Settings],
+    candidate: &Candidate<'_>,
+    ended: &AtomicBool,
+) -> Result<Observed, Failure> {
+    unpin(&candidate.settings.allowed)?;
+    let (mut positions, mut longest_cycle) = (BTreeSet::new(), None);
     loop {
         thread::park_timeout(SNAPSHOT_POLL);
         let is_last = ended.load(Ordering::Relaxed);
-        let status = ask_value(&node.node.admin_socket, "status").unwrap_or_default();
+        let status = ask_value(&nodes[0].node.admin_socket, "status").unwrap_or_default();
         positions.extend(status["snapshot"]["newest"]["position"].as_u64());
+        LongestCycle::update(&mut longest_cycle, nodes, candidate.schema);
         if is_last {
-            return Ok(positions.len());
+            return Ok(Observed { snapshots: positions.len(), longest_cycle, received: None });
         }
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 use quorate::cli::failure::Failure;
 use serde_json::{Map, Value, json};
 
+use super::longest_cycle::LongestCycle;
 use super::turn::{Candidate, Offer, Turn};
 use crate::distribution::{PERCENTILES, Unit, median};
 use crate::output::{Recorded, Round};
@@ -106,12 +107,30 @@ impl<'a> Comparison<'a> {
         self.rows().into_iter().map(row).collect()
     }
 
+    /// Each candidate's longest duty cycle in any round.
+    fn longest_cycles(&self) -> impl Iterator<Item = (&'static str, &LongestCycle)> {
+        self.series.iter().filter_map(|(candidate, turns)| {
+            let cycles = turns.iter().filter_map(|turn| turn.observed.longest_cycle.as_ref());
+            Some((candidate.name, cycles.max_by_key(|cycle| cycle.ns)?))
+        })
+    }
+
+    pub(super) fn cycles_to_text(&self) -> String {
+        let line = |(name, cycle): (&str, &LongestCycle)| {
+            format!("longest duty cycle ({name}, {}): {}\n", self.load(), cycle.to_text())
+        };
+        self.longest_cycles().map(line).collect()
+    }
+
     pub(super) fn to_json(&self) -> Value {
         let mut object = json!({"offered_per_second": self.rate()});
         for (name, figures) in self.rows() {
             let entries = COLUMNS.iter().zip(figures);
             let entries = entries.map(|((key, ..), value)| ((*key).to_owned(), json!(value)));
             object[name] = entries.collect::<Map<_, _>>().into();
+        }
+        for (name, cycle) in self.longest_cycles() {
+            object[name]["longest_cycle"] = cycle.to_json();
         }
         object
     }

@@ -7,6 +7,7 @@ use quorate::cli::failure::Failure;
 use quorate::client::ClientConfig;
 use quorate::runtime::config::Settings;
 use quorate::service::StreamName;
+use quorate::typed::Schema;
 
 use super::observers::{Observed, observe};
 use crate::crowd::{Crowd, Script, Workload, wait_for_final_level};
@@ -35,6 +36,7 @@ pub(super) enum Offer {
 pub(super) struct Candidate<'a> {
     pub(super) name: &'static str,
     pub(super) settings: GroupSettings,
+    pub(super) schema: Option<&'a Schema>,
     pub(super) setup: &'a [Vec<u8>],
     pub(super) commands: &'a [Vec<u8>],
     /// The stream that a subscriber reads.
@@ -69,18 +71,19 @@ impl Candidate<'_> {
             settings.each.push(output_addresses(settings.nodes)?);
         }
         let mut group = Group::start(&settings)?;
-        let turn = self.measure(&settings_of(&group, settings.nodes)?[0], offer, plan, stop);
+        let turn = self.measure(&settings_of(&group, settings.nodes)?, offer, plan, stop);
         group.check()?; // a node's exit explains more than the client's timeout
         if stop.load(Ordering::Relaxed) { Err(Failure::interrupted()) } else { turn }
     }
 
     fn measure(
         &self,
-        node: &Settings,
+        nodes: &[Settings],
         offer: Offer,
         plan: &Plan,
         stop: &AtomicBool,
     ) -> Result<Turn, Failure> {
+        let node = &nodes[0];
         wait_for_final_level(node, stop)?;
         if !self.setup.is_empty() {
             let sent = Crowd::send_once(node, self.setup, stop);
@@ -88,8 +91,7 @@ impl Candidate<'_> {
         }
         let [warm_up, lasted] = [plan.warm_up_ns, plan.measure_ns].map(Duration::from_nanos);
         let watch = |load: &mut dyn FnMut() -> Result<Answered, Failure>| -> Result<Turn, Failure> {
-            let cpus = &self.settings.allowed;
-            let (answered, observed) = observe(node, self.stream, cpus, [warm_up, lasted], load)?;
+            let (answered, observed) = observe(nodes, self, [warm_up, lasted], load)?;
             let when = When { begin: SystemTime::now() - lasted, lasted };
             Ok(Turn { when, answered, observed })
         };
