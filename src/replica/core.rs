@@ -259,7 +259,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Idle | Work::LogSync(_) | Work::Halted => Deadlines::default(),
         };
         let wake = self.notifier.pending_wake();
-        let counters = Some(self.counters_due.plus(COUNTERS_SOFT_NS));
+        let slack = if self.is_copying_fix_sessions() { 0 } else { COUNTERS_SOFT_NS };
+        let counters = Some(self.counters_due.plus(slack));
         let placed = self.has_more_locations().then_some(self.notifier.next_wake());
         let soft = [role.soft, wake, placed, counters].into_iter().flatten().min();
         let sharp = [role.sharp, self.serving.locals.deadline()].into_iter().flatten().min();

@@ -10,6 +10,9 @@ use quorate_base::types::{Sequence, Timestamp};
 /// The highest sequence number that an operator can set. Many FIX engines count in 32 signed bits.
 pub const SEQUENCE_NUMBER_MAX: u64 = i32::MAX as u64;
 
+/// The sessions that one step of a [`Copier`] copies.
+const SESSIONS_PER_STEP: usize = 256;
+
 /// Implemented by every `fix::Application`.
 pub trait FixAcceptor {
     /// Applies an operator's entry, and commits the changes.
@@ -18,6 +21,16 @@ pub trait FixAcceptor {
     fn accepts_fix(&self, version: u32) -> bool;
     /// Passes each session to `add`, in no particular order. It neither allocates nor changes the state.
     fn list_sessions(&mut self, add: &mut dyn FnMut(Row));
+    /// As [`FixAcceptor::list_sessions`], but only the names, which is much cheaper.
+    fn list_parties(&mut self, add: &mut dyn FnMut(IdentityName)) {
+        self.list_sessions(&mut |row| add(row.party));
+    }
+    /// The session of one listed counterparty.
+    fn session_of(&mut self, party: IdentityName) -> Option<Row> {
+        let mut found = None;
+        self.list_sessions(&mut |row| found = found.or((row.party == party).then_some(row)));
+        found
+    }
 }
 
 /// How an operation has ended. Snapshots store it, so variants may only be appended.
@@ -91,7 +104,7 @@ pub struct Table {
     pub rows: Vec<Row>,
     /// The sessions for which there was no room.
     pub omitted: u64,
-    /// The last entry that was applied when the copy was made.
+    /// The last entry that was applied when the copy began. A session may also reflect later ones.
     pub entry: Sequence,
     /// See [`FixAcceptor::accepts_fix`].
     pub accepts_fix: bool,
@@ -105,16 +118,76 @@ impl Default for Table {
     }
 }
 
-impl Table {
-    pub(crate) fn fill(&mut self, acceptor: &mut dyn FixAcceptor, version: u32, entry: Sequence) {
-        self.rows.clear();
-        (self.omitted, self.entry, self.accepts_fix) = (0, entry, acceptor.accepts_fix(version));
-        acceptor.list_sessions(&mut |row| {
-            if self.rows.len() < STREAMS_MAX {
-                self.rows.push(row);
-            } else {
-                self.omitted += 1;
-            }
-        });
+/// Fills a [`Table`] in steps, between which entries may be applied. Only its creation allocates.
+#[derive(Debug)]
+pub struct Copier {
+    /// The sessions that the table lacks so far.
+    left: Vec<IdentityName>,
+}
+
+impl Default for Copier {
+    fn default() -> Self {
+        Self { left: Vec::with_capacity(STREAMS_MAX) }
+    }
+}
+
+impl Copier {
+    /// Begins a new copy, or continues the unfinished one. Returns whether `table` is complete.
+    pub(crate) fn step(
+        &mut self,
+        table: &mut Table,
+        acceptor: &mut dyn FixAcceptor,
+        version: u32,
+        entry: Sequence,
+    ) -> bool {
+        if self.left.is_empty() {
+            table.rows.clear();
+            (table.omitted, table.entry) = (0, entry);
+            table.accepts_fix = acceptor.accepts_fix(version);
+            acceptor.list_parties(&mut |party| {
+                if self.left.len() < STREAMS_MAX {
+                    self.left.push(party);
+                } else {
+                    table.omitted += 1;
+                }
+            });
+        }
+        let parties = self.left.drain(self.left.len().saturating_sub(SESSIONS_PER_STEP)..);
+        table.rows.extend(parties.filter_map(|party| acceptor.session_of(party)));
+        self.left.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Parties(Vec<IdentityName>);
+
+    impl FixAcceptor for Parties {
+        fn operate(&mut self, _: &Context<'_>, _: &Operation) {}
+        fn accepts_fix(&self, _: u32) -> bool {
+            true
+        }
+        fn list_sessions(&mut self, add: &mut dyn FnMut(Row)) {
+            self.0.iter().copied().map(Row::new).for_each(add);
+        }
+    }
+
+    #[test]
+    fn many_sessions_are_copied_in_steps_while_others_are_added() {
+        let name = |n: usize| format!("party-{n:04}").parse::<IdentityName>().unwrap();
+        let mut parties = Parties((0..600).map(name).collect());
+        let (mut copier, mut table) = (Copier::default(), Table::default());
+        for (entry, rows) in (1..).zip([256, 512, 600]) {
+            let is_complete = copier.step(&mut table, &mut parties, 1, Sequence(entry));
+            assert_eq!((table.rows.len(), is_complete), (rows, rows == 600));
+            parties.0.insert(0, name(1000 + rows));
+        }
+        table.rows.sort_by_key(|row| row.party);
+        assert!(table.rows.iter().map(|row| row.party).eq((0..600).map(name)));
+        assert_eq!(table.entry, Sequence(1));
+        while !copier.step(&mut table, &mut parties, 1, Sequence(9)) {}
+        assert_eq!((table.rows.len(), table.entry), (603, Sequence(9)));
     }
 }

@@ -38,7 +38,8 @@ impl Index {
     /// An empty map for up to `capacity` keys, all of its memory allocated.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        Self::reserving(capacity, capacity)
+        let entries = vec![Entry { key: 0, value: VACANT }; slots(capacity)];
+        Self { entries, count: 0, capacity, larger: None }
     }
     /// Like [`Index::new`], but starts with a table that fits in the CPU's cache. When that is full,
     /// its keys move once to the full-size table, which is allocated here too.
@@ -51,13 +52,6 @@ impl Index {
             larger: Some(Box::new(Self::new(capacity))),
             ..Self::new(2 * COMPACT_KEYS)
         }
-    }
-    /// Like [`Index::new`], with untouched memory for a later [`Index::reset`] to `reserved` keys.
-    pub(super) fn reserving(capacity: usize, reserved: usize) -> Self {
-        let mut index =
-            Self { entries: Vec::with_capacity(slots(reserved)), count: 0, capacity, larger: None };
-        index.reset(capacity);
-        index
     }
     /// Raises the capacity to at least `capacity`, and keeps the keys.
     pub(super) fn reserve(&mut self, capacity: usize) {
@@ -72,13 +66,7 @@ impl Index {
             }
         }
     }
-    /// Removes all keys, and changes the capacity.
-    pub(super) fn reset(&mut self, capacity: usize) {
-        self.entries.clear();
-        self.entries.resize(slots(capacity), Entry { key: 0, value: VACANT });
-        (self.count, self.capacity) = (0, capacity);
-    }
-    pub(super) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         self.count == self.capacity
     }
     /// Keys in the map.

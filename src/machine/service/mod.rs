@@ -13,6 +13,7 @@ pub mod describe;
 pub mod effects;
 #[doc(hidden)]
 pub mod fix_acceptor;
+mod growing_index;
 #[doc(hidden)]
 pub mod hash;
 #[doc(hidden)]
@@ -34,6 +35,8 @@ pub mod schema;
 mod text_form;
 #[doc(hidden)]
 pub mod timers;
+#[cfg(test)]
+pub(crate) mod work;
 
 use core::ops::RangeInclusive;
 
@@ -169,6 +172,8 @@ pub trait Service: Send {
     ///
     /// The log refers to a limit by its index. So every build must keep each limit's index, and
     /// the value that it has in a new instance. The core thread calls this ten times a second.
+    ///
+    /// A typed service lists its limits in `Machine::LIMITS` instead.
     fn capacity(&self, _index: usize) -> Option<Capacity> {
         None
     }

@@ -6,9 +6,9 @@
 use std::io::{self, Read, Write};
 
 use super::Rejection;
+use super::growing_index::GrowingIndex;
 use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
-use super::index::Index;
 use quorate_base::limits::{
     RAISED_TIMERS_MAX, RAISED_UNIT_TIMERS_MAX, TIMERS_MAX, UNIT_TIMERS_MAX,
 };
@@ -37,19 +37,23 @@ impl Timer {
 /// The `schedule` of an undo record for a timer that was not pending.
 const ABSENT: u64 = 0;
 
-/// The pending timers. Memory for the raised limits is reserved at once, but touched only when used.
+/// The pending timers. Memory for their room is reserved at once, but touched only when used.
 #[derive(Clone, Debug)]
 pub struct Timers {
     /// A binary heap with the earliest timer on top.
     heap: Vec<Timer>,
     /// The limit that was given to [`Timers::new`].
     base_max: usize,
+    /// The limit on pending timers from feature level 4, which log entries may have raised.
+    raised_max: usize,
+    /// The highest limit on pending timers for which memory is reserved.
+    room: usize,
     /// The limits in force: pending timers, and changes in one transaction.
     limits: (usize, usize),
     /// They are those of feature level 4.
     pub(super) are_raised: bool,
     /// Place in the heap, by id.
-    places: Index,
+    places: GrowingIndex,
     /// Number of the next scheduling.
     next: u64,
     /// Sum of the fingerprints: no order of the heap is in it.
@@ -80,21 +84,43 @@ impl Timers {
     #[must_use]
     pub fn new(timers_max: usize) -> Self {
         let (pending, changes) = limits(timers_max, true);
-        Self {
-            heap: Vec::with_capacity(pending),
+        let mut timers = Self {
+            heap: Vec::new(),
             base_max: timers_max,
+            raised_max: pending,
+            room: 0,
             limits: limits(timers_max, false),
             are_raised: false,
-            places: Index::reserving(timers_max, pending),
+            places: GrowingIndex::new(),
             next: 1,
             hash: 0,
             undo: Vec::with_capacity(changes),
             unit: None,
-        }
+        };
+        timers.reserve(pending);
+        timers
     }
     /// Selects the limits of feature level 4, or those below it. Lower them only before a restore.
     pub(crate) fn use_raised_limits(&mut self, raised: bool) {
         (self.limits, self.are_raised) = (limits(self.base_max, raised), raised);
+        if raised {
+            self.limits.0 = self.raised_max;
+        }
+    }
+    /// The limit on pending timers from feature level 4, and the room for it.
+    pub(crate) fn limit_and_room(&self) -> (usize, usize) {
+        (self.raised_max, self.room)
+    }
+    /// Changes that limit within the room. Lower it only before a restore.
+    pub(crate) fn set_limit(&mut self, limit: usize) {
+        self.raised_max = limit;
+        self.use_raised_limits(self.are_raised);
+    }
+    /// Raises the room. That allocates, so the core thread never calls it.
+    pub(crate) fn reserve(&mut self, room: usize) {
+        self.room = self.room.max(room);
+        self.heap.reserve_exact(self.room - self.heap.len());
+        self.places.reserve(self.room);
     }
     /// How many are pending.
     #[must_use]
@@ -236,22 +262,11 @@ impl Timers {
         Ok(())
     }
     fn insert(&mut self, timer: Timer) {
-        if self.places.is_full() {
-            self.grow_index();
-        }
         self.hash = self.hash.wrapping_add(timer.fingerprint());
         let place = self.heap.len();
         self.heap.push(timer);
         self.places.set(timer.id, place as u32);
         self.rise(place);
-    }
-    /// Doubles the index within its reserved memory.
-    #[cold]
-    fn grow_index(&mut self) {
-        self.places.reset(2 * self.heap.len());
-        for (place, timer) in self.heap.iter().enumerate() {
-            self.places.set(timer.id, place as u32);
-        }
     }
     fn remove(&mut self, id: u64) {
         let Some(place) = self.places.remove(id) else { return };
@@ -308,6 +323,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+    use crate::service::work;
 
     fn image(timers: &Timers) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -394,6 +410,25 @@ mod tests {
         assert_eq!(timers.cancel(1 << 13), Err(Rejection::UNIT_TIMERS_FULL));
         timers.roll_back();
         assert_eq!(timers.count(), TIMERS_MAX);
+    }
+
+    #[test]
+    fn no_timer_takes_more_than_a_few_hundred_steps_however_many_are_due() {
+        const COUNT: u64 = 40_000;
+        let mut timers = Timers::default();
+        timers.use_raised_limits(true);
+        for id in 0..COUNT {
+            let work = work::of(|| timers.schedule(id, Timestamp(5)).unwrap());
+            assert!(work < 300, "{work} for timer {id}");
+        }
+        let mut due = [Timer::default(); 2 * DUE_MAX];
+        for first in (0..1000).step_by(DUE_MAX) {
+            assert_eq!(timers.due(Timestamp(5), &mut due), DUE_MAX);
+            for (id, timer) in (first..).zip(&due[..DUE_MAX]) {
+                assert_eq!(timer.id, id);
+                assert!(work::of(|| assert_eq!(timers.cancel(id), Ok(true))) < 300);
+            }
+        }
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub(crate) fn write_value(writer: &mut dyn Write, value: &impl Serialize) -> io:
 
 /// Writes `head` and then the items of `in_order` as one value. `in_any_order` yields the same items,
 /// to measure them first. If `head` ends with their number, the bytes are those of a `Vec`.
-pub(super) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
+pub(crate) fn write_sequence<T: Serialize, I: Iterator<Item = T>>(
     writer: &mut dyn Write,
     head: &impl Serialize,
     in_any_order: impl Fn() -> I,
@@ -80,7 +80,7 @@ pub(crate) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Resu
 }
 
 /// Decodes the parts of one value in turn.
-pub(super) struct Decoder<'a> {
+pub(crate) struct Decoder<'a> {
     reader: &'a mut dyn Read,
     /// The type of the whole value, for errors.
     name: &'static str,
@@ -92,7 +92,7 @@ pub(super) struct Decoder<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    pub(super) fn of<Whole>(reader: &'a mut dyn Read) -> io::Result<Self> {
+    pub(crate) fn of<Whole>(reader: &'a mut dyn Read) -> io::Result<Self> {
         let [length] = read_words(reader)?;
         let [layout] = if length & HAS_LAYOUT == 0 { [0] } else { read_words(reader)? };
         let (unread, layout) = (length & !HAS_LAYOUT, u32::try_from(layout).map_err(invalid)?);
@@ -112,7 +112,7 @@ impl<'a> Decoder<'a> {
         Ok(())
     }
 
-    pub(super) fn take<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+    pub(crate) fn take<T: DeserializeOwned>(&mut self) -> io::Result<T> {
         if self.unread > 0 && self.bytes.len() - self.used < PIECE_BYTES / 2 {
             self.fill(PIECE_BYTES as u64)?;
         }
@@ -135,7 +135,7 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    pub(super) fn finish(self) -> io::Result<()> {
+    pub(crate) fn finish(self) -> io::Result<()> {
         if self.unread > 0 || self.used < self.bytes.len() {
             return Err(self.error("the data is longer than its type"));
         }

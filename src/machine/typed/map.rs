@@ -14,7 +14,7 @@ use core::ops::RangeBounds;
 use std::collections::{BTreeMap, BinaryHeap, btree_map};
 use std::io::{self, Read, Write};
 
-use super::cleared::Cleared;
+use super::cleared::{Cleared, trim};
 use super::encoded::{Decoder, write_sequence};
 use super::hasher::hash;
 use super::review::{Pending, Review, Unstorable, check, is_plain};
@@ -256,8 +256,7 @@ macro_rules! map {
         impl<K: Value + $($key)+, V: Value> Replicated for $name<K, V> {
             #[inline]
             fn keep(&mut self) {
-                self.cleared.keep(self.undo.len());
-                self.undo.clear();
+                self.cleared.keep(&mut self.undo);
                 self.kept_hash = self.hash;
                 if !is_plain::<K>() || !is_plain::<V>() {
                     self.kept_drift = self.drift;
@@ -275,6 +274,7 @@ macro_rules! map {
                         None => break,
                     }
                 }
+                trim(&mut self.undo);
                 (self.hash, self.drift) = (self.kept_hash, self.kept_drift);
                 self.pending.reset();
             }
@@ -430,5 +430,22 @@ impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
             _ => false,
         };
         (!inverted).then(|| self.entries.range(range)).into_iter().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_very_large_transaction_frees_its_undo_log() {
+        for end in [Replicated::keep, Replicated::roll_back] {
+            for (changes, is_freed) in [(1_000_u32, false), (40_000, true)] {
+                let mut state = OrderedMap::default();
+                (0..changes).for_each(|n| state.insert(n, ()));
+                end(&mut state);
+                assert_eq!(state.undo.capacity() == 0, is_freed, "{changes} changes");
+            }
+        }
     }
 }

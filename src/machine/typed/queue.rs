@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use super::chunks::Chunks;
-use super::cleared::Cleared;
+use super::cleared::{Cleared, trim};
 use super::encoded::{Decoder, write_sequence};
 use super::hasher::hash;
 use super::review::{Pending, Review, Unstorable, check, is_plain};
@@ -118,8 +118,7 @@ impl<T: Value> Extend<T> for Queue<T> {
 impl<T: Value> Replicated for Queue<T> {
     #[inline]
     fn keep(&mut self) {
-        self.cleared.keep(self.undo.len());
-        self.undo.clear();
+        self.cleared.keep(&mut self.undo);
         self.kept = self.now;
         if !is_plain::<T>() {
             self.pending.reset();
@@ -136,6 +135,7 @@ impl<T: Value> Replicated for Queue<T> {
                 None => break,
             }
         }
+        trim(&mut self.undo);
         self.now = self.kept;
         self.pending.reset();
     }
@@ -171,5 +171,22 @@ impl<T: Value> Replicated for Queue<T> {
             self.keep();
         }
         decoder.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_very_large_transaction_frees_its_undo_log() {
+        for end in [Replicated::keep, Replicated::roll_back] {
+            for (changes, is_freed) in [(1_000_u32, false), (40_000, true)] {
+                let mut state = Queue::default();
+                (0..changes).for_each(|n| state.push_back(n));
+                end(&mut state);
+                assert_eq!(state.undo.capacity() == 0, is_freed, "{changes} changes");
+            }
+        }
     }
 }

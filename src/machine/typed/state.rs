@@ -11,6 +11,8 @@ use serde::de::DeserializeOwned;
 
 use super::encoded::invalid;
 pub use super::encoded::read_encoded;
+#[cfg(feature = "fix")]
+pub(crate) use super::encoded::{Decoder, write_sequence};
 pub(crate) use super::encoded::{read_value, write_value};
 pub use super::review::{Review, Unstorable};
 use super::schema::{Member, Shape, Types};

@@ -10,7 +10,7 @@ use quorate_base::link::mail;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_machine::service::fix_acceptor::{Operation, Table};
+use quorate_machine::service::fix_acceptor::{Copier, Operation, Table};
 use quorate_stream::transport::network::Network;
 
 /// The time between two copies, ns.
@@ -31,7 +31,9 @@ pub struct FixLink {
 #[derive(Debug, Default)]
 pub(super) struct FixSessions {
     /// `None` if the service does not accept FIX sessions.
-    link: Option<FixLink>,
+    link: Option<(FixLink, Copier)>,
+    /// The table, while it is being filled.
+    unfinished: Option<Table>,
     /// The last entry that the control thread's copy includes.
     copied: Sequence,
     copy_due: Nanos,
@@ -39,14 +41,14 @@ pub(super) struct FixSessions {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub fn link_fix_sessions(&mut self, link: Option<FixLink>) {
-        self.cluster.fix.link = link;
+        self.cluster.fix.link = link.map(|link| (link, Copier::default()));
     }
 
     /// An operation that cannot be appended is dropped, and the operator's program sends it again.
     #[cold]
     pub(crate) fn append_fix_operations(&mut self, now: Now) {
         while let Some(operation) =
-            self.cluster.fix.link.as_ref().and_then(|link| mail(&link.operations))
+            self.cluster.fix.link.as_ref().and_then(|(link, _)| mail(&link.operations))
         {
             let is_ready = matches!(&self.work, Work::Leader(leading)
                 if leading.opened && !leading.pauses() && leading.accepts(now.at));
@@ -56,18 +58,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
     }
 
+    #[inline]
+    pub(crate) fn is_copying_fix_sessions(&self) -> bool {
+        self.cluster.fix.unfinished.is_some()
+    }
+
+    /// Takes one step of a copy, if one is due or unfinished.
     pub(crate) fn publish_fix_sessions(&mut self, now: Now) {
         let fix = &mut self.cluster.fix;
-        if let Some(link) = &fix.link
-            && now.at >= fix.copy_due
-            && self.state.sequence() != fix.copied
-            && let Some(mut table) = mail(&link.spare)
-        {
-            self.state.list_fix_sessions(&mut table);
-            let interval = COPY_INTERVAL_NS + table.rows.len() as u64 * INTERVAL_PER_SESSION_NS;
-            (fix.copied, fix.copy_due) = (self.state.sequence(), now.at.plus(interval));
-            // The channel has room for the only table. It fails only after control has ended.
-            let _ = link.copies.try_send(table);
+        let Some((link, copier)) = &mut fix.link else { return };
+        let is_due = now.at >= fix.copy_due && self.state.sequence() != fix.copied;
+        let table = fix.unfinished.take().or_else(|| is_due.then(|| mail(&link.spare))?);
+        let Some(mut table) = table else { return };
+        if !self.state.copy_fix_sessions(copier, &mut table) {
+            fix.unfinished = Some(table);
+            return;
         }
+        let interval = COPY_INTERVAL_NS + table.rows.len() as u64 * INTERVAL_PER_SESSION_NS;
+        (fix.copied, fix.copy_due) = (table.entry, now.at.plus(interval));
+        // The channel has room for the only table. It fails only after control has ended.
+        let _ = link.copies.try_send(table);
     }
 }

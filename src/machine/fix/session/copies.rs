@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::unconfirmed::Bytes;
 use crate::service::{Fingerprint, IdentityName};
 use crate::typed::schema::Shape;
-use crate::typed::state::{read_value, write_value};
+use crate::typed::state::{Decoder, write_sequence};
 use crate::typed::{Replicated, Types};
 
 #[derive(Clone, Default)]
@@ -216,19 +216,20 @@ impl Replicated for Copies {
     }
 
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        let used = self.parties.iter().filter(|(_, it)| it.totals.count + it.totals.unasked > 0);
-        let saved = used.map(|(&name, party)| {
+        let used = || self.parties.iter().filter(|(_, it)| it.totals.count + it.totals.unasked > 0);
+        let save = |(&name, party): (&IdentityName, &PartyCopies)| {
             let copies = self.starting_at(name, 0).map(|(number, it)| (number, Bytes(it.into())));
             (name, SavedCopies { unasked: party.totals.unasked, copies: copies.collect() })
-        });
-        write_value(writer, &saved.collect::<Vec<_>>())
+        };
+        write_sequence(writer, &used().count(), || used().map(save), used().map(save))
     }
 
     fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
-        let saved: Vec<(IdentityName, SavedCopies)> =
-            reader.map(read_value).transpose()?.unwrap_or_default();
         *self = Self::default();
-        for (name, SavedCopies { unasked, copies }) in saved {
+        let Some(reader) = reader else { return Ok(()) };
+        let mut decoder = Decoder::of::<Vec<(IdentityName, SavedCopies)>>(reader)?;
+        for _ in 0..decoder.take::<usize>()? {
+            let (name, SavedCopies { unasked, copies }) = decoder.take()?;
             self.add(name, unasked, None);
             for (number, copy) in copies {
                 self.add(name, 0, Some((number, &copy.0)));
@@ -236,7 +237,7 @@ impl Replicated for Copies {
             }
         }
         self.commit();
-        Ok(())
+        decoder.finish()
     }
 }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::renumber::Jump;
 use super::turn::Turn;
-use super::{Application, BusinessReject, Sessions};
+use super::{Application, BusinessReject, Party, Sessions};
 use crate::fix;
 use crate::fix::input::{Input, Request};
 use crate::fix::tag;
@@ -79,26 +79,37 @@ impl<A: Application> FixAcceptor for A {
 
     fn list_sessions(&mut self, add: &mut dyn FnMut(Row)) {
         let sessions = &*self.sessions();
-        for (&name, party) in sessions.parties.unordered() {
-            let control = sessions.control(name);
-            // The earlier rules know only whether there is a backlog.
-            let estimate = party.delivery.is_in_doubt().into();
-            add(Row {
-                party: name,
-                is_logged_on: party.connection.is_some(),
-                next_inbound: party.received + 1,
-                next_outbound: party.sent + 1,
-                reset_at: party.reset_at.filter(|_| party.connection.is_none()),
-                backlog: sessions.unconfirmed.backlog(name).unwrap_or(estimate),
-                suspension: control.suspension.map(|(since, by)| (since, Who::of_words(by))),
-                revision: control.revision,
-                last: (control.id, control.ending),
-            });
-        }
+        sessions.parties.unordered().for_each(|(&name, party)| add(sessions.row(name, party)));
+    }
+
+    fn list_parties(&mut self, add: &mut dyn FnMut(IdentityName)) {
+        self.sessions().parties.unordered().for_each(|(&name, _)| add(name));
+    }
+
+    fn session_of(&mut self, party: IdentityName) -> Option<Row> {
+        let sessions = &*self.sessions();
+        Some(sessions.row(party, sessions.parties.get(&party)?))
     }
 }
 
 impl Sessions {
+    fn row(&self, name: IdentityName, party: &Party) -> Row {
+        let control = self.control(name);
+        // The earlier rules know only whether there is a backlog.
+        let estimate = party.delivery.is_in_doubt().into();
+        Row {
+            party: name,
+            is_logged_on: party.connection.is_some(),
+            next_inbound: party.received + 1,
+            next_outbound: party.sent + 1,
+            reset_at: party.reset_at.filter(|_| party.connection.is_none()),
+            backlog: self.unconfirmed.backlog(name).unwrap_or(estimate),
+            suspension: control.suspension.map(|(since, by)| (since, Who::of_words(by))),
+            revision: control.revision,
+            last: (control.id, control.ending),
+        }
+    }
+
     /// Returns whether an operator has suspended the counterparty. Its messages then do not reach
     /// [`Application::message`], and its Logons are refused.
     #[must_use]

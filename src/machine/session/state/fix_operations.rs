@@ -2,7 +2,7 @@
 
 use super::State;
 use crate::service::Service;
-use crate::service::fix_acceptor::{Operation, Table};
+use crate::service::fix_acceptor::{Copier, Operation, Table};
 use quorate_base::types::{ClientSequence, SessionId};
 
 impl<S: Service> State<S> {
@@ -23,8 +23,13 @@ impl<S: Service> State<S> {
 
     /// Replaces the contents of `table`, if the service accepts FIX sessions.
     pub fn list_fix_sessions(&mut self, table: &mut Table) {
-        if let Some(acceptor) = self.service.as_fix_acceptor() {
-            table.fill(acceptor, self.version, self.sequence);
-        }
+        let mut copier = Copier::default();
+        while !self.copy_fix_sessions(&mut copier, table) {}
+    }
+
+    /// Takes one step of that, without allocating. Returns whether `table` is complete.
+    pub fn copy_fix_sessions(&mut self, copier: &mut Copier, table: &mut Table) -> bool {
+        let acceptor = self.service.as_fix_acceptor();
+        acceptor.is_none_or(|acceptor| copier.step(table, acceptor, self.version, self.sequence))
     }
 }

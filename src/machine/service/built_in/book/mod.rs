@@ -34,6 +34,7 @@ mod feed_tests;
 #[cfg(feature = "files")]
 #[doc(hidden)]
 pub mod file;
+mod ladder;
 pub mod report;
 mod rules;
 mod snapshot;
@@ -41,6 +42,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 pub mod text;
+mod vacant;
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;

@@ -1,13 +1,15 @@
 //! The orders that rest: by id, by owner, and in price-time order, all in memory that is there from the start.
 //!
-//! Orders and levels lie in slabs and refer to each other by slot. A side's levels stand in a sorted array, the best one
-//! last: that is where a book is busy, so an insertion moves few entries. Everything that changes goes through five small
+//! Orders and levels lie in slabs and refer to each other by slot. A side's levels stand in a [`Ladder`].
+//! Everything that changes goes through five small
 //! steps ([`Store::link`], [`Store::unlink`], [`Store::resize`], [`Store::disown`] and the scalars). Each writes down what
 //! undoes it, and undoing them backwards brings every slot back to where it was: an order taken out of a queue keeps its
 //! links, which are right again once everything after has been undone.
 
 use super::BookLimits;
 use super::command::{LEVELS_FULL, ORDERS_FULL, SESSION_ORDERS_FULL, Side, UNIT_TOO_LARGE};
+use super::ladder::{Ladder, Rung};
+use super::vacant::Vacant;
 use crate::service::hash::Fingerprint;
 use crate::service::index::Index;
 use crate::service::{IdentityName, Rejection};
@@ -106,10 +108,10 @@ pub(super) struct Store {
     orders: Box<[Order]>,
     /// The identity of each slot's order, if it has one. Unused parts are not resident.
     names: Box<[u8]>,
-    vacant_orders: Vec<u32>,
+    vacant_orders: Vacant,
     levels: Box<[Level]>,
-    vacant_levels: Vec<u32>,
-    ladders: [Vec<Rung>; 2],
+    vacant_levels: Vacant,
+    ladders: [Ladder; 2],
     /// The side and slot of the level that changed last, which the book publishes next.
     changed: (Side, u32),
     by_id: Index,
@@ -122,13 +124,6 @@ pub(super) struct Store {
     sum: u64,
     unit: Option<Before>,
     changes: Vec<Change>,
-}
-
-/// A level's place on its side: the greater the key, the better the price.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Rung {
-    key: u64,
-    level: u32,
 }
 
 /// What was before a unit.
@@ -160,15 +155,15 @@ impl Store {
     /// An empty store.
     pub(super) fn new(limits: BookLimits) -> Self {
         let BookLimits { orders_max, levels_max, changes_max, .. } = limits;
-        let ladder = || Vec::with_capacity(levels_max);
+        let ladder = || Ladder::new(levels_max);
         Self {
             limits,
             room: limits,
             orders: vec![Order::new(0, 0, Side::Buy, 0, 0, 0); orders_max].into_boxed_slice(),
             names: vec![0; orders_max * NAME_BYTES].into_boxed_slice(),
-            vacant_orders: (0..orders_max as u32).rev().collect(),
+            vacant_orders: Vacant::new(orders_max),
             levels: vec![Level::VACANT; 2 * levels_max].into_boxed_slice(),
-            vacant_levels: (0..2 * levels_max as u32).rev().collect(),
+            vacant_levels: Vacant::new(2 * levels_max),
             ladders: [ladder(), ladder()],
             changed: (Side::Buy, NONE),
             by_id: Index::compact(orders_max),
@@ -183,10 +178,8 @@ impl Store {
     /// Removes everything.
     pub(super) fn clear(&mut self) {
         self.vacant_orders.clear();
-        self.vacant_orders.extend((0..self.limits.orders_max as u32).rev());
         self.vacant_levels.clear();
-        self.vacant_levels.extend((0..2 * self.limits.levels_max as u32).rev());
-        self.ladders.iter_mut().for_each(Vec::clear);
+        self.ladders.iter_mut().for_each(Ladder::clear);
         self.changed.1 = NONE;
         self.by_id.clear();
         self.by_owner.clear();
@@ -218,10 +211,10 @@ impl Store {
         }
         lengthen(&mut self.levels, 2 * levels_max, Level::VACANT);
         // This also gives a clone the spare capacity that cloning has dropped.
-        self.vacant_orders.reserve_exact(orders_max - self.vacant_orders.len());
-        self.vacant_levels.reserve_exact(2 * levels_max - self.vacant_levels.len());
+        self.vacant_orders.reserve(orders_max);
+        self.vacant_levels.reserve(2 * levels_max);
         for ladder in &mut self.ladders {
-            ladder.reserve_exact(levels_max - ladder.len());
+            ladder.reserve(levels_max);
         }
         self.changes.reserve_exact(changes_max - self.changes.len());
         self.room = room;
@@ -231,10 +224,9 @@ impl Store {
         let before = core::mem::replace(&mut self.limits, limits);
         if limits.orders_max < before.orders_max || limits.levels_max < before.levels_max {
             self.clear();
-        } else {
-            add_slots(&mut self.vacant_orders, before.orders_max..limits.orders_max);
-            add_slots(&mut self.vacant_levels, 2 * before.levels_max..2 * limits.levels_max);
         }
+        self.vacant_orders.set_limit(limits.orders_max);
+        self.vacant_levels.set_limit(2 * limits.levels_max);
     }
     /// Orders that rest.
     pub(super) fn count(&self) -> usize {
@@ -250,11 +242,11 @@ impl Store {
     }
     /// The best level of a side.
     pub(super) fn best(&self, side: Side) -> Option<&Level> {
-        self.ladder(side).last().map(|rung| &self.levels[rung.level as usize])
+        self.ladder(side).best().map(|rung| &self.levels[rung.level as usize])
     }
     /// The levels of a side, best first.
     pub(super) fn levels(&self, side: Side) -> impl ExactSizeIterator<Item = &Level> {
-        self.ladder(side).iter().rev().map(|rung| &self.levels[rung.level as usize])
+        self.ladder(side).iter().map(|rung| &self.levels[rung.level as usize])
     }
     /// The orders of a level, first come first.
     pub(super) fn queue(&self, level: &Level) -> impl Iterator<Item = &Order> {
@@ -274,9 +266,8 @@ impl Store {
         {
             return (level.count > 0).then_some(level);
         }
-        let key = key_of(side, price);
-        let at = self.ladder(side).binary_search_by_key(&key, |rung| rung.key).ok()?;
-        Some(&self.levels[self.ladder(side)[at].level as usize])
+        let (_, level) = self.ladder(side).find(key_of(side, price));
+        Some(&self.levels[level? as usize])
     }
     /// The last order at a price.
     pub(super) fn last_at(&self, side: Side, price: u64) -> Option<&Order> {
@@ -350,12 +341,14 @@ impl Store {
         identity: Option<IdentityName>,
     ) -> Result<(), Rejection> {
         self.check_unit()?;
-        let &slot = self.vacant_orders.last().ok_or(ORDERS_FULL)?;
+        if self.vacant_orders.is_empty() {
+            return Err(ORDERS_FULL);
+        }
         if order.owner != 0 && self.count_of(order.owner) >= self.limits.session_orders_max {
             return Err(SESSION_ORDERS_FULL);
         }
         order.level = self.find_or_add_level(order.side, order.price)?;
-        self.vacant_orders.pop();
+        let slot = self.vacant_orders.pop().expect("a slot is vacant");
         order.arrival = self.scalars.next_arrival;
         self.scalars.next_arrival += 1;
         order.ahead = self.levels[order.level as usize].last;
@@ -514,11 +507,9 @@ impl Store {
     fn find_or_add_level(&mut self, side: Side, price: u64) -> Result<u32, Rejection> {
         let key = key_of(side, price);
         let ladder = &mut self.ladders[side as usize - 1];
-        let at = ladder.partition_point(|rung| rung.key < key);
-        if let Some(rung) = ladder.get(at)
-            && rung.key == key
-        {
-            return Ok(rung.level);
+        let (at, found) = ladder.find(key);
+        if let Some(level) = found {
+            return Ok(level);
         }
         if ladder.len() == self.limits.levels_max {
             return Err(LEVELS_FULL);
@@ -531,12 +522,12 @@ impl Store {
     fn remove_level(&mut self, side: Side, level: u32) {
         let key = key_of(side, self.levels[level as usize].price);
         let ladder = &mut self.ladders[side as usize - 1];
-        let at = ladder.partition_point(|rung| rung.key < key);
-        assert!(ladder[at].level == level, "a level stands where its price belongs");
+        let (at, found) = ladder.find(key);
+        assert!(found == Some(level), "a level stands where its price belongs");
         ladder.remove(at);
         self.vacant_levels.push(level);
     }
-    fn ladder(&self, side: Side) -> &[Rung] {
+    fn ladder(&self, side: Side) -> &Ladder {
         &self.ladders[side as usize - 1]
     }
 }
@@ -546,13 +537,6 @@ fn lengthen<T: Clone>(slab: &mut Box<[T]>, length: usize, vacant: T) {
     items.reserve_exact(length - items.len());
     items.resize(length, vacant);
     *slab = items.into();
-}
-
-/// Puts new slots at the bottom of a stack of vacant ones, so that those in the cache are used first.
-fn add_slots(vacant: &mut Vec<u32>, slots: core::ops::Range<usize>) {
-    let count = slots.len();
-    vacant.extend(slots.rev().map(|slot| slot as u32));
-    vacant.rotate_right(count);
 }
 
 const fn key_of(side: Side, price: u64) -> u64 {
@@ -570,7 +554,7 @@ impl Store {
         let mut sum = 0u64;
         for side in [Side::Buy, Side::Sell] {
             let ladder = self.ladder(side);
-            assert!(ladder.is_sorted_by(|a, b| a.key < b.key));
+            assert!(ladder.iter().is_sorted_by(|a, b| a.key > b.key));
             let changed = self.levels.get(self.changed.1 as usize).map(|level| level.price);
             if let Some(price) = changed {
                 let listed = self.levels(side).find(|level| level.price == price);
@@ -604,7 +588,7 @@ impl Store {
         assert_eq!((orders, sum), (self.count(), self.sum));
         assert_eq!(self.owned.count(), self.by_owner.count());
         assert_eq!(self.vacant_orders.len() + orders, self.limits.orders_max);
-        let levels: usize = self.ladders.iter().map(Vec::len).sum();
+        let levels: usize = self.ladders.iter().map(Ladder::len).sum();
         assert_eq!(self.vacant_levels.len() + levels, 2 * self.limits.levels_max);
     }
 }

@@ -650,3 +650,34 @@ fn questions_are_answered() {
     let mut reply = Reply::new(&mut []);
     assert_eq!(book.query(b"?", &mut reply), Err(MALFORMED));
 }
+
+#[test]
+fn deep_book_rolls_back_and_restores_after_its_limits_rise() {
+    const LEVELS: u64 = 500;
+    let mut book = Book::new(TINY);
+    for index in 0..3 {
+        book.reserve(index, 2 * LEVELS);
+        book.set_limit(index, LEVELS);
+    }
+    let mut copy = book.clone();
+    let place = |book: &mut Book, side, size: u64, price, id| {
+        let context = Context::alone(Sequence(1), Timestamp(1), SessionId(0), ClientSequence(1));
+        let order = New::order(side, size as u32, price, id, 0);
+        book.apply(&context, order.as_bytes(), &mut Reply::new(&mut vec![0; 1 << 14]))
+    };
+    for id in 1..=LEVELS {
+        place(&mut book, Side::Buy, 1, 1 + id * 37 % LEVELS, id).unwrap();
+    }
+    assert_eq!(place(&mut book, Side::Buy, 1, 1, 999), Err(ORDERS_FULL));
+    book.begin();
+    place(&mut book, Side::Sell, LEVELS, 1, 999).unwrap();
+    assert_eq!(book.order_count(), 0);
+    book.roll_back();
+    let mut image = Vec::new();
+    book.snapshot(&mut image).unwrap();
+    copy.restore(&mut image.as_slice()).unwrap();
+    for book in [book, copy] {
+        book.store.assert_sound();
+        assert!(book.levels(Side::Buy).map(|level| level.price).eq((1..=LEVELS).rev()));
+    }
+}

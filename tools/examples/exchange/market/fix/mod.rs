@@ -20,7 +20,7 @@ use self::outbox::Outbox;
 use self::requests::DUPLICATE;
 use super::ouch::{Symbol, Token};
 use super::wire::Text;
-use super::{Command, Context, Error, Exchange};
+use super::{Command, Context, Error, Exchange, book};
 
 const PRICE_PLACES: u8 = 4;
 
@@ -160,11 +160,23 @@ impl Exchange {
 
     /// An operator may name any identity, and is then told that all its orders are cancelled.
     fn cancel_ouch_orders(&mut self, cx: &mut Context<'_>, account: u32) {
-        let tokens = self.tokens.range((account, Text([0; 14]))..=(account, Text([u8::MAX; 14])));
-        let resting: Vec<_> = tokens.filter_map(|(_, place)| self.book.get(place)).collect();
-        for order in &resting {
+        for order in &self.resting_orders(account) {
             self.cancel(cx, order, order.terms.shares, b'S');
         }
+    }
+
+    /// The account's resting orders, in the order of their tokens. An index by account would slow down
+    /// every order, so this searches the book or the account's tokens, whichever is fewer.
+    pub(super) fn resting_orders(&self, account: u32) -> Vec<book::Order> {
+        let count = self.book.count(account) as usize;
+        if let Some(all) = self.book.all(self.tokens_used(account) as usize) {
+            let own = all.filter(|order| order.account == account);
+            let mut own: Vec<_> = own.take(count).copied().collect();
+            own.sort_unstable_by_key(|order| order.terms.token);
+            return own;
+        }
+        let tokens = self.tokens.range((account, Text([0; 14]))..=(account, Text([u8::MAX; 14])));
+        tokens.filter_map(|(_, place)| self.book.get(place)).take(count).collect()
     }
 
     /// Opens the account unless it exists. An identity's first login decides its protocol.
