@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::Engine;
+use super::election::ELECTION_TIMEOUT;
 use crate::admin::client::{AdminClient, AdminError};
 use crate::admin::members::Members;
 use crate::admin::protocol::{Addresses, MemberAction, Request, Setting};
@@ -85,6 +86,9 @@ impl MemberChange {
 
 /// These methods use the node's admin socket, so they are authorized and audited like the
 /// subcommands of the same names. A follower forwards them to the leader if it has a certificate.
+///
+/// Those that need a leader first wait up to 10 seconds for an election, so you can call them right
+/// after [`Engine::open`].
 impl<E: Environment> Engine<E> {
     fn admin(&self) -> AdminClient<'_> {
         AdminClient(&self.settings.node.admin_socket)
@@ -93,8 +97,9 @@ impl<E: Environment> Engine<E> {
     /// Takes a snapshot, and waits up to 10 minutes until it is on disk.
     ///
     /// # Errors
-    /// [`AdminError::Refused`] if nothing is committed yet, or the snapshot cannot be written.
+    /// [`AdminError::Refused`] if nothing is committed within 10 seconds, or the snapshot cannot be written.
     pub fn snapshot(&self) -> Result<SnapshotInfo, AdminError> {
+        self.await_first_entry();
         let taken = self.admin().snapshot(SNAPSHOT_TIMEOUT)?;
         let state_hash = u64::from_str_radix(&taken.state_hash, 16);
         Ok(SnapshotInfo {
@@ -110,7 +115,9 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] if that node cannot lead.
     pub fn transfer(&self, to: NodeId) -> Result<(), AdminError> {
-        self.admin().transfer(Some(to.0), TRANSFER_TIMEOUT).map(drop)
+        AdminClient(&self.await_leader(ELECTION_TIMEOUT))
+            .transfer(Some(to.0), TRANSFER_TIMEOUT)
+            .map(drop)
     }
 
     /// Transfers leadership from this node to the best other candidate, and returns that node.
@@ -118,7 +125,9 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] if this node is not the leader, or no other node can lead.
     pub fn step_down(&self) -> Result<NodeId, AdminError> {
-        self.admin().transfer(None, TRANSFER_TIMEOUT).map(NodeId)
+        AdminClient(&self.await_leader(ELECTION_TIMEOUT))
+            .transfer(None, TRANSFER_TIMEOUT)
+            .map(NodeId)
     }
 
     /// Returns the member list as this node knows it.
@@ -139,7 +148,8 @@ impl<E: Environment> Engine<E> {
         change: &MemberChange,
         timeout: Duration,
     ) -> Result<NodeId, AdminError> {
-        self.admin().change_member(change.action(), timeout).map(|(node, _)| NodeId(node))
+        let socket = self.await_leader(timeout.min(ELECTION_TIMEOUT));
+        AdminClient(&socket).change_member(change.action(), timeout).map(|(node, _)| NodeId(node))
     }
 
     /// Changes a dynamic setting, and waits up to 10 seconds until this node has applied it:
@@ -152,7 +162,9 @@ impl<E: Environment> Engine<E> {
         let value = control.parse(value).map_err(|error| {
             AdminError::Refused(format!("{name} {}: {error}", escape::excerpt(value)))
         })?;
-        self.admin().set(Setting { control, value }, SET_TIMEOUT).map(drop)
+        AdminClient(&self.await_leader(ELECTION_TIMEOUT))
+            .set(Setting { control, value }, SET_TIMEOUT)
+            .map(drop)
     }
 
     /// Raises the version of the service's rules, and waits up to 10 seconds until it is in force
@@ -161,7 +173,9 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] until every member can run that version.
     pub fn set_service_version(&self, version: u32) -> Result<(), AdminError> {
-        self.admin().set_service_version(version, SET_TIMEOUT).map(drop)
+        AdminClient(&self.await_leader(ELECTION_TIMEOUT))
+            .set_service_version(version, SET_TIMEOUT)
+            .map(drop)
     }
 
     /// Raises a limit of the engine or of the service, and waits up to 10 seconds until it is in
@@ -171,7 +185,9 @@ impl<E: Environment> Engine<E> {
     /// [`AdminError::Refused`] if there is no such limit, if the value is lower than the limit, or
     /// until every member responds and has room for the value.
     pub fn raise_limit(&self, name: &str, value: u64) -> Result<(), AdminError> {
-        self.admin().raise_limit(name, value, SET_TIMEOUT).map(drop)
+        AdminClient(&self.await_leader(ELECTION_TIMEOUT))
+            .raise_limit(name, value, SET_TIMEOUT)
+            .map(drop)
     }
 
     /// Returns the releases of the members and edges, and whether the upgrade is finalized. If the
@@ -208,6 +224,8 @@ impl<E: Environment> Engine<E> {
     /// # Errors
     /// [`AdminError::Refused`] unless every member responds.
     pub fn stop_group(&self) -> Result<(), AdminError> {
-        self.admin().ask_leader::<Value>(&Request::StopCluster).map(drop)
+        AdminClient(&self.await_leader(ELECTION_TIMEOUT))
+            .ask_leader::<Value>(&Request::StopCluster)
+            .map(drop)
     }
 }

@@ -6,6 +6,7 @@
 //! ```
 
 mod admin;
+mod election;
 mod execute;
 mod local_query;
 mod single_node;
