@@ -158,9 +158,11 @@ pub const LOCAL_QUERIES_MAX: usize = 256;
 pub const TIMERS_MAX: usize = 16 * 1024;
 /// Timers that one command, or one batch, may change: so many can be undone.
 pub const UNIT_TIMERS_MAX: usize = 4096;
-/// Replaces [`TIMERS_MAX`] from feature level 4.
+/// Replaces [`TIMERS_MAX`] from feature level 4. From level 6, an operator can raise it further.
 pub const RAISED_TIMERS_MAX: usize = 256 * 1024;
-/// Replaces [`UNIT_TIMERS_MAX`] from feature level 4: enough to cancel and replace every timer.
+/// The highest value of the limit `timers_max`.
+pub const TIMER_ROOM_MAX: usize = 1 << 26;
+/// Replaces [`UNIT_TIMERS_MAX`] from feature level 4. It does not rise with the limit `timers_max`.
 pub const RAISED_UNIT_TIMERS_MAX: usize = 2 * RAISED_TIMERS_MAX;
 /// Events of a service that may wait for delivery below feature level 5. From that level, 65,536 may. A command that would emit
 /// another is rejected.

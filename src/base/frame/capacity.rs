@@ -1,17 +1,20 @@
-//! The limits that a log entry can raise, and that entry. It needs feature level 5.
+//! The limits that a log entry can raise, and that entry. It needs feature level 5, and 6 for timers.
 //!
 //! A *limit* is replicated: it decides which commands and sessions are refused. A node's *room* is
 //! local: it is how much memory the node has allocated. A limit can rise as far as every member's room.
 
+use super::levels::{LEVEL_5, LEVEL_6};
 use super::payload::GroupSetting;
 use crate::limits::{
-    COMMAND_BYTES_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX,
+    COMMAND_BYTES_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX, TIMER_ROOM_MAX,
 };
 
 /// The [`GroupSetting::key`] of the entry that raises the first limit. The other limits follow.
 const SETTING_FIRST_LIMIT: u32 = 0x170;
-/// The number of the engine's own limits.
-const ENGINE_LIMITS: usize = 5;
+/// The index of the service's first limit.
+const FIRST_OF_SERVICE: usize = 5;
+/// The number of limits that a service can have.
+pub const SERVICE_LIMITS_MAX: usize = 8;
 
 const NAMES: [&str; LimitId::COUNT] = [
     "sessions_max",
@@ -27,6 +30,7 @@ const NAMES: [&str; LimitId::COUNT] = [
     "service_limit_5",
     "service_limit_6",
     "service_limit_7",
+    "timers_max",
 ];
 
 /// A value for each limit, by [`LimitId::index`].
@@ -42,8 +46,10 @@ impl LimitId {
     pub const REPLY_BYTES: Self = Self(2);
     pub const SESSION_REPLY_BYTES: Self = Self(3);
     pub const COMMAND_BYTES: Self = Self(4);
-    /// The engine's limits, and eight for the service.
-    pub const COUNT: usize = ENGINE_LIMITS + 8;
+    pub const TIMERS: Self = Self(Self::COUNT_AT_LEVEL_5 as u8);
+    /// The limits of feature level 5 come first: five of the engine, and those of the service.
+    pub const COUNT_AT_LEVEL_5: usize = FIRST_OF_SERVICE + SERVICE_LIMITS_MAX;
+    pub const COUNT: usize = Self::COUNT_AT_LEVEL_5 + 1;
 
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT as u8).map(Self)
@@ -70,7 +76,16 @@ impl LimitId {
     /// The argument of `Service::capacity`, if this is a limit of the service.
     #[must_use]
     pub const fn of_service(self) -> Option<usize> {
-        self.index().checked_sub(ENGINE_LIMITS)
+        match self.index() {
+            index @ FIRST_OF_SERVICE..Self::COUNT_AT_LEVEL_5 => Some(index - FIRST_OF_SERVICE),
+            _ => None,
+        }
+    }
+
+    /// The feature level from which an entry raises this limit.
+    #[must_use]
+    pub const fn level(self) -> u64 {
+        if self.index() < Self::COUNT_AT_LEVEL_5 { LEVEL_5 } else { LEVEL_6 }
     }
 
     /// The highest value that an entry or a snapshot may have.
@@ -81,6 +96,7 @@ impl LimitId {
             Self::IN_FLIGHT => SESSION_IN_FLIGHT_MAX as u64,
             Self::REPLY_BYTES | Self::SESSION_REPLY_BYTES => REPLY_SPACE_BYTES_MAX as u64,
             Self::COMMAND_BYTES => COMMAND_BYTES_MAX as u64,
+            Self::TIMERS => TIMER_ROOM_MAX as u64,
             _ => u64::MAX,
         }
     }
@@ -96,7 +112,8 @@ impl LimitId {
 /// Says how an operator gives a node room for `value` of the limit `name`.
 #[must_use]
 pub fn how_to_make_room(name: &str, value: u64) -> String {
-    if NAMES[..ENGINE_LIMITS].contains(&name) || name.starts_with("book.") {
+    let is_of_engine = LimitId::all().any(|id| id.of_service().is_none() && id.name() == name);
+    if is_of_engine || name.starts_with("book.") {
         format!("restart it with capacity.{name} = {value} or more")
     } else {
         format!("restart it with a service that has room for {value}")

@@ -27,9 +27,9 @@ const _: () = assert!(LimitId::COUNT <= GroupConstants::COUNT);
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum LimitRefusal {
     #[error(
-        "raising a limit needs a finalized upgrade (feature level 5); run `quorate upgrade finalize`"
+        "raising this limit needs a finalized upgrade (feature level {0}); run `quorate upgrade finalize`"
     )]
-    NotFinalized,
+    NotFinalized(u64),
     #[error("the limit is {0}, and a limit cannot be lowered")]
     Lower(u64),
     #[error("the highest possible value is {0}")]

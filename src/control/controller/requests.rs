@@ -14,7 +14,7 @@ use crate::membership::changes::{Changes, MembershipChange};
 use crate::message::PreVoteReply;
 use crate::output::Output;
 use quorate_base::frame::controls::{GroupControl, Who};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, OUTPUT_LEVEL};
+use quorate_base::frame::levels::{LEVEL_4, OUTPUT_LEVEL};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::link::{ControlToCore, Durability};
@@ -113,8 +113,8 @@ impl Controller {
 
     /// On the leader: raises a limit, if every member responds and has the room.
     pub fn raise_limit(&mut self, limit: &Limit, value: u64, by: Who) -> Result<(), LimitRefusal> {
-        if self.levels.in_use() < LEVEL_5 {
-            return Err(LimitRefusal::NotFinalized);
+        if self.levels.in_use() < limit.id.level() {
+            return Err(LimitRefusal::NotFinalized(limit.id.level()));
         }
         let nodes = self.members.list().members().map(ListedMember::node);
         let nodes =

@@ -5,10 +5,11 @@ use super::enums::{Idle, RungName, Scheduling, TransportKind};
 use quorate_base::limits::{
     CATCH_UP_BYTES_PER_SECOND_DEFAULT, COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT,
     DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DISK_FULL_BYTES_DEFAULT, DISK_LOW_BYTES_DEFAULT,
-    MEMBER_NAME_BYTES_MAX, NODES_MAX, REPLY_BYTES_MAX, REPLY_SPACE_BYTES_DEFAULT,
-    REPLY_SPACE_BYTES_MAX, RETENTION_BYTES_DEFAULT, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX,
-    SEGMENT_BYTES_MIN, SESSION_IN_FLIGHT_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT,
-    SESSIONS_MAX, SOCKET_BUFFER_BYTES_DEFAULT, WINDOW_BYTES_DEFAULT,
+    MEMBER_NAME_BYTES_MAX, NODES_MAX, RAISED_TIMERS_MAX, REPLY_BYTES_MAX,
+    REPLY_SPACE_BYTES_DEFAULT, REPLY_SPACE_BYTES_MAX, RETENTION_BYTES_DEFAULT,
+    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SESSION_IN_FLIGHT_MAX,
+    SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT, SESSIONS_MAX, SOCKET_BUFFER_BYTES_DEFAULT,
+    TIMER_ROOM_MAX, WINDOW_BYTES_DEFAULT,
 };
 use quorate_base::text::spelling::distance;
 use quorate_machine::service::ServiceKind;
@@ -303,6 +304,12 @@ pub const KEYS: &[Key] = &[
         bytes(REPLY_BYTES_MAX as u64, REPLY_SPACE_BYTES_MAX as u64),
         Default::Absent("the value in `[group]`"),
         "The part of that memory that this node is prepared to give to one session. `quorate set session_reply_bytes` can raise the limit up to this value.",
+    ),
+    key(
+        "capacity.timers_max",
+        number(RAISED_TIMERS_MAX as u64, TIMER_ROOM_MAX as u64, "timers"),
+        Default::Absent("262144"),
+        "Pending timers of the service for which this node reserves memory. `quorate set timers_max` can raise the limit up to this value.",
     ),
     key(
         "node.id",

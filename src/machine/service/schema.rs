@@ -59,6 +59,8 @@ pub(crate) struct TypeRules {
     pub(crate) are_relaxed: bool,
     /// Present from feature level 5, if the recorded schema is not this build's.
     pub(crate) limits: Option<Arc<dyn RecordedLimits>>,
+    /// The value to which the log has raised each of the service's own limits, or 0.
+    pub(crate) raised: [u64; quorate_base::frame::capacity::SERVICE_LIMITS_MAX],
 }
 
 /// The schema of a typed service, or of a service that forwards `text_form` to one.

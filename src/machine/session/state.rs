@@ -260,13 +260,14 @@ impl<S: Service> State<S> {
         assert!(limits.reply_bytes_max <= REPLY_BYTES_MAX, "reply_bytes_max");
         let version = service.version();
         service.set_version(version);
+        let effects = Effects::new(limits.timers_max, limits.events_max);
         let mut state = Self {
             sessions: Sessions::new(limits.sessions),
             schema: RecordedSchema::new(schema_of(&service)),
-            limits: Limits::new(limits.sessions, &service),
+            limits: Limits::new(limits.sessions, &effects.timers, &service),
             checks_types: can_check_types(&service),
             service,
-            effects: RefCell::new(Effects::new(limits.timers_max, limits.events_max)),
+            effects: RefCell::new(effects),
             output: RefCell::default(),
             identities: Identities::default(),
             feature_level: 0,
@@ -420,6 +421,7 @@ impl<S: Service> State<S> {
         self.effects.get_mut().outbox.type_rules = TypeRules {
             are_relaxed: !(has_level && self.checks_types),
             limits: self.schema.bind(has_level),
+            raised: self.limits.of_service(),
         };
     }
     /// Call it after a hook or a rejected timer, which may have published an unchecked message.
@@ -722,7 +724,7 @@ impl<S: Service> State<S> {
             self.schema.snapshot(writer)?;
         }
         if version >= VERSION_WITH_LIMITS {
-            self.limits.snapshot(writer)?;
+            self.limits.snapshot(writer, self.feature_level)?;
         }
         self.sessions.snapshot(writer)?;
         if self.feature_level >= LEVEL_5 {
@@ -813,7 +815,11 @@ impl<S: Service> State<S> {
         self.run_next = Default::default();
         self.sessions.clear();
         let has_limits = image_version >= VERSION_WITH_LIMITS;
-        let raised = if has_limits { Limits::read(reader)? } else { PerLimit::default() };
+        let raised = if has_limits {
+            Limits::read(reader, self.feature_level)?
+        } else {
+            PerLimit::default()
+        };
         self.restore_limits(raised, checks_build)?;
         self.sessions.use_level_4(self.feature_level >= LEVEL_4, &mut self.scratch);
         self.sessions.restore(reader)?;
@@ -873,8 +879,8 @@ impl<S: Service> State<S> {
             self.sessions.set_order(id, Order::Strict);
         }
         let value = setting.value.get();
-        if self.feature_level >= LEVEL_5
-            && let Some(id) = LimitId::of_key(setting.key.get())
+        if let Some(id) = LimitId::of_key(setting.key.get())
+            && self.feature_level >= id.level()
         {
             return self.raise_limit(id, value);
         }

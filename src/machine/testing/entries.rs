@@ -6,13 +6,15 @@ use crate::service::timers::Timer;
 use crate::service::{CloseReason, IdentityName};
 use crate::session::SessionInfo;
 use quorate_base::frame::Kind;
+use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::identities::{Action, Change, SessionCredential};
 use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::output::LevelRecord;
 use quorate_base::frame::payload::{
     CommandPrefix, EventCursor, SessionClose, SessionOpen, TermStart, TimerFired,
 };
 use quorate_base::frame::versions::switch_entry;
-use quorate_base::types::SessionId;
+use quorate_base::types::{Generation, SessionId};
 
 /// The id of every credential.
 const CREDENTIAL: u64 = 1;
@@ -68,4 +70,12 @@ pub fn acknowledge_events(through: u64) -> Draft {
 #[must_use]
 pub fn raise_version(version: u32) -> Draft {
     (Kind::GroupSetting, switch_entry(version).as_bytes().to_vec())
+}
+
+pub(super) fn raise_level(level: u64, generation: Generation) -> Draft {
+    (Kind::GroupSetting, LevelRecord::new(level, generation).as_bytes().to_vec())
+}
+
+pub(super) fn raise_limit(id: LimitId, value: u64) -> Draft {
+    (Kind::GroupSetting, id.entry(value).as_bytes().to_vec())
 }

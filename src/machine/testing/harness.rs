@@ -12,6 +12,7 @@ use crate::service::{CloseReason, IdentityName, Published, Rejection, Service, S
 use crate::session::{SessionInfo, StateLimits};
 use crate::typed::{Machine, Message};
 use quorate_base::frame::Kind;
+use quorate_base::frame::capacity::LimitId;
 use quorate_base::limits::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};
 use quorate_base::types::{Nanos, SessionId, Timestamp};
 
@@ -276,6 +277,21 @@ impl<S: Service + Clone + 'static> Harness<S> {
         self.append(&entries::raise_version(version));
         self.instance.state.record_schema_in_place();
         Ok(())
+    }
+
+    /// Raises a limit of the service or of the engine, as `quorate set` does. A value that is not
+    /// higher changes nothing. Panics if there is no such limit, or it cannot have this value.
+    #[track_caller]
+    pub fn raise_limit(&mut self, name: &str, value: u64) {
+        let state = &self.instance.state;
+        let is_named = |id: &LimitId| state.capacity(*id).is_some_and(|limit| limit.name == name);
+        let Some(id) = LimitId::all().find(is_named) else { panic!("there is no limit {name}") };
+        assert!(value <= id.maximum(), "{name} can be at most {}", id.maximum());
+        if state.feature_level() < id.level() {
+            let generation = state.output().generation();
+            self.append(&entries::raise_level(id.level(), generation));
+        }
+        self.append(&entries::raise_limit(id, value));
     }
 
     /// Applies an operator's entry for a FIX session, and returns that session afterwards.

@@ -9,13 +9,14 @@ use std::io::{self, ErrorKind, Read, Write};
 use super::review::Review;
 use super::schema::build::{Build, faults_in_use};
 use super::schema::{Types, may_publish, registry, schema};
-use super::{Message, Replicated};
+use super::{Limit, Message, Replicated};
 use crate::service::fix_acceptor::FixAcceptor;
 use crate::service::schema::{BuildSchema, TypeFaults};
 use crate::service::{
-    CloseReason, Context, MessageKind, QueryContext, Rejection, Reply, Service, StreamName,
-    TextForm,
+    Capacity, CloseReason, Context, MessageKind, QueryContext, Rejection, Reply, Service,
+    StreamName, TextForm,
 };
+use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
 use quorate_base::limits::{EVENT_BYTES_MAX, MESSAGE_BYTES_MAX, NESTING_MAX};
 use quorate_base::types::Timestamp;
 
@@ -32,6 +33,9 @@ pub trait Machine: Replicated + Sized {
     const NAME: &'static str;
     /// The versions of the rules that this build can run. A new group starts at the last one.
     const VERSIONS: RangeInclusive<u32> = 1..=1;
+    /// Up to eight [limits](Limit) that an operator can raise. The log refers to a limit by its
+    /// place in this list, so a later build may only append to it.
+    const LIMITS: &'static [Limit<Self>] = &[];
 
     /// A request to change the state.
     type Command: Message;
@@ -207,6 +211,15 @@ impl<'a, M: Machine> Cx<'a, M> {
         self.record(self.context.cancel(id));
     }
 
+    /// Returns the value of `limit` at this entry. A limit that is not in [`Machine::LIMITS`] always
+    /// has its initial value.
+    #[must_use]
+    pub fn limit(&self, limit: &Limit<M>) -> usize {
+        let index = M::LIMITS.iter().position(|listed| listed.name == limit.name);
+        let raised = self.context.with_type_rules(|rules| rules.raised.get(index?).copied());
+        limit.initial.max(raised.unwrap_or(0) as usize)
+    }
+
     /// Returns the first engine limit that a call on this context ran into.
     #[must_use]
     pub fn failure(&self) -> Option<Rejection> {
@@ -240,6 +253,10 @@ impl<M: Machine> Service for M {
     }
     fn text_form(&self) -> Option<&dyn TextForm> {
         Some(&Text::<M>(PhantomData))
+    }
+    fn capacity(&self, index: usize) -> Option<Capacity> {
+        const { assert!(M::LIMITS.len() <= SERVICE_LIMITS_MAX, "a service has at most 8 limits") };
+        M::LIMITS.get(index).map(|limit| limit.capacity(self))
     }
     fn faults_in_use(&self) -> Option<TypeFaults> {
         Some(faults_in_use(self))

@@ -50,6 +50,7 @@ mod encoded;
 mod engine_types;
 mod hasher;
 mod key_hasher;
+mod limit;
 mod machine;
 mod map;
 mod message;
@@ -67,6 +68,7 @@ mod tests;
 
 pub use cell::Cell;
 pub use changed::Changed;
+pub use limit::Limit;
 pub use machine::{Cx, MACHINE_ERROR, Machine, UNKNOWN_MESSAGE};
 pub use map::{Map, OrderedMap};
 pub use message::{Message, Raw};

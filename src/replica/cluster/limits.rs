@@ -10,7 +10,6 @@ use crate::settings::CoreSettings;
 use quorate_base::frame::Kind;
 use quorate_base::frame::capacity::{LimitId, PerLimit};
 use quorate_base::frame::controls::Who;
-use quorate_base::frame::levels::LEVEL_5;
 use quorate_base::link::{CoreToControl, Usage};
 use quorate_base::types::Nanos;
 use quorate_journal::SegmentMemory;
@@ -56,7 +55,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             _ => false,
         };
         let is_higher = self.state.capacity(id).is_some_and(|capacity| value > capacity.limit);
-        if ready && is_higher && self.state.feature_level() >= LEVEL_5 {
+        if ready && is_higher && self.state.feature_level() >= id.level() {
             self.append_entry(now, Kind::GroupSetting, &[id.entry(value).as_bytes(), by.bytes()]);
         }
     }

@@ -26,6 +26,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("capacity.session_in_flight_max", "every_limit_rises_up_to_the_configured_room"),
     ("capacity.reply_bytes_total", "every_limit_rises_up_to_the_configured_room"),
     ("capacity.session_reply_bytes", "every_limit_rises_up_to_the_configured_room"),
+    ("capacity.timers_max", "limit_on_timers_rises_up_to_the_configured_room"),
     ("access.view", "others_on_the_host_may_what_their_role_allows_and_no_more"),
     ("access.operate", "others_on_the_host_may_what_their_role_allows_and_no_more"),
     ("access.unsafe", "others_on_the_host_may_what_their_role_allows_and_no_more"),

@@ -13,9 +13,11 @@ use std::io::{self, Read, Write};
 use super::{Outcome, State, refusal};
 use crate::service::hash::Fingerprint;
 use crate::service::image::{read_words, require, write_words};
+use crate::service::timers::Timers;
 use crate::service::{Capacity, Service};
 use crate::session::SessionLimits;
-use quorate_base::frame::capacity::{LimitId, PerLimit};
+use quorate_base::frame::capacity::{LimitId, PerLimit, SERVICE_LIMITS_MAX};
+use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::mutants::Mutant;
 
@@ -42,12 +44,22 @@ fn field(limits: &mut SessionLimits, id: LimitId) -> Option<&mut usize> {
     }
 }
 
+/// How many limits the image of a feature level has.
+const fn stored_at(level: u64) -> usize {
+    if level >= LEVEL_6 { LimitId::COUNT } else { LimitId::COUNT_AT_LEVEL_5 }
+}
+
 impl Limits {
-    pub(super) fn new(mut sessions: SessionLimits, service: &impl Service) -> Self {
+    pub(super) fn new(
+        mut sessions: SessionLimits,
+        timers: &Timers,
+        service: &impl Service,
+    ) -> Self {
         let mut initial = PerLimit::default();
         for id in LimitId::all() {
             initial[id.index()] = match id.of_service() {
                 Some(index) => service.capacity(index).map_or(0, |capacity| capacity.limit),
+                None if id == LimitId::TIMERS => timers.limit_and_room().0 as u64,
                 None => field(&mut sessions, id).map_or(0, |limit| *limit as u64),
             };
         }
@@ -60,20 +72,36 @@ impl Limits {
     }
 
     fn set_raised(&mut self, raised: PerLimit) {
-        let hash = raised.into_iter().fold(Fingerprint::new(0x11A1), Fingerprint::word).finish();
+        // The limits of later levels leave no trace until one of them is raised.
+        let used = raised.iter().rposition(|value| *value != 0).map_or(0, |last| last + 1);
+        let hashed = raised.into_iter().take(used.max(LimitId::COUNT_AT_LEVEL_5));
+        let hash = hashed.fold(Fingerprint::new(0x11A1), Fingerprint::word).finish();
         self.hash = if raised == PerLimit::default() { 0 } else { hash | 1 };
         self.raised = raised;
     }
 
-    pub(super) fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
-        write_words(writer, &self.raised)
+    /// The raised values of the service's limits, by their index in the service.
+    pub(super) fn of_service(&self) -> [u64; SERVICE_LIMITS_MAX] {
+        let mut values = [0; SERVICE_LIMITS_MAX];
+        for (id, value) in LimitId::all().zip(self.raised) {
+            if let Some(index) = id.of_service() {
+                values[index] = value;
+            }
+        }
+        values
+    }
+
+    pub(super) fn snapshot(&self, writer: &mut dyn Write, level: u64) -> io::Result<()> {
+        write_words(writer, &self.raised[..stored_at(level)])
     }
 
     /// Reads what [`Limits::snapshot`] wrote.
-    pub(super) fn read(reader: &mut dyn Read) -> io::Result<PerLimit> {
-        let raised: PerLimit = read_words(reader)?;
-        for (id, value) in LimitId::all().zip(raised) {
+    pub(super) fn read(reader: &mut dyn Read, level: u64) -> io::Result<PerLimit> {
+        let mut raised = PerLimit::default();
+        for id in LimitId::all().take(stored_at(level)) {
+            let [value] = read_words(reader)?;
             require(value <= id.maximum(), id.name(), value)?;
+            raised[id.index()] = value;
         }
         Ok(raised)
     }
@@ -85,10 +113,24 @@ impl<S: Service> State<S> {
         &self.limits.raised
     }
 
+    #[cfg(test)]
+    pub(in crate::session) fn limits_hash(&self) -> u64 {
+        self.limits.hash
+    }
+
     /// The limit, its room and its use. `None` if the service has no such limit.
     pub fn capacity(&self, id: LimitId) -> Option<Capacity> {
         if let Some(index) = id.of_service() {
-            return self.service.capacity(index);
+            // A typed service knows only the initial value, and reads the limit from its context.
+            let (capacity, raised) =
+                (self.service.capacity(index)?, self.limits.raised[id.index()]);
+            return Some(Capacity { limit: capacity.limit.max(raised), ..capacity });
+        }
+        if id == LimitId::TIMERS {
+            let timers = &self.effects.borrow().timers;
+            let (limit, room) = timers.limit_and_room();
+            let capacity = Capacity::new(id.name(), limit as u64, room as u64);
+            return Some(capacity.with_used(timers.count() as u64));
         }
         let mut room = self.sessions.room();
         let room = field(&mut room, id).map_or(self.limits.command_room, |room| *room as u64);
@@ -141,6 +183,7 @@ impl<S: Service> State<S> {
         raised[id.index()] = value;
         self.limits.set_raised(raised);
         self.enforce(id);
+        self.effects.get_mut().outbox.type_rules.raised = self.limits.of_service();
         Outcome::None
     }
 
@@ -174,6 +217,8 @@ impl<S: Service> State<S> {
         let mut sessions = self.sessions.room();
         if let Some(index) = id.of_service() {
             self.service.reserve(index, value);
+        } else if id == LimitId::TIMERS {
+            self.effects.get_mut().timers.reserve(value as usize);
         } else if let Some(room) = field(&mut sessions, id) {
             *room = (*room).max(value as usize);
             self.sessions.grow(sessions);
@@ -189,6 +234,8 @@ impl<S: Service> State<S> {
             if self.service.capacity(index).is_some_and(|capacity| capacity.limit != value) {
                 self.service.set_limit(index, value);
             }
+        } else if id == LimitId::TIMERS {
+            self.effects.get_mut().timers.set_limit(value as usize);
         } else if let Some(limit) = field(&mut sessions, id) {
             *limit = value as usize;
             self.sessions.set_limits(sessions);

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::service::built_in::book::command::{LEVELS_FULL, ORDERS_FULL, UNIT_TOO_LARGE};
+use crate::service::hash::Fingerprint;
 use crate::service::{Book, BookLimits, ServiceKind};
 use quorate_base::frame::capacity::LimitId;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6};
 use quorate_base::frame::payload::TermStart;
 use quorate_base::frame::versions::ApplyStop;
 
@@ -169,7 +170,82 @@ fn lower_impossible_and_premature_entries_change_no_limit() {
         assert_eq!(sessions_max(&log), limit);
     }
     assert_eq!(raise(&mut log, "sessions_max", u64::MAX), Outcome::Malformed);
-    let of_service = LimitId::all().last().unwrap();
+    let of_service = LimitId::all().find(|id| id.of_service().is_some()).unwrap();
     log.entry(Kind::GroupSetting, of_service.entry(9).as_bytes());
     assert!(matches!(log.state.stopped(), Some(ApplyStop::Room { room: 0, .. })));
+}
+
+/// Each command schedules one more timer.
+#[derive(Clone)]
+struct Scheduler;
+
+impl Service for Scheduler {
+    fn name(&self) -> &'static str {
+        "scheduler"
+    }
+    fn begin(&mut self) {}
+    fn keep(&mut self) {}
+    fn roll_back(&mut self) {}
+    fn apply(&mut self, cx: &Context<'_>, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        cx.schedule(cx.sequence.0, Timestamp(u64::MAX))
+    }
+    fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        Ok(())
+    }
+    fn snapshot(&self, _: &mut dyn std::io::Write) -> std::io::Result<()> {
+        Ok(())
+    }
+    fn restore(&mut self, _: &mut dyn std::io::Read) -> std::io::Result<()> {
+        Ok(())
+    }
+    fn state_hash(&self) -> u64 {
+        0
+    }
+}
+
+/// A state with a limit of one timer. Without `room`, it grows.
+fn one_timer(level: u64, room: Option<u64>) -> Log<Scheduler> {
+    let limits = StateLimits { sessions: SMALL, timers_max: 1, ..StateLimits::default() };
+    let mut log = Log { state: State::new(Scheduler, limits), time: 1000 };
+    let start = TermStart { reserved: (level as u16).into(), ..zerocopy::FromZeros::new_zeroed() };
+    log.entry(Kind::TermStart, start.as_bytes());
+    if room.is_some() {
+        log.state.fix_room(64, |name| room.filter(|_| name == "timers_max"));
+    }
+    log
+}
+
+#[test]
+fn limit_on_timers_rises_at_its_entry_and_is_in_snapshots() {
+    let full = Answer::Rejected(Rejection::TIMERS_FULL);
+    let (mut logs, mut before) =
+        ([None, Some(2), Some(90)].map(|it| one_timer(LEVEL_6, it)), vec![]);
+    for log in &mut logs {
+        let who = opened(log.open(1));
+        assert_eq!([(); 2].map(|()| answer(log, who, b"")), [Answer::Applied, full]);
+        before = log.snapshot();
+        raise(log, "timers_max", 2);
+        assert_eq!([(); 2].map(|()| answer(log, who, b"")), [Answer::Applied, full]);
+    }
+    assert_same(&logs);
+    let (after, mut copy) = (logs[0].snapshot(), one_timer(LEVEL_6, None));
+    for (image, count) in [(&after, 2), (&before, 1), (&after, 2)] {
+        copy.state.restore(&mut image.as_slice()).unwrap();
+        let timers = copy.state.capacity(LimitId::TIMERS).unwrap();
+        assert_eq!((timers.limit, timers.used), (count, Some(count)));
+        assert!(copy.snapshot() == *image);
+    }
+    let refused = one_timer(LEVEL_6, Some(1)).state.restore(&mut after.as_slice()).unwrap_err();
+    assert!(refused.to_string().ends_with("capacity.timers_max = 2 or more"), "{refused}");
+}
+
+#[test]
+fn limit_on_timers_waits_for_level_6_and_leaves_earlier_hashes_alone() {
+    let mut log = one_timer(LEVEL_5, None);
+    raise(&mut log, "timers_max", 2);
+    assert_eq!(log.state.capacity(LimitId::TIMERS).unwrap().limit, 1);
+    raise(&mut log, "sessions_max", 6);
+    let of_level_5 = [6, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    let hash = of_level_5.into_iter().fold(Fingerprint::new(0x11A1), Fingerprint::word).finish();
+    assert_eq!(log.state.limits_hash(), hash | 1);
 }

@@ -14,8 +14,8 @@ mod tests;
 pub(crate) mod wire;
 
 use quorate::service::IdentityName;
-use quorate::typed::Message;
 use quorate::typed::prelude::*;
+use quorate::typed::{Limit, Message};
 
 use self::book::{Book, Place};
 use self::itch::{Head, Itch};
@@ -26,7 +26,9 @@ pub(crate) const FEED: StreamName = StreamName::public("itch");
 /// The identity that may list symbols, grant drop copies and close the market.
 pub(crate) const OPERATOR: &str = "operator";
 
-const ACCOUNTS_MAX: usize = 1024;
+/// The close reports to every account in one transaction, which bounds how far this can rise.
+const ACCOUNTS_MAX: Limit<Exchange> =
+    Limit::<Exchange>::new("accounts_max", 1024..=4096).with_used(|it| it.accounts.len());
 const TOKENS_PER_ACCOUNT_MAX: u32 = 1_000_000;
 /// The most orders of each side in the answer to a query.
 const DEPTH_MAX: usize = 10_000;
@@ -119,7 +121,7 @@ macro_rules! exchange {
                 account_ids: Map<[u8; 32], u32>,
                 accounts: OrderedMap<u32, Account>,
                 /// Every token used, with the place of its order. The order is dead unless the book has
-                /// that place. A B-tree grows without the pause of a rehash.
+                /// that place.
                 tokens: OrderedMap<(u32, Token), Place>,
                 book: Book,
                 last_reference: Cell<u64>,
@@ -143,6 +145,7 @@ impl Machine for Exchange {
     /// cancels and drop copies.
     #[cfg(feature = "fix")]
     const VERSIONS: RangeInclusive<u32> = 1..=3;
+    const LIMITS: &'static [Limit<Self>] = &[ACCOUNTS_MAX];
     type Command = Command;
     type Reply = ();
     type Error = Error;
@@ -245,7 +248,7 @@ impl Exchange {
         if self.account_ids.contains_key(&name) {
             return Ok(());
         }
-        if self.accounts.len() == ACCOUNTS_MAX {
+        if self.accounts.len() >= cx.limit(&ACCOUNTS_MAX) {
             return Err(Error::TooManyAccounts);
         }
         let account = self.accounts.len() as u32;
@@ -280,7 +283,7 @@ impl Exchange {
     }
 
     /// Cancels some of the orders that are due, which at the close are all, and sets the timer for
-    /// the rest. One timer serves every order, because the engine has only 16,384.
+    /// the rest. One timer serves every order, so that the limit on timers does not bound the book.
     fn expire(&mut self, cx: &mut Context<'_>) {
         let closing = *self.phase.get() == Phase::Closing;
         let now = cx.time.0;

@@ -1,0 +1,90 @@
+//! A limit of a typed service that an operator can raise.
+
+use core::ops::RangeInclusive;
+
+use crate::service::Capacity;
+
+/// A limit that `quorate set` raises while the cluster serves. The status and the metrics show it.
+///
+/// List it in [`Machine::LIMITS`](super::Machine::LIMITS), and read it with
+/// [`Cx::limit`](super::Cx::limit). The engine keeps its value, so the state needs no field for it.
+///
+/// ```
+/// use quorate::testing::Harness;
+/// use quorate::typed::Limit;
+/// use quorate::typed::prelude::*;
+///
+/// state! {
+///     struct Club {
+///         members: Map<u64, ()>,
+///     }
+/// }
+///
+/// const MEMBERS: Limit<Club> =
+///     Limit::<Club>::new("members_max", 1..=1_000_000).with_used(|club| club.members.len());
+///
+/// impl Machine for Club {
+///     const NAME: &'static str = "club";
+///     const LIMITS: &'static [Limit<Self>] = &[MEMBERS];
+///     type Command = u64;
+///     type Reply = ();
+///     type Error = String;
+///     type Query = ();
+///     type Answer = ();
+///     type Event = ();
+///
+///     fn apply(&mut self, cx: &mut Cx<'_, Self>, member: u64) -> Result<(), String> {
+///         self.members.insert(member, ());
+///         if self.members.len() > cx.limit(&MEMBERS) { Err("full".into()) } else { Ok(()) }
+///     }
+///
+///     fn query(&self, (): ()) {}
+/// }
+///
+/// let mut club = Harness::new(Club::default());
+/// let session = club.open(None);
+/// assert!(club.execute(session, &1).is_ok() && club.execute(session, &2).is_err());
+/// club.raise_limit("members_max", 2);
+/// assert!(club.execute(session, &2).is_ok());
+/// ```
+#[derive(Debug)]
+pub struct Limit<M> {
+    pub(super) name: &'static str,
+    pub(super) initial: usize,
+    highest: usize,
+    used: Option<fn(&M) -> usize>,
+}
+
+impl<M> Limit<M> {
+    /// Declares a limit that starts at the first of `values`, and can be raised up to the last. A later
+    /// build may allow more, but must start at the same value.
+    ///
+    /// # Panics
+    /// If `values` is empty, or `name` is not printable ASCII without spaces. In a constant, that is
+    /// an error of the compiler. The name must also differ from those of the engine's limits and settings.
+    #[must_use]
+    pub const fn new(name: &'static str, values: RangeInclusive<usize>) -> Self {
+        let (initial, highest) = (*values.start(), *values.end());
+        assert!(initial <= highest, "a limit cannot start above its highest value");
+        assert!(!name.is_empty(), "a limit needs a name");
+        let mut rest = name.as_bytes();
+        while let [first, others @ ..] = rest {
+            assert!(first.is_ascii_graphic(), "a limit's name is printable ASCII without spaces");
+            rest = others;
+        }
+        Self { name, initial, highest, used: None }
+    }
+
+    /// Measures how much of the limit is in use, for the status and the alert. The core thread calls
+    /// `used` ten times a second, so it must not visit the entries of a collection.
+    #[must_use]
+    pub const fn with_used(self, used: fn(&M) -> usize) -> Self {
+        Self { used: Some(used), ..self }
+    }
+
+    /// The limit before any entry has raised it.
+    pub(super) fn capacity(&self, machine: &M) -> Capacity {
+        let used = self.used.map(|used| used(machine) as u64);
+        Capacity { name: self.name, limit: self.initial as u64, room: self.highest as u64, used }
+    }
+}
