@@ -316,6 +316,16 @@ impl DurableFile for DiskFile {
         })
     }
 
+    #[allow(unsafe_code)] // a call that the standard library does not have
+    fn drop_cached(&self, offset: u64, length: u64) {
+        // To the kernel, a length of 0 means the rest of the file.
+        if let (Ok(at), Ok(bytes @ 1..)) = (i64::try_from(offset), i64::try_from(length)) {
+            let file = self.file.as_raw_fd();
+            // SAFETY: takes numbers only, and the descriptor is open. Unwritten pages are kept.
+            unsafe { libc::posix_fadvise(file, at, bytes, libc::POSIX_FADV_DONTNEED) };
+        }
+    }
+
     fn sync(&mut self) -> io::Result<()> {
         self.file.sync_data()
     }

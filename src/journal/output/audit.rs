@@ -86,6 +86,11 @@ impl Audit {
         {
             let bytes = store.lock().segment_mut(number).map_or(0, |segment| segment.bytes);
             let from = self.scan.bytes();
+            if from == 0
+                && let Ok(file) = disk.open(&output_segment_name(number))
+            {
+                file.drop_cached(0, bytes);
+            }
             let limit = bytes.min(from + budget - self.excess_bytes);
             let read = self.scan.advance(disk, Some(settings.group), number, limit, |_, _| true);
             self.excess_bytes += self.scan.bytes() - from;

@@ -7,6 +7,7 @@
 //! # Invariants
 //!
 //! * The scrub only reads. It neither repairs nor decides anything.
+//! * It drops a file from the page cache before it reads it, so that it checks the disk.
 //! * It reads frames only below the committed, durable position. Those are never truncated or
 //!   written again, so a write in progress is never mistaken for corruption.
 
@@ -278,6 +279,7 @@ impl<D: Disk> Scrubber<D> {
 
     fn read_page(&mut self, mut walk: Walk) -> (Work<D>, u64) {
         let (reach, bytes) = (self.reach(), SEGMENT_HEADER_BYTES as u64);
+        self.drop_cached_segment(walk.base, reach);
         match self.judge_page(&walk, reach) {
             Ok(at) => walk.at = at,
             Err(_) if !walk.doubts() => return (Work::Segment(walk), bytes),
@@ -293,6 +295,17 @@ impl<D: Disk> Scrubber<D> {
         }
         // The frames cannot be checked if the file is missing or its predecessor is unknown.
         (self.leave(walk, None, reach), bytes)
+    }
+
+    /// Spares the pages to which the sync thread still writes, because it would have to read them again.
+    fn drop_cached_segment(&self, base: Position, reach: Position) {
+        let end = base.plus(self.settings.segment_bytes);
+        let from = if end < reach { 0 } else { SEGMENT_HEADER_BYTES as u64 };
+        let to = file_offset(base, end.min(reach).max(base));
+        // The check that follows reports a file that cannot be opened.
+        if let Ok(file) = self.disk.open(&segment_name(base)) {
+            file.drop_cached(from, to - from);
+        }
     }
 
     fn read_frames(&mut self, mut walk: Walk, at: Predecessor) -> (Work<D>, u64) {
@@ -427,6 +440,9 @@ impl<D: Disk> Scrubber<D> {
             return (Work::Resting, 1);
         };
         self.round.snapshots += 1;
+        if let Ok(file) = self.disk.open(&snapshot_name(position)) {
+            file.drop_cached(0, file.length().unwrap_or(0));
+        }
         match SnapshotReader::open(&self.disk, self.settings.group, position) {
             Ok(reader) => (Work::Snapshot(Box::new(Reading { position, reader, left })), 1),
             Err(error) => {

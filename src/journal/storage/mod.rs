@@ -148,6 +148,9 @@ pub trait DurableFile {
     fn created(&self) -> Option<u64> {
         None
     }
+    /// Drops this range from any read cache, so that the next read comes from the device. The scrub
+    /// calls it before it checks a file. The default does nothing.
+    fn drop_cached(&self, _offset: u64, _length: u64) {}
 }
 
 /// A node's durable storage. File names are relative, with at most one folder (`quarantine/x`).

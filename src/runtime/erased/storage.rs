@@ -48,6 +48,7 @@ impl DurableFile for AnyFile {
         fn read_at(bytes: &mut [u8], offset: u64) -> io::Result<usize>;
         fn length() -> io::Result<u64>;
         fn created() -> Option<u64>;
+        fn drop_cached(offset: u64, length: u64);
     }
     forward! { &mut self:
         fn write_at(bytes: &[u8], offset: u64) -> io::Result<()>;

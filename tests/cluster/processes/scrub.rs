@@ -3,9 +3,10 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::group::{Caller, Group, PATIENCE, SMALL};
+use crate::group::{Caller, Group, PATIENCE, SMALL, out};
 use serde_json::Value;
 
 const SEGMENT: u64 = 131_072;
@@ -308,4 +309,22 @@ fn setting_scrub_bytes_per_second() {
     // The last piece is read, and then waited for.
     assert!(took_ms >= (log - 256 * 1024) * 1000 / (128 * 1024), "{round}");
     group.stop_all();
+}
+
+#[test]
+fn scrub_reads_from_the_disk_although_the_log_is_cached() {
+    let (mut group, _caller) = grown(1, &eager());
+    let read_bytes = |group: &Group| {
+        let counters = fs::read_to_string(format!("/proc/{}/io", group.process(0))).ok()?;
+        counters.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse::<u64>().ok())
+    };
+    let kind = Command::new("stat").args(["-f", "-c", "%T"]).arg(group.data(0)).output().unwrap();
+    let is_on_disk = ["ext2/ext3\n", "xfs\n", "btrfs\n"].contains(&out(&kind).as_str());
+    let Some(before) = read_bytes(&group).filter(|_| is_on_disk) else {
+        return eprintln!("SKIPPED: the kernel does not count reads from this file system");
+    };
+    let rounds = |status: &Value| status["scrub"]["rounds"].as_u64().unwrap();
+    let first = rounds(&group.status(0).unwrap());
+    group.wait_until("a whole round has run", |all| rounds(&all[0]) >= first + 2);
+    assert!(read_bytes(&group).unwrap() - before >= 3 * SEGMENT);
 }
