@@ -193,11 +193,21 @@ impl ConfigBuilder {
         let key = find(name).expect("only keys of the table are asked for");
         let value = match key.default {
             Default::Required | Default::Absent(_) => return None,
+            Default::Number(number) if name == "timing.session_timeout_min_ms" => {
+                Value::Number(number.max(2 * self.leader_timeout_ms()))
+            }
             Default::Number(number) => Value::Number(number),
             Default::Flag(flag) => Value::Flag(flag),
             Default::Text(text) => from_text(key.takes, text).expect("defaults are tested"),
         };
         Some(Assigned { value, origin: Origin::Default })
+    }
+
+    fn leader_timeout_ms(&self) -> u64 {
+        match self.effective("timing.leader_timeout_ms") {
+            Some(Assigned { value: Value::Number(ms), .. }) => ms,
+            _ => 0,
+        }
     }
 
     /// The errors so far, and whether every file was read completely.

@@ -192,6 +192,15 @@ fn text_that_is_not_toml_gives_one_error_with_its_line() {
     assert!(sections.contains(":2: members: expected a [[members]] table"), "{sections}");
 }
 
+#[test]
+fn shortest_session_timeout_follows_the_leader_timeout() {
+    let shortest_ms = |leader_ms| {
+        let settings = good().set("timing.leader_timeout_ms", leader_ms).check().unwrap();
+        settings.timing.session_timeout_ns.0 / 1_000_000
+    };
+    assert_eq!(["150", "500", "3000"].map(shortest_ms), [1000, 1000, 6000]);
+}
+
 /// Also checks: sizes of segments and windows, too.
 #[test]
 fn values_that_do_not_fit_together_are_named_with_what_would_be_right() {
