@@ -57,15 +57,25 @@ impl NodeFlags {
         self.operator.clone().or_else(|| variable("QUORATE_OPERATOR").map(Into::into))
     }
 
+    /// The addresses of remote nodes, separated by commas.
+    fn remotes(&self) -> Option<String> {
+        let default = variable("QUORATE_REMOTE").filter(|_| !self.config.is_given());
+        let default = default.map(|address| address.to_string_lossy().into_owned());
+        let given = (!self.remote.is_empty()).then(|| self.remote.join(","));
+        given.or(default)
+    }
+
+    /// Whether the command may go to any of several nodes.
+    pub(crate) fn has_several_remotes(&self) -> bool {
+        self.remotes().is_some_and(|list| list.trim_matches([',', ' ']).contains(','))
+    }
+
     pub(crate) fn target(&self) -> Result<Target, Failure> {
         let is_local = self.config.is_given();
         if is_local && !self.remote.is_empty() {
             return Err(Failure::usage("--remote cannot be used with --config or --set"));
         }
-        let default = variable("QUORATE_REMOTE").filter(|_| !is_local);
-        let default = default.map(|address| address.to_string_lossy().into_owned());
-        let given = (!self.remote.is_empty()).then(|| self.remote.join(","));
-        let Some(address) = given.or(default) else {
+        let Some(address) = self.remotes() else {
             if self.operator.is_some() {
                 return Err(Failure::usage("--operator needs --remote HOST:PORT"));
             }

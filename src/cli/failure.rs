@@ -8,7 +8,8 @@ use std::path::Path;
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::text::escape;
 use quorate_host::config::ConfigErrors;
-use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_runtime::events::Severity;
+use quorate_runtime::terminal::{complain_as, with_stdout};
 
 /// The result of a subcommand's `run`. `Ok` holds the exit code.
 pub type Outcome = Result<u8, Failure>;
@@ -94,7 +95,7 @@ impl Failure {
     /// Prints the message and returns the exit code.
     #[must_use]
     pub fn report(self) -> u8 {
-        complain(&self);
+        complain_as(Severity::Error, &self);
         self.code
     }
 }

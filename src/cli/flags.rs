@@ -1,5 +1,6 @@
 //! The flags that select a configuration file and override its keys.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use quorate_host::config::{
@@ -37,6 +38,12 @@ impl ConfigFlags {
     /// Whether `--config` or `--set` was given.
     pub(crate) fn is_given(&self) -> bool {
         self.config.is_some() || !self.set.set.is_empty()
+    }
+    /// The flags that give another process the same settings.
+    pub(crate) fn arguments(&self) -> Vec<OsString> {
+        let file = self.config.iter().flat_map(|path| ["--config".into(), path.into()]);
+        let set = self.set.set.iter().map(|(key, value)| format!("--set={key}={value}").into());
+        file.chain(set).collect()
     }
     /// The configuration before validation.
     pub(crate) fn layers(&self) -> Result<ConfigBuilder, ConfigErrors> {

@@ -30,8 +30,8 @@ use quorate_sim::command as simulate;
 
 use self::cluster::service_events::NewHandler;
 use self::cluster::{
-    config, doctor, health, init, members, node, readdress, recover, set, site, skip, status, stop,
-    transfer, upgrade,
+    config, doctor, health, init, members, node, readdress, recover, restart, set, site, skip,
+    status, stop, transfer, upgrade,
 };
 use self::data::codec::Codec;
 use self::data::{
@@ -61,7 +61,7 @@ const GROUPS: Groups = &[
         ],
     ),
     ("Configure", &["config", "set", "members", "member", "site", "readdress"]),
-    ("Maintain", &["transfer", "step-down", "upgrade", "snapshot", "fix"]),
+    ("Maintain", &["restart", "transfer", "step-down", "upgrade", "snapshot", "fix"]),
     ("Read the log", &["tail", "replay", "schema"]),
     ("Recover", &["restore", "set-aside", "recover", "skip", "drill"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
@@ -103,6 +103,7 @@ enum Command {
     Doctor(doctor::Args),
     Events(events::Args),
     Stop(stop::Args),
+    Restart(restart::Args),
     Skip(skip::Args),
     Subscribe(subscribe::Args),
     Tail(tail::Args),
@@ -199,6 +200,7 @@ fn run(
         Command::Events(args) => events::run(&args),
         Command::Skip(args) => skip::run(&args),
         Command::Stop(args) => stop::run(&args),
+        Command::Restart(args) => restart::run(&args),
         Command::Transfer(args) => transfer::run_transfer(&args),
         Command::StepDown(args) => transfer::run_step_down(&args),
         Command::Set(args) => set::run(&args),

@@ -130,7 +130,7 @@ impl fmt::Display for Difference {
             Form::Number if constant.is_initial_limit() => write!(
                 f,
                 "{key} = {theirs}, but this node has {ours} (a limit is raised with [capacity] and \
-                 `quorate set`, not in [group])"
+                 `quorate restart --cluster`, not in [group])"
             ),
             Form::Number => write!(f, "{key} = {theirs}, but this node has {ours}"),
             Form::Rung => {

@@ -51,7 +51,7 @@ pub(super) fn run(target: &Target, json: bool, watch: bool) -> Outcome {
     }))
 }
 
-fn fetch(target: &Target) -> Result<(GroupStatus, Value), Failure> {
+pub(super) fn fetch(target: &Target) -> Result<(GroupStatus, Value), Failure> {
     let reply = target.admin().0.ask(&Request::Group, Route::Direct);
     let reply = reply.map_err(|error| Unanswered::from(error).failure(target.address()))?;
     if let Err(Refusal::UnknownCommand(_)) = reply {

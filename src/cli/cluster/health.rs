@@ -6,7 +6,7 @@ use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{counted, escape};
 use quorate_host::config::units;
 use quorate_runtime::AdminError;
-use quorate_runtime::status::{Disk, Health, OutputHistory, VoterStatus};
+use quorate_runtime::status::{Health, OutputHistory};
 use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
@@ -85,32 +85,23 @@ fn check(target: &Target, synced: bool) -> Result<(Health, OutputHistory), Failu
         }
         status => status?,
     };
+    let unsynced = status.sync_problems();
     let mut health = status
         .health
         .ok_or_else(|| Failure::failed("the node's version does not report its health"))?;
-    let history = status.output_history.unwrap_or_default();
     if synced {
         let known = health.problems.len();
-        if matches!(status.standing, VoterStatus::Provisional | VoterStatus::Stateless) {
-            health.problems.push("the node cannot vote yet".to_owned());
-        }
-        if history.state == "filling" {
-            health.problems.push(format!("{} output messages are still missing", history.missing));
-        }
-        health.problems.extend(disk_problem(target, &status.disk, health.ready));
+        let probes = health.ready && unsynced.is_empty();
+        health.problems.extend(unsynced);
+        health.problems.extend(probes.then(|| probe_disk(target)).flatten());
         health.ready &= health.problems.len() == known;
     }
-    Ok((health, history))
+    Ok((health, status.output_history.unwrap_or_default()))
 }
 
-/// Why the node's disk cannot be relied on. An idle disk shows a stall only in a trial write, so `probe` asks for one.
-fn disk_problem(target: &Target, disk: &Disk, probe: bool) -> Option<String> {
-    if matches!(disk.state.as_str(), "full" | "stalled") {
-        let cause =
-            disk.allocation_error.as_ref().map_or_else(String::new, |why| format!(" ({why})"));
-        return Some(format!("the disk is {}{cause}", disk.state));
-    }
-    match probe.then(|| target.admin().probe_disk(PROBE_TIMEOUT))? {
+/// Why the node's disk cannot be relied on. An idle disk shows a stall only in a trial write.
+fn probe_disk(target: &Target) -> Option<String> {
+    match target.admin().probe_disk(PROBE_TIMEOUT) {
         Ok(true) => None,
         Ok(false) => Some(format!(
             "the disk is stalled: a trial write was not synced within {} s",

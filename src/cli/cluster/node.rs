@@ -1,29 +1,33 @@
 //! `quorate node`: runs one node until it is stopped.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate_io::memory::bus_error::exit_on_mapping_fault;
 use quorate_machine::service::{Service, ServiceKind};
 use quorate_runtime::ClientConfig;
+use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::node::start::restart_loop::Launcher;
 use quorate_runtime::node::threads::placement::Placement;
 use quorate_runtime::terminal::complain;
 use quorate_runtime::{Ended, Host, Node, NodeOptions};
 
+use super::next_program::{Description, NextProgram};
 use super::systemd::Notifier;
 use super::{delta_control, service_events};
 use crate::drill;
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
 
 /// Run a node in the foreground
 ///
-/// SIGTERM or SIGINT stops it, and SIGHUP reloads its keys. Exits with 3 if the node cannot start or halts.
+/// SIGTERM or SIGINT stops it, after a leader has transferred its leadership. SIGHUP reloads its keys.
+/// Exits with 3 if the node cannot start or halts.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -34,6 +38,9 @@ pub(crate) struct Args {
     /// Exit when this parent process exits
     #[arg(long, value_name = "PID", hide = true)]
     with_parent: Option<u32>,
+    /// Print what this program would run, for the check before a restart
+    #[arg(long, hide = true)]
+    describe: bool,
 }
 
 pub(crate) fn run(
@@ -42,6 +49,12 @@ pub(crate) fn run(
     handler: Option<service_events::NewHandler>,
 ) -> Outcome {
     let settings = args.config.settings()?;
+    if args.describe {
+        return Ok(print_line(json!(Description::new(
+            &settings,
+            &program.service(&settings.group)
+        ))));
+    }
     if let Some(warning) = settings.sites_in_other_case() {
         complain(&format_args!("warning: {warning}"));
     }
@@ -70,7 +83,17 @@ pub(crate) fn run(
     };
     let outlet = is_custom.then(consume_events).transpose();
     let outlet = outlet.map_err(Failure::host("starting the thread for service events"))?;
-    let options = NodeOptions { quiet: args.quiet, stop, crew, outlet, ..NodeOptions::default() };
+    let next = NextProgram::find(&args.config, &settings)
+        .map_err(Failure::host("finding this program"))?;
+    let checked = next.clone();
+    let process = Arc::new(OwnProcess::new(move |running| checked.check(running)));
+    let options = NodeOptions {
+        stop: Arc::clone(&stop),
+        quiet: args.quiet,
+        crew,
+        outlet,
+        ..NodeOptions::default()
+    };
     // A reload always logs its result, and writing that event reopens a rotated event file.
     let reload = signal_hook::flag::register(SIGHUP, Arc::clone(&options.reload));
     reload
@@ -85,7 +108,11 @@ pub(crate) fn run(
     let mut launcher = Launcher::new(settings, application, options, true);
     launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
+    launcher.handles.process = Some(Arc::clone(&process));
     match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node, watch)) {
+        Ok(Ended::Orderly) if process.restarts() && !stop.load(Ordering::Acquire) => {
+            Err(next.execute())
+        }
         Ok(Ended::Orderly) => Ok(EXIT_DONE),
         Ok(_) => Ok(EXIT_FAILURE),
         Err(error) => Err(Failure::failed(error)),

@@ -27,7 +27,7 @@ use crate::failure::{Failure, Outcome};
 ///   service-version N            The version of the service's rules; it can only rise
 ///   LIMIT N                      A limit, such as `sessions_max` or `book.orders_max`; it can only rise
 ///
-/// `quorate status` lists the limits. Before you raise one, give every node room for it in `[capacity]`.
+/// `quorate status` lists the limits. `quorate restart --cluster` raises them to the values in `[capacity]`.
 #[derive(clap::Args)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Args {

@@ -11,7 +11,7 @@ use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::members::{LocatedMember, Members};
 use quorate_runtime::admin::protocol::views::{Accepted, StopStatus};
 use quorate_runtime::admin::protocol::{Request, Route};
-use quorate_runtime::status::{GroupEnd, GroupStop, Status};
+use quorate_runtime::status::{GroupEnd, GroupStop, Role, Status};
 use quorate_runtime::terminal::complain;
 use serde_json::json;
 
@@ -27,6 +27,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stop a node cleanly, or the whole cluster
 ///
+/// A leader that stops alone first transfers its leadership.
 /// Waits until the node has stopped, and with --cluster also for the other nodes, unless you use
 /// --remote. Exits with 1 if the request is refused, or if the node still
 /// runs when the wait ends.
@@ -48,7 +49,8 @@ pub(crate) struct Args {
 pub(crate) fn run(args: &Args) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
     let node = target.admin();
-    let id = node.status()?.identity.node;
+    let status = node.status()?;
+    let id = status.identity.node;
     // An operator's host may have no route to the members' catch-up ports.
     let members = if args.group && target.settings().is_some() {
         node.ask::<Members>(&Request::Members)?.members
@@ -58,8 +60,12 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let GroupStop { end, left_out, .. } = if args.group {
         stop_group(node, &deadline)?
     } else {
+        // A release that does not report restarts lacks the request.
+        let transfers =
+            status.role == Role::Leader && status.present.len() > 1 && status.restart.is_some();
+        let request = if transfers { Request::TransferAndStop } else { Request::Stop };
         // The node was running, so a lost reply may mean that it has stopped.
-        if let Ok(reply) = node.reply(&Request::Stop, Route::Direct) {
+        if let Ok(reply) = node.reply(&request, Route::Direct) {
             node.accept::<Accepted>(reply)?;
         }
         GroupStop::default()

@@ -17,6 +17,7 @@ use quorate_runtime::terminal::complain;
 use sd_notify::NotifyState;
 
 const TICK: Duration = Duration::from_millis(250);
+const RECOVERING: &str = "recovering";
 
 enum Phase {
     Starting,
@@ -64,15 +65,17 @@ fn run(socket: &OsStr, phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
     let (mut sent_ready, mut sent_status, mut has_failed) = (false, "", false);
     while let Some(phase) = phase.upgrade() {
         let (is_alive, status) = match &*phase.lock().unwrap_or_else(PoisonError::into_inner) {
-            Phase::Starting => (false, "recovering"),
+            Phase::Starting => (false, RECOVERING),
             Phase::Running(shared) => judge(shared.words()),
             Phase::Restarting => (sent_ready, "restarting"),
         };
+        // After `quorate restart`, the watchdog of the previous program is still running.
+        let feeds = is_alive || status == RECOVERING;
         let is_stopping = stop.load(Ordering::Acquire);
         let status = if is_stopping { "stopping" } else { status };
         let mut messages = Vec::new();
         messages.extend((is_alive && !sent_ready && !is_stopping).then_some(NotifyState::Ready));
-        messages.extend((is_alive && watchdog.is_some()).then_some(NotifyState::Watchdog));
+        messages.extend((feeds && watchdog.is_some()).then_some(NotifyState::Watchdog));
         if status != sent_status {
             messages.extend(is_stopping.then_some(NotifyState::Stopping));
             messages.push(NotifyState::Status(status));
@@ -94,7 +97,7 @@ fn run(socket: &OsStr, phase: &Weak<Mutex<Phase>>, stop: &AtomicBool) {
 fn judge(words: &SharedWords) -> (bool, &'static str) {
     let (now, control_at) = (SystemClock.now(), words.clock.load(Ordering::Relaxed));
     if control_at == 0 || words.core_clock.load(Ordering::Relaxed) == 0 {
-        return (false, "recovering");
+        return (false, RECOVERING);
     }
     if core_problem(words, now).is_some() || now.0.saturating_sub(control_at) >= STALL_NS {
         return (false, "stalled");

@@ -64,9 +64,9 @@ impl Election {
         })
     }
 
-    /// The best follower whose disk passes the filter: by disk, then priority, then list order.
-    pub(super) fn best_follower(&self, disk: impl Fn(DiskState) -> bool) -> Option<usize> {
-        let could = self.followers().filter(|(index, _)| disk(self.known[*index].disk));
+    /// The best follower whose index passes the filter: by disk, then priority, then list order.
+    pub(super) fn best_follower(&self, passes: impl Fn(usize) -> bool) -> Option<usize> {
+        let could = self.followers().filter(|(index, _)| passes(*index));
         let best = could.max_by_key(|(index, member)| {
             (Reverse(self.known[*index].disk), member.priority, Reverse(*index))
         });
@@ -77,7 +77,7 @@ impl Election {
     pub(super) fn transfer_for_disk(&mut self, now: Nanos) {
         self.disk_transfer_at = now.plus(DISK_TRANSFER_RETRY_NS);
         let own = self.disk;
-        let Some(to) = self.best_follower(|disk| disk < own) else { return };
+        let Some(to) = self.best_follower(|index| self.known[index].disk < own) else { return };
         if own == DiskState::Stalled {
             return self.step_down_for_disk(now, to);
         }

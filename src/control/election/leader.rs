@@ -2,6 +2,7 @@
 
 use super::members::PeerState;
 use super::transfer::Transfer;
+use super::vote::longest_candidacy_ns;
 use super::{Election, Intent, LEADER_ANNOUNCE_NS, Mutant, Output, Phase, Reason, Target};
 use crate::event::{Event, TransferFailure};
 use crate::message::{Message, VoterStatus};
@@ -249,6 +250,9 @@ impl Election {
         if self.voter_status == VoterStatus::Clean {
             return self.announce_to(by.leader); // the leader resends until it sees the new status
         }
+        if self.may_have_open_vote(now) {
+            return; // the leader resends
+        }
         let is_this_incarnation = incarnation == self.settings.incarnation;
         let any = self.has(Mutant::ReadmitAnyLife);
         match self.phase {
@@ -258,6 +262,17 @@ impl Election {
             }
             _ => {}
         }
+    }
+
+    /// Whether a candidate may still count a vote that this node cast before it lost its disk. Once
+    /// readmitted, the node could vote again in that term. With fewer than five voters, no leader can
+    /// readmit it without that candidate.
+    fn may_have_open_vote(&self, now: Nanos) -> bool {
+        let longest_ns = longest_candidacy_ns(self.settings.leader_timeout_ns);
+        self.voter_status == VoterStatus::Stateless
+            && self.is_voter()
+            && self.settings.voters() >= self.settings.quorum() + 2
+            && self.started.is_none_or(|started| now.since(started) < longest_ns)
     }
 
     /// Sets whether the cluster is being stopped. The leader then does not campaign again, because the other
@@ -319,9 +334,15 @@ impl Election {
         if !matches!(self.phase, Phase::Leading(_)) {
             return Err(TransferRefusal::NotLeading);
         }
-        let best = self.best_follower(|_| true).ok_or(TransferRefusal::NobodyElse)?;
-        let to = self.settings.members[best].node;
+        let to = self.successor(|_| true).ok_or(TransferRefusal::NobodyElse)?;
         self.transfer(now, to).map(|()| to)
+    }
+
+    /// The best follower to become leader, among those that pass the filter.
+    #[doc(hidden)]
+    pub fn successor(&self, passes: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let node = |index: usize| self.settings.members[index].node;
+        self.best_follower(|index| passes(node(index))).map(node)
     }
 
     /// The core's result for a transfer: commands are stopped and `to` has the whole log, or it lags by `behind` bytes.

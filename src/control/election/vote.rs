@@ -21,6 +21,11 @@ pub(super) const CAMPAIGN_SPREAD_PARTS: u64 = 8;
 const QUICK_ATTEMPTS: u32 = 3;
 const DOUBLINGS_MAX: u32 = 4;
 
+/// The longest time for which a candidate counts votes: twelve leader timeouts.
+pub(super) const fn longest_candidacy_ns(leader_timeout_ns: u64) -> u64 {
+    (leader_timeout_ns << DOUBLINGS_MAX) / 4 * 3
+}
+
 /// How many of its latest bootstrap votes a process remembers.
 const BOOTSTRAP_VOTES_MAX: usize = 8;
 

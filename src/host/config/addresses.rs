@@ -50,6 +50,9 @@ impl Settings {
     pub fn resolved(&self) -> Self {
         let mut names = Names::new(self.family(), None);
         names.set_hosts(self.hosts());
+        for member in &self.members {
+            names.add_peer(member.data.ip());
+        }
         names.wait();
         self.located(&names)
     }

@@ -33,8 +33,8 @@ files, `QUORATE_NODE_ID` selects one.
 The keys of `[group]`, except `name`, must be equal on all nodes. So must `[[members]]`, except for names, until the log has
 a member list, which then takes precedence. A node rejects a peer whose values differ, and names the key in event Q-1008.
 
-The limits in `[group]` are initial values. To [raise one](../how-to/raise-a-limit.md), leave `[group]` as it is, give each node more room
-in `[capacity]`, and run `quorate set`.
+`quorate init` records the limits with which the log begins in `[group]`. To [raise one](../how-to/raise-a-limit.md), set it in `[capacity]`
+and run `quorate restart --cluster`.
 
 ## Syntax
 

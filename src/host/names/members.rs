@@ -41,6 +41,9 @@ impl MemberAddresses {
     /// Takes other members. A name that stays keeps its address.
     pub(crate) fn replace(&mut self, endpoints: Vec<(NodeId, Endpoint)>) {
         self.names.set_hosts(endpoints.iter().filter_map(|(node, at)| Some((*node, at.host()?))));
+        for (_, at) in &endpoints {
+            self.names.add_peer(at.address().ip());
+        }
         self.endpoints = endpoints;
     }
 

@@ -3,14 +3,17 @@
 //! Each lookup runs on a short-lived thread, so a slow name delays neither the caller nor another
 //! name. At most one lookup per node id is in flight. DNS supplies only an address: a member is
 //! always identified by its authenticated node id.
+//!
+//! Debian and cloud-init map a host's own name to 127.0.1.1. If other members are not on loopback,
+//! such a name stands for the address from which this host reaches them.
 
 mod endpoint;
 mod known;
 mod members;
 
-use core::net::{IpAddr, SocketAddr};
+use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::io;
-use std::net::ToSocketAddrs;
+use std::net::{ToSocketAddrs, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -74,6 +77,10 @@ pub struct Names {
     cpus: Vec<usize>,
     family: Family,
     entries: Vec<Entry>,
+    /// The address of some member that is not on loopback.
+    remote: Option<IpAddr>,
+    /// The address that replaces a loopback address.
+    outward: Option<IpAddr>,
     in_flight: Vec<NodeId>,
     answers: (Sender<Answer>, Receiver<Answer>),
     wake: Option<Arc<dyn Wake>>,
@@ -105,6 +112,14 @@ fn system_lookup(host: &str) -> io::Result<Vec<IpAddr>> {
     Ok(found.map(|address| address.ip()).collect())
 }
 
+/// The address from which this host would send to `peer`. Nothing is sent.
+fn source_address(peer: IpAddr) -> Option<IpAddr> {
+    let any: IpAddr =
+        if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0)).ok()?;
+    socket.connect((peer, 1)).and_then(|()| socket.local_addr()).ok().map(|local| local.ip())
+}
+
 impl Names {
     /// No names yet. `wake` is called whenever a lookup ends.
     #[must_use]
@@ -114,6 +129,8 @@ impl Names {
             cpus: cpu::allowed_cpus(),
             family,
             entries,
+            remote: None,
+            outward: None,
             in_flight,
             answers,
             wake,
@@ -145,10 +162,26 @@ impl Names {
     /// `address`, with an unspecified IP replaced by the node's resolved one, if it has one yet.
     #[must_use]
     pub fn locate(&self, node: NodeId, address: SocketAddr) -> SocketAddr {
-        let entry = self.entries.iter().find(|entry| entry.node == node);
-        match entry.and_then(|entry| entry.ip) {
+        match self.answer(node).map(|ip| self.outward.filter(|_| ip.is_loopback()).unwrap_or(ip)) {
             Some(ip) if address.ip().is_unspecified() => SocketAddr::new(ip, address.port()),
             _ => address,
+        }
+    }
+
+    /// What the resolver has answered for the name of `node`.
+    #[must_use]
+    pub fn answer(&self, node: NodeId) -> Option<IpAddr> {
+        self.entries.iter().find(|entry| entry.node == node)?.ip
+    }
+
+    /// Records the address of a member, which shows whether the cluster is on loopback.
+    pub fn add_peer(&mut self, peer: IpAddr) {
+        if !peer.is_loopback() && !peer.is_unspecified() {
+            self.remote = Some(peer);
+        }
+        let has_loopback = self.entries.iter().filter_map(|it| it.ip).any(|ip| ip.is_loopback());
+        if has_loopback && self.outward.is_none() {
+            self.outward = self.remote.and_then(source_address);
         }
     }
 
@@ -251,6 +284,9 @@ impl Names {
             Ok(ip) => entry.ip.replace(ip) != Some(ip) || failed_before,
             Err(_) => !failed_before,
         };
+        if let Ok(ip) = result {
+            self.add_peer(ip);
+        }
         changed.then_some(Resolution { node, host, result, rotated })
     }
 }

@@ -17,9 +17,9 @@ use std::path::{Path, PathBuf};
 
 use super::mapping::{MappedMemory, MappedView, map_segment};
 use super::spares::Spares;
-use super::tier_place::{Place, choose, prepare};
+use super::tier_place::{FALLBACK_DIRECTORY, Place, choose, memory_directory, prepare};
 use crate::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place, usage};
-use crate::disk::files::Held;
+use crate::disk::files::{FileDisk, Held};
 use crate::disk::ownership::Owner;
 use crate::process::background;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
@@ -375,6 +375,18 @@ pub fn told_tier(data_directory: &Path) -> io::Result<PathBuf> {
     }
 }
 
+/// Deletes the hot tier of a node that has stopped cleanly, and so has its whole log on disk. A
+/// directory that an operator or a program has chosen stays.
+#[doc(hidden)]
+pub fn free_default_tier(locked: &FileDisk) {
+    let Ok(data) = locked.directory().canonicalize() else { return };
+    let defaults = [memory_directory(MEMORY_DIRECTORY, &data), data.join(FALLBACK_DIRECTORY)];
+    if let Some(tier) = told_tier(&data).ok().filter(|tier| defaults.contains(tier)) {
+        // Without its identity, the next start trusts nothing that remains.
+        let _ = fs::remove_file(tier.join(HOT_ID_FILE)).and_then(|()| fs::remove_dir_all(tier));
+    }
+}
+
 fn write_path(file: &Path, directory: &Path, data: &Path, owner: Owner) -> io::Result<()> {
     let lines =
         [directory.as_os_str().as_encoded_bytes(), data.as_os_str().as_encoded_bytes(), b""];
@@ -392,7 +404,6 @@ fn write_path(file: &Path, directory: &Path, data: &Path, owner: Owner) -> io::R
 mod tests {
     use super::*;
     use crate::disk::test_directory::TestDirectory;
-    use crate::memory::tier_place::memory_directory;
     use quorate_journal::{SegmentMemory, SegmentView};
 
     const SEGMENT: u64 = 64 * 1024;

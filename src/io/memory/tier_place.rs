@@ -20,7 +20,7 @@ use quorate_journal::segment_name;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 /// Name of the tier inside the data directory.
-const FALLBACK_DIRECTORY: &str = "hot";
+pub(super) const FALLBACK_DIRECTORY: &str = "hot";
 const OTHERS_WRITE: u32 = 0o002;
 
 /// The chosen directory, which exists.

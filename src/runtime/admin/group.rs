@@ -1,11 +1,13 @@
 //! The answer to the admin command `group`: one row for each member, computed from the members' statuses.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::members::Member;
 use super::sites::Site;
-use super::status::{Role, Status, VoterStatus};
+use super::status::{Restart, Role, Status, VoterStatus};
 use quorate_host::security::certificates::EXPIRY_WARNING;
 
 /// The whole group, as one node sees it.
@@ -34,7 +36,7 @@ pub struct MemberRow {
     pub voter: bool,
     pub(crate) priority: u8,
     pub role: Option<Role>,
-    pub(crate) standing: Option<VoterStatus>,
+    pub standing: Option<VoterStatus>,
     pub reachable: bool,
     /// Time since the collecting node last heard an unreachable member.
     pub(crate) silent_ms: Option<u64>,
@@ -46,6 +48,11 @@ pub struct MemberRow {
     /// The highest feature level that the member's release supports.
     pub feature_level: Option<u64>,
     pub problems: Vec<String>,
+    /// Whether `quorate health --synced` would pass, apart from its trial write.
+    pub synced: Option<bool>,
+    pub restart: Option<Restart>,
+    /// The member's room for each limit that it could raise.
+    pub room: BTreeMap<String, u64>,
 }
 
 /// What the collecting node knows of a member.
@@ -165,6 +172,11 @@ impl Context<'_> {
         row.subscribers = status.subscribers.as_ref().map(|all| all.connected);
         row.version = Some(status.identity.version.clone());
         row.problems = problems(status, self.now);
+        let is_ready = status.health.as_ref().is_some_and(|health| health.ready);
+        row.synced = Some(is_ready && status.sync_problems().is_empty());
+        row.restart.clone_from(&status.restart);
+        let raisable = status.capacities.iter().filter(|limit| limit.room > limit.limit);
+        row.room = raisable.map(|limit| (limit.name.clone(), limit.room)).collect();
     }
 
     /// For a member that has not reported its status.

@@ -63,6 +63,9 @@ pub(crate) fn resolve(settings: &Settings, members: &mut [Peer]) {
     let mut names = Names::new(settings.family(), None);
     let hosts = Peer::hosts(members);
     names.set_hosts(hosts.iter().map(|(node, host)| (*node, host.as_str())));
+    for member in &*members {
+        names.add_peer(member.data.ip());
+    }
     let deadline = Instant::now() + RESOLVE_TIMEOUT;
     let unresolved = SocketAddr::from(([0; 4], 0));
     // One wait ends soon after the first answer, but a slow name is not a missing one.

@@ -135,13 +135,13 @@ impl AdminChannel for RemoteList {
     fn send_within(&self, request: &Request, route: Route, limit: Duration) -> io::Result<Value> {
         use Request::{
             ConfirmRecovery, Discard, DiscardAll, PlanRecovery, PlanTakeOver, RecoveryResult,
-            ReloadKeys, Stop,
+            ReloadKeys, Stop, TransferAndStop,
         };
         let begin = Instant::now();
         let left = || limit.saturating_sub(begin.elapsed());
         // With the first node down, these would hit a node that the operator did not mean.
-        if let Stop | ReloadKeys | PlanRecovery(_) | PlanTakeOver(_) | ConfirmRecovery(_)
-        | RecoveryResult | Discard | DiscardAll = request
+        if let Stop | TransferAndStop | ReloadKeys | PlanRecovery(_) | PlanTakeOver(_)
+        | ConfirmRecovery(_) | RecoveryResult | Discard | DiscardAll = request
         {
             let why = "this command acts on one node; give --remote only its address";
             return Ok(codec::encode_refusal(&Refusal::declined(why)));

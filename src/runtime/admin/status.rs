@@ -104,6 +104,8 @@ pub struct Status {
     pub service_version: ServiceVersion,
     /// The progress of `quorate stop --cluster`.
     pub group_stop: GroupStop,
+    /// The progress of `quorate restart`.
+    pub restart: Option<Restart>,
     /// The background search for corruption.
     pub scrub: Scrub,
     /// The keys and the certificate.
@@ -530,6 +532,13 @@ objects! {
         left_out: Vec<u16>,
     }
 
+    struct Restart {
+        /// Changes with each start of the program. Null in an embedded node, which cannot restart itself.
+        instance: Option<String>,
+        /// Whether the node is about to restart or stop.
+        under_way: bool,
+    }
+
     /// The last entry of a cluster that has stopped.
     struct GroupEnd {
         /// The last position.
@@ -665,6 +674,27 @@ impl Status {
         self.counters.get("words").and_then(|words| words[name].as_u64()).unwrap_or(0)
     }
 
+    /// Why another node should not be stopped yet, apart from the problems in `health`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn sync_problems(&self) -> Vec<String> {
+        let mut problems = Vec::new();
+        if matches!(self.standing, VoterStatus::Provisional | VoterStatus::Stateless) {
+            problems.push("the node cannot vote yet".to_owned());
+        }
+        if let Some(history) = self.output_history.as_ref().filter(|it| it.state == "filling") {
+            problems.push(format!("{} output messages are still missing", history.missing));
+        }
+        if matches!(self.disk.state.as_str(), "full" | "stalled") {
+            let cause = self.disk.allocation_error.as_ref().map(|why| format!(" ({why})"));
+            problems.push(format!("the disk is {}{}", self.disk.state, cause.unwrap_or_default()));
+        }
+        if self.restart.as_ref().is_some_and(|restart| restart.under_way) {
+            problems.push("the node is about to stop".to_owned());
+        }
+        problems
+    }
+
     fn from_keys(mut object: Map<String, Value>) -> Result<Self, serde_json::Error> {
         /// The flattened fields, which share the keys that no other field has taken.
         #[derive(Deserialize)]
@@ -687,7 +717,7 @@ impl Status {
             role generation term handing_to standing durability sequence positions state_hash sites
             present control_dropped leader quorum since since_ms last_transfer diverged histories
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
-            controls service_version group_stop scrub keys subscribers output_history
+            controls service_version group_stop restart scrub keys subscribers output_history
             member_transports send_error elections latency health upgrade capacities slow_requests
         }
         let rest = Rest::deserialize(Value::Object(object))?;

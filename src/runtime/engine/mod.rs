@@ -84,8 +84,6 @@ pub struct Engine<E: Environment = Host> {
     service_events: EventReceiver,
     asker: Mutex<Option<OwnClient<<E as Transport>::Network>>>,
     reader: Mutex<Option<UdpReader<<E as Transport>::Network>>>,
-    /// The engine is a single-node cluster in a directory that the program chose.
-    own_folder: bool,
 }
 
 impl<E: Environment> fmt::Debug for Engine<E> {
@@ -317,18 +315,8 @@ impl<E: Environment> EngineBuilder<E> {
             watch.unwrap_or_else(|| Box::new(|_, node| node.wait())),
         );
         let node = Some(node.map_err(EngineError::Node)?);
-        let own_folder = matches!(start.base, Base::Folder(_));
         let (asker, reader) = (Mutex::new(None), Mutex::new(None));
-        Ok(Engine {
-            node,
-            environment,
-            settings,
-            events,
-            service_events,
-            asker,
-            reader,
-            own_folder,
-        })
+        Ok(Engine { node, environment, settings, events, service_events, asker, reader })
     }
 }
 
@@ -532,12 +520,7 @@ impl<E: Environment> Engine<E> {
             asker.close();
         }
         node.stop();
-        let ended = node.wait();
-        drop(node);
-        if self.own_folder && ended == Ended::Orderly {
-            single_node::tidy(&self.settings);
-        }
-        Some(ended)
+        Some(node.wait())
     }
 }
 

@@ -13,7 +13,6 @@ use quorate_host::config::{
 };
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::ownership::Owner;
-use quorate_io::memory::hot_tier::told_tier;
 use quorate_journal::Disk;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 
@@ -134,20 +133,4 @@ fn reopen(
 /// Writes a file atomically and durably.
 fn write_whole(path: &Path, text: &str) -> io::Result<()> {
     Owner::default().replace(&path.with_extension("toml.new"), path, 0o666, text.as_bytes())
-}
-
-/// Removes the hot segments of a node that has stopped cleanly. Their content is on disk, and they
-/// occupy memory. They also lie outside the engine's directory, so they would leak if that were
-/// deleted.
-pub(super) fn tidy(settings: &Settings) {
-    if settings.node.hot_dir.is_some() {
-        return;
-    }
-    // If another process has started the node meanwhile, it needs the segments.
-    let Ok(lock) = FileDisk::open(&settings.node.data_dir) else { return };
-    if let Ok(tier) = told_tier(&settings.node.data_dir) {
-        // Anything that remains is reused at the next start.
-        let _ = fs::remove_dir_all(tier);
-    }
-    drop(lock);
 }

@@ -14,6 +14,8 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use super::listener::cannot_start;
 use super::watch::{Edition, Watcher};
 use super::{Gateway, GatewayError};
+use crate::telemetry::event_sink::Severity;
+use crate::terminal::journal_prefix;
 use quorate_base::types::NodeId;
 use quorate_machine::fix::Application;
 
@@ -79,7 +81,7 @@ pub fn gateway_main<A: Application>() -> Option<ExitCode> {
     let Err(error) = GatewayArgs::parse_from(std::env::args_os().skip(1)).run::<A>() else {
         return Some(ExitCode::SUCCESS);
     };
-    let _ = writeln!(std::io::stderr(), "error: {error}");
+    let _ = writeln!(std::io::stderr(), "{}error: {error}", journal_prefix(Severity::Error));
     Some(ExitCode::FAILURE)
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use super::wall_time;
 use crate::telemetry::event_sink::EventCode;
-use crate::terminal::stderr_writer;
+use crate::terminal::{journal_prefix, stderr_writer};
 use quorate_base::text::escape;
 use quorate_base::types::Nanos;
 use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter};
@@ -75,7 +75,8 @@ impl Report {
 
     pub(super) fn event(&self, code: EventCode, subject: impl Display, text: impl Display) {
         let (now, text) = (jiff::Timestamp::now(), format!("{subject}: {text}"));
-        self.stderr.push(format!("{now:.6} fix {code} {}\n", escape::text(&text)));
+        let priority = code.info().map_or("", |info| journal_prefix(info.severity));
+        self.stderr.push(format!("{priority}{now:.6} fix {code} {}\n", escape::text(&text)));
     }
 
     pub(super) fn refusal(&self, subject: impl Display, reason: impl Display) {

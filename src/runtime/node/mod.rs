@@ -3,6 +3,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod control;
 pub(crate) mod maintenance;
+pub mod process;
 pub mod recovery;
 pub mod start;
 #[cfg(test)]
@@ -36,6 +37,8 @@ use quorate_control::event::Event;
 use quorate_host::config::Settings;
 pub use quorate_host::environment::error::NodeError;
 use quorate_host::environment::{Environment, Host};
+use quorate_io::disk::files::FileDisk;
+use quorate_io::memory::hot_tier::free_default_tier;
 use quorate_machine::service::Service;
 
 /// Options for starting a node, in addition to its configuration.
@@ -67,6 +70,9 @@ pub struct Node {
     events: Receiver<NodeEvent>,
     control: JoinHandle<Ended>,
     others: Vec<JoinHandle<()>>,
+    /// Keeps the data directory locked until [`Node::wait`] has freed the hot tier. `None` if the
+    /// caller may never wait.
+    lock: Option<FileDisk>,
 }
 
 fn host(action: &'static str) -> impl FnOnce(io::Error) -> NodeError {
@@ -144,7 +150,11 @@ impl Node {
         // With unwinding, a thread that panicked counts as a halt.
         let ended = self.control.join().unwrap_or(Ended::Halted);
         let all = self.others.into_iter().all(|thread| thread.join().is_ok());
-        if all { ended } else { Ended::Halted }
+        let ended = if all { ended } else { Ended::Halted };
+        if let Some(lock) = self.lock.as_ref().filter(|_| ended == Ended::Orderly) {
+            free_default_tier(lock);
+        }
+        ended
     }
 }
 

@@ -55,6 +55,9 @@ events! {
         "installed another node's snapshot; the log continues at {position}";
     snapshot_restored(; stamp: &Stamp) => NODE_STARTED [snapshot_fields(stamp)]
         "restored the snapshot {}", snapshot_text(stamp);
+    loopback_replaced(host: &str, loopback: IpAddr, address: IpAddr) => NODE_STARTED
+        "{host} resolves to {loopback} on this host, so the node uses {address}, from which it \
+         reaches the other members";
     node_stopped(restart: bool; why: &str) => NODE_STOPPED { synced: true } "stopped: {why}";
     node_failed(; why: &str) => NODE_STOPPED as Error { synced: false, restart: false }
         "stopped: {why}";

@@ -13,7 +13,7 @@ use serde_json::{Map, Value};
 use super::event_file::EventFile;
 use super::event_queue::EventQueue;
 pub use super::node_event::NodeEvent;
-use crate::terminal::stderr_writer;
+use crate::terminal::{journal_prefix, stderr_writer};
 use quorate_base::link::Shared;
 use quorate_base::text::escape;
 use quorate_base::types::{NodeId, Position, Sequence};
@@ -145,7 +145,7 @@ impl EventSink {
             shared.words().count_event(code.number(), ns, &event.text);
         }
         if let Some(stderr) = &self.stderr {
-            stderr.push(format!("{event}\n"));
+            stderr.push(format!("{}{event}\n", journal_prefix(severity)));
         }
         self.file.push(format!("{}\n", escape::json(&event.to_json().to_string())));
         if let Some(tracing) = &self.tracing {

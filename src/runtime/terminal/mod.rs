@@ -9,12 +9,16 @@ mod reference;
 mod version;
 
 use core::fmt::Display;
+use std::fs::File;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::MetadataExt;
 use std::sync::OnceLock;
 use std::time::Instant;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate_base::text::escape;
+use quorate_control::event_code::Severity;
 use quorate_io::process::screen::rows;
 
 #[cfg(feature = "main")]
@@ -54,6 +58,25 @@ pub(super) fn stderr_writer() -> io::Result<LineWriter> {
     Ok(STDERR.get_or_init(|| writer).clone())
 }
 
+/// What gives a line its priority if stderr is systemd's journal. Otherwise it is empty.
+pub(crate) fn journal_prefix(severity: Severity) -> &'static str {
+    static IS_JOURNAL: OnceLock<bool> = OnceLock::new();
+    // A child inherits the variable even if its stderr is redirected.
+    let is_journal = || {
+        let file = File::from(io::stderr().as_fd().try_clone_to_owned().ok()?).metadata().ok()?;
+        Some(std::env::var("JOURNAL_STREAM").ok()? == format!("{}:{}", file.dev(), file.ino()))
+    };
+    if !IS_JOURNAL.get_or_init(|| is_journal() == Some(true)) {
+        ""
+    } else if severity == Severity::Error {
+        "<3>"
+    } else if severity == Severity::Warning {
+        "<4>"
+    } else {
+        "<6>"
+    }
+}
+
 /// Uses one write for the line, because several processes may share a terminal.
 fn write_stderr(line: &str) -> io::Result<()> {
     io::stderr().write_all(line.as_bytes())
@@ -64,11 +87,18 @@ fn write_stderr(line: &str) -> io::Result<()> {
 ///
 /// In a process that has written events to stderr, the message follows those events, and the call waits at most two seconds.
 pub fn complain(message: &dyn Display) {
+    complain_as(Severity::Warning, message);
+}
+
+/// As [`complain`], which systemd's journal files as a warning.
+#[doc(hidden)]
+pub fn complain_as(severity: Severity, message: &dyn Display) {
+    let priority = journal_prefix(severity);
     let name = std::env::args_os().next();
     let name = name.as_deref().map(std::path::Path::new).and_then(|path| path.file_stem());
     let name = name.map_or_else(|| "quorate".into(), |name| name.to_string_lossy());
     let message = message.to_string();
-    let lines = message.lines().map(|line| format!("{name}: {}\n", escape::text(line)));
+    let lines = message.lines().map(|line| format!("{priority}{name}: {}\n", escape::text(line)));
     if let Some(writer) = STDERR.get() {
         lines.for_each(|line| writer.push(line));
         writer.flush(Instant::now() + FLUSH_TIMEOUT);

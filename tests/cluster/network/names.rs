@@ -79,6 +79,30 @@ fn a_member_that_returns_at_a_new_address_rejoins_and_catches_up() {
 }
 
 #[test]
+fn node_whose_own_name_is_loopback_joins_remote_peers() {
+    in_lab(3, |lab| {
+        let dns = Dns::new(&[("q0.test", 1), ("q1.test", 2), ("q2.test", 3)]);
+        let mut group = lab.init(MEMBERS, "echo", SMALL).start_all();
+        group.stop(2);
+        let own = dns.0.write("own", "10.77.0.1 q0.test\n10.77.0.2 q1.test\n127.0.1.1 q2.test\n");
+        let on_host = || {
+            let (inner, mut command) = (quorate_on(&lab.hosts.host(2)), Command::new("unshare"));
+            command.args(["--mount", "sh", "-c", "mount --bind $0 /etc/hosts && exec \"$@\""]);
+            command.arg(&own).arg(inner.get_program()).args(inner.get_args());
+            command
+        };
+        group.start_node_as(2, on_host(), &[]);
+        wait_for_text(&group, 2, "resolves to 127.0.1.1 on this host, so the node uses 10.77.0.3");
+        group.lead(2);
+        // A client on that host has the same resolver.
+        let (input, mut send) = (dns.0.write("input", "hello\n"), on_host());
+        send.args(["send", "--timeout", "30", "--config"]).arg(&group.nodes[2].file);
+        let sent = send.stdin(fs::File::open(input).unwrap()).output().unwrap();
+        assert!(sent.status.success(), "{}", err(&sent));
+    });
+}
+
+#[test]
 fn a_name_that_does_not_resolve_delays_only_its_member() {
     in_lab(3, |lab| {
         let dns = Dns::new(&[("q0.test", 1), ("q1.test", 2)]);

@@ -34,6 +34,7 @@ mod plugins;
 mod quorum;
 mod recover;
 mod requests;
+mod restart;
 mod restore_point;
 mod resume;
 mod retention;

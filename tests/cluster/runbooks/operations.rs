@@ -60,7 +60,8 @@ fn keys_and_the_authority_rotate_and_all_nodes_restart() {
         )
         .shell("progress; if echo x | quorate send --set keys.file=old.key --timeout 1; then false; fi")
         .follow(KEYS_BY_HAND, "Replace the authority")
-        .follow("how-to/upgrade.md", "Rolling upgrade or restart")
+        .shell("export QUORATE_CONFIG=node-0.toml")
+        .follow("how-to/restart.md", "Restart every node")
         // A follower forwards this over TLS.
         .shell("settle 0 1 2; for n in 0 1 2; do quorate member priority $n high --config node-$n.toml; done")
         .run();
@@ -71,9 +72,9 @@ fn limit_on_sessions_rises_under_load() {
     // The load has the only session. A busy host must not cause elections between the restarts.
     Runbook::start(3, &["group.sessions_max=1", "timing.leader_timeout_ms=3000"])
         .shell("quorate snapshot --config node-1.toml")
-        .follow(LIMITS, "Add room")
-        .shell("settle 0 1 2; if echo x | quorate send --timeout 1; then false; fi")
-        .shell("crash 1; progress; start 1; settle 1")
+        .shell(r"for n in 0 1 2; do printf '\n[capacity]\nsessions_max = 8192\n' >> node-$n.toml; done")
+        .shell("export QUORATE_CONFIG=node-0.toml; quorate restart --cluster --keep-limits")
+        .shell("if echo x | quorate send --timeout 1; then false; fi")
         .follow(LIMITS, "Raise the limit")
         .shell("for n in 0 1 2; do if quorate status --is-leader --config node-$n.toml; then last=$n; fi; done")
         .shell("crash ${last:-0}; progress; echo x | quorate send --timeout 60; start ${last:-0}")

@@ -328,6 +328,27 @@ fn readmission_for_another_incarnation_or_from_an_old_leader_is_ignored() {
 }
 
 #[test]
+fn emptied_voter_of_five_is_readmitted_only_after_the_longest_candidacy() {
+    for (voters, waits) in [(4, false), (5, true)] {
+        let priorities = vec![1; voters];
+        let mut rig = Rig::lived(&priorities);
+        assert_eq!(rig.settle(), 0);
+        let incarnation = Incarnation(900);
+        rig.kill(2);
+        rig.nodes[2].settings = ElectionSettings { incarnation, ..settings(2, &priorities) };
+        rig.nodes[2].recency = Recency::default();
+        rig.restart(2);
+        rig.run(TIMEOUT_MS);
+        let notice = CoreToControl::Readmit { node: NodeId(2), incarnation, needed: Position(0) };
+        rig.nodes[0].machine.handle(rig.now, Input::Core(notice));
+        rig.execute(0);
+        let is_clean = |rig: &Rig| rig.nodes[2].machine.standing() == VoterStatus::Clean;
+        let ms = TIMEOUT_MS + rig.until(20 * TIMEOUT_MS, is_clean).expect("it is readmitted");
+        assert_eq!(ms >= 12 * TIMEOUT_MS, waits, "{voters} voters, {ms} ms");
+    }
+}
+
+#[test]
 fn a_leader_that_can_send_but_not_hear_is_replaced() {
     let mut rig = Rig::lived(&[1, 1, 1]);
     assert_eq!(rig.settle(), 0);

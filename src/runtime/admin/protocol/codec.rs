@@ -149,6 +149,7 @@ fn encode_response(response: &Response) -> Value {
         Response::KeysReloaded(keys) => to_json(keys),
         Response::Stopping => json!({"stopping": true}),
         Response::StoppingCluster => json!({"stopping": "group"}),
+        Response::RestartCheck(check) => to_json(check),
         Response::Transferring(transfer) => to_json(transfer),
         Response::ChangeAccepted(change) => to_json(change),
         Response::SettingAccepted(setting) => {

@@ -118,7 +118,12 @@ requests! {
     Snapshot = "snapshot", Operate, Local, audited;
     ReloadKeys = "reload-keys", Operate, Local, audited;
     StopCluster = "stop group", Operate, Leader, audited;
+    /// A leader first transfers its leadership.
+    TransferAndStop = "stop after-transfer", Operate, Local, audited;
     Stop = "stop", Operate, Local, audited;
+    /// Each new ticket starts a check. The node that receives this or `Restart` passes it to `NODE`.
+    CheckRestart(node: NodeId, ticket: Hex) = "restart check NODE TICKET", Operate, Any;
+    Restart(node: NodeId, instance: Hex) = "restart NODE INSTANCE", Operate, Any, audited;
 
     StepDown = "step-down", Operate, Leader, audited;
     Transfer(to: NodeId) = "transfer NODE", Operate, Leader, audited;

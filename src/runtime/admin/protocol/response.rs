@@ -53,6 +53,7 @@ pub enum Response {
     KeysReloaded(KeysInUse),
     Stopping,
     StoppingCluster,
+    RestartCheck(RestartCheck),
     Transferring(Transferring),
     ChangeAccepted(ChangeAccepted),
     SettingAccepted(Setting),
@@ -76,7 +77,7 @@ pub enum Response {
     FixSessions(FixPage),
     MemberKeys(Box<MemberKeys>),
     TaskResult(TaskResult),
-    /// A task, a change of a location's owner or of a FIX session, or a step of a rotation has begun.
+    /// A task, a change of a location's owner or of a FIX session, a restart or a step of a rotation has begun.
     Started,
     LocationProposed {
         warnings: Vec<String>,
@@ -161,6 +162,9 @@ objects! {
         group: Vec<u8>, client: Vec<u8>, certificate_until: Option<String>,
         encryption: Option<String>
     }
+    /// `passed` is false while the check runs. A failed check is a refusal. `forwards` says whether
+    /// the node will still pass requests for restarts to other members after its own.
+    RestartCheck { passed: bool, forwards: bool }
     Transferring { handing_to: u16 }
     /// Whether the entry has been skipped.
     Resolving { done: bool }

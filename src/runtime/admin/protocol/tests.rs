@@ -15,6 +15,8 @@ stages 1 12 345
 stages 12 345
 events 5:120
 export guard-key london
+restart check 1 00000000000000ff
+restart 1 00000000000000ff
 transfer 2
 member {"do":"add","name":"n","again":false,"data":"q:1","control":"q:2","catch_up":"q:2","wait_ms":5,"site":"east"}
 member {"do":"address","node":1,"data":"10.0.0.1:1","control":"10.0.0.1:2","catch_up":"10.0.0.1:3","wait_ms":5}
@@ -99,7 +101,7 @@ fn lines_that_released_nodes_accept_are_still_accepted() {
 #[test]
 fn malformed_line_names_the_cause_and_keeps_its_role() {
     for (line, error, role) in [
-        ("stop grup", "\"grup\"; expected `stop group` or `stop`", Role::Operate),
+        ("stop grup", "\"grup\"; expected `stop group` or `stop after-transfer` or", Role::Operate),
         ("frame 1", "an argument is missing; expected `frame NODE POSITION`", Role::View),
         ("transfer 1 2", "expected `transfer NODE`", Role::Operate),
         ("set takeover maybe", "takeover takes manual or automatic", Role::Operate),

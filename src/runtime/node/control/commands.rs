@@ -19,6 +19,7 @@ use crate::admin::protocol::response::{Transferring, audit_outcome};
 use crate::admin::protocol::{Answer, Form, Refusal, Request, Response, Route, Scope};
 use crate::admin::recovery::PlanRequest;
 use crate::node::catch_up::transport::{Passed, TransferCommand};
+use crate::node::process::Running;
 use crate::telemetry::stages;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
@@ -215,10 +216,22 @@ impl ControlThread {
             Request::Snapshot => Ok(Response::Queued(self.storage.snapshots.request())),
             Request::ReloadKeys => self.security.keys.reload(&mut self.events),
             Request::StopCluster => self.cluster.group_stop.request(now, by, controller),
-            Request::Stop => {
+            Request::Stop | Request::TransferAndStop => {
+                self.departure.set_transfer(request == Request::TransferAndStop);
                 self.stop.store(true, Ordering::Release);
                 Ok(Response::Stopping)
             }
+            Request::CheckRestart(node, _) | Request::Restart(node, _)
+                if node != controller.members().own() =>
+            {
+                self.forward_to_member(node, call, now)
+            }
+            Request::CheckRestart(_, ticket) => {
+                let has_logged_members = controller.members().is_logged();
+                let running = Running { status: self.status(now), has_logged_members };
+                self.departure.check(now, ticket, running)
+            }
+            Request::Restart(_, instance) => self.departure.restart(now, instance),
 
             Request::StepDown => {
                 controller.step_down(now).map(transferring).map_err(Refusal::declined)
@@ -367,6 +380,17 @@ impl ControlThread {
         // Without certificates the leader cannot tell who forwards a command.
         let leader = self.monitor.view.leader().filter(|_| self.security.has_certificate());
         Ok(self.forward(leader.ok_or(Refusal::NotLeader)?, call, now))
+    }
+
+    fn forward_to_member(&mut self, node: NodeId, call: &Forward<'_>, now: Nanos) -> Answer {
+        if !self.controller.members().list().members().any(|member| member.node() == node) {
+            return Err(Refusal::Invalid(format!("node {node} is not a member")));
+        }
+        if !self.security.has_certificate() {
+            let why = "asking another node requires certificates; set keys.certificate";
+            return Err(Refusal::invalid(why));
+        }
+        Ok(self.forward(node, call, now))
     }
 
     pub(super) fn forward(&mut self, to: NodeId, call: &Forward<'_>, now: Nanos) -> Response {

@@ -73,7 +73,8 @@ impl ControlThread {
         self.controller.handle(now, Input::Stopped);
         self.carry_out(&mut sources.network);
         self.cluster.overwrite.hand_over(&self.controller);
-        let restarts = matches!(ended, Ended::Renewed | Ended::Alone);
+        let restarts = matches!(ended, Ended::Renewed | Ended::Alone)
+            || (self.departure.restarts() && !self.stop.load(Ordering::Acquire));
         self.monitor.probes.vitals.enter(if restarts {
             Phase::Restarting
         } else {
@@ -212,8 +213,12 @@ impl ControlThread {
     fn end(&mut self, now: Nanos, stop: Option<Stop>) -> Option<Ended> {
         if let Some(Stop::Cluster(position, sequence)) = stop {
             self.events.group_stops(position, sequence);
+            self.departure.set_transfer(false);
             self.stop.store(true, Ordering::Release);
         }
+        let leaves = (self.stop.load(Ordering::Acquire) || self.departure.restarts())
+            && (stop.is_some()
+                || self.departure.may_stop(now, &mut self.controller, self.shared.words()));
         match stop {
             Some(Stop::Halt) => {
                 self.storage.report_failures(&mut self.events);
@@ -223,7 +228,7 @@ impl ControlThread {
                 self.stop_core(now);
                 Some(Ended::Halted)
             }
-            _ if self.stop.load(Ordering::Acquire) => {
+            _ if leaves => {
                 self.locations.leave(now);
                 Some(self.stop_core(now))
             }

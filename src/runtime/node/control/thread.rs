@@ -5,6 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use super::admin::Admin;
 use super::cluster::Cluster;
+use super::cluster::departure::Departure;
 use super::core_link::CoreLink;
 use super::fix_sessions::FixHandler;
 use super::monitor::Monitor;
@@ -26,6 +27,7 @@ pub(crate) struct ControlThread {
     pub(crate) controller: Controller,
     pub(crate) admin: Admin,
     pub(crate) cluster: Cluster,
+    pub(crate) departure: Departure,
     pub(crate) monitor: Monitor,
     pub(crate) security: Security,
     pub(crate) storage: NodeStorage,

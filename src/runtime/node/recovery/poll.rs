@@ -66,7 +66,7 @@ pub(super) fn ask_peers(
     promised: Leadership,
     down: &[u16],
 ) -> Result<Vec<(NodeId, PreVoteReply)>, ForcedRecoveryError> {
-    let settings = &own_address::resolve(settings, &NodeOptions::default())?;
+    let settings = &own_address::resolve(settings, &NodeOptions::default())?.settings;
     let (list, names) = reachable(settings, list);
     let bell = Bell::new().map_err(NodeError::Control)?;
     let mut network = transport.control(settings, bell.waker())?;

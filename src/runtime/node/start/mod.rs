@@ -61,17 +61,24 @@ impl Node {
         let placement = Placement::enter(&settings.threads);
         let (name, monitoring) = (service.name(), &handles.monitoring);
         monitoring.begin(settings, name);
-        let settings = &own_address::resolve(settings, &options)?;
+        let mut own = own_address::resolve(settings, &options)?;
         monitoring.vitals.enter(Phase::Recovering);
         let by = Opener { service: name, options: &options, handles, dry_run: false };
-        let opened = Opened::open(environment, settings, by)?;
-        let settings = &known_members::complete(settings, &opened);
+        let opened = Opened::open(environment, &own.settings, by)?;
+        if own.settings.own().data.ip().is_loopback() {
+            // The members that only the log lists may be on other hosts.
+            own = own_address::resolve(&known_members::complete(settings, &opened), &options)?;
+        }
+        let settings = &known_members::complete(&own.settings, &opened);
         #[cfg(feature = "http")]
         monitoring.open_http(settings, name)?;
         DivergencePoint::forget(&opened.disk)
             .map_err(host("removing the recorded divergence point"))?;
         let bells = Wakers::new()?;
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
+        if let Some((host, loopback)) = own.replaced.as_ref() {
+            front.events.loopback_replaced(host, *loopback, settings.own().data.ip());
+        }
         if let Some(refused) = &placement.refused {
             front.events.host_refused(refused.to_string());
         }
@@ -113,6 +120,7 @@ impl Node {
         snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
         snapshotter.wait_for(output.store.floor());
         let newest = replayed.snapshot;
+        let lock = handles.is_awaited.then(|| opened.lock.clone());
         let ready = Ready {
             opened,
             front,
@@ -128,7 +136,7 @@ impl Node {
         };
         let (control, others) =
             wire(settings, &options, ready)?.spawn(settings, placement.core())?;
-        Ok(Self { stop: options.stop, shared, events, control, others })
+        Ok(Self { stop: options.stop, shared, events, control, others, lock })
     }
 }
 

@@ -8,6 +8,7 @@ use crossbeam_channel::Receiver;
 use crate::erased::{AnyDisk, AnyEnvironment, AnyFile, AnyHotTier, AnyMemory, AnyNetwork, AnyView};
 use crate::node::control::security::keys::KeyHandler;
 use crate::node::control::{Bell, Sources};
+use crate::node::process::OwnProcess;
 use crate::node::recovery::accept_loss::voter_hints;
 use crate::node::recovery::forced_state::SharedForced;
 use crate::node::recovery::skip_files::skip_files;
@@ -59,6 +60,10 @@ pub struct Handles {
     pub(crate) shared: Option<Shared>,
     pub forced: SharedForced,
     pub(crate) monitoring: Arc<Monitoring>,
+    /// `None` in a node that another program embeds.
+    pub process: Option<Arc<OwnProcess>>,
+    /// The caller waits for the end of each node that it starts.
+    pub(crate) is_awaited: bool,
 }
 
 impl Handles {
@@ -70,6 +75,8 @@ impl Handles {
             shared: None,
             forced: SharedForced::default(),
             monitoring: Arc::default(),
+            process: None,
+            is_awaited: false,
         }
     }
 
@@ -120,6 +127,7 @@ pub(crate) struct Opened {
     pub(crate) outputs: Outputs,
     pub(crate) forced: SharedForced,
     pub(crate) monitoring: Arc<Monitoring>,
+    pub(crate) process: Option<Arc<OwnProcess>>,
     warnings: Vec<String>,
     /// The data directory shows no earlier start.
     created: bool,
@@ -210,6 +218,7 @@ impl Opened {
             outputs,
             forced: handles.forced.clone(),
             monitoring: Arc::clone(&handles.monitoring),
+            process: handles.process.clone(),
             warnings,
             created,
             interrupted_in,

@@ -30,7 +30,8 @@ impl Launcher {
         options: NodeOptions,
         restarts: bool,
     ) -> Self {
-        let handles = Handles::new();
+        let mut handles = Handles::new();
+        handles.is_awaited = true;
         handles.forced.lock().modes.supervised = restarts;
         Self { settings, application, options, handles }
     }

@@ -22,6 +22,7 @@ use crate::node::control::admin::Admin;
 #[cfg(feature = "http")]
 use crate::node::control::admin::http::HttpHandler;
 use crate::node::control::cluster::Cluster;
+use crate::node::control::cluster::departure::Departure;
 use crate::node::control::cluster::feature_level::{LevelHandler, level_markers};
 use crate::node::control::cluster::membership::Membership;
 use crate::node::control::cluster::overwrite::OverwriteHandler;
@@ -117,6 +118,7 @@ pub(crate) fn wire(
         skips,
         output,
     } = ready;
+    let departure = Departure::new(opened.process.clone());
     let Opened { lock, disk, hot, store, recovered, shared, forced, monitoring, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (fix, fix_link) = FixHandler::new(&mut replayed.state).unzip();
@@ -225,6 +227,7 @@ pub(crate) fn wire(
             overwrite,
             forced,
         ),
+        departure,
         monitor: Monitor::new(settings, identity, monitoring, monitor, wall, of_core, durations),
         security: Security { keys, identities, rotation },
         storage: NodeStorage {

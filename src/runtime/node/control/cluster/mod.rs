@@ -4,6 +4,7 @@
 
 pub(crate) mod address_book;
 mod crash_watch;
+pub(crate) mod departure;
 pub(crate) mod feature_level;
 pub(super) mod limits;
 pub(super) mod member_request;

@@ -1,0 +1,228 @@
+//! The program that a node executes when it restarts, and the check that it would come back.
+//!
+//! The program may be of an older or a newer release. Every release has `config check`, and those
+//! since 0.1.4 have `node --describe`, whose JSON may only gain keys.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, fs, thread};
+
+use quorate_base::error::EXIT_USAGE;
+use quorate_base::frame::levels::{LEVEL_5, NEWEST_LEVEL};
+use quorate_base::text::escape;
+use quorate_host::config::{Settings, Value};
+use quorate_machine::service::Service;
+use quorate_runtime::UpgradeState;
+use quorate_runtime::node::process::{Running, Verdict};
+use serde::{Deserialize, Serialize};
+
+use super::node::OWN_PROGRAM;
+use crate::failure::Failure;
+use crate::flags::ConfigFlags;
+
+/// How long one run of the program may take.
+const RUN_TIMEOUT: Duration = Duration::from_secs(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const OUTPUT_BYTES_MAX: u64 = 256 * 1024;
+/// The most of the program's output that a refusal quotes.
+const QUOTED_CHARS_MAX: usize = 1000;
+/// The most limits that a service can have.
+const SERVICE_LIMITS_MAX: usize = 8;
+
+/// What a program would run with a configuration.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Description {
+    service: String,
+    service_versions: (u32, u32),
+    feature_level: u64,
+    /// The values of the keys that a restart may not be able to change.
+    keys: BTreeMap<String, String>,
+    /// The room for each limit.
+    room: BTreeMap<String, u64>,
+}
+
+impl Description {
+    pub(super) fn new(settings: &Settings, service: &impl Service) -> Self {
+        let own = (0..SERVICE_LIMITS_MAX).filter_map(|index| service.capacity(index));
+        let mut room: BTreeMap<_, _> = own.map(|it| (it.name.to_owned(), it.room)).collect();
+        for (key, assigned) in settings.effective() {
+            if let Some(("group" | "capacity", name)) = key.split_once('.')
+                && let Some(Value::Number(number)) = assigned.as_ref().map(|it| &it.value)
+            {
+                let most = room.entry(name.to_owned()).or_default();
+                *most = (*most).max(*number);
+            }
+        }
+        Self {
+            service: service.name().to_owned(),
+            service_versions: service.versions().into_inner(),
+            feature_level: NEWEST_LEVEL,
+            keys: fixed_keys(settings),
+            room,
+        }
+    }
+
+    /// Fails if a node that started with `keys` could not continue as this description says.
+    fn continues(&self, keys: &BTreeMap<String, String>, running: &Running) -> Result<(), String> {
+        let status = &running.status;
+        if self.service != status.identity.service {
+            let (next, own) = (&self.service, &status.identity.service);
+            return Err(format!("it runs the service {next:?}, but the cluster runs {own:?}"));
+        }
+        let (version, (oldest, newest)) = (status.service_version.in_force, self.service_versions);
+        if !(oldest..=newest).contains(&version) {
+            return Err(format!(
+                "it runs service versions {oldest} to {newest}, but version {version} is in force"
+            ));
+        }
+        check_level(self.feature_level, running)?;
+        for (key, before) in keys {
+            let is_overridden = (key.starts_with("members.") && running.has_logged_members)
+                || (key.starts_with("group.durability.")
+                    && status.controls.durability.from == "log");
+            if let Some(after) = self.keys.get(key).filter(|it| *it != before && !is_overridden) {
+                let advice = how_to_change(key, running);
+                return Err(format!("{key} has changed from {before} to {after}; {advice}"));
+            }
+        }
+        for limit in &status.capacities {
+            if let Some(room) = self.room.get(&limit.name).filter(|room| **room < limit.limit) {
+                let (name, limit) = (&limit.name, limit.limit);
+                return Err(format!("it has room for {room}, but the limit {name} is {limit}"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The keys on which the members must agree, and those that locate the node's data.
+fn fixed_keys(settings: &Settings) -> BTreeMap<String, String> {
+    let is_fixed = |key: &str| match key.split_once('.') {
+        Some(("group", name)) => !["name", "service"].contains(&name),
+        Some(("members", field)) => !field.ends_with("name"),
+        _ => ["node.id", "node.data_dir"].contains(&key),
+    };
+    let fixed = settings.effective().iter().filter(|(key, _)| is_fixed(key));
+    fixed.filter_map(|(key, it)| Some((key.clone(), it.as_ref()?.value.to_string()))).collect()
+}
+
+fn how_to_change(key: &str, running: &Running) -> String {
+    let name = key.strip_prefix("group.").unwrap_or(key);
+    if running.status.capacities.iter().any(|limit| limit.name == name) {
+        format!("undo that, and set {name} under [capacity] to raise the limit")
+    } else if name.starts_with("durability.") {
+        "undo that, and run `quorate set durability`".to_owned()
+    } else if name.starts_with("members.") {
+        "undo that, and use `quorate member`".to_owned()
+    } else {
+        "a restart cannot change that key while the cluster serves".to_owned()
+    }
+}
+
+/// Fails if the cluster needs a higher feature level than `supported`.
+fn check_level(supported: u64, running: &Running) -> Result<(), String> {
+    let needed = running.status.upgrade.as_ref().map_or(0, |upgrade| {
+        let is_finalizing = upgrade.state == UpgradeState::Finalizing;
+        if is_finalizing { upgrade.newest_level } else { upgrade.feature_level }
+    });
+    if needed > supported {
+        return Err(format!("its release is too old for the cluster's feature level {needed}"));
+    }
+    Ok(())
+}
+
+/// The file at the path from which this process was started.
+#[derive(Clone)]
+pub(super) struct NextProgram {
+    path: PathBuf,
+    config_flags: Vec<OsString>,
+    /// The [`fixed_keys`] with which this process was started.
+    keys: BTreeMap<String, String>,
+}
+
+impl NextProgram {
+    /// Keeps the symbolic links in the path, because an upgrade may change where they point.
+    pub(super) fn find(config: &ConfigFlags, settings: &Settings) -> io::Result<Self> {
+        let name = PathBuf::from(env::args_os().next().unwrap_or_default());
+        let candidates = if name.components().count() > 1 {
+            vec![name]
+        } else {
+            let search = env::var_os("PATH").unwrap_or_default();
+            env::split_paths(&search).map(|directory| directory.join(&name)).collect()
+        };
+        let id = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+        let own = id(Path::new(OWN_PROGRAM));
+        let found =
+            candidates.iter().find(|it| id(it).is_some_and(|it| own.is_none_or(|own| own == it)));
+        let path = found.map_or_else(env::current_exe, std::path::absolute)?;
+        Ok(Self { path, config_flags: config.arguments(), keys: fixed_keys(settings) })
+    }
+
+    /// Fails with the reason if the node would not come back from a restart.
+    pub(super) fn check(&self, running: &Running) -> Verdict {
+        self.find_obstacle(running).map_err(|why| format!("{}: {why}", escape::path(&self.path)))
+    }
+
+    fn find_obstacle(&self, running: &Running) -> Verdict {
+        let (status, output) = self.run(&["config", "check"])?;
+        if !status.success() {
+            return Err(format!("`config check` failed ({status}): {}", quoted(&output)));
+        }
+        let (status, output) = self.run(&["node", "--describe"])?;
+        if status.code() == Some(EXIT_USAGE.into()) {
+            return check_level(LEVEL_5, running).map(|()| false); // a release before 0.1.4
+        }
+        // A program may print lines of its own.
+        let next = output.lines().find_map(|line| serde_json::from_str::<Description>(line).ok());
+        let next = next.filter(|_| status.success()).ok_or_else(|| {
+            format!("it does not describe a node ({status}): {}", quoted(&output))
+        })?;
+        next.continues(&self.keys, running).map(|()| true)
+    }
+
+    /// Runs a subcommand with the node's configuration. Returns its stdout and stderr as one text.
+    fn run(&self, subcommand: &[&str]) -> Result<(ExitStatus, String), String> {
+        let run = || {
+            let (reader, writer) = io::pipe()?;
+            let read = thread::Builder::new().spawn(move || {
+                let mut bytes = Vec::new();
+                reader.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes)
+            })?;
+            let mut child = Command::new(&self.path)
+                .args(subcommand)
+                .args(&self.config_flags)
+                .env_remove("NOTIFY_SOCKET")
+                .stdin(Stdio::null())
+                .stdout(writer.try_clone()?)
+                .stderr(writer)
+                .spawn()?;
+            let deadline = Instant::now() + RUN_TIMEOUT;
+            while Instant::now() < deadline {
+                if let Some(status) = child.try_wait()?.filter(|_| read.is_finished()) {
+                    let bytes = read.join().unwrap_or(Ok(Vec::new()))?;
+                    return Ok((status, String::from_utf8_lossy(&bytes).into_owned()));
+                }
+                thread::sleep(POLL_INTERVAL);
+            }
+            child.kill().and_then(|()| child.wait())?;
+            Err(io::Error::other(format!("it has not ended within {} s", RUN_TIMEOUT.as_secs())))
+        };
+        run().map_err(|error: io::Error| format!("cannot run it: {error}"))
+    }
+
+    /// Replaces this process, which keeps its id and its arguments. Returns only after a failure.
+    pub(super) fn execute(&self) -> Failure {
+        let error = Command::new(&self.path).args(env::args_os().skip(1)).exec();
+        Failure::during("restarting", error).at(&self.path)
+    }
+}
+
+fn quoted(output: &str) -> String {
+    output.trim().replace('\n', "; ").chars().take(QUOTED_CHARS_MAX).collect()
+}

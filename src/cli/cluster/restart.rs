@@ -1,0 +1,355 @@
+//! `quorate restart`: restarts one node, or every member in turn.
+//!
+//! The command keeps no state. It reads the table of `quorate status --cluster` from one node, which
+//! also passes its requests on to the others. After an interruption, it is simply run again.
+
+use std::io::{self, Write};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
+use quorate_base::types::NodeId;
+use quorate_host::config::units;
+use quorate_io::random::random_u64;
+use quorate_runtime::admin::group::{GroupStatus, MemberRow};
+use quorate_runtime::admin::protocol::response::RestartCheck;
+use quorate_runtime::admin::protocol::views::Accepted;
+use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
+use quorate_runtime::status::{Role, VoterStatus};
+use quorate_runtime::terminal::complain;
+use serde_json::json;
+
+use super::group_status;
+use crate::admin::{NodeFlags, Target};
+use crate::failure::{Failure, Outcome, print_line};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a member may take to become synced, if this command has not restarted it.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A node runs its program twice for a check, for at most 20 s each.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(50);
+/// How long a leadership transfer or the raise of a limit may take.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Restart a node, or the whole cluster a node at a time
+///
+/// A node first checks that the program at the path from which it was started accepts its
+/// configuration. It then transfers its leadership, stops, and executes that program with the same
+/// process id. The command waits until the node is synced again. With --cluster, it restarts the
+/// followers first, and finally raises each limit for which all members have more room.
+///
+/// Exits with 1 if a check fails, if a restart would cost the quorum, or if a node does not come back.
+#[derive(clap::Args)]
+pub(crate) struct Args {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Restart every member
+    #[arg(long)]
+    cluster: bool,
+    /// Restart each node with this shell command instead; it gets `NODE_ID` and `NODE_NAME` in its environment
+    #[arg(long, value_name = "COMMAND")]
+    with: Option<String>,
+    /// Restart a voter even if the others are not a quorum without it
+    #[arg(long)]
+    allow_outage: bool,
+    /// Raise no limit
+    #[arg(long, requires = "cluster")]
+    keep_limits: bool,
+    /// Wait this long for each node to come back
+    #[arg(long, value_name = "TIME", default_value_t = 600, value_parser = units::seconds)]
+    wait: u64,
+    /// Print one JSON object
+    #[arg(long)]
+    json: bool,
+}
+
+pub(crate) fn run(args: &Args) -> Outcome {
+    let target = args.node.target()?;
+    let restart = Restart { args, target: &target };
+    let table = restart.table()?;
+    if !table.members_asked && table.members.len() > 1 && (args.cluster || !args.allow_outage) {
+        return Err(Failure::refused(
+            "this node cannot ask the other members whether they are synced, because it has no \
+             keys.certificate; on each host in turn, run `quorate restart --allow-outage`",
+        ));
+    }
+    if !args.cluster && args.node.has_several_remotes() {
+        return Err(Failure::usage(
+            "this command acts on one node; give --remote only its address",
+        ));
+    }
+    let members = table.members.iter().map(|row| row.node);
+    let mut left: Vec<_> = members.filter(|node| args.cluster || *node == table.node).collect();
+    let mut done = Vec::new();
+    if let Err(failure) = restart.all(&mut left, &mut done) {
+        return Err(failure.hint(format_args!(
+            "restarted: {}; not restarted: {}",
+            list(&done),
+            list(&left)
+        )));
+    }
+    let raised =
+        if args.cluster && !args.keep_limits { restart.raise_limits()? } else { json!({}) };
+    Ok(if args.json { print_line(json!({"restarted": done, "raised": raised})) } else { EXIT_DONE })
+}
+
+struct Restart<'a> {
+    args: &'a Args,
+    target: &'a Target,
+}
+
+impl Restart<'_> {
+    fn table(&self) -> Result<GroupStatus, Failure> {
+        Ok(group_status::fetch(self.target)?.0)
+    }
+
+    /// A closed pipe must not interrupt the restart.
+    fn say(&self, line: &str) {
+        if !self.args.json {
+            let _ = writeln!(io::stdout(), "{}", escape::text(line));
+        }
+    }
+
+    /// Moves each node from `left` to `done` once it has been told to restart.
+    fn all(&self, left: &mut Vec<u16>, done: &mut Vec<u16>) -> Result<(), Failure> {
+        // Every file is checked before the first node stops.
+        let table = self.settled(left)?;
+        let mut last = None;
+        for row in table.members.iter().filter(|row| left.contains(&row.node)) {
+            // After a rollback to 0.1.3, the node that is asked could not pass on a request.
+            if !self.check(row)? && row.node == table.node {
+                last = Some(row.node);
+            }
+        }
+        loop {
+            let table = self.settled(left)?;
+            let Some(node) = next(&table, left, last) else { return Ok(()) };
+            if !done.is_empty() {
+                self.check(row(&table, node)?)?;
+            }
+            // The check took time.
+            let table = self.settled(&[node])?;
+            let before = row(&table, node)?;
+            self.begin(before)?;
+            left.retain(|other| *other != node);
+            done.push(node);
+            self.await_return(before)?;
+        }
+    }
+
+    /// The table, once any one of `nodes` may restart.
+    fn settled(&self, nodes: &[u16]) -> Result<GroupStatus, Failure> {
+        let begin = Instant::now();
+        loop {
+            let table = self.table()?;
+            let Some(why) = obstacle(&table, nodes, self.args) else { return Ok(table) };
+            if begin.elapsed() >= SETTLE_TIMEOUT.min(Duration::from_secs(self.args.wait)) {
+                return Err(Failure::refused(why));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Has a node check its program and its configuration. Returns whether the node will still
+    /// pass on requests after its restart.
+    fn check(&self, row: &MemberRow) -> Result<bool, Failure> {
+        let node = row.node;
+        if self.args.with.is_some() {
+            return Ok(true);
+        }
+        if instance(row).is_none() {
+            return Err(Failure::refused(format!(
+                "node {node} cannot restart itself, because it is embedded in a program, or because \
+                 it or the node that you asked runs a release before 0.1.4; give the command that \
+                 restarts a node with --with"
+            )));
+        }
+        let (request, begin) =
+            (Request::CheckRestart(NodeId(node), Hex(random_u64())), Instant::now());
+        while begin.elapsed() < CHECK_TIMEOUT {
+            match self.target.admin().reply(&request, Route::Direct)? {
+                Ok(RestartCheck { passed: true, forwards }) => return Ok(forwards),
+                Ok(_) | Err(Refusal::NoAnswer(_)) => std::thread::sleep(POLL_INTERVAL),
+                Err(why) => {
+                    return Err(Failure::refused(format!("cannot restart node {node}: {why}")));
+                }
+            }
+        }
+        Err(Failure::refused(format!("node {node} has not finished its check in time")))
+    }
+
+    fn begin(&self, row: &MemberRow) -> Result<(), Failure> {
+        let node = row.node;
+        self.say(&format!("restarting node {node} ({})", row.name));
+        let Some(command) = &self.args.with else { return self.request(row) };
+        if row.role == Some(Role::Leader) && instance(row).is_none() {
+            // Such a node does not transfer its leadership when it stops. If this fails, the others elect a leader.
+            let _ = self.step_down(node);
+        }
+        let status = Command::new("sh")
+            .args(["-c", command])
+            .env("NODE_ID", node.to_string())
+            .env("NODE_NAME", &row.name)
+            .stdout(Stdio::from(io::stderr()))
+            .status()
+            .map_err(Failure::host("running the command of --with"))?;
+        if !status.success() {
+            return Err(Failure::refused(format!("the command for node {node} failed ({status})")));
+        }
+        Ok(())
+    }
+
+    fn step_down(&self, node: u16) -> Result<(), Failure> {
+        let (admin, begin) = (self.target.admin(), Instant::now());
+        admin.ask_leader::<Accepted>(&Request::StepDown)?;
+        while begin.elapsed() < CHANGE_TIMEOUT && admin.status()?.leader.is_none_or(|it| it == node)
+        {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        Ok(())
+    }
+
+    /// Sends the request. If its answer is lost, the table shows whether it has arrived.
+    fn request(&self, row: &MemberRow) -> Result<(), Failure> {
+        let Some(instance) = instance(row) else { return Ok(()) };
+        let request = Request::Restart(NodeId(row.node), instance);
+        match self.target.admin().reply::<Accepted>(&request, Route::Direct) {
+            Ok(Ok(_) | Err(Refusal::NoAnswer(_) | Refusal::Unavailable { .. })) | Err(_) => Ok(()),
+            Ok(Err(why)) => {
+                Err(Failure::refused(format!("cannot restart node {}: {why}", row.node)))
+            }
+        }
+    }
+
+    /// Waits until a new process of the node is synced.
+    fn await_return(&self, before: &MemberRow) -> Result<(), Failure> {
+        let (node, begin) = (before.node, Instant::now());
+        loop {
+            // The node that provides the table may be the one that restarts.
+            let why = match self.table() {
+                Err(failure) => failure.into_message(),
+                Ok(table) => {
+                    let now = row(&table, node)?;
+                    if instance(before).is_some() && instance(now) == instance(before) {
+                        if self.args.with.is_none()
+                            && !now.restart.as_ref().is_some_and(|it| it.under_way)
+                        {
+                            self.request(before)?;
+                        }
+                        "it has not stopped".to_owned()
+                    } else if let Some(why) = unsynced(&table, now) {
+                        why
+                    } else {
+                        let release = now.version.as_deref().unwrap_or("unknown");
+                        self.say(&format!("node {node} is synced, with release {release}"));
+                        return Ok(());
+                    }
+                }
+            };
+            if begin.elapsed() >= Duration::from_secs(self.args.wait) {
+                return Err(Failure::refused(format!(
+                    "node {node} has not come back within {} s: {why}\nsee its events; when it is \
+                     synced, run this command again",
+                    self.args.wait
+                )));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Raises each limit to the least room that a member has. Returns the new values.
+    fn raise_limits(&self) -> Result<serde_json::Value, Failure> {
+        let (table, mut raised) = (self.table()?, json!({}));
+        // In the order of the status, because one limit may bound a later one.
+        for limit in self.target.admin().status()?.capacities {
+            let name = &limit.name;
+            let room = |row: &MemberRow| row.room.get(name).copied().unwrap_or(limit.limit);
+            let rooms = || table.members.iter().map(|row| (room(row), row.node));
+            let (Some((least, node)), Some((most, _))) = (rooms().min(), rooms().max()) else {
+                continue;
+            };
+            if least > limit.limit {
+                self.target.admin().raise_limit(name, least, CHANGE_TIMEOUT)?;
+                self.say(&format!("raised {name} from {} to {least}", limit.limit));
+                raised[name] = least.into();
+            }
+            if least < most {
+                complain(&format_args!(
+                    "warning: {name} is {least} and not {most}, because node {node} has no more room"
+                ));
+            }
+        }
+        Ok(raised)
+    }
+}
+
+fn row(table: &GroupStatus, node: u16) -> Result<&MemberRow, Failure> {
+    let found = table.members.iter().find(|row| row.node == node);
+    found.ok_or_else(|| Failure::refused(format!("node {node} is no longer a member")))
+}
+
+/// `None` if the node cannot restart itself.
+fn instance(row: &MemberRow) -> Option<Hex> {
+    u64::from_str_radix(row.restart.as_ref()?.instance.as_deref()?, 16).ok().map(Hex)
+}
+
+/// Observers come first, then the followers, then the leader, and finally `last`.
+fn next(table: &GroupStatus, left: &[u16], last: Option<u16>) -> Option<u16> {
+    let rows = table.members.iter().filter(|row| left.contains(&row.node));
+    let first = rows.min_by_key(|row| {
+        (last == Some(row.node), table.leader == Some(row.node), row.voter, row.node == table.node)
+    });
+    first.map(|row| row.node)
+}
+
+/// Why a member is not synced.
+fn unsynced(table: &GroupStatus, row: &MemberRow) -> Option<String> {
+    // In the table of release 0.1.3, a member must have no problem other than its release.
+    let is_older = table.members.iter().any(|other| row.feature_level < other.feature_level);
+    let seems_synced = matches!(row.standing, Some(VoterStatus::Voter | VoterStatus::Observer))
+        && matches!(row.role, Some(Role::Leader | Role::Follower))
+        && row.problems.len() <= usize::from(is_older && row.feature_level.is_some());
+    if row.synced.unwrap_or(seems_synced) {
+        None
+    } else if row.problems.is_empty() {
+        Some("it is starting or stopping".to_owned())
+    } else {
+        Some(row.problems.join("; "))
+    }
+}
+
+/// Why one of `nodes` may not restart now.
+fn obstacle(table: &GroupStatus, nodes: &[u16], args: &Args) -> Option<String> {
+    let problem = |row: &MemberRow| {
+        Some(format!("node {} is not synced: {}", row.node, unsynced(table, row)?))
+    };
+    if let Some(why) =
+        table.members.iter().filter(|_| args.cluster && !nodes.is_empty()).find_map(problem)
+    {
+        return Some(why);
+    }
+    // The only member of a cluster has no other way to restart.
+    if args.allow_outage || table.members.len() == 1 {
+        return None;
+    }
+    let voters = || table.members.iter().filter(|row| row.voter);
+    let quorum = voters().count() / 2 + 1;
+    voters().filter(|row| nodes.contains(&row.node)).find_map(|leaving| {
+        let others = || voters().filter(|row| row.node != leaving.node);
+        let problems: Vec<_> = others().filter_map(problem).collect();
+        (others().count() - problems.len() < quorum).then(|| {
+            let causes: String = problems.iter().flat_map(|why| [why.as_str(), "\n"]).collect();
+            format!(
+                "{causes}the cluster would have no quorum while node {} restarts; to accept that, \
+                 add --allow-outage",
+                leaving.node
+            )
+        })
+    })
+}
+
+fn list(nodes: &[u16]) -> String {
+    let names: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
+    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}
