@@ -302,11 +302,10 @@ fn hold<T>(
 
 /// Reads a member list. Multicast uses the port after the highest listed one.
 fn listed(path: &Path) -> Result<Listed, Failure> {
-    let nodes = member_file::read(path).map_err(|error| match error {
+    let nodes = member_file::read_for_new_cluster(path).map_err(|error| match error {
         MemberFileError::Unreadable(error) => Failure::file(path, error),
         MemberFileError::Invalid(errors) => errors.into(),
     })?;
-    member_file::check_sites(path, &nodes)?;
     let (mut members, mut named) = (Vec::new(), Vec::new());
     let stand_in = stand_in(&nodes);
     for (place, node) in nodes.iter().enumerate() {

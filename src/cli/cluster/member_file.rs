@@ -1,5 +1,6 @@
 //! Reads a member list (`host,port` per line) for `init` and `readdress`.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io;
 use std::path::Path;
@@ -7,13 +8,20 @@ use std::path::Path;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::text::{escape, read_to_string_lossy};
 use quorate_host::config::{
-    ConfigErrors, MemberLine, MemberLineError, line_error, read_members_and_sites,
+    ConfigErrors, MemberLine, MemberLineError, OtherColumn, line_error, read_member_list,
 };
 use quorate_runtime::Endpoint;
 use quorate_runtime::terminal::complain;
 
 /// Largest member list, in bytes.
 const FILE_BYTES_MAX: usize = 1 << 20;
+/// Words in the name of a column of places. Zones and racks usually divide one site.
+const PLACE_WORDS: [&str; 7] = ["dc", "dcs", "dcname", "dcid", "loc", "city", "colo"];
+/// The same, for any part of a name.
+const PLACE_STEMS: [&str; 7] =
+    ["site", "datacent", "region", "location", "facility", "campus", "country"];
+/// This many voters in two groups look like two sites, whatever the column's name.
+const TWO_SITES_VOTERS: usize = 6;
 
 /// One line of the list.
 pub(crate) struct ListedNode {
@@ -41,23 +49,66 @@ pub(crate) enum MemberFileError {
 
 /// Reads the list. DNS names stay names.
 pub(crate) fn read(path: &Path) -> Result<Vec<ListedNode>, MemberFileError> {
+    read_with_columns(path).map(|(nodes, _)| nodes)
+}
+
+/// Reads the list of a new cluster, in which the sites decide who votes.
+pub(crate) fn read_for_new_cluster(path: &Path) -> Result<Vec<ListedNode>, MemberFileError> {
+    let (nodes, others) = read_with_columns(path)?;
+    check_sites(path, &nodes).map_err(MemberFileError::Invalid)?;
+    if nodes.iter().all(|node| node.site.is_none()) {
+        let checked = others.iter().try_for_each(|column| check_other_column(path, column));
+        checked.map_err(MemberFileError::Invalid)?;
+    }
+    Ok(nodes)
+}
+
+/// Refuses a column that seems to group the voters by site. It is not taken as the sites, because
+/// one cluster may also span several places on purpose.
+fn check_other_column(path: &Path, column: &OtherColumn) -> Result<(), ConfigErrors> {
+    let values: BTreeSet<_> = column.of_voters.iter().map(|value| value.to_lowercase()).collect();
+    let (places, voters) = (values.len(), column.of_voters.len());
+    let name = column.name.to_lowercase();
+    let words: Vec<_> = name.split(|c: char| !c.is_alphabetic()).collect();
+    let letters = words.concat();
+    let names_places = PLACE_WORDS.iter().any(|word| words.contains(word))
+        || PLACE_STEMS.iter().any(|stem| letters.contains(stem));
+    let name = escape::quoted(&column.name);
+    let looks_like_two_sites = places == 2 && voters >= TWO_SITES_VOTERS;
+    if looks_like_two_sites || (names_places && (2..voters).contains(&places)) {
+        let why = format!(
+            "the column {name} seems to name sites. Name it `site` to make all places but the \
+             first standby sites, or remove it to make one site with {voters} voters"
+        );
+        return Err(line_error(path, column.line, "", MemberLineError::Syntax(why)));
+    }
+    if names_places && places > 1 {
+        complain(&format_args!(
+            "{}:{}: all {voters} voters form one site; for a standby site, name the column {name} `site`",
+            escape::path(path),
+            column.line
+        ));
+    }
+    Ok(())
+}
+
+fn read_with_columns(path: &Path) -> Result<(Vec<ListedNode>, Vec<OtherColumn>), MemberFileError> {
     let text = File::open(path).and_then(|file| read_to_string_lossy(file, FILE_BYTES_MAX));
     let text = text.map_err(MemberFileError::Unreadable)?;
     let note = |line, note| complain(&format_args!("{}:{line}: {note}", escape::path(path)));
-    let (lines, sites) =
-        read_members_and_sites(path, &text, note).map_err(MemberFileError::Invalid)?;
+    let list = read_member_list(path, &text, note).map_err(MemberFileError::Invalid)?;
     let listed = |(line, site): (MemberLine, Option<String>)| ListedNode {
         data: Endpoint::from_host_port(&line.host, line.port).expect("checked by the parser"),
         observer: line.observer,
         site,
         line: line.line,
     };
-    Ok(lines.into_iter().zip(sites).map(listed).collect())
+    Ok((list.members.into_iter().zip(list.sites).map(listed).collect(), list.others))
 }
 
 /// Checks that either no member has a site or each has a valid one, and that no two sites differ
 /// only in letter case.
-pub(crate) fn check_sites(path: &Path, nodes: &[ListedNode]) -> Result<(), ConfigErrors> {
+fn check_sites(path: &Path, nodes: &[ListedNode]) -> Result<(), ConfigErrors> {
     if nodes.iter().all(|node| node.site.is_none()) {
         return Ok(());
     }

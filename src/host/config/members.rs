@@ -112,8 +112,43 @@ pub fn read_members_with_notes(
 pub fn read_members_and_sites(
     path: &Path,
     text: &str,
-    mut note: impl FnMut(usize, String),
+    note: impl FnMut(usize, String),
 ) -> Result<(Vec<MemberLine>, Vec<Option<String>>), ConfigErrors> {
+    read_member_list(path, text, note).map(|list| (list.members, list.sites))
+}
+
+/// All that a member list says.
+#[derive(Debug)]
+pub struct MemberList {
+    /// In the order of the file.
+    pub members: Vec<MemberLine>,
+    /// Each member's site, as it is written.
+    pub sites: Vec<Option<String>>,
+    /// The columns that had no effect.
+    pub others: Vec<OtherColumn>,
+}
+
+/// A column whose name is empty or not known.
+#[derive(Debug)]
+pub struct OtherColumn {
+    /// The line of the header row.
+    pub line: usize,
+    /// As it is written.
+    pub name: String,
+    /// The value of each voter below that row.
+    pub of_voters: Vec<String>,
+    at: usize,
+}
+
+/// As [`read_members_and_sites`], and also returns the columns that were ignored.
+///
+/// # Errors
+/// The first invalid line.
+pub fn read_member_list(
+    path: &Path,
+    text: &str,
+    mut note: impl FnMut(usize, String),
+) -> Result<MemberList, ConfigErrors> {
     let text = text.replace("\r\n", "\n");
     let lines = || (1..).zip(text.split(['\n', '\r']));
     let header = lines().take(TITLE_ROWS_MAX + 1).find(|(_, content)| is_header(content));
@@ -121,8 +156,7 @@ pub fn read_members_and_sites(
     let mut table = Table::new(COLUMNS, 2);
     let mut members: Vec<MemberLine> = Vec::new();
     let mut sites = Vec::new();
-    // Columns with unknown names that have had no effect so far: header line, index and name.
-    let mut ignored: Vec<(usize, usize, String)> = Vec::new();
+    let mut others: Vec<OtherColumn> = Vec::new();
     for (line, content) in lines() {
         let wrong = |error| line_error(path, line, content.trim(), error);
         let syntax = |error| wrong(MemberLineError::Syntax(format!("{error}")));
@@ -132,8 +166,13 @@ pub fn read_members_and_sites(
         }
         if let Some(unknown) = table.read_header(&fields).map_err(syntax)? {
             let columns = fields.into_iter().enumerate();
-            let columns = columns.filter(|(_, name)| !name.is_empty() && unknown.contains(name));
-            ignored.extend(columns.map(|(at, name)| (line, at, name)));
+            let columns = columns.filter(|(_, name)| unknown.contains(name));
+            others.extend(columns.map(|(at, name)| OtherColumn {
+                line,
+                name,
+                of_voters: Vec::new(),
+                at,
+            }));
             continue;
         }
         let site = table.take(SITE_COLUMN, &mut fields);
@@ -153,7 +192,8 @@ pub fn read_members_and_sites(
             && let Some(at) = fields.iter().position(is_role)
         {
             member.observer = true;
-            for (line, _, name) in ignored.extract_if(.., |column| column.1 == at) {
+            let columns = others.extract_if(.., |column| column.at == at);
+            for OtherColumn { line, name, .. } in columns.filter(|it| !it.name.is_empty()) {
                 note(line, format!("reading the roles from the column {}", quoted(&name)));
             }
         }
@@ -166,16 +206,19 @@ pub fn read_members_and_sites(
         if members.len() == NODES_MAX {
             return Err(wrong(MemberLineError::TooMany));
         }
+        for column in others.iter_mut().filter(|_| !member.observer) {
+            column.of_voters.push(fields.get(column.at).cloned().unwrap_or_default());
+        }
         members.push(member);
         sites.push(site);
     }
-    for (line, _, name) in ignored {
-        note(line, format!("ignoring the column {}", quoted(&name)));
+    for column in others.iter().filter(|column| !column.name.is_empty()) {
+        note(column.line, format!("ignoring the column {}", quoted(&column.name)));
     }
     if members.is_empty() {
         Err(line_error(path, 0, "", MemberLineError::Empty))
     } else {
-        Ok((members, sites))
+        Ok(MemberList { members, sites, others })
     }
 }
 

@@ -48,6 +48,8 @@ pub use members::read_members_and_sites;
 pub use members::{
     MemberLine, MemberLineError, line_error, read_members, read_members_with_notes, write_members,
 };
+#[doc(hidden)]
+pub use members::{MemberList, OtherColumn, read_member_list};
 pub use settings::{
     AccessSettings, CatchUpSettings, EdgeSettings, GroupSettings, KeySettings, MemberSettings,
     NodeSettings, RetentionSettings, ScrubbingSettings, Settings, SnapshotSettings, SyncSettings,

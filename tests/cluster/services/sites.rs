@@ -104,6 +104,45 @@ fn member_list_gives_the_sites_and_names_the_line_of_a_wrong_one() {
 }
 
 #[test]
+fn column_that_seems_to_name_sites_never_makes_voters_of_all() {
+    let init = |header: &str, places: &str| {
+        let folder = Folder::new();
+        let rows = (1..)
+            .zip(places.split(' '))
+            .map(|(host, place)| format!("{place},127.0.0.{host},7000"));
+        let list = folder.write(
+            "hosts.csv",
+            format!("{header},host,port\n{}", rows.collect::<Vec<_>>().join("\n")),
+        );
+        let mut init = quorate();
+        let output = init
+            .args(["init", "--no-keys", "--members"])
+            .arg(list)
+            .arg("--dir")
+            .arg(folder.path())
+            .output()
+            .unwrap();
+        (output.status.code(), err(&output))
+    };
+    let by_name = ["dc", "Data Centre", "datacenter", "sites", "DC name", "region"]
+        .map(|header| (header, "a a b b c c"));
+    let by_shape = ["Standort", ""].map(|header| (header, "a a a b B b"));
+    for (header, places) in by_name.into_iter().chain(by_shape).chain([("dc", "a a b")]) {
+        let (code, said) = init(header, places);
+        assert!(
+            code == Some(2) && said.contains("hosts.csv:1") && said.contains("`site`"),
+            "{header}: {said}"
+        );
+    }
+    for (header, places) in [("dc", "a a a"), ("zone", "a a b b c"), ("name", "a b c d e f")] {
+        let (code, said) = init(header, places);
+        assert!(code == Some(0) && !said.contains("`site`"), "{header}: {said}");
+    }
+    let (code, said) = init("dc", "a b c");
+    assert!(code == Some(0) && said.contains("all 3 voters form one site"), "{said}");
+}
+
+#[test]
 fn running_group_gains_a_standby_site() {
     let mut group = Group::start(2, "echo", &["members.1.observer=true", "threads.idle=park"]);
     commit(&group, 3);
