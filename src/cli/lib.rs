@@ -14,6 +14,7 @@ pub mod failure;
 mod fix;
 mod flags;
 pub mod follow;
+mod install;
 pub mod launcher;
 mod program;
 mod security;
@@ -60,7 +61,7 @@ const GROUPS: Groups = &[
             "stop",
         ],
     ),
-    ("Configure", &["config", "set", "members", "member", "site", "readdress"]),
+    ("Configure", &["install", "config", "set", "members", "member", "site", "readdress"]),
     ("Maintain", &["restart", "transfer", "step-down", "upgrade", "snapshot", "fix"]),
     ("Read the log", &["tail", "replay", "schema"]),
     ("Recover", &["restore", "set-aside", "recover", "skip", "drill"]),
@@ -86,6 +87,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     Init(init::Args),
+    Install(install::Args),
     #[command(hide = program::is_custom())]
     Demo(demo::Args),
     Node(node::Args),
@@ -145,8 +147,8 @@ enum Command {
 ///
 /// `factory` creates the service in its initial state. The subcommand `node` runs it, handles
 /// signals, and restarts the node for a snapshot install or a solo takeover. `recover` and `replay`
-/// apply the log to it, and `send`, `query` and `tail` use its [`Service::text_form`]. The
-/// configuration key `group.service` is ignored. To handle service events, use
+/// apply the log to it, and `send`, `query` and `tail` use its [`Service::text_form`]. `init` writes
+/// the service's name to `group.service`, and `install` deploys the program. To handle service events, use
 /// [`Program`](crate::custom::Program).
 ///
 /// ```no_run
@@ -176,7 +178,8 @@ fn run(
     own_service: &dyn Fn() -> Option<Codec>,
 ) -> ExitCode {
     let outcome = match help::parse::<Cli>(GROUPS).command {
-        Command::Init(args) => init::run(&args),
+        Command::Init(args) => init::run(&args, own_service().map(Codec::name)),
+        Command::Install(args) => install::run(&args, program),
         Command::Demo(_) if program::is_custom() => {
             Err(Failure::usage("`demo` needs the built-in services; run `quorate demo`"))
         }
@@ -220,7 +223,7 @@ fn run(
         Command::Identity(args) => identity::run(&args),
         Command::Operator(args) => operator::run(&args),
         Command::Cert(args) => cert::run(&args),
-        Command::Config(args) => config::run(&args),
+        Command::Config(args) => config::run(&args, program),
         Command::Completions(args) => Ok(args.run::<Cli>()),
         Command::Man(args) => Ok(args.run::<Cli>(GROUPS)),
         #[cfg(feature = "sim")]

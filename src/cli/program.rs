@@ -4,10 +4,13 @@
 use std::path::Path;
 use std::sync::OnceLock;
 
-use quorate_host::config::GroupSettings;
-use quorate_machine::service::Service;
+use quorate_host::config::{ConfigErrors, GroupSettings, Settings};
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_journal::state::service_name;
+use quorate_machine::service::{Service, ServiceKind};
 use quorate_runtime::Host;
 use quorate_runtime::erased::AnyService;
+use quorate_runtime::node::check_configured_service;
 use quorate_runtime::node::start::application::Application;
 
 use super::data::codec::Codec;
@@ -23,7 +26,7 @@ pub(super) fn set_custom() {
     CUSTOM_NAME.get_or_init(|| name.unwrap_or("quorate").to_owned());
 }
 
-/// Whether this process runs a service of its own, and ignores `group.service`.
+/// Whether this process runs a service of its own.
 pub(super) fn is_custom() -> bool {
     CUSTOM_NAME.get().is_some()
 }
@@ -47,6 +50,26 @@ impl<S: Service + Clone + 'static, F: Fn(&GroupSettings) -> S> Program for F {
 impl dyn Program + '_ {
     pub(crate) fn service(&self, group: &GroupSettings) -> AnyService {
         self.application(group).service
+    }
+
+    /// Fails if the configuration is for another service than this program's.
+    pub(crate) fn admit(&self, settings: &Settings) -> Result<(), ConfigErrors> {
+        check_configured_service(settings, self.codec(&settings.group).name())
+    }
+
+    /// `settings` with the service that the node really runs. The files of earlier releases name
+    /// only built-in services.
+    pub(crate) fn name_service(&self, settings: Settings) -> Settings {
+        let owner =
+            service_name::owner(&BesideDisk::new(&settings.node.data_dir), settings.group.id);
+        let own = self.codec(&settings.group).name();
+        let is_admitted = is_custom() && settings.admit_service(own).is_ok();
+        // A built-in service's data under another `group.service` is a mistake that a start reports.
+        match owner.filter(|owner| owner.parse::<ServiceKind>().is_err()) {
+            Some(owner) => settings.with_service(&owner),
+            None if is_admitted => settings.with_service(own),
+            None => settings,
+        }
     }
 
     pub(crate) fn codec(&self, group: &GroupSettings) -> Codec {

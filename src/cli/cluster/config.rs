@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
+use quorate_base::text::escape;
 use quorate_host::config::{
     ConfigErrors, Rule, Settings, reference_json, reference_markdown, settings_json, settings_toml,
 };
@@ -17,6 +18,7 @@ use quorate_stream::auth::keys::Encryption;
 use super::config_files::{self, Findings};
 use crate::failure::Outcome;
 use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// Check or show a configuration, or describe all keys
 #[derive(clap::Subcommand)]
@@ -27,12 +29,12 @@ pub(crate) enum Args {
     Check(FileArgs),
     /// Print the effective value of every key, and its origin
     Show(FileArgs),
-    /// Print a client file: the cluster's id and current members
+    /// Write all of a client's files, or print its client file
     ///
-    /// The file expects the output of `key clients` beside it as client.key, readable only by its
-    /// owner. With output.tls, subscribers also need the output of `cert trust` as trust.pem.
+    /// The client file has the cluster's id and current members. --dir writes it as client.toml,
+    /// with the client key and, for output.tls, the certificates that subscribers trust.
     /// `send` and `query` read its `# service:` line, or --set group.service; the default is echo.
-    Client(ConfigFlags),
+    Client(super::client_file::Args),
     /// Describe every key, with its values and default
     Reference {
         /// Print one JSON object per key
@@ -53,17 +55,17 @@ pub(crate) struct FileArgs {
     json: bool,
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     match args {
-        Args::Check(args) => Ok(check(args)),
-        Args::Show(args) => show(args),
-        Args::Client(config) => Ok(super::client_file::print(&config.settings()?)),
+        Args::Check(args) => Ok(check(args, program)),
+        Args::Show(args) => show(args, program),
+        Args::Client(args) => super::client_file::run(args, program),
         Args::Reference { json } => Ok(with_stdout(|out| reference(out, *json))),
     }
 }
 
-fn check(args: &FileArgs) -> u8 {
-    let result = args.config.load(args.file.as_deref());
+fn check(args: &FileArgs, program: &dyn Program) -> u8 {
+    let result = args.config.load(args.file.as_deref()).map(|it| program.name_service(it));
     let unreadable = |errors: &ConfigErrors| {
         let host = |rule: &Rule| matches!(rule, Rule::Readable { .. } | Rule::NoFile { .. });
         errors.0.iter().any(|error| host(&error.rule))
@@ -89,6 +91,8 @@ fn check(args: &FileArgs) -> u8 {
     let shortage =
         result.as_ref().ok().and_then(|settings| Capacity::expected(settings)?.shortage());
     warnings.extend(shortage);
+    let refusal = |it: &Settings| it.admit_service(program.codec(&it.group).name()).err();
+    warnings.extend(result.as_ref().ok().and_then(refusal).map(|why| why.to_string()));
     with_stdout(|out| {
         match &result {
             Ok(_) if args.json => {
@@ -122,7 +126,7 @@ fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
         settings.own().name,
         settings.members.len(),
         settings.group.id.0,
-        settings.group.service.name(),
+        escape::text(settings.service_name()),
         settings.transport.kind.name(),
     )?;
     match &settings.keys.file {
@@ -147,8 +151,8 @@ fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {
     }
 }
 
-fn show(args: &FileArgs) -> Outcome {
-    let settings = args.config.load(args.file.as_deref())?;
+fn show(args: &FileArgs, program: &dyn Program) -> Outcome {
+    let settings = program.name_service(args.config.load(args.file.as_deref())?);
     Ok(with_stdout(|out| {
         if args.json {
             writeln!(out, "{}", settings_json(&settings))?;

@@ -15,15 +15,15 @@ use quorate_stream::auth::keys::KeyKind;
 use super::delta_control;
 
 #[derive(Default)]
-pub(super) struct Findings {
-    pub(super) errors: Vec<String>,
-    pub(super) warnings: Vec<String>,
+pub(crate) struct Findings {
+    pub(crate) errors: Vec<String>,
+    pub(crate) warnings: Vec<String>,
 }
 
 /// An error, or else possibly a warning.
 type Checked = Result<Option<String>, String>;
 
-pub(super) fn check(settings: &Settings) -> Findings {
+pub(crate) fn check(settings: &Settings) -> Findings {
     let (mut findings, now) = (Findings::default(), SystemTime::now());
     let mut file = |key: &str, path: Option<&Path>, check: &dyn Fn(&Path) -> Checked| {
         let Some(path) = path else { return };

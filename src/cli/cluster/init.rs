@@ -13,7 +13,7 @@ use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{GroupId, NodeId};
 use quorate_host::config::{
-    Bootstrap, BootstrapMember, SERVICES, TransportKind, certificate_name, write_members,
+    Bootstrap, BootstrapMember, SERVICES, TransportKind, certificate_name, service, write_members,
 };
 use quorate_io::random::random_u64;
 use quorate_runtime::terminal::{complain, with_stdout};
@@ -79,7 +79,8 @@ pub(crate) struct Args {
 pub(crate) const KEY_FILE: &str = "group.key";
 const AUTHORITY_FILE: &str = "authority.pem";
 
-pub(crate) fn run(args: &Args) -> Outcome {
+/// `own_service` is the name of the service, unless the program has the built-in ones.
+pub(crate) fn run(args: &Args, own_service: Option<&str>) -> Outcome {
     let is_set = args.set.pairs().iter().any(|(key, _)| key == "group.service");
     if is_custom() && (args.service.is_some() || is_set) {
         return Err(Failure::usage(
@@ -88,7 +89,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     }
     let dir = std::path::absolute(&args.dir).map_err(|error| Failure::file(&args.dir, error))?;
     let Listed { members, named, observers, multicast_port } = members(args)?;
-    let service = args.service.clone().map(|name| ("group.service".to_owned(), name));
+    let service = own_service.or(args.service.as_deref()).and_then(service::setting);
     let mut settings: Vec<_> = service.into_iter().collect();
     settings.extend(named);
     settings.extend(observers.into_iter().map(observer));

@@ -3,7 +3,7 @@
 mod accept_loss;
 mod client_file;
 pub(crate) mod config;
-mod config_files;
+pub(crate) mod config_files;
 pub(crate) mod delta_control;
 mod delta_profile;
 pub(crate) mod discard;

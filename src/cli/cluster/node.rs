@@ -55,6 +55,7 @@ pub(crate) fn run(
             &program.service(&settings.group)
         ))));
     }
+    program.admit(&settings)?;
     if let Some(warning) = settings.sites_in_other_case() {
         complain(&format_args!("warning: {warning}"));
     }

@@ -28,6 +28,7 @@ use quorate_runtime::state_limits;
 use quorate_runtime::status::Status;
 use quorate_runtime::terminal::complain;
 
+use super::backup_series::Series;
 use crate::admin::Admin;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
@@ -44,9 +45,13 @@ const BYTES_PER_SECOND: u64 = 64 << 20;
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// Backup directory; must be absent or empty
+    /// Backup directory; must be absent or empty, unless --keep is given
     #[arg(long, value_name = "DIR")]
     to: PathBuf,
+    /// Put the backup in a new folder of --to, named by the node and the time, and then delete all
+    /// but the node's newest N backups there
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    keep: Option<u32>,
     #[command(flatten)]
     pace: PaceFlags,
     /// Print one JSON object
@@ -84,18 +89,22 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         .map_err(|error| Failure::file(directory, error))?;
     let extent = committed(&settings, directory)?;
     super::log_end::check(directory, extent.limit)?;
-    let folder = BackupFolder::begin(&args.to).map_err(|error| match error {
+    let series = args.keep.map(|kept| Series::new(&args.to, &settings, kept));
+    let to = &series.as_ref().map_or_else(|| Ok(args.to.clone()), Series::next)?;
+    let folder = BackupFolder::begin(to).map_err(|error| match error {
         BackupFolderError::NotEmpty { .. } => Failure::usage(error),
         _ => Failure::failed(error),
     })?;
     let from = BesideDisk::new(directory);
     let mut limit = || committed(&settings, directory).ok().map(|extent| extent.limit);
-    if quorate_runtime::node::has_diverged(&settings) {
+    let has_diverged = quorate_runtime::node::has_diverged(&settings);
+    if has_diverged {
         complain(
             &"warning: this node's state has diverged (Q-1105 or Q-1106); its snapshots may be wrong",
         );
     }
-    if matches!(DivergencePoint::noted(&from), Ok(Some(_))) {
+    let has_other_history = matches!(DivergencePoint::noted(&from), Ok(Some(_)));
+    if has_other_history {
         complain(
             &"warning: this node has diverged (Q-1182); the backup has its history, not the cluster's",
         );
@@ -128,7 +137,13 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         let prefix = if is_hole(flaw) { "warning" } else { "skipped a corrupt file" };
         complain(&format_args!("{prefix}: {flaw}"));
     }
-    Ok(report(args, &taken))
+    let code = report(args, to, &taken);
+    match series {
+        Some(_) if has_diverged || has_other_history => complain(&"keeping all earlier backups"),
+        Some(series) => series.prune(to)?,
+        None => {}
+    }
+    Ok(code)
 }
 
 /// The streams' generation and last message numbers in the snapshot of `group` at `position`.
@@ -183,13 +198,13 @@ fn committed(settings: &Settings, directory: &Path) -> Result<Taking, Failure> {
     })
 }
 
-fn report(args: &Args, taken: &Taken) -> u8 {
+fn report(args: &Args, to: &Path, taken: &Taken) -> u8 {
     let manifest = &taken.manifest;
     let (end, snapshots) = (manifest.end, manifest.snapshots().count());
     let segments = manifest.segments().count();
     if args.json {
         return print_line(json!({
-            "directory": args.to.display().to_string(),
+            "directory": to.display().to_string(),
             "group": format!("{:016x}", manifest.group.0),
             "first": manifest.first.0,
             "position": end.position.0,
@@ -202,7 +217,7 @@ fn report(args: &Args, taken: &Taken) -> u8 {
     }
     print_line(format_args!(
         "{}: {} from position {}, {}, {} bytes; the log up to entry {} at position {}",
-        args.to.display(),
+        to.display(),
         counted(segments, "segment"),
         manifest.first,
         counted(snapshots, "snapshot"),

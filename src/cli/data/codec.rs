@@ -33,7 +33,7 @@ impl Codec {
         Self::Json(Box::leak(Box::new(schema)))
     }
 
-    /// Whether the cluster may run any service. The files of a user's service name none, which reads as `echo`.
+    /// Whether the cluster may run any service. A service that is not built in reads as `echo`.
     pub(super) fn is_assumed(self) -> bool {
         matches!(self, Self::BuiltIn(ServiceKind::Echo))
     }

@@ -363,9 +363,8 @@ impl<R: Read> Parser<R> {
         let Some(orders) = orders else {
             if let Some(artifact) = (line == 1 && *warns).then(|| editor_artifact(text)).flatten() {
                 complain(&format_args!(
-                    "warning: {name} {artifact}; lines for {} are sent byte for byte. \
-                     If this is text, save it as UTF-8 with LF line ends and no byte order mark",
-                    format.service.name()
+                    "warning: {name} {artifact}; the lines are sent byte for byte. \
+                     If this is text, save it as UTF-8 with LF line ends and no byte order mark"
                 ));
             }
             return Ok(Step::Request(Request { line, bytes: text.to_vec() }));

@@ -1,6 +1,7 @@
 //! Subcommands that send commands and read, snapshot or back up a node's data.
 
 pub(crate) mod backup;
+mod backup_series;
 pub(crate) mod codec;
 mod connection;
 mod dead_commands;

@@ -56,7 +56,7 @@ pub(crate) fn check<S: Service>(
     if let Some(holes) = recorded.as_ref().and_then(Description::output_holes) {
         complain(&format_args!("warning: {holes}"));
     }
-    let is_own = check_name(backup, &manifest, service.name())?;
+    let is_own = check_name(backup, &manifest, settings, service.name())?;
     let Some(recorded) = recorded else {
         let state = State::new(service, state_limits(settings));
         return check_snapshots(backup, &manifest, state, is_own);
@@ -77,9 +77,22 @@ pub(crate) fn check<S: Service>(
 
 /// Returns whether this program runs the backup's service. `quorate` may restore the backup of a
 /// custom service, whose own program repeats the checks when it starts.
-fn check_name(backup: &BesideDisk, manifest: &Manifest, running: &str) -> Result<bool, Mismatch> {
-    let checked = service_name::check(backup, manifest.group, manifest.segment_bytes, running);
-    let Err(other) = checked else { return Ok(true) };
+fn check_name(
+    backup: &BesideDisk,
+    manifest: &Manifest,
+    settings: &Settings,
+    running: &str,
+) -> Result<bool, Mismatch> {
+    let check = |name| service_name::check(backup, manifest.group, manifest.segment_bytes, name);
+    // The stock program must not give a cluster the data of another service than its files name.
+    if !program::is_custom()
+        && settings.names_own_service()
+        && let Err(other) = check(settings.service_name())
+    {
+        let (found, running) = (quoted(&other.found), quoted(settings.service_name()));
+        return Err(Mismatch::Service { found, running });
+    }
+    let Err(other) = check(running) else { return Ok(true) };
     let (found, running) = (quoted(&other.found), quoted(running));
     if program::is_custom() {
         Err(Mismatch::Program { found, running })

@@ -16,7 +16,7 @@ use quorate_io::memory::hot_tier::list_segments;
 use quorate_journal::backup::{Manifest, read_manifest};
 use quorate_journal::state::description::Description;
 use quorate_journal::state::service_name;
-use quorate_machine::service::{Service, ServiceKind};
+use quorate_machine::service::Service;
 use quorate_runtime::status::Status;
 use quorate_runtime::terminal::complain;
 
@@ -29,7 +29,7 @@ use super::{DirFlag, room};
 use crate::data::backup::PaceFlags;
 use crate::failure::{Failure, Outcome};
 use crate::flags::{ConfigFlags, SetFlags};
-use crate::program::{self, Program};
+use crate::program::Program;
 
 /// The backup of the source node, which exists only until it is restored.
 const BACKUP_FOLDER: &str = "source";
@@ -168,9 +168,7 @@ fn recorded(backup: &BesideDisk, manifest: &Manifest) -> std::io::Result<Pairs> 
     pairs.push(("group.segment_bytes".to_owned(), manifest.segment_bytes.to_string()));
     let service = description.get("service").map(str::to_owned);
     let service = service.or_else(|| service_name::owner(backup, manifest.group));
-    let built_in =
-        service.filter(|name| !program::is_custom() && name.parse::<ServiceKind>().is_ok());
-    pairs.extend(built_in.map(|name| ("group.service".to_owned(), name)));
+    pairs.extend(service.as_deref().and_then(quorate_host::config::service::setting));
     Ok(pairs)
 }
 

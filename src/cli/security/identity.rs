@@ -24,6 +24,8 @@ use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::directory;
 
+const WAIT_S: u64 = 10;
+const NO_KEYS: &str = "keys.file is not set: identities need a cluster with keys";
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// A leader without log space or without a quorum drops a change, so it is sent again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,7 +41,7 @@ pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
     /// Wait this long for the changes to take effect
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
+    #[arg(long, value_name = "SECONDS", default_value_t = WAIT_S, value_parser = units::seconds)]
     #[arg(global = true)]
     wait: u64,
 }
@@ -95,9 +97,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let changed = match &args.action {
         Action::List { json } => return list(node, *json),
         Action::Issue { .. } if target.settings().is_some_and(|own| own.keys.file.is_none()) => {
-            return Err(Failure::usage(
-                "keys.file is not set: identities need a cluster with keys",
-            ));
+            return Err(Failure::usage(NO_KEYS));
         }
         Action::Issue { names, dir, replace } => {
             let path = |name: &IdentityName| dir.join(format!("{name}.credential"));
@@ -115,6 +115,24 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Action::Withdraw(grants) => change_grants(node, deadline, grants, false),
     };
     changed.map(|()| EXIT_DONE)
+}
+
+/// Issues a credential through the local node, and writes it to `path`.
+pub(crate) fn issue_one(
+    settings: &quorate_host::config::Settings,
+    name: IdentityName,
+    path: &std::path::Path,
+) -> Result<(), Failure> {
+    if settings.keys.file.is_none() {
+        return Err(Failure::usage(NO_KEYS));
+    }
+    let socket = std::sync::Arc::new(settings.node.admin_socket.clone());
+    let deadline = Deadline::new(socket, Duration::from_secs(WAIT_S));
+    let node = Admin(&deadline);
+    wait_for_feature_level(node, &deadline)?;
+    issue(node, false, name, path)?.wait(node, &deadline).inspect_err(|_| {
+        let _ = std::fs::remove_file(path); // a later run must not take it for a valid one
+    })
 }
 
 fn issue(

@@ -182,6 +182,9 @@ fn fit(layers: &ConfigBuilder, values: &Values, errors: &mut Vec<ConfigError>) {
     if let Err((name, rule)) = super::http::read(&|name| Reader(layers).value(name)) {
         wrong(name, rule);
     }
+    if let Err((name, rule)) = super::systemd::read(&|name| Reader(layers).value(name)) {
+        wrong(name, rule);
+    }
     let rules = member_rules(values).into_iter().chain(address_rules(layers, values));
     for (name, rule) in rules.chain(super::drill::rules(layers, values)) {
         wrong(&name, rule);
@@ -329,7 +332,7 @@ impl Reader<'_> {
             id: GroupId(self.identity("group.id")),
             name: self.text("group.name"),
             drill: self.path("group.drill"),
-            service: self.word("group.service", |name| name.parse().ok()),
+            service: super::service::built_in(&self.text("group.service")),
             book: BookLimits {
                 orders_max: self.number("group.book.orders_max") as usize,
                 levels_max: self.number("group.book.levels_max") as usize,

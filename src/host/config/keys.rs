@@ -2,6 +2,7 @@
 //! and the reference page are all derived from it.
 
 use super::enums::{Idle, RungName, Scheduling, TransportKind};
+use super::service::SERVICE_NAME_BYTES_MAX;
 use quorate_base::limits::{
     CATCH_UP_BYTES_PER_SECOND_DEFAULT, COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT,
     DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DISK_FULL_BYTES_DEFAULT, DISK_LOW_BYTES_DEFAULT,
@@ -121,9 +122,9 @@ pub const KEYS: &[Key] = &[
     ),
     key(
         "group.service",
-        ValueKind::Word(SERVICES),
+        ValueKind::Text(SERVICE_NAME_BYTES_MAX),
         Default::Text("echo"),
-        "Built-in state machine that the cluster runs.",
+        "Name of the service that the cluster runs: `book`, `echo`, `sequencer`, or that of your program. A program with another service refuses to run the node, unless the value is `echo`.",
     ),
     key(
         "group.book.orders_max",
@@ -748,6 +749,42 @@ pub const KEYS: &[Key] = &[
         ValueKind::Path,
         Default::Absent("`operators` in the directory of `keys.file`"),
         "File that lists the operators who may use `--remote` and the web console, with their roles; see `quorate operator`. A change takes effect at once.",
+    ),
+    key(
+        "systemd.user",
+        ValueKind::Text(32),
+        Default::Absent("`quorate`"),
+        "System user and group that run the node. Only `quorate install` reads the keys of this section, so run it after you change one.",
+    ),
+    key(
+        "systemd.backup.dir",
+        ValueKind::Path,
+        Default::Absent("no scheduled backups"),
+        "Directory in which a timer stores this node's backups.",
+    ),
+    key(
+        "systemd.backup.schedule",
+        ValueKind::Text(256),
+        Default::Text("daily"),
+        "When the timer takes a backup, as a calendar event of systemd, such as `hourly` or `Mon..Fri 18:30`.",
+    ),
+    key(
+        "systemd.backup.kept",
+        number(1, 100_000, "backups"),
+        Default::Number(7),
+        "Number of scheduled backups to keep.",
+    ),
+    key(
+        "systemd.fix.listen",
+        ValueKind::Text(64),
+        Default::Absent("no FIX gateway"),
+        "IP address and port on which a FIX gateway beside this node accepts counterparties, such as `0.0.0.0:7300`.",
+    ),
+    key(
+        "systemd.fix.metrics",
+        ValueKind::Text(64),
+        Default::Absent("the gateway serves no metrics"),
+        "IP address and port on which that gateway serves /metrics.",
     ),
     key(
         "faults.loss",

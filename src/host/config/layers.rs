@@ -12,9 +12,9 @@ use toml::de::{DeTable, DeValue};
 use super::check::check;
 use super::error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
 use super::keys::{self, Default, KEYS, Key, VARIABLE_PREFIX, find, is_section, member_place};
-use super::paths;
 use super::settings::Settings;
 use super::value::{Value, from_file, from_text};
+use super::{paths, service};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text;
 
@@ -115,7 +115,9 @@ impl ConfigBuilder {
                 (Some(key), Ok(text)) => self.assign_text(&key, &text, origin()),
                 (Some(key), Err(_)) => self.refuse(origin(), &key, None, Rule::Utf8),
                 (None, _) if names_a_section(&name) => {
-                    let names: Vec<_> = KEYS.iter().map(Key::variable).collect();
+                    let is_room = name.starts_with(&keys::variable("capacity."));
+                    let known = KEYS.iter().filter(|key| !is_room || key.section() != "group");
+                    let names: Vec<_> = known.map(Key::variable).collect();
                     let nearest = keys::nearest(&name, names.iter().map(String::as_str));
                     let rule = Rule::Known { nearest: nearest.map(str::to_owned) };
                     self.refuse(origin(), "", None, rule);
@@ -240,6 +242,7 @@ impl ConfigBuilder {
             Value::Path(path) if !is_auto(&path) => {
                 Value::Path(std::path::absolute(&path).unwrap_or(path))
             }
+            Value::Text(text) if name == "group.service" => Value::Text(service::canonical(&text)),
             value => value,
         };
         self.values.insert(name.into(), Assigned { value, origin });
@@ -247,9 +250,12 @@ impl ConfigBuilder {
 
     fn unknown(&mut self, name: &str, origin: Origin) {
         let own = member_place(name).map(|(place, _)| place.to_string());
+        // The limits in `[group]` have the same names, but must not change in a running cluster.
+        let section = name.split_once('.').and_then(|(it, _)| keys::nearest(it, keys::sections()));
+        let is_safe = |key: &&Key| section != Some("capacity") || key.section() != "group";
         let nearest = keys::nearest(
             &own.as_ref().map_or(name.to_owned(), |own| name.replacen(own.as_str(), "*", 1)),
-            KEYS.iter().map(|key| key.name).chain(keys::sections()),
+            KEYS.iter().filter(is_safe).map(|key| key.name).chain(keys::sections()),
         );
         let nearest = nearest.map(|nearest| match &own {
             Some(own) => nearest.replacen('*', own, 1),

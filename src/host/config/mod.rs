@@ -31,10 +31,14 @@ mod layers;
 mod members;
 pub mod paths;
 pub mod priority;
+#[doc(hidden)]
+pub mod service;
 mod settings;
 mod show;
 mod sites;
 pub mod subscription;
+#[doc(hidden)]
+pub mod systemd;
 #[doc(hidden)]
 pub mod units;
 mod value;

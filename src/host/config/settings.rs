@@ -82,7 +82,7 @@ pub struct GroupSettings {
     pub name: String,
     /// The marker file of the drill that this group is; `None` for any other group.
     pub drill: Option<PathBuf>,
-    /// The built-in state machine that `quorate node` runs.
+    /// The built-in state machine that `quorate node` runs; `echo` if the key names another service.
     pub service: ServiceKind,
     /// The limits of the `book` service.
     pub book: BookLimits,

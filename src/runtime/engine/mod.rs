@@ -300,6 +300,11 @@ impl<E: Environment> EngineBuilder<E> {
             let error = io::Error::other("group.drill is set; use the subcommand `node`");
             return Err(EngineError::Node(NodeError::Host { action: "embedding a node", error }));
         }
+        // An embedding program may wrap a built-in service under a name of its own.
+        if settings.names_own_service() {
+            crate::node::check_configured_service(&settings, application.service.name())
+                .map_err(EngineError::Config)?;
+        }
         let (listener, events) = bounded(EVENTS_MAX);
         let (outlet, service_events) = outlet();
         let options = NodeOptions {

@@ -25,7 +25,7 @@ pub use self::recovery::{discard as giving_up, force_new_cluster as survivor};
 use self::start::application::Application;
 use self::start::open::Handles;
 pub use self::start::open::OWN_NAMES;
-pub use self::start::open::check_service;
+pub use self::start::open::{check_configured_service, check_service};
 pub use self::start::settings::description;
 pub use self::start::settings::state_limits;
 use crate::edge::supervisor::OwnModules;

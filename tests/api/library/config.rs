@@ -357,6 +357,14 @@ fn durations_take_a_unit_and_bare_numbers_keep_theirs() {
 }
 
 #[test]
+fn hint_for_a_capacity_key_never_names_a_limit_of_the_group() {
+    for key in ["capacity.orders_max", "capacity.book.order_max", "capacty.orders_max"] {
+        assert!(error(key, "1000000").ends_with("did you mean capacity.book.orders_max?"), "{key}");
+    }
+    assert!(!error("capacity.window_bytes", "1000000").contains("group."));
+}
+
+#[test]
 fn keywords_ignore_letter_case() {
     let with = |values: [&str; 4]| {
         let keys = ["group.service", "transport.gso", "node.bind", "threads.core.cpu"];

@@ -15,6 +15,7 @@ mod exchange;
 mod failover;
 pub(crate) mod forced;
 mod identities;
+mod install;
 #[path = "../../../tools/examples/ledger/service.rs"]
 mod ledger;
 mod mistakes;
@@ -27,6 +28,7 @@ mod publishing;
 mod remote;
 mod reveno;
 mod schema;
+mod service_name;
 mod shared_memory;
 mod sites;
 mod slow;

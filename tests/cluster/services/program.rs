@@ -113,7 +113,7 @@ fn engine_transfer(engine: &Engine) -> String {
 #[test]
 fn send_query_and_tail_use_the_text_form_and_the_stock_program_sends_bytes() {
     let mut group = start(1, &[]);
-    assert!(!fs::read_to_string(&group.nodes[0].file).unwrap().contains("service ="));
+    assert!(fs::read_to_string(&group.nodes[0].file).unwrap().contains(r#"service = "ledger""#));
     let init = ["init", "--nodes", "1", "--service", "book", "--dir"];
     let refused = LEDGER.command().args(init).arg(group.path().join("other")).output().unwrap();
     assert_fails(&refused, 2, "its own service");

@@ -95,6 +95,20 @@ pub(crate) struct Opener<'a> {
     pub(crate) dry_run: bool,
 }
 
+/// Fails if the configuration names a service other than `service`, and the node has no data yet.
+/// Data names its service itself, which [`check_service`] compares.
+pub fn check_configured_service(
+    settings: &Settings,
+    service: &str,
+) -> Result<(), quorate_host::config::ConfigErrors> {
+    let (disk, group) = (BesideDisk::new(&settings.node.data_dir), &settings.group);
+    let is_own = || service_name::owner(&disk, group.id).is_some_and(|owner| owner == service);
+    let is_refused = || service_name::check(&disk, group.id, group.segment_bytes, service).is_err();
+    settings
+        .admit_service(service)
+        .or_else(|error| (is_own() || is_refused()).then_some(()).ok_or(error))
+}
+
 /// Fails if `disk` holds the data of a service other than `service`, or a backup with other settings.
 pub fn check_service<D: Disk>(
     disk: &D,

@@ -1,0 +1,126 @@
+//! The FIX gateway beside an installed node. It has a user of its own, which cannot read the node's keys.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::thread::sleep;
+use std::time::Duration;
+
+use super::host::{self, Access, Host};
+use super::node::{Node, read_at_most};
+use super::units;
+use crate::failure::{Failure, print_line};
+
+pub(super) const USER: &str = "quorate-fix";
+const DIR: &str = "/etc/quorate-fix";
+const FILE_NAME: &str = "fix.toml";
+const ENTRIES_MAX: usize = 4096;
+const FILE_BYTES_MAX: usize = 16 << 20;
+const BYTES_MAX: usize = 256 << 20;
+/// A gateway that cannot read its files or bind its port exits within this time.
+const START_TIME: Duration = Duration::from_secs(1);
+
+pub(super) fn installed_file() -> PathBuf {
+    Path::new(DIR).join(FILE_NAME)
+}
+
+pub(super) struct GatewayFiles {
+    is_wanted: bool,
+    /// Paths in the directory, with their content. The gateway file is the last, because a running
+    /// gateway reloads when it changes.
+    files: Vec<(PathBuf, Vec<u8>)>,
+}
+
+impl GatewayFiles {
+    /// Reads and checks the files in `dir`, and changes nothing.
+    pub(super) fn read(nodes: &[Node], dir: Option<&Path>) -> Result<Self, Failure> {
+        let is_wanted = nodes.iter().any(|node| node.systemd.fix_listen.is_some());
+        if is_wanted {
+            // A program may offer the subcommand in a command line of its own.
+            let own = std::env::current_exe().map_err(Failure::host("finding this program"))?;
+            host::run(Command::new(own).args(["fix-gateway", "--help"])).map_err(|_| {
+                Failure::usage(
+                    "systemd.fix.listen is set, but this program has no subcommand `fix-gateway`",
+                )
+            })?;
+        }
+        let Some(dir) = dir else { return Ok(Self { is_wanted, files: Vec::new() }) };
+        if !is_wanted {
+            return Err(Failure::usage(
+                "--fix-dir needs systemd.fix.listen in the node's configuration",
+            ));
+        }
+        #[cfg(feature = "fix")]
+        quorate_runtime::fix::GatewayConfig::load(dir.join(FILE_NAME)).map_err(Failure::usage)?;
+        let mut files = read_tree(dir)?;
+        files.sort_by_key(|(name, _)| (name == Path::new(FILE_NAME), name.clone()));
+        Ok(Self { is_wanted, files })
+    }
+
+    pub(super) fn copy(&self, host: &Host) -> Result<(), Failure> {
+        if !self.is_wanted {
+            return Ok(());
+        }
+        host.add_user(USER, "Quorate FIX gateway")?;
+        let (dir, access) = (Path::new(DIR), |mode| Access { user: None, group: Some(USER), mode });
+        host.create_directory(dir)?;
+        host.set_access(&super::directories::resolved(host, dir), access(0o750))?;
+        for (name, content) in &self.files {
+            let path = dir.join(name);
+            if !host.write(&path, content, access(0o640))? {
+                host.set_access(&path, access(0o640))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn read_tree(top: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>, Failure> {
+    let (mut files, mut left, mut entries, mut bytes) = (Vec::new(), vec![PathBuf::new()], 0, 0);
+    while let Some(folder) = left.pop() {
+        let path = top.join(&folder);
+        let unreadable = |error| Failure::usage(error).at(&path);
+        for entry in fs::read_dir(&path).map_err(unreadable)? {
+            let entry = entry.map_err(unreadable)?;
+            let name = folder.join(entry.file_name());
+            entries += 1;
+            if entry.file_type().map_err(unreadable)?.is_dir() {
+                left.push(name);
+            } else {
+                let content = read_at_most(&entry.path(), FILE_BYTES_MAX)?;
+                bytes += content.len();
+                files.push((name, content));
+            }
+            if entries > ENTRIES_MAX || bytes > BYTES_MAX {
+                let why = "too many files, or too large ones; the directory must have only the gateway's files";
+                return Err(Failure::usage(why).at(top));
+            }
+        }
+    }
+    Ok(files)
+}
+
+/// Enables the gateway once it has its files. One that an operator has stopped starts only if `is_asked`.
+pub(super) fn start(host: &Host, node: &Node, is_asked: bool) -> Result<(), Failure> {
+    if node.systemd.fix_listen.is_none() {
+        return Ok(());
+    }
+    let unit = units::gateway_unit(&node.name);
+    if !host.path(installed_file()).exists() {
+        print_line(format_args!("{unit} has no files yet; give them to `install --fix-dir`"));
+    } else if host.is("active", &unit) {
+        host.systemctl(&["enable", &unit])?;
+        print_line(format_args!("{unit} keeps its build and its keys until you restart it"));
+    } else if is_asked || !host.is("enabled", &unit) {
+        host.systemctl(&["enable", &unit])?;
+        host.systemctl(&["restart", &unit])?;
+        sleep(START_TIME);
+        if !host.is("active", &unit) {
+            return Err(Failure::failed(format_args!(
+                "the gateway did not start; see: journalctl -u {unit}"
+            )));
+        }
+        print_line(format_args!("{unit} is running"));
+    }
+    Ok(())
+}

@@ -1,0 +1,262 @@
+//! The systemd units of an installed node.
+//!
+//! The node runs from the template `quorate@.service`, with a drop-in for what its configuration adds. The
+//! operator's own template and drop-ins take precedence, and are never changed.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use quorate_base::text::escape;
+use quorate_host::config::systemd::BackupSchedule;
+
+use super::directories::{self, Need};
+use super::host::{Access, Host};
+use super::node::Node;
+use super::{PACKAGED_PROGRAM_DIR, gateway};
+use crate::failure::Failure;
+use crate::program::is_custom;
+
+/// A link to the unit that the packages contain.
+const TEMPLATE: &str = include_str!("quorate@.service");
+const TEMPLATE_FILE: &str = "/usr/local/lib/systemd/system/quorate@.service";
+const PACKAGED_TEMPLATE_FILE: &str = "/lib/systemd/system/quorate@.service";
+const OPERATORS_TEMPLATE_FILE: &str = "/etc/systemd/system/quorate@.service";
+const UNIT_DIR: &str = "/etc/systemd/system";
+const DEFAULT_USER: &str = "quorate";
+const HEAD: &str = "# Written by `install` from the node's configuration. To override a line, use `systemctl edit`.\n";
+const AFTER_NETWORK: &str =
+    "Wants=network-online.target\nAfter=network-online.target time-sync.target";
+
+pub(super) fn backup_timer(name: &str) -> String {
+    format!("quorate-backup@{name}.timer")
+}
+
+pub(super) fn gateway_unit(name: &str) -> String {
+    format!("quorate-fix@{name}.service")
+}
+
+fn drop_in(name: &str) -> PathBuf {
+    Path::new(UNIT_DIR).join(format!("quorate@{name}.service.d/10-install.conf"))
+}
+
+/// Whether a node of this name was installed or enabled.
+pub(super) fn exists(host: &Host, name: &str) -> bool {
+    let enabled =
+        Path::new(UNIT_DIR).join(format!("multi-user.target.wants/quorate@{name}.service"));
+    [drop_in(name), enabled].iter().any(|path| host.path(path).symlink_metadata().is_ok())
+}
+
+/// The last value of a key in a unit file.
+fn value(host: &Host, file: &Path, key: &str) -> Option<String> {
+    let text = fs::read_to_string(host.path(file)).ok()?;
+    let mut values =
+        text.lines().filter_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
+    values.next_back().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// The program that an earlier `install` gave to the node.
+pub(super) fn recorded_program(host: &Host, name: &str) -> Option<PathBuf> {
+    let command = value(host, &drop_in(name), "ExecStart")?;
+    Some(command.strip_prefix('"')?.split('"').next()?.into())
+}
+
+/// The node's user and group. A node that was installed by hand may have others in its template.
+pub(super) fn account(host: &Host, configured: Option<&str>) -> (String, String) {
+    let of = |key| {
+        let own = || value(host, Path::new(OPERATORS_TEMPLATE_FILE), key);
+        configured.map(str::to_owned).or_else(own)
+    };
+    let user = of("User").unwrap_or_else(|| DEFAULT_USER.to_owned());
+    (user.clone(), of("Group").unwrap_or(user))
+}
+
+/// Refuses a path that would need escapes, whose rules differ between the keys of a unit.
+pub(super) fn check_path(what: &str, path: &Path) -> Result<(), Failure> {
+    let is_special = |c: char| c.is_control() || "\"'\\%$".contains(c);
+    if path.to_str().is_some_and(|text| !text.contains(is_special)) {
+        return Ok(());
+    }
+    Err(Failure::usage(format_args!(
+        "{what} is {}; a path in a unit must be UTF-8 without quotes, backslashes, % or $",
+        escape::path(path)
+    )))
+}
+
+/// systemd would load a timer with an invalid schedule, and never start it.
+pub(super) fn check_schedule(node: &Node) -> Result<(), Failure> {
+    let Some(BackupSchedule { schedule, .. }) = &node.systemd.backup else { return Ok(()) };
+    // Without the program, starting the timer reports the mistake.
+    let output = Command::new("systemd-analyze").args(["calendar", "--", schedule]).output();
+    let never_fires = |stdout: &[u8]| String::from_utf8_lossy(stdout).contains(": never");
+    if output.is_ok_and(|output| !output.status.success() || never_fires(&output.stdout)) {
+        return Err(Failure::usage(format_args!(
+            "systemd.backup.schedule is {}; expected a calendar event that recurs, such as `daily` or `Mon..Fri 18:30`",
+            escape::quoted(schedule)
+        )));
+    }
+    Ok(())
+}
+
+/// Writes the template, unless the program's own package has it.
+pub(super) fn write_template(host: &Host, program: &Path) -> Result<(), Failure> {
+    let is_packaged = !is_custom() && program.starts_with(PACKAGED_PROGRAM_DIR);
+    let file = Path::new(TEMPLATE_FILE);
+    // This file would hide the package's, and so must not be older.
+    if !is_packaged || !host.path(PACKAGED_TEMPLATE_FILE).exists() || host.path(file).exists() {
+        host.write(file, TEMPLATE.as_bytes(), Access::PUBLIC)?;
+    }
+    Ok(())
+}
+
+/// Writes the units that the configuration asks for, and removes the others. Returns whether the node's has changed.
+pub(super) fn write(host: &Host, node: &Node, program: &Path) -> Result<bool, Failure> {
+    let backup = node.systemd.backup.as_ref();
+    for (unit, text) in [
+        (backup_timer(&node.name), backup.map(|backup| timer(node, backup))),
+        (
+            format!("quorate-backup@{}.service", node.name),
+            backup.map(|backup| backup_service(node, program, backup)),
+        ),
+        (gateway_unit(&node.name), gateway_service(node, program)),
+    ] {
+        let path = Path::new(UNIT_DIR).join(&unit);
+        if let Some(text) = text {
+            host.write(&path, text.as_bytes(), Access::PUBLIC)?;
+        } else if fs::read_to_string(host.path(&path)).is_ok_and(|text| text.starts_with(HEAD)) {
+            host.systemctl(&["disable", "--now", &unit])?;
+            host.remove(&path)?;
+        }
+    }
+    // Such a template may start a program with another service, which earlier files do not name.
+    let keeps_command = !is_custom() && host.path(OPERATORS_TEMPLATE_FILE).exists();
+    let text = node_drop_in(node, (!keeps_command).then_some(program));
+    host.write(&drop_in(&node.name), text.as_bytes(), Access::PUBLIC)
+}
+
+fn quoted(path: &Path) -> String {
+    format!("\"{}\"", path.display())
+}
+
+fn node_drop_in(node: &Node, program: Option<&Path>) -> String {
+    let Node { user, group, .. } = node;
+    let (mut unit, mut service) = (Vec::new(), Vec::new());
+    if let Some(program) = program {
+        let file = node.file.display();
+        service.push(format!("ExecStart=\nExecStart={} node --config {file}", quoted(program)));
+    }
+    if node.systemd.user.is_some() {
+        service.push(format!("User={user}\nGroup={group}"));
+    }
+    if node.admits_others() {
+        service.push("StateDirectoryMode=0751\nUMask=0027".to_owned());
+    }
+    let mode = if node.admits_others() { "751" } else { "750" };
+    for directory in directories::of(node) {
+        let path = quoted(directory.path);
+        if directory.need == Need::Always && check_path("", directory.path).is_ok() {
+            unit.push(format!("RequiresMountsFor={path}"));
+        }
+        match directory.need {
+            _ if directory.is_provided() => {}
+            Need::Always => service.push(format!("ReadWritePaths={path}")),
+            Need::Archive => {
+                unit.push("After=remote-fs.target".to_owned());
+                service.push(format!("ReadWritePaths=\"-{}\"", directory.path.display()));
+            }
+            Need::Memory => {
+                unit.push(format!("RequiresMountsFor={path}"));
+                service.push(format!(
+                    "ExecStartPre=+install -d -m {mode} -o {user} -g {group} {path}\nReadWritePaths=\"-{}\"",
+                    directory.path.display()
+                ));
+            }
+            Need::Backups => {}
+        }
+    }
+    format!("{HEAD}\n[Unit]\n{}\n\n[Service]\n{}\n", unit.join("\n"), service.join("\n"))
+}
+
+/// The template's restrictions, which the other units share.
+fn sandbox() -> String {
+    let lines = TEMPLATE.lines().skip_while(|line| !line.starts_with("CapabilityBoundingSet="));
+    let lines = lines.take_while(|line| !line.starts_with('['));
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect::<Vec<_>>().join("\n")
+}
+
+fn timer(node: &Node, backup: &BackupSchedule) -> String {
+    let (name, schedule) = (&node.name, &backup.schedule);
+    format!(
+        "{HEAD}
+[Unit]
+Description=Scheduled backups of Quorate node {name}
+
+[Timer]
+OnCalendar={schedule}
+AccuracySec=1s
+Persistent=true
+
+[Install]
+WantedBy=timers.target
+"
+    )
+}
+
+fn backup_service(node: &Node, program: &Path, backup: &BackupSchedule) -> String {
+    let Node { name, user, group, .. } = node;
+    let (program, file, to, kept) =
+        (quoted(program), node.file.display(), quoted(&backup.dir), backup.kept);
+    let data = &node.settings.node.data_dir;
+    let data = if check_path("", data).is_ok() { quoted(data) } else { String::new() };
+    let sandbox = sandbox();
+    format!(
+        "{HEAD}
+[Unit]
+Description=Backup of Quorate node {name}
+After=quorate@{name}.service
+RequiresMountsFor={to} {data}
+
+[Service]
+Type=oneshot
+ExecStart={program} backup --config {file} --to {to} --keep {kept}
+User={user}
+Group={group}
+ReadWritePaths={to} {data}
+LimitNOFILE=65536
+{sandbox}
+"
+    )
+}
+
+fn gateway_service(node: &Node, program: &Path) -> Option<String> {
+    let listen = node.systemd.fix_listen?;
+    let metrics = node.systemd.fix_metrics.map(|at| format!(" --metrics {at}")).unwrap_or_default();
+    // An IPv6 address may have a zone.
+    let addresses = format!("--listen {listen}{metrics}").replace('%', "%%");
+    let (name, id, program, sandbox) =
+        (&node.name, node.settings.node.id, quoted(program), sandbox());
+    let (file, user) = (gateway::installed_file(), gateway::USER);
+    let file = file.display();
+    Some(format!(
+        "{HEAD}
+[Unit]
+Description=FIX gateway beside Quorate node {name}
+{AFTER_NETWORK} quorate@{name}.service
+StartLimitIntervalSec=0
+
+[Service]
+Type=exec
+ExecStart={program} fix-gateway --config {file} {addresses} --node {id}
+ExecReload=/bin/kill -HUP $MAINPID
+User={user}
+Group={user}
+Restart=on-failure
+RestartSec=2
+LimitNOFILE=65536
+{sandbox}
+
+[Install]
+WantedBy=multi-user.target
+"
+    ))
+}
