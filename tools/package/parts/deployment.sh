@@ -1,0 +1,107 @@
+# shellcheck shell=bash disable=SC1090,SC1091
+# Runs on the operator's machine, once the exchange is deployed on db-0 to db-2: operates it while a FIX counterparty trades.
+
+# on NUMBER COMMAND: runs a shell command as root on a host.
+on() { ssh "db-$1.example.com" sudo QUORATE_CONFIG=/etc/quorate sh -ec "'$2'" < /dev/null; }
+# wait_for COMMAND…
+wait_for() {
+  local end=$((SECONDS + 180))
+  until "$@" 2> /dev/null; do
+    [ $SECONDS -lt $end ] || { echo "gave up waiting for: $*" >&2; return 1; }
+    sleep 1
+  done
+}
+all_synced() { for n in 0 1 2; do on $n 'exchange health --synced --wait 180'; done; }
+has_more_than() { [ "$(wc -l < acknowledged)" -gt "$1" ]; }
+trading_continues() { wait_for has_more_than $(($(wc -l < acknowledged) + 20)); }
+# Each order has its number as its price, and rests in the book.
+book() { echo '"ACME"' | ./exchange send --query --timeout 60 --client client/client.toml | grep -Eo '"price":[0-9]+' | cut -d : -f 2 | sort; }
+# book_has FILE: every order in the file is in the book, and no order is there twice.
+book_has() {
+  sort "$1" > expected
+  book > found
+  [ -s expected ]
+  if { comm -23 expected found; uniq -d found; } | grep .; then return 1; fi
+  echo "the book has all $(wc -l < expected) orders"
+}
+
+echo '=== a client and the FIX gateways'
+printf '%s\n' 'client = "client.toml"' 'comp_id = "VENUE"' 'dictionary = "fix.xml"' 'cluster_timeout_s = 30' \
+  '[[counterparty]]' 'comp_id = "ALICE"' 'credential = "alice.credential"' > fix.toml
+. ./page-on-clients
+: > acknowledged
+python3 trader.py fix/alice.credential db-{0,1,2}.example.com >> acknowledged &
+trader=$!
+trading_continues
+
+echo '=== a user under [access], and the sandbox'
+ssh db-1.example.com exchange status --config /etc/quorate | grep -E '^service +exchange'
+ssh db-1.example.com '! exchange snapshot --config /etc/quorate && ! cat /etc/quorate/group.key /dev/null && ! cat /srv/data/events.jsonl' 2>&1
+on 1 '! runuser -u quorate-fix -- test -r /etc/quorate/group.key'
+on 1 'test -s /disk/node.state; ! grep Q-1192 /srv/data/events.jsonl'
+on 1 'nsenter -m -t $(systemctl show --value -p MainPID quorate@node-1) setpriv --reuid quorate test -w /srv/archive'
+
+echo "=== a reboot of the leader's host"
+leader=$(on 0 'exchange status' | awk '$1 == "leader" { print $2 }')
+boot=$(on "$leader" 'cat /proc/sys/kernel/random/boot_id')
+on "$leader" 'systemctl reboot' || :
+has_rebooted() { on "$leader" "! grep -q $boot /proc/sys/kernel/random/boot_id && systemctl is-active quorate-fix@node-$leader"; }
+wait_for has_rebooted
+all_synced
+on "$leader" "systemctl is-active quorate-backup@node-$leader.timer"
+trading_continues
+book_has acknowledged
+
+echo '=== a rotation of the keys and certificates'
+datagram_keys() { on 2 'cat /etc/quorate/group.key' | grep -E '^(group|client)' | grep -Eo '[0-9a-f]{64}'; }
+datagram_keys > old-keys
+certificate=$(on 2 'cksum /etc/quorate/node-2.pem')
+on 0 'exchange cert authority --to new.pem; exchange rotate start --authority new.pem --to new-files'
+on 0 'exchange config client --dir client; exchange config client --dir fix'
+scp -r db-0.example.com:client db-0.example.com:fix .
+for n in 0 1 2; do
+  scp -r fix "db-$n.example.com:"
+  on $n "exchange install --fix-dir fix; systemctl restart quorate-fix@node-$n"
+  trading_continues
+done
+on 0 'exchange rotate finish --authority new.pem'
+[ "$(datagram_keys | grep -cvxFf old-keys)" = 2 ]
+[ "$(on 2 'cksum /etc/quorate/node-2.pem')" != "$certificate" ]
+trading_continues
+book_has acknowledged
+
+echo '=== a new build'
+processes() { for n in 0 1 2; do on $n "systemctl show -p MainPID -p InvocationID quorate@node-$n"; done; }
+# runs_new_build NUMBER
+runs_new_build() { on "$1" "cmp -s exchange /proc/\$(systemctl show --value -p MainPID quorate@node-$1)/exe"; }
+before=$(processes)
+echo 'another build' >> exchange
+. <(grep -v ' restart ' page-on-builds)
+for n in 0 1 2; do if runs_new_build $n; then exit 1; fi; done
+. <(grep ' restart ' page-on-builds)
+for n in 0 1 2; do runs_new_build $n; done
+[ "$(processes)" = "$before" ]
+trading_continues
+book_has acknowledged
+
+echo '=== the restore of a scheduled backup'
+backups() { on 1 'ls /var/backups/quorate' | grep -v partial; }
+has_new_backup() { [ "$(backups | tail -n 1)" != "$1" ]; }
+cp acknowledged backed-up
+# The first may have begun before that copy.
+for _ in 1 2; do wait_for has_new_backup "$(backups | tail -n 1)"; done
+on 1 'systemctl stop quorate-backup@node-1.timer; while [ "$(systemctl is-active quorate-backup@node-1)" = activating ]; do sleep 1; done'
+[ "$(backups | wc -l)" = 2 ]
+trading_continues
+undone=$(tail -n 1 acknowledged)
+on 1 'exchange stop --cluster'
+on 1 "exchange restore --from /var/backups/quorate/$(backups | tail -n 1) --yes"
+for n in 0 2; do on $n 'exchange set-aside --yes'; done
+for n in 0 1 2; do on $n "systemctl start quorate@node-$n"; done
+all_synced
+trading_continues
+book_has backed-up
+if grep -x "$undone" found; then exit 1; fi
+
+kill $trader
+for n in 0 1 2; do on $n "systemctl stop quorate-backup@node-$n.timer quorate-fix@node-$n quorate@node-$n"; done

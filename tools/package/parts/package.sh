@@ -1,0 +1,51 @@
+# shellcheck shell=bash
+# Runs on the operator's machine: a built-in service on the host db-3, from the Debian package if there is one.
+
+# on COMMAND: runs a shell command as root on the host.
+on() { ssh db-3.example.com sudo QUORATE_CONFIG=/etc/quorate sh -ec "'$1'"; }
+
+package=$(compgen -G 'quorate_*.deb' || :)
+if [ -n "$package" ]; then
+  scp "$package" db-3.example.com:
+  on 'apt install -y ./quorate_*.deb > /dev/null'
+else
+  scp quorate quorate-enable db-3.example.com:
+  on 'install quorate /usr/local/bin/; install quorate-enable /usr/local/sbin/'
+fi
+on "quorate init --nodes 1 --dir files --service book --set node.data_dir=/var/lib/quorate ${calm:?} --set node.hot_dir=/run/hot"
+on 'quorate-enable 2> /dev/null || test $? = 2'
+on 'quorate-enable --move files/node-0.toml | tail -n 1 | grep -x "quorate@node-0 is running with /etc/quorate/node-0.toml"'
+on 'rm files/authority.pem files/failover.csv; rmdir files'
+on 'quorate health --wait 60; echo new buy 100 @ 585.33 id 7 | quorate send'
+
+# Inside the unit's sandbox, the node can replace its keys, as a rotation does, but not its configuration.
+as_node='nsenter -m -t $(systemctl show --value -p MainPID quorate@node-0) setpriv --reuid quorate --regid quorate --clear-groups'
+on "$as_node sed -i -e p -n /etc/quorate/group.key /etc/quorate/node-0.pem"
+on "! $as_node sed -i -e p -n /etc/quorate/node-0.toml 2> /dev/null"
+
+# A user gets access to a running host.
+if ssh db-3.example.com quorate status --config /etc/quorate 2> /dev/null; then exit 1; fi
+on 'printf "[access]\nview = \"ann\"\n" >> /etc/quorate/node-0.toml; quorate install; quorate restart'
+ssh db-3.example.com quorate health --wait 60 --config /etc/quorate
+
+# An installation without a file leaves a stopped node stopped.
+on 'systemctl stop quorate@node-0; quorate install; ! systemctl is-active quorate@node-0'
+on 'systemctl start quorate@node-0'
+
+if [ -n "$package" ]; then
+  node=$(on 'systemctl show --property MainPID quorate@node-0')
+  on 'dpkg --install quorate_*.deb > /dev/null'
+  [ "$(on 'systemctl show --property MainPID quorate@node-0')" = "$node" ]
+  on 'dpkg --purge quorate > /dev/null; test -s /etc/quorate/group.key; test -s /var/lib/quorate/node.state'
+  on '! systemctl is-active quorate@node-0'
+  on 'dpkg --install quorate_*.deb > /dev/null; test -s /etc/needrestart/conf.d/quorate.conf'
+else
+  on 'systemctl disable --now quorate@node-0'
+fi
+
+# The node returns from its own files, after an interrupted attempt. Like a file from `member add`, its configuration
+# names a key file that is not installed yet.
+on 'mv /etc/quorate files; sed -i s,group.key,/etc/quorate/group.key, files/node-0.toml'
+on 'ulimit -f 1; ! quorate-enable files/node-0.toml'
+on 'quorate-enable --move files/node-0.toml; rmdir files; runuser -u quorate -- test -w /etc/quorate'
+on 'quorate health --wait 60; echo new sell 100 @ 585.33 id 8 | quorate send; systemctl stop quorate@node-0'
