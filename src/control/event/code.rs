@@ -438,6 +438,9 @@ catalogue! {
     1340 IDENTITY_KEY_MISSING Warning
         "The key file lacks the identity key of an issued credential, so this node cannot authenticate that client."
         "Copy the current key file to this node and run `quorate key reload`, or replace the credential.",
+    1343 KEY_FILE_REPLACED Warning
+        "This node's key file was from before a rotation. The node has replaced it with that of a member."
+        "Renew the copy from which the old file came, such as a backup or configuration management.",
     1350 HTTP_REFUSED Warning
         "The HTTP server refused slow, oversize, malformed or unauthenticated requests, failed TLS handshakes, or evicted connections. Reported at most once a minute."
         "Check who can reach `http.listen`, and that HTTPS clients trust the certificate.",

@@ -42,9 +42,15 @@ impl MemberWatch {
 fn watch(config: &ClientConfig, live: &Weak<LiveMembers>) {
     let mut known = KnownMembers::new(config.members.clone());
     let (mut reader, mut newest, mut pause) = (None, Age::default(), INTERVAL / 5);
+    let mut key_written = None;
     for turn in 0_usize.. {
         std::thread::sleep(std::mem::replace(&mut pause, INTERVAL));
         let Some(live) = live.upgrade() else { return };
+        // A rotation lists the clients that ask with an old key, so a new key file is used at once.
+        let written = config.key_file.as_ref().and_then(|path| path.metadata().ok()?.modified().ok());
+        if std::mem::replace(&mut key_written, written) != written {
+            reader = None;
+        }
         reader = reader.or_else(|| config.sleeping_reader(known.current()).ok());
         let answer =
             reader.as_mut().map(|(reader, members)| ask(reader, members[turn % members.len()].0));

@@ -4,7 +4,7 @@
 
 // Only the runtime asks for a census.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 use core::sync::atomic::{AtomicU8, Ordering};
 use std::sync::Arc;
 
@@ -40,17 +40,28 @@ pub struct KeyCensus {
     /// The id of the new client key, or 0 while no census is wanted.
     wanted: Arc<AtomicU8>,
     results: Sender<Census>,
+    /// The hosts of local reads with another key. Idle clients ask for the members that way.
+    readers: Sender<IpAddr>,
     pass: Census,
     next_channel: usize,
 }
 
 impl KeyCensus {
-    pub fn new(wanted: Arc<AtomicU8>, results: Sender<Census>) -> Self {
-        Self { wanted, results, pass: Census::default(), next_channel: 0 }
+    pub fn new(wanted: Arc<AtomicU8>, results: Sender<Census>, readers: Sender<IpAddr>) -> Self {
+        Self { wanted, results, readers, pass: Census::default(), next_channel: 0 }
     }
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    pub(super) fn note_reader_key(&self, from: SocketAddr, key_id: u8) {
+        let link = self.serving.identities.link.as_ref();
+        let Some(census) = link.and_then(|link| link.census.as_deref()) else { return };
+        let key = census.wanted.load(Ordering::Relaxed);
+        if key != 0 && key_id != 0 && key_id != key {
+            let _ = census.readers.try_send(from.ip()); // a reader that stays is seen again
+        }
+    }
+
     pub(crate) fn take_key_census(&mut self) {
         let link = self.serving.identities.link.as_mut();
         let Some(census) = link.and_then(|link| link.census.as_deref_mut()) else { return };

@@ -262,7 +262,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Handles the local query in datagram `index` of the current batch.
     pub(crate) fn on_local_query(&mut self, index: usize, now: Now) {
         let (from, bytes) = self.network.datagram(index);
-        let Ok((_, _, body)) = parse(bytes, self.settings.group) else { return };
+        let Ok((header, _, body)) = parse(bytes, self.settings.group) else { return };
+        self.note_reader_key(from, header.key_id);
         match self.serving.locals.take(now.at, from, body) {
             Taken::Waits => {}
             Taken::Garbage => self.counters.dropped_garbage += 1,

@@ -1,6 +1,6 @@
 //! The answer to the admin command `rotate show`: one member's keys and certificate. It holds no secret.
 
-use core::net::SocketAddr;
+use core::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +25,26 @@ pub struct MemberKeys {
     pub old_key_subscribers: Named<SocketAddr>,
     /// Only the leader knows them, while the rotation waits for the operator.
     pub old_key_users: Option<OldKeyUsers>,
+    /// The hosts from which a reader or an idle client has just asked this node with an old key.
+    #[serde(default)]
+    pub old_key_hosts: Vec<IpAddr>,
+    /// Only the leader knows them, while its certificate is not from its newest authority.
+    #[serde(default)]
+    pub edges_without_authority: Vec<EdgeWithoutAuthority>,
+    /// The removed members in this node's list. `None` below feature level 6.
+    pub removed: Option<Vec<u16>>,
+    /// The removed members that may hold the keys that stay in use.
+    #[serde(default)]
+    pub held_by_removed: Vec<u16>,
+    #[serde(default)]
+    pub aborting: bool,
+}
+
+/// A location whose edge is not known to trust the newest authority.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct EdgeWithoutAuthority {
+    pub location: String,
+    pub connected: bool,
 }
 
 /// A count, and the first few of what it counts.

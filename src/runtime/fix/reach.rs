@@ -2,10 +2,12 @@
 //! initiators and load balancers try another gateway only if they cannot connect.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Weak};
 use std::thread;
 
 use super::config::{Counterparty, GatewayConfig};
 use super::connection::Shared;
+use super::roster::Roster;
 use super::{Result, TICK};
 use crate::telemetry::event_sink::EventCode;
 use quorate_base::types::Nanos;
@@ -38,12 +40,18 @@ impl Reach {
 pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
     let Shared { report, reach, .. } = shared;
     let (mut next, mut failures) = (0, 0);
+    // A client without a session follows the members, which shows a rotation the key of an idle gateway.
+    let (mut idle_client, mut made_for) = (None, Weak::<Roster>::new());
     while !stop.load(Relaxed) {
         thread::sleep(4 * TICK);
+        let roster = shared.roster();
+        if idle_client.is_none() || !made_for.ptr_eq(&Arc::downgrade(&roster)) {
+            idle_client = roster.config.client.polled_client().ok();
+            made_for = Arc::downgrade(&roster);
+        }
         if !reach.is_doubted.load(Relaxed) {
             continue;
         }
-        let roster = shared.roster();
         let parties = &roster.config.counterparties;
         // Without a counterparty, there is no credential to probe with.
         let Some(index) = usize::checked_rem(next, parties.len()) else { continue };

@@ -341,6 +341,8 @@ events! {
         certificate_until.map_or(String::new(), |until| format!("; certificate valid until {until}"));
     keys_not_reloaded(error: &str) => KEYS_RELOADED as Warning
         "cannot reload the keys, so the old ones stay in use: {error}";
+    key_file_replaced(peer: NodeId) => KEY_FILE_REPLACED
+        "keys.file was from before a rotation, and has been replaced with that of node {peer}";
     encryption_changed(encryption: &str; meaning: &str) => ENCRYPTION_CHANGED "{meaning}";
     datagrams_unauthenticated(; counts: Value, summary: &str) => UNAUTHENTICATED_DATAGRAMS [counts]
         "refused unauthenticated datagrams: so far {summary}";

@@ -11,7 +11,7 @@ use core::fmt::{self, Write};
 use highway::{HighwayHash, HighwayHasher};
 
 use super::identity_keys::{IDENTITY_KEY_KIND, IdentityKeys};
-use super::rotation::Rotation;
+use super::rotation::{Custody, Rotation};
 use crate::transport::datagram::{DatagramHeader, DatagramKind, FLAG_LANE};
 
 /// Size of the MAC at the end of a datagram.
@@ -146,8 +146,11 @@ pub struct Keyring {
     /// The client key that a rotation has added, and with which the nodes do not sign yet.
     next_client_key: Option<u8>,
     rotation: Option<Rotation>,
+    custody: Custody,
 }
 
+/// Precedes a [`Custody`]. It is a comment, so that earlier releases read the file.
+const CUSTODY: &str = "# quorate custody: ";
 /// Precedes a [`Rotation`]. It is a comment, so that earlier releases read the file.
 const ROTATION: &str = "# quorate rotate: ";
 /// Precedes the id of the next client key. It is a comment, so that earlier releases read the file.
@@ -200,6 +203,9 @@ impl Keyring {
             if let Some(rotation) = line.trim().strip_prefix(ROTATION) {
                 keys.rotation = Rotation::parse(rotation);
             }
+            if let Some(custody) = line.trim().strip_prefix(CUSTODY) {
+                keys.custody = Custody::parse(custody).unwrap_or_default();
+            }
             let line = line.split('#').next().unwrap_or_default().trim();
             if line.split_ascii_whitespace().eq(ENCRYPTION_LINE) {
                 keys.encryption = Encryption::Required;
@@ -250,6 +256,18 @@ impl Keyring {
 
     pub(super) const fn set_rotation(&mut self, rotation: Option<Rotation>) {
         self.rotation = rotation;
+    }
+
+    /// Which removed members may hold these keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn custody(&self) -> Custody {
+        self.custody
+    }
+
+    #[doc(hidden)]
+    pub const fn set_custody(&mut self, custody: Custody) {
+        self.custody = custody;
     }
 
     /// The same keys in the same order, with the free places at the end.
@@ -331,6 +349,9 @@ impl Keyring {
         }
         if let Some(rotation) = self.rotation().filter(|_| kinds.contains(&KeyKind::Group)) {
             let _ = writeln!(text, "{ROTATION}{rotation}");
+        }
+        if self.custody != Custody::default() && kinds.contains(&KeyKind::Group) {
+            let _ = writeln!(text, "{CUSTODY}{}", self.custody);
         }
         if self.encryption == Encryption::Required {
             let _ = writeln!(text, "{}", ENCRYPTION_LINE.join(" "));

@@ -1,6 +1,7 @@
 //! Runs the commands of the operating pages against a cluster, while a client sends commands.
 
 mod operations;
+mod rotation;
 mod sites;
 
 use std::fs::{self, File};

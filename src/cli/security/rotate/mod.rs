@@ -19,6 +19,7 @@ use quorate_host::security::certificates::rollout::{self, Member, Step};
 use quorate_runtime::admin::operator_file::OperatorFile;
 use quorate_runtime::admin::protocol::response::Exported;
 use quorate_runtime::admin::protocol::{Hex, Request};
+use quorate_runtime::terminal::complain;
 use quorate_runtime::{Authority, write_public, write_secret};
 use quorate_stream::auth::rotation::Phase;
 use serde_json::Value;
@@ -28,6 +29,10 @@ use super::cert::DAYS;
 use crate::admin::NodeFlags;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::directory;
+
+const NO_ROTATION: &str = "no key rotation is in progress";
+const ABORTING: &str = "the rotation is being aborted; run `quorate rotate abort` to end it, or \
+                        `quorate rotate start --again`";
 
 /// Replace the keys and certificates of all nodes, while the cluster serves
 ///
@@ -48,6 +53,9 @@ pub(crate) struct Args {
 #[derive(clap::Subcommand)]
 enum Action {
     /// Replace the group key, add a new client key, and write the files for clients
+    ///
+    /// If a rotation is in progress, the command continues it and says so. If a removed member may
+    /// hold the keys, it draws new ones, including an identity key.
     Start(Start),
     /// Show each member's keys, and the clients that still use an old key
     Status {
@@ -57,8 +65,15 @@ enum Action {
     },
     /// Retire the old client and identity keys, and optionally renew all certificates
     ///
-    /// Exits with 1 if a client still uses an old key when the wait ends.
+    /// Exits with 1 if a client still uses an old key when the wait ends, or if a removed member may
+    /// hold the new keys.
     Finish(Finish),
+    /// End a rotation, and keep the client and identity keys from before it
+    Abort {
+        /// Lock out the clients that already use a new key
+        #[arg(long)]
+        force: bool,
+    },
     /// Give every node a new private key and certificate, and leave the other keys alone
     Certificates {
         /// Certificate authority that signs; the nodes then trust no other
@@ -66,6 +81,9 @@ enum Action {
         authority: PathBuf,
         #[command(flatten)]
         validity: Validity,
+        /// Lock out the edges that do not trust this authority
+        #[arg(long)]
+        force: bool,
     },
 }
 
@@ -80,6 +98,9 @@ struct Start {
     /// Also replace the identity key; every credential must then be issued again
     #[arg(long)]
     identity: bool,
+    /// Draw new group, client and identity keys, even if a rotation is in progress
+    #[arg(long)]
+    again: bool,
 }
 
 #[derive(clap::Args)]
@@ -92,7 +113,7 @@ struct Finish {
     /// Write client.key and trust.pem, without the old key and authority, to this directory
     #[arg(long, value_name = "DIR", value_parser = directory())]
     to: Option<PathBuf>,
-    /// Lock out the clients that still use an old key
+    /// Lock out the clients that still use an old key, and the edges that lack the new authority
     #[arg(long)]
     force: bool,
 }
@@ -111,8 +132,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Action::Start(args) => start(&driver, args)?,
         Action::Status { json } => return driver.repeat(|survey| Ok(status::print(survey, *json))),
         Action::Finish(args) => finish(&driver, args)?,
-        Action::Certificates { authority, validity } => {
-            renew(&driver, &read_authority(&driver, authority)?, validity.days)?;
+        Action::Abort { force } => abort(&driver, *force)?,
+        Action::Certificates { authority, validity, force } => {
+            let authority = read_authority(&driver, authority)?;
+            driver.repeat(|survey| require_edges(survey, *force))?;
+            renew(&driver, &authority, validity.days)?;
         }
     }
     Ok(EXIT_DONE)
@@ -125,29 +149,43 @@ fn read_authority(driver: &Driver<'_>, path: &Path) -> Result<Authority, Failure
 fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
     let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
     create_directory(&args.to)?;
+    let mut has_drawn = false;
     let group_key = driver.repeat(|survey| {
         survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
+        if survey.is_aborting() && !args.again {
+            return Err(refused(ABORTING));
+        }
         if let Some(authority) = &authority {
             spread_trust(survey, authority)?;
         }
-        let mut rotating = survey.answers().filter(|(_, keys)| keys.phase.is_some()).peekable();
-        if rotating.peek().is_none() {
-            let request = if args.identity {
-                Request::StartRotationWithIdentity
-            } else {
-                Request::StartRotation
-            };
-            survey.ask::<Value>(None, &request)?;
-            return Err(Pending::Stepped);
-        }
-        survey.require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;
-        if args.identity && rotating.any(|(_, keys)| keys.new_identity_key.is_none()) {
-            return Err(refused(
-                "the rotation in progress keeps the identity key; finish it, and start another",
-            ));
-        }
-        Ok(survey.answers().find_map(|(_, keys)| keys.group.first().copied()).unwrap_or(0))
+        let exposure = survey.exposure();
+        let with_identity = args.identity || args.again || exposure.is_some();
+        let request = if survey.is_rotating() {
+            survey.require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;
+            let keeps_identity = survey.answers().any(|(_, keys)| keys.new_identity_key.is_none());
+            let is_unfit = exposure.is_some() || (with_identity && keeps_identity);
+            if !is_unfit && (has_drawn || !args.again) {
+                return Ok(survey.group_key());
+            }
+            Request::RestartRotation(survey.group_key().into())
+        } else if let Some(mismatch) = survey.key_mismatch() {
+            return Err(Pending::Waits(mismatch));
+        } else if with_identity {
+            Request::StartRotationWithIdentity
+        } else {
+            Request::StartRotation
+        };
+        survey.require_same_removals()?;
+        survey.ask::<Value>(None, &request)?;
+        has_drawn = true;
+        let kinds = if with_identity { "group, client and identity" } else { "group and client" };
+        let cause = exposure.map(|it| format!(", because {it}")).unwrap_or_default();
+        print_line(format_args!("drew new {kinds} keys{cause}"));
+        Err(Pending::Stepped)
     })?;
+    if !has_drawn {
+        print_line("drew no new keys: this continues an earlier rotation, which --again would replace");
+    }
     print_line(format_args!(
         "all members use group key {group_key}, and accept the new client key"
     ));
@@ -178,29 +216,32 @@ fn spread_trust(survey: &Survey, authority: &Authority) -> Result<(), Pending> {
 fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
     let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
     args.to.as_deref().map(create_directory).transpose()?;
-    let (mut was_rotating, mut reminder) = (false, None);
+    let (mut was_rotating, mut reminder, mut is_untracked) = (false, None, false);
     driver.repeat(|survey| {
-        reminder = survey.authority_reminder();
+        (reminder, is_untracked) = (survey.authority_reminder(), survey.has_untracked_removal());
+        if survey.is_aborting() {
+            return Err(refused(ABORTING));
+        }
+        if let Some(exposure) = survey.exposure() {
+            return Err(refused(&format!(
+                "{exposure} that would stay in use; run `quorate rotate start`, which draws new ones"
+            )));
+        }
         // The old keys stay if the certificates cannot follow.
         if let Some(authority) = &authority {
             plan(survey, authority, &BTreeMap::new())?;
+            require_edges(survey, args.force)?;
         }
-        let is_in = |phase| survey.answers().any(|(_, keys)| keys.phase == Some(phase));
-        if survey.answers().all(|(_, keys)| keys.phase.is_none()) {
-            return survey.require_all();
-        }
-        was_rotating = true;
-        survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
-        if is_in(Phase::Finishing) {
-            return survey.require("retire the old client key", |keys| keys.phase.is_none());
-        }
-        allow_retirement(survey, args.force)
+        was_rotating |= survey.is_rotating();
+        retire(survey, args.force)
     })?;
-    print_line(if was_rotating {
-        "all members have retired the old keys"
-    } else {
-        "no key rotation is in progress"
-    });
+    print_line(if was_rotating { "all members have retired the old keys" } else { NO_ROTATION });
+    if was_rotating && is_untracked {
+        complain(
+            &"warning: a member that was removed after `rotate start` holds the new keys; in that \
+              case, rotate again with --identity",
+        );
+    }
     if let Some(authority) = &authority {
         renew(driver, authority, args.validity.days)?;
     } else if let Some(reminder) = reminder {
@@ -209,8 +250,59 @@ fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
     args.to.as_deref().map_or(Ok(()), |to| write_client_files(driver, to))
 }
 
-/// Tells one member to switch to the new client key, once nobody needs the old keys. The others follow it.
-fn allow_retirement(survey: &Survey, force: bool) -> Result<(), Pending> {
+fn abort(driver: &Driver<'_>, force: bool) -> Result<(), Failure> {
+    let (mut was_rotating, mut exposure, mut reminder) = (false, None, None);
+    driver.repeat(|survey| {
+        (exposure, reminder) = (survey.exposure(), survey.authority_reminder());
+        was_rotating |= survey.is_rotating();
+        if !survey.is_rotating() || survey.is_aborting() {
+            return retire(survey, force);
+        }
+        if survey.is_in(Phase::Finishing) {
+            return Err(refused("the rotation is retiring the old keys; run `quorate rotate finish`"));
+        }
+        survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
+        survey.require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;
+        survey.ask::<Value>(None, &Request::AbortRotation(survey.group_key().into()))?;
+        Err(Pending::Stepped)
+    })?;
+    print_line(if was_rotating {
+        "aborted the rotation: all members use the client and identity keys from before it"
+    } else {
+        NO_ROTATION
+    });
+    if let Some(reminder) = reminder {
+        print_line(reminder);
+    }
+    if let Some(exposure) = exposure {
+        complain(&format_args!("warning: {exposure}; run `quorate rotate start`"));
+    }
+    Ok(())
+}
+
+/// Waits for the edges that a certificate from the newest authority may lock out.
+fn require_edges(survey: &Survey, force: bool) -> Result<(), Pending> {
+    let edges = survey.edges_without_authority();
+    if force || edges.is_empty() {
+        return Ok(());
+    }
+    Err(Pending::Waits(format!(
+        "the new authority is not known to be trusted ({}); give these edges the new trust.pem, or \
+         go on with --force",
+        edges.join("; ")
+    )))
+}
+
+/// Brings the rotation to its end. It tells one member to switch the client key once nobody needs the
+/// keys that then go, and the others follow it.
+fn retire(survey: &Survey, force: bool) -> Result<(), Pending> {
+    if !survey.is_rotating() {
+        return survey.require_all();
+    }
+    survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
+    if survey.is_in(Phase::Finishing) {
+        return survey.require("retire the old client key", |keys| keys.phase.is_none());
+    }
     // A member that joined late may still wait when the others have finished.
     let goal = "retire the old group key";
     survey.require(goal, |keys| keys.phase.is_none_or(|phase| phase == Phase::Waiting))?;
@@ -223,8 +315,9 @@ fn allow_retirement(survey: &Survey, force: bool) -> Result<(), Pending> {
         }
         Some(users) if users.is_empty() => {}
         Some(users) => {
+            let (keys, files) = if survey.is_aborting() { ("new", "old") } else { ("old", "new") };
             return Err(Pending::Waits(format!(
-                "old keys are still in use ({}); give these clients the new files, or lock them \
+                "{keys} keys are still in use ({}); give these clients the {files} files, or lock them \
                  out with --force",
                 users.join("; ")
             )));

@@ -43,11 +43,24 @@ fn write_text(out: &mut dyn Write, survey: &Survey) -> io::Result<()> {
     if let Some(reminder) = survey.authority_reminder() {
         writeln!(out, "\n{reminder}")?;
     }
-    let phases = || survey.answers().map(|(_, keys)| keys.phase);
-    if phases().all(|phase| phase.is_none()) {
+    let edges = survey.edges_without_authority();
+    if !edges.is_empty() {
+        writeln!(out, "\nThese are not known to trust the newest authority:")?;
+        edges.iter().try_for_each(|edge| writeln!(out, "  {}", escape::text(edge)))?;
+    }
+    if let Some(mismatch) = survey.key_mismatch() {
+        return writeln!(out, "\nThe keys differ: {}.", escape::text(&mismatch));
+    }
+    if survey.is_aborting() {
+        return writeln!(out, "\nThe rotation is being aborted. Run `quorate rotate abort` to end it.");
+    }
+    if let Some(exposure) = survey.exposure() {
+        return writeln!(out, "\nRun `quorate rotate start`, because {exposure}.");
+    }
+    if !survey.is_rotating() {
         return writeln!(out, "\nNo key rotation is in progress.");
     }
-    if !phases().all(|phase| phase == Some(Phase::Waiting)) {
+    if !survey.answers().all(|(_, keys)| keys.phase == Some(Phase::Waiting)) {
         return writeln!(out, "\nThe rotation goes on by itself once every member takes part.");
     }
     match survey.old_key_users() {

@@ -1,5 +1,6 @@
 //! Asks every member for the state of its keys, and repeats a command's steps until it is done.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use quorate_base::limits::NODES_MAX;
@@ -8,8 +9,9 @@ use quorate_base::types::NodeId;
 use quorate_runtime::AdminError;
 use quorate_runtime::admin::members::Members;
 use quorate_runtime::admin::protocol::{Refusal, Request, Route};
-use quorate_runtime::admin::rotation::{MemberKeys, Named};
+use quorate_runtime::admin::rotation::{EdgeWithoutAuthority, MemberKeys, Named};
 use quorate_runtime::terminal::complain;
+use quorate_stream::auth::rotation::Phase;
 use serde::de::DeserializeOwned;
 
 use crate::admin::{NodeFlags, Target};
@@ -49,18 +51,21 @@ impl From<AdminError> for Pending {
 pub(super) struct Survey {
     pub(super) target: Target,
     pub(super) members: Vec<(NodeId, Result<MemberKeys, String>)>,
+    /// The member list of the node that was asked.
+    list: Members,
 }
 
 impl Survey {
     /// With several remote addresses, each survey may use another node. A member that is down costs a
     /// timeout, so a `hurried` survey leaves out those whose datagrams do not arrive.
     fn take(flags: &NodeFlags, hurried: bool) -> Result<Self, Pending> {
-        let mut survey = Self { target: flags.target()?, members: Vec::new() };
-        let list: Members = survey.ask(None, &Request::Members)?;
+        let target = flags.target()?;
+        let list: Members = target.admin().ask(&Request::Members)?;
+        let mut survey = Self { target, members: Vec::new(), list: list.clone() };
         for located in list.members.iter().filter(|located| !located.member.is_removed()) {
             let node = NodeId(located.member.node);
             if hurried && located.reachable == Some(false) {
-                survey.members.push((node, Err(silent(node))));
+                survey.members.push((node, Err(survey.silent(node))));
                 continue;
             }
             let answer = match survey.ask(Some(node), &Request::ShowRotation(node)) {
@@ -87,7 +92,7 @@ impl Survey {
                  `quorate upgrade finalize`"
             ))),
             Err(Refusal::Declined(why)) => Err(refused(&format!("{at}{why}"))),
-            Err(Refusal::NoAnswer(node)) => Err(Pending::Waits(silent(node))),
+            Err(Refusal::NoAnswer(node)) => Err(Pending::Waits(self.silent(node))),
             Err(refusal) => Err(Pending::Waits(format!("{at}{refusal}"))),
             reply => Ok(admin.accept(reply)?),
         }
@@ -97,10 +102,81 @@ impl Survey {
         self.members.iter().filter_map(|(node, answer)| Some((*node, answer.as_ref().ok()?)))
     }
 
-    /// Waits for a member that has not answered.
+    fn silent(&self, node: NodeId) -> String {
+        let mut listed = self.list.members.iter();
+        if listed.any(|it| it.member.node == node.0 && it.reachable == Some(true)) {
+            return format!(
+                "node {node} runs, but does not answer on its catch-up port; run `quorate doctor`"
+            );
+        }
+        format!("node {node} does not answer; start it, or remove it with `quorate member remove`")
+    }
+
+    /// Waits for a member that has not answered, or has an old key file.
     pub(super) fn require_all(&self) -> Result<(), Pending> {
         let silent = self.members.iter().find_map(|(_, answer)| answer.as_ref().err());
-        silent.map_or(Ok(()), |why| Err(Pending::Waits(why.clone())))
+        silent.cloned().or_else(|| self.key_mismatch()).map_or(Ok(()), |why| Err(Pending::Waits(why)))
+    }
+
+    /// Names two members that cannot authenticate each other's datagrams.
+    pub(super) fn key_mismatch(&self) -> Option<String> {
+        self.answers().find_map(|(node, keys)| {
+            let signer = keys.group.first()?;
+            let (other, theirs) = self.answers().find(|(_, it)| !it.group.contains(signer))?;
+            let problem = theirs.problem.as_ref().or(keys.problem.as_ref());
+            let remedy = problem.map_or("copy the newer key file to the other node", String::as_str);
+            Some(format!("the key file of node {other} lacks the group key of node {node}; {remedy}"))
+        })
+    }
+
+    pub(super) fn is_in(&self, phase: Phase) -> bool {
+        self.answers().any(|(_, keys)| keys.phase == Some(phase))
+    }
+
+    pub(super) fn is_rotating(&self) -> bool {
+        self.answers().any(|(_, keys)| keys.phase.is_some())
+    }
+
+    pub(super) fn is_aborting(&self) -> bool {
+        self.answers().any(|(_, keys)| keys.aborting)
+    }
+
+    /// The id of the group key with which the members sign.
+    pub(super) fn group_key(&self) -> u8 {
+        self.answers().find_map(|(_, keys)| keys.group.first().copied()).unwrap_or(0)
+    }
+
+    /// Says which removed members may hold the keys that stay in use, if any may.
+    pub(super) fn exposure(&self) -> Option<String> {
+        let nodes: BTreeSet<_> = self.answers().flat_map(|(_, keys)| &keys.held_by_removed).collect();
+        let noun = if nodes.len() == 1 { "node" } else { "nodes" };
+        let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+        (!ids.is_empty()).then(|| format!("the removed {noun} {} may hold the keys", ids.join(", ")))
+    }
+
+    /// Whether a member has been removed, and the feature level is too low to say which keys it holds.
+    pub(super) fn has_untracked_removal(&self) -> bool {
+        self.list.members.iter().any(|it| it.member.is_removed())
+            && self.answers().any(|(_, keys)| keys.removed.is_none())
+    }
+
+    /// Waits until all members know of each removal, so that none offers new keys to a removed node.
+    pub(super) fn require_same_removals(&self) -> Result<(), Pending> {
+        let lists: BTreeSet<_> = self.answers().filter_map(|(_, it)| it.removed.as_ref()).collect();
+        if lists.len() > 1 {
+            return Err(Pending::Waits("a member has yet to learn the newest member list".into()));
+        }
+        Ok(())
+    }
+
+    /// One line for each edge that certificates from the newest authority may lock out.
+    pub(super) fn edges_without_authority(&self) -> Vec<String> {
+        let edges = self.answers().flat_map(|(_, keys)| &keys.edges_without_authority);
+        let describe = |edge: &EdgeWithoutAuthority| {
+            let state = if edge.connected { "" } else { ", which is not connected" };
+            format!("edge of {}{state}", edge.location)
+        };
+        edges.map(describe).collect()
     }
 
     /// Waits until every member answers and is `ready`. `goal` completes "node N has yet to".
@@ -157,12 +233,10 @@ impl Survey {
             let describe = |address: &_| format!("subscriber at {address}, on node {node}");
             list(&mut lines, &keys.old_key_subscribers, "subscribers", describe);
         }
+        let hosts: BTreeSet<_> = self.answers().flat_map(|(_, keys)| &keys.old_key_hosts).collect();
+        lines.extend(hosts.iter().map(|host| format!("client, reader or gateway on {host}")));
         Some(lines)
     }
-}
-
-fn silent(node: NodeId) -> String {
-    format!("node {node} does not answer; start it, or remove it with `quorate member remove`")
 }
 
 fn list<T>(lines: &mut Vec<String>, all: &Named<T>, noun: &str, describe: impl Fn(&T) -> String) {

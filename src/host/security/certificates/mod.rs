@@ -416,6 +416,9 @@ fn server_config(
 pub struct Trust {
     names: Arc<MemberNames>,
     pub client: Arc<ClientConfig>,
+    /// The fingerprints of the authorities.
+    #[doc(hidden)]
+    pub authorities: Vec<u64>,
 }
 
 impl Trust {
@@ -478,7 +481,8 @@ impl Trust {
         let names = MemberNames::new(group, hosts);
         let client = client_builder(&root_store(&authorities)?, &names);
         let client = client.map_err(ContentError::Tls)?.with_no_client_auth();
-        Ok(Self { names, client: without_resumption(client) })
+        let authorities = authorities.iter().map(|der| renewal::fingerprint(der)).collect();
+        Ok(Self { names, client: without_resumption(client), authorities })
     }
 
     /// The name to dial a member by.

@@ -36,7 +36,7 @@ pub struct Holdings {
     pub is_from_newest: bool,
 }
 
-fn fingerprint(der: &[u8]) -> u64 {
+pub(super) fn fingerprint(der: &[u8]) -> u64 {
     u64::from_be_bytes(digest(&SHA256, der).as_ref().first_chunk().copied().unwrap_or_default())
 }
 

@@ -179,6 +179,9 @@ requests! {
     ShowRotation(node: NodeId) = "rotate show NODE", View, Any;
     StartRotationWithIdentity = "rotate start identity", Operate, Local, audited;
     StartRotation = "rotate start", Operate, Local, audited;
+    /// `group_key` names the waiting rotation, so that a repeated request has no effect.
+    RestartRotation(group_key: u32) = "rotate again KEY", Operate, Local, audited;
+    AbortRotation(group_key: u32) = "rotate abort KEY", Operate, Local, audited;
     FinishRotation(node: NodeId, client_key: u32) = "rotate finish NODE KEY", Operate, Any, audited;
     /// The holder of a trusted authority can act as a member, and so has every role.
     TrustAuthority(node: NodeId, authority: String)

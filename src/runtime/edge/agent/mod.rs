@@ -102,6 +102,8 @@ struct EdgeAgent<'a> {
     nodes: MemberAddresses,
     secret: LocationSecret,
     trust: Trust,
+    /// When to look for a changed trust file next.
+    trust_at: Nanos,
     agent: Agent,
     life: u64,
     random: Prng,
@@ -182,6 +184,7 @@ pub fn run_edge_with_nodes(
         nodes: MemberAddresses::new(nodes, Family::Any),
         secret,
         trust,
+        trust_at: Nanos(0),
         agent,
         life,
         random,
@@ -257,6 +260,7 @@ impl EdgeAgent<'_> {
             {
                 (self.tell)(&failures);
             }
+            self.follow_trust(now);
             self.agent.tick(now);
             while let Some(output) = self.agent.poll() {
                 self.obey(now, output)?;
@@ -415,6 +419,21 @@ impl EdgeAgent<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Connects again if the trust file has other authorities, because the handshake names them to the leader.
+    fn follow_trust(&mut self, now: Nanos) {
+        if self.link.is_none() || now < self.trust_at {
+            return;
+        }
+        self.trust_at = now.plus(2 * Nanos::SECOND);
+        if let Ok(trust) = Trust::read(&self.options.trust)
+            && trust.authorities.iter().any(|it| !self.trust.authorities.contains(it))
+            // A wrong file must not end a connection that works.
+            && self.trust.authorities.iter().any(|it| trust.authorities.contains(it))
+        {
+            self.lost(now, &io::Error::other("the trust file has a new authority; connecting again"));
+        }
     }
 
     /// Reloads the trust and secret files. If one cannot be read, its last content stays in use.

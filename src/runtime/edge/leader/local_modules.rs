@@ -229,6 +229,7 @@ impl LocationHandler {
         self.reported.remove(&link);
         self.copied.remove(&link);
         self.old_edges.remove(&link);
+        self.trusted.remove(&link);
         self.tasks.broken(link);
     }
 }

@@ -108,6 +108,7 @@ impl LocationHandler {
             has_unassigned: unassigned::exist(&known),
             unassigned_token: None,
             old_edges: BTreeMap::new(),
+            trusted: BTreeMap::new(),
             known,
             masters: ClusterLocations::default(),
             listener: None,

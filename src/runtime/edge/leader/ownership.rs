@@ -1,7 +1,6 @@
 //! Drives the ownership state machines on the leader: feeds them edge messages and time, and
 //! carries out their decisions.
 
-use std::sync::Arc;
 
 use jiff::{SignedDuration, Timestamp};
 
@@ -10,7 +9,7 @@ use serde_json::json;
 use super::state::{CorePort, LocationHandler};
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::edge::api::views::{EdgeStatus, LogProgress, ownership};
-use crate::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON};
+use crate::edge::net::listener::{node_server, ListenerCommand, ListenerEvent, REJECTION_REASON};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};
@@ -77,7 +76,7 @@ impl LocationHandler {
     /// Uses these certificates for new connections from edges.
     pub(crate) fn renew(&self, credentials: &Credentials) {
         if let Some(listener) = &self.listener {
-            listener.order(ListenerCommand::Renew(Arc::clone(&credentials.edges)));
+            listener.order(ListenerCommand::Renew(node_server(credentials)));
         }
     }
 
@@ -106,7 +105,7 @@ impl LocationHandler {
                         self.masters.incarnation().map_or(ListenerCommand::Turn(link), judge),
                     );
                 }
-                ListenerEvent::Connected(link, id, life, level) => {
+                ListenerEvent::Connected(link, id, life, level, trusted) => {
                     let leadership = self.masters.incarnation();
                     if let Some(leadership) = leadership
                         && self.masters.connected(now, &id, link, life)
@@ -115,6 +114,7 @@ impl LocationHandler {
                         // is next.
                         self.look_at_window(now, &id);
                         self.record_release(link, level);
+                        self.trusted.extend(trusted.map(|authority| (link, authority)));
                         self.tell_edge(link, &id, events);
                         self.tasks.connected(link, id, life, leadership);
                     } else {

@@ -1,4 +1,4 @@
-//! The releases of the connected edges, which matter for an upgrade. Only the leader knows them.
+//! The releases and authorities of the connected edges, which matter for an upgrade and a rotation. Only the leader knows them.
 
 use super::state::{LocationHandler, OldEdge};
 use crate::telemetry::event_sink::EventSink;
@@ -28,6 +28,15 @@ impl LocationHandler {
             let link = self.masters.linked().find(|(_, of)| *of == id);
             (id, link.map(|(link, _)| self.old_edges.get(&link).map_or(LEVEL_5, |edge| edge.level)))
         })
+    }
+
+    /// The locations whose edge is not known to trust this authority, and whether it is connected.
+    pub(crate) fn edges_without(&self, authority: u64) -> impl Iterator<Item = (RecordId, bool)> {
+        let trusts = move |id: RecordId| {
+            self.masters.linked().any(|(link, of)| of == id && self.trusted.get(&link) == Some(&authority))
+        };
+        let served = self.edge_levels().filter(|_| self.listener.is_some());
+        served.filter(move |(id, _)| !trusts(*id)).map(|(id, level)| (id, level.is_some()))
     }
 
     /// Whether this leader is so new that a running edge may not have found it yet.

@@ -35,6 +35,8 @@ pub(crate) struct LocationHandler {
     pub(crate) unassigned_token: Option<Token>,
     /// The connected edges that run an older release.
     pub(crate) old_edges: BTreeMap<LinkId, OldEdge>,
+    /// For each connected edge that trusts it, the authority that was this node's newest at the handshake.
+    pub(crate) trusted: BTreeMap<LinkId, u64>,
     pub(crate) tasks: Tasks,
     /// The periods in which each side acted alone.
     pub(crate) ledgers: Ledgers,

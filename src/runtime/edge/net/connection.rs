@@ -21,9 +21,18 @@ const SETTINGS_PROTOCOL: &[u8] = b"quorate-edge/settings";
 /// The ALPN name that an edge offers if its release supports feature level 5.
 const LEVEL_5_PROTOCOL: &[u8] = b"quorate-edge/level-5";
 
-/// The ALPN names that edges offer and nodes accept, the preferred one first.
-pub(crate) fn protocols() -> Vec<Vec<u8>> {
-    vec![LEVEL_5_PROTOCOL.to_vec(), SETTINGS_PROTOCOL.to_vec()]
+/// Begins the ALPN name that an edge offers for each authority that it trusts. A node accepts only that
+/// of its newest authority, and so learns whether the edge is ready for certificates from it.
+const TRUST_PROTOCOL: &str = "quorate-edge/trusts-";
+/// The most authorities that are named in a handshake.
+const AUTHORITIES_MAX: usize = 16;
+
+/// The ALPN names that edges offer and nodes accept, the preferred one first. `authorities` has
+/// fingerprints, the newest last.
+pub(crate) fn protocols(authorities: &[u64]) -> Vec<Vec<u8>> {
+    let newest = authorities.iter().rev().take(AUTHORITIES_MAX);
+    let trusted = newest.map(|it| format!("{TRUST_PROTOCOL}{it:016x}").into_bytes());
+    trusted.chain([LEVEL_5_PROTOCOL.to_vec(), SETTINGS_PROTOCOL.to_vec()]).collect()
 }
 
 pub(crate) struct EdgeConnection {
@@ -47,8 +56,15 @@ impl EdgeConnection {
         match self.stream.protocol() {
             Some(LEVEL_5_PROTOCOL) => LEVEL_5,
             Some(SETTINGS_PROTOCOL) => MODULE_SETTINGS_LEVEL,
+            _ if self.trusted_authority().is_some() => LEVEL_5,
             _ => 0,
         }
+    }
+
+    /// The fingerprint of the node's newest authority, if the handshake has shown that the peer trusts it.
+    pub(crate) fn trusted_authority(&self) -> Option<u64> {
+        let name = core::str::from_utf8(self.stream.protocol()?).ok()?;
+        u64::from_str_radix(name.strip_prefix(TRUST_PROTOCOL)?, 16).ok()
     }
 
     /// The challenge that a peer signs to authenticate. It is bound to this connection, the

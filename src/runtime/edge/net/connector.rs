@@ -61,7 +61,8 @@ impl Attempt {
         at: (NodeId, SocketAddr),
     ) -> io::Result<Self> {
         let config = Arc::clone(&trust.client);
-        let tls = ClientConnection::new_with_alpn(config, trust.name(at.0), protocols());
+        let offered = protocols(&trust.authorities);
+        let tls = ClientConnection::new_with_alpn(config, trust.name(at.0), offered);
         Self::begin(poll, at.0, at.1, tls.map_err(io::Error::other)?)
     }
 

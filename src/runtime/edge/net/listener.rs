@@ -31,6 +31,7 @@ use quorate_edge::{
     SILENCE_NS, Task, TaskReport,
 };
 use quorate_host::environment::tls::TlsStream;
+use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
 
 const LISTENER: Token = Token(0);
@@ -60,8 +61,9 @@ pub(crate) const REJECTION_REASON: &str =
 pub(crate) enum ListenerEvent {
     /// A peer claims to be the edge of this location or, with a name, one of its clients.
     Knocks(LinkId, RecordId, Option<RecordId>),
-    /// The edge is authenticated. The numbers are its process instance and its feature level.
-    Connected(LinkId, RecordId, u64, u64),
+    /// The edge is authenticated. The numbers are its process instance, its feature level, and the
+    /// fingerprint of this node's newest authority if the edge trusts that.
+    Connected(LinkId, RecordId, u64, u64, Option<u64>),
     /// A peer has failed to authenticate. The text says what it claimed to be.
     Refused(IpAddr, RecordId, &'static str),
     /// An edge has sent a message of the ownership protocol.
@@ -345,7 +347,7 @@ impl EdgeListener {
         let edge_listener = Self {
             poll,
             listener,
-            server: with_protocols(server),
+            server,
             callers,
             next,
             orders,
@@ -483,7 +485,7 @@ impl EdgeListener {
             }
             ListenerCommand::Close(link) => (link, vec![], false),
             ListenerCommand::Renew(server) => {
-                self.server = with_protocols(server);
+                self.server = server;
                 return;
             }
         };
@@ -530,8 +532,8 @@ impl EdgeListener {
         let proven = key.is_some();
         let (state, news) = match visitor {
             PeerHello::Edge(edge_hello) if proven => {
-                let settings = caller.line.feature_level();
-                let connected = ListenerEvent::Connected(link, location, edge_hello.life, settings);
+                let (level, trusted) = (caller.line.feature_level(), caller.line.trusted_authority());
+                let connected = ListenerEvent::Connected(link, location, edge_hello.life, level, trusted);
                 (State::Edge(Nanos(0)), Some(connected))
             }
             PeerHello::Client(hello) if proven && !is_full => {
@@ -570,8 +572,10 @@ impl EdgeListener {
     }
 }
 
-fn with_protocols(mut server: Arc<ServerConfig>) -> Arc<ServerConfig> {
-    Arc::make_mut(&mut server).alpn_protocols = protocols();
+/// The TLS configuration with which a node accepts edges.
+pub(crate) fn node_server(credentials: &Credentials) -> Arc<ServerConfig> {
+    let (mut server, newest) = (Arc::clone(&credentials.edges), credentials.holdings().authorities.pop());
+    Arc::make_mut(&mut server).alpn_protocols = protocols(newest.as_slice());
     server
 }
 

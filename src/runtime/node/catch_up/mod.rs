@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use self::transport::{Passed, TlsFault, TransferCommand, TransferLink};
+use self::transport::{Passed, TlsFailure, TransferCommand, TransferLink};
 use super::maintenance::scrub::RepairHandler;
 use crate::admin::forward::Forwarded;
 use crate::admin::status::{CatchUp, Transfer};
@@ -123,7 +123,7 @@ impl CatchUpHandler {
     }
 
     /// The next peer that failed TLS authentication, with the cause.
-    pub(crate) fn unproven(&self) -> Option<(String, TlsFault)> {
+    pub(crate) fn unproven(&self) -> Option<TlsFailure> {
         self.carrier.as_ref()?.unproven.try_recv().ok()
     }
 

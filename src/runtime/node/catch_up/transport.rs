@@ -104,6 +104,16 @@ pub(crate) enum Passed {
     },
 }
 
+/// A connection that has failed TLS authentication.
+#[derive(Debug)]
+pub(crate) struct TlsFailure {
+    /// `None` for a peer that has connected to this node, and has not named itself.
+    pub(crate) node: Option<NodeId>,
+    /// The peer, for messages.
+    pub(crate) who: String,
+    pub(crate) fault: TlsFault,
+}
+
 /// The control thread's ends of the channels to the transport.
 #[derive(Debug)]
 pub(crate) struct TransferLink {
@@ -114,7 +124,7 @@ pub(crate) struct TransferLink {
     /// The commit position of the peer that last sent log data.
     pub(crate) coming: Arc<AtomicU64>,
     /// The peers that failed TLS authentication, each with the cause.
-    pub(crate) unproven: Receiver<(String, TlsFault)>,
+    pub(crate) unproven: Receiver<TlsFailure>,
     /// Forwarded admin commands, and answers to them.
     pub(crate) passed: Receiver<Passed>,
 }
@@ -142,7 +152,7 @@ pub(crate) struct CatchUpTransport<D: Disk> {
     news: Sender<CatchUpInput>,
     counts: Arc<TransferCounts>,
     coming: Arc<AtomicU64>,
-    unproven: Sender<(String, TlsFault)>,
+    unproven: Sender<TlsFailure>,
     passed: Sender<Passed>,
     poll: Poll,
     net: Box<dyn CatchUpNet>,
@@ -426,7 +436,7 @@ impl<D: Disk> CatchUpTransport<D> {
             Ending::Unproven(fault) => {
                 self.counts.refuse((&fault).into());
                 // If the channel is full, enough failures are being reported already.
-                let _ = self.unproven.try_send((connection.who(), fault));
+                let _ = self.unproven.try_send(TlsFailure { node: connection.node(), who: connection.who(), fault });
             }
         }
         if let Some(node) = self.lost(&connection) {

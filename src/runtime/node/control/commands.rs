@@ -10,7 +10,7 @@ use super::cluster::settings::ClusterSettings;
 use super::cluster::{limits, member_request, service_version, sites, skip, upgrade};
 use super::permissions::Sender;
 use super::security::identities;
-use super::security::rotation::OFFER_PREFIX;
+use super::security::rotation::{OFFER_PREFIX, REQUEST_PREFIX};
 use super::storage::disk_health;
 use super::thread::ControlThread;
 use crate::admin::authorization::{Condition, Role, short_name};
@@ -105,10 +105,7 @@ impl ControlThread {
         while let Some(passed) = self.catch_up.passed() {
             match passed {
                 Passed::Order { from, number, text } => {
-                    let answer = codec::encode(&match text.strip_prefix(OFFER_PREFIX) {
-                        Some(offer) => self.receive_key_offer(from, offer, now),
-                        None => self.run_forwarded(from, &text, now),
-                    });
+                    let answer = codec::encode(&self.answer_member(from, &text, now));
                     let reply = TransferCommand::Say(from, number, answer.to_string());
                     self.catch_up.order(from, reply);
                 }
@@ -116,8 +113,21 @@ impl ControlThread {
                     self.admin.survey.answered(from, number, &text);
                     self.security.rotation.answered(from, number, &text);
                     self.admin.forwarded.answered(from, number, &text);
+                    let (said, events) = ((from, number, text.as_str()), &mut self.events);
+                    self.security.rotation.receive_key_file(now, said, &mut self.security.keys, events);
                 }
             }
+        }
+    }
+
+    /// Answers a message of another node's own, or a command that it has forwarded.
+    fn answer_member(&mut self, from: NodeId, text: &str, now: Nanos) -> Answer {
+        if let Some(offer) = text.strip_prefix(OFFER_PREFIX) {
+            self.receive_key_offer(from, offer, now)
+        } else if let Some(inventory) = text.strip_prefix(REQUEST_PREFIX) {
+            Ok(self.receive_key_request(from, inventory))
+        } else {
+            self.run_forwarded(from, text, now)
         }
     }
 
@@ -195,7 +205,8 @@ impl ControlThread {
             Request::Upgrade => Ok(Response::Upgrade(Box::new(self.upgrade(now).status()))),
             Request::Relayed(number) => {
                 let survey = self.admin.survey.result(number);
-                survey.map_or_else(|| self.admin.forwarded.answer(now, number), Ok)
+                let answer = survey.map_or_else(|| self.admin.forwarded.answer(now, number), Ok);
+                answer.map_err(|refusal| certificates.explain(now, refusal))
             }
             Request::Frame(node, position) => self.request_frame(node, position, now),
             Request::Stages(node, entry, checksum) => {
@@ -316,6 +327,8 @@ impl ControlThread {
             Request::ShowRotation(_) => Ok(self.show_rotation(now)),
             Request::StartRotation => self.start_rotation(false),
             Request::StartRotationWithIdentity => self.start_rotation(true),
+            Request::RestartRotation(key) => self.restart_rotation(key),
+            Request::AbortRotation(key) => self.abort_rotation(key),
             Request::FinishRotation(_, key) => self.finish_rotation(key),
             Request::TrustAuthority(_, it) => self.security.keys.certificates.trust(&it),
             Request::CertificateKey(_) => self.security.keys.certificates.request(),

@@ -1,15 +1,18 @@
-//! The admin commands `rotate show`, `rotate start` and `rotate finish`.
+//! The admin commands `rotate`, and the members' offers and requests of keys.
 
+use super::security::rotation::removed;
 use super::thread::ControlThread;
 use crate::admin::protocol::codec::Forward;
+use crate::admin::protocol::response::Exported;
 use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::rotation::{MemberKeys, Named, OldKeySession, OldKeyUsers};
-use quorate_base::frame::levels::LEVEL_5;
+use crate::admin::rotation::{EdgeWithoutAuthority, MemberKeys, Named, OldKeySession, OldKeyUsers};
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
 use quorate_base::types::{Nanos, NodeId};
+use quorate_host::security::certificates::renewal::Holdings;
 use quorate_host::security::key_file::draw_secret;
 use quorate_replica::clients::key_census::{Census, NAMED_MAX};
 use quorate_stream::auth::keys::{KeyKind, Keyring};
-use quorate_stream::auth::rotation::{self, Secrets};
+use quorate_stream::auth::rotation::{self, Nodes, Secrets, outdated};
 
 impl ControlThread {
     fn check_rotation(&self) -> Result<(), Refusal> {
@@ -44,16 +47,77 @@ impl ControlThread {
         Ok(self.forward(node, call, now))
     }
 
+    /// The removed members, from the feature level at which key files keep track of them.
+    fn removed_members(&self) -> Option<Nodes> {
+        (self.controller.levels().in_use() >= LEVEL_6).then(|| removed(&self.controller))
+    }
+
+    /// The removed members that may hold the keys that stay in use.
+    fn removed_holders(&self) -> Nodes {
+        let known = self.security.keys.guard.keys().zip(self.removed_members());
+        known.map(|(keys, removed)| keys.custody().holders(removed)).unwrap_or_default()
+    }
+
     pub(super) fn start_rotation(&mut self, with_identity: bool) -> Answer {
         self.check_rotation()?;
-        let draw = || draw_secret().map_err(Refusal::declined);
-        let identity = with_identity.then(draw).transpose()?;
-        let secrets = Secrets { group: draw()?, client: draw()?, identity };
-        self.security.keys.rotate(&|keys| rotation::begin(keys, &secrets), &mut self.events)
+        let secrets = draw_secrets(with_identity || !self.removed_holders().is_empty())?;
+        let removed = self.removed_members().unwrap_or_default();
+        self.security.keys.rotate(&|keys| rotation::begin(keys, &secrets, removed), &mut self.events)
+    }
+
+    /// Checks that every member can let one rotation succeed another. Returns the removed members.
+    fn check_succession(&self) -> Result<Nodes, Refusal> {
+        self.check_rotation()?;
+        self.removed_members().ok_or_else(|| {
+            Refusal::declined(
+                "starting again or aborting needs a finalized upgrade (feature level 6); run \
+                 `quorate upgrade finalize`, or finish this rotation and start another",
+            )
+        })
+    }
+
+    pub(super) fn restart_rotation(&mut self, group_key: u32) -> Answer {
+        let (removed, secrets) = (self.check_succession()?, draw_secrets(true)?);
+        let (keys, events) = (&mut self.security.keys, &mut self.events);
+        keys.rotate(&|keys| rotation::again(keys, group_key, &secrets, removed), events)
+    }
+
+    pub(super) fn abort_rotation(&mut self, group_key: u32) -> Answer {
+        self.check_succession()?;
+        let secret = draw_secret().map_err(Refusal::declined)?;
+        self.security.keys.rotate(&|keys| rotation::abort(keys, group_key, secret), &mut self.events)
     }
 
     pub(super) fn finish_rotation(&mut self, client_key: u32) -> Answer {
+        if let Some(node) = self.removed_holders().ids().first().filter(|_| !self.is_aborting()) {
+            return Err(Refusal::Declined(format!(
+                "node {node} was removed, and may hold the new keys; start the rotation again"
+            )));
+        }
         self.security.keys.rotate(&|keys| rotation::finish(keys, client_key), &mut self.events)
+    }
+
+    fn is_aborting(&self) -> bool {
+        let keys = self.security.keys.guard.keys();
+        keys.is_some_and(|keys| keys.rotation().is_some() && keys.custody().is_abort)
+    }
+
+    /// The answer to a member that cannot authenticate this node's datagrams: the key file, if its own is older.
+    pub(super) fn receive_key_request(&self, from: NodeId, inventory: &str) -> Response {
+        let is_member = self.controller.members().list().members().any(|it| it.node() == from);
+        let may_send =
+            is_member && self.check_rotation().is_ok() && self.controller.levels().in_use() >= LEVEL_6;
+        let keys = self.security.keys.guard.keys();
+        let newer = keys.filter(|keys| may_send && outdated::is_outdated(inventory, keys));
+        Response::Exported(Exported { text: newer.map(|keys| keys.text(&KeyKind::ALL)) })
+    }
+
+    fn edges_without_authority(&self, own: Option<&Holdings>) -> Vec<EdgeWithoutAuthority> {
+        let pending = own.filter(|own| own.authorities.len() > 1 && !own.is_from_newest);
+        let newest = pending.and_then(|own| own.authorities.last());
+        let newest = newest.filter(|_| self.controller.election().leads());
+        let edges = newest.into_iter().flat_map(|newest| self.locations.edges_without(*newest));
+        edges.map(|(id, connected)| EdgeWithoutAuthority { location: id.to_string(), connected }).collect()
     }
 
     pub(super) fn receive_key_offer(&mut self, from: NodeId, offer: &str, now: Nanos) -> Answer {
@@ -69,14 +133,20 @@ impl ControlThread {
         let subscribers = self.subscribers.as_ref().zip(new_key);
         let subscribers = subscribers.map(|(all, key)| all.not_with_key(key)).unwrap_or_default();
         let (certificates, identity) = (&keys.certificates, rotation.and_then(|it| it.identity));
+        let holdings = certificates.current.as_ref().map(|current| current.holdings());
         Response::MemberKeys(Box::new(MemberKeys {
+            edges_without_authority: self.edges_without_authority(holdings.as_ref()),
+            old_key_hosts: handler.old_key_hosts().take(NAMED_MAX).collect(),
+            removed: self.removed_members().map(Nodes::ids),
+            held_by_removed: self.removed_holders().ids(),
+            aborting: self.is_aborting(),
             phase: rotation.map(|it| it.phase),
             group: keys.ids(KeyKind::Group),
             client: keys.ids(KeyKind::Client),
             new_client_key: rotation.map(|it| it.client),
             new_identity_key: identity,
             certificate_until: certificates.expiry(),
-            certificates: certificates.current.as_ref().map(|current| current.holdings()),
+            certificates: holdings,
             key_file_problem: keys.check_writable().err().map(|error| error.to_string()),
             certificate_file_problem: certificates
                 .check_writable()
@@ -102,6 +172,11 @@ impl ControlThread {
             credentials: named(names.iter().flatten().map(|it| it.as_str().to_owned()).collect()),
         }
     }
+}
+
+fn draw_secrets(with_identity: bool) -> Result<Secrets, Refusal> {
+    let draw = || draw_secret().map_err(Refusal::declined);
+    Ok(Secrets { group: draw()?, client: draw()?, identity: with_identity.then(draw).transpose()? })
 }
 
 fn named<T>(mut all: Vec<T>) -> Named<T> {

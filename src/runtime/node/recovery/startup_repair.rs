@@ -12,7 +12,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::erased::{AnyDisk, AnyEnvironment};
-use crate::node::catch_up::transport::{
+use crate::node::catch_up::transport::{TlsFailure, 
     CatchUpTransport, TransferCommand, TransferLink, TransferSettings,
 };
 use crate::node::control::cluster::address_book::reachable;
@@ -139,7 +139,7 @@ fn drive<D: Disk + Clone>(
         for input in link.news.try_iter() {
             machine.lane(now, &input);
         }
-        for (who, fault) in link.unproven.try_iter() {
+        for TlsFailure { who, fault, .. } in link.unproven.try_iter() {
             if reported.insert((who.clone(), discriminant(&fault))) {
                 events.repair_peer_unproven(&who, &fault);
             }

@@ -10,7 +10,7 @@ use super::open::{Front, MODULES_FOLDER, Opened};
 use super::settings::{carrier_settings, identity, node_settings, retainer_settings};
 use crate::edge::leader::LocationHandler;
 use crate::edge::leader::log_server::LogServer;
-use crate::edge::net::listener::EdgeListener;
+use crate::edge::net::listener::{EdgeListener, node_server};
 use crate::edge::supervisor::{
     SupervisorHandle, SupervisorOptions, SupervisorRunner, open_supervisor,
 };
@@ -366,7 +366,7 @@ fn locations(
         return Ok((Edges { listener: None, supervisor, log: None }, locations));
     };
     let listener =
-        EdgeListener::open(listen, credentials.edges, Arc::clone(control), Arc::clone(ended));
+        EdgeListener::open(listen, node_server(&credentials), Arc::clone(control), Arc::clone(ended));
     let (listener, link) = listener.map_err(host("listening on edge.listen"))?;
     locations.listener = Some(link);
     let mut edges = Edges { listener: Some(listener), supervisor, log: None };

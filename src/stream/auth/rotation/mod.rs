@@ -11,9 +11,14 @@
 //! * No node leaves [`Phase::Waiting`] before an operator has told one of them to [`finish`].
 //! * Of two rotations that begin at once, the one with the higher fingerprint replaces the other. Its
 //!   first node never accepts the other one, so no node has begun to use those keys.
+//! * A rotation that waits can be succeeded by another, which takes over its client and identity keys
+//!   and retires them too. That is how an operator starts [`again`]. An [`abort`] is a successor whose
+//!   new client and identity keys are the original ones.
 
 // Only the runtime rotates keys.
 
+mod custody;
+pub mod outdated;
 #[cfg(feature = "serde")]
 mod serde_form;
 #[cfg(test)]
@@ -21,6 +26,7 @@ mod tests;
 
 use core::fmt;
 
+pub use self::custody::{Custody, Nodes};
 use super::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
 
 /// How far a node is in a rotation. After the last phase, its key file records no rotation.
@@ -63,7 +69,7 @@ pub struct Rotation {
     /// The fingerprint of the group key that it replaces.
     base: u64,
     /// The ids of the new keys.
-    group: u8,
+    pub group: u8,
     pub client: u8,
     pub identity: Option<u8>,
 }
@@ -135,7 +141,9 @@ impl Progress {
     pub fn is_ahead_of(self, member: Option<Self>) -> bool {
         let Some((own, phase)) = self.rotation else { return false };
         member.is_none_or(|member| {
-            let has_finished = member.base == own;
+            // A member that has begun a successor may still sign with the old client key.
+            let has_finished =
+                member.base == own && (phase != Phase::Finishing || member.rotation.is_none());
             !has_finished && member.rotation.is_none_or(|other| other.0 != own || other.1 < phase)
         })
     }
@@ -164,7 +172,7 @@ pub enum Obstacle {
         "its group key is not the one that the rotation replaces; copy another member's key file"
     )]
     OtherBase,
-    #[error("the new keys do not fit into the key file: {0}")]
+    #[error("the new keys do not fit into the key file ({0}); finish or abort the rotation first")]
     NoRoom(KeyFault),
     #[error("the rotation is not waiting to switch to client key {0}")]
     NotWaiting(u32),
@@ -178,30 +186,85 @@ pub struct Secrets {
     pub identity: Option<[u8; SECRET_BYTES]>,
 }
 
-/// The keys with which a rotation begins. `None` if one is in progress.
-pub fn begin(keys: &Keyring, secrets: &Secrets) -> Result<Option<Keyring>, Obstacle> {
+/// The keys with which a rotation begins. `None` if one is in progress. `removed` has the removed members.
+/// If one of them may hold the keys in use, `secrets` must have an identity key.
+pub fn begin(keys: &Keyring, secrets: &Secrets, removed: Nodes) -> Result<Option<Keyring>, Obstacle> {
     if keys.rotation().is_some() {
         return Ok(None);
     }
     if KeyKind::ALL.into_iter().any(|kind| keys.of(kind).count() != 1) {
         return Err(Obstacle::Manual);
     }
-    // Ids rise, so that a client that missed a rotation is not taken for one with the new key.
-    let after = |id: u8| id % u8::MAX + 1;
-    let [group, client] = KeyKind::ALL.map(|kind| after(keys.signer(kind).map_or(0, |it| it.id)));
-    let mut identity = after(keys.identity().iter().next().map_or(0, |(id, _)| id));
-    while keys.identity().contains(identity) {
-        identity = after(identity);
+    with_drawn_keys(keys, secrets, removed).map(Some)
+}
+
+/// As [`begin`], in place of the waiting rotation whose group key has the id `group`. `None` if that one
+/// does not wait.
+pub fn again(
+    keys: &Keyring,
+    group: u32,
+    secrets: &Secrets,
+    removed: Nodes,
+) -> Result<Option<Keyring>, Obstacle> {
+    waiting(keys, group).map(|_| with_drawn_keys(keys, secrets, removed)).transpose()
+}
+
+/// As [`again`], but only the group key is new. Its finish retires the client and identity keys that the
+/// waiting rotation has added.
+pub fn abort(
+    keys: &Keyring,
+    group: u32,
+    secret: [u8; SECRET_BYTES],
+) -> Result<Option<Keyring>, Obstacle> {
+    let (Some(aborted), Some(client)) = (waiting(keys, group), keys.signer(KeyKind::Client)) else {
+        return Ok(None);
+    };
+    // Each rotation has put its identity key first.
+    let identity = aborted.identity.and_then(|_| keys.identity().iter().last());
+    let rotation = Rotation {
+        phase: Phase::Accepting,
+        base: fingerprint(keys.signer(KeyKind::Group)),
+        group: id_after(aborted.group),
+        client: client.id,
+        identity: identity.map(|(id, _)| id),
+    };
+    let identity = identity.map(|(_, secret)| secret);
+    let secrets = Secrets { group: secret, client: client.secret(), identity };
+    with_new_keys(keys.clone(), rotation, &secrets, keys.custody().of_abort()).map(Some)
+}
+
+fn waiting(keys: &Keyring, group: u32) -> Option<Rotation> {
+    keys.rotation().filter(|it| it.phase == Phase::Waiting && u32::from(it.group) == group)
+}
+
+/// Ids rise, so that a client that missed a rotation is not taken for one with the new key.
+const fn id_after(id: u8) -> u8 {
+    id % u8::MAX + 1
+}
+
+fn free_id(signer: Option<u8>, is_taken: impl Fn(u8) -> bool) -> u8 {
+    let mut id = id_after(signer.unwrap_or(0));
+    while is_taken(id) {
+        id = id_after(id);
     }
-    let (base, identity) = (Progress::of(keys).base, secrets.identity.map(|_| identity));
+    id
+}
+
+fn with_drawn_keys(keys: &Keyring, secrets: &Secrets, removed: Nodes) -> Result<Keyring, Obstacle> {
+    let [group, client] = KeyKind::ALL.map(|kind| {
+        free_id(keys.signer(kind).map(|key| key.id), |id| keys.find(kind, id).is_some())
+    });
+    let issuing = keys.identity().iter().next().map(|(id, _)| id);
+    let identity = secrets.identity.map(|_| free_id(issuing, |id| keys.identity().contains(id)));
+    let base = fingerprint(keys.signer(KeyKind::Group));
     let rotation = Rotation { phase: Phase::Accepting, base, group, client, identity };
-    with_new_keys(keys.clone(), rotation, secrets).map(Some)
+    with_new_keys(keys.clone(), rotation, secrets, keys.custody().of_new_keys(removed))
 }
 
 /// The new keys and the phase, for a member that is behind. It is secret.
 #[must_use]
 pub fn offer(keys: &Keyring) -> Option<Keyring> {
-    with_new_keys(Keyring::default(), keys.rotation()?, &new_secrets(keys)?).ok()
+    with_new_keys(Keyring::default(), keys.rotation()?, &new_secrets(keys)?, keys.custody()).ok()
 }
 
 /// The keys after a member's offer. `None` if it changes nothing.
@@ -213,6 +276,10 @@ pub fn accept(keys: &Keyring, offer: &Keyring) -> Result<Option<Keyring>, Obstac
         return Ok(None);
     };
     let may_replace = match own.rotation {
+        Some((finished, Phase::Waiting | Phase::Finishing)) if finished == other.base => {
+            let rotation = Rotation { phase: Phase::Accepting, ..offered };
+            return with_new_keys(keys.clone(), rotation, &secrets, offer.custody()).map(Some);
+        }
         None if own.base != other.base && own.base != id => return Err(Obstacle::OtherBase),
         None => true,
         // A rotation that is in use wins too. That happens if the other one's first node was removed.
@@ -224,14 +291,17 @@ pub fn accept(keys: &Keyring, offer: &Keyring) -> Result<Option<Keyring>, Obstac
     }
     let mut keys = keys.clone();
     if let Some(rival) = keys.rotation() {
-        for (kind, id) in rival.new_keys() {
-            keys.remove(kind, id);
-        }
-        if let Some(id) = rival.identity {
-            keys.identity_mut().remove(id);
+        keys.remove(KeyKind::Group, rival.group);
+        // An abort has added no other key.
+        if !keys.custody().is_abort {
+            keys.remove(KeyKind::Client, rival.client);
+            if let Some(id) = rival.identity {
+                keys.identity_mut().remove(id);
+            }
         }
     }
-    with_new_keys(keys, Rotation { phase: Phase::Accepting, ..offered }, &secrets).map(Some)
+    let rotation = Rotation { phase: Phase::Accepting, ..offered };
+    with_new_keys(keys, rotation, &secrets, offer.custody()).map(Some)
 }
 
 /// The keys of the next phase, if it may begin. `members` has the last report of each other member.
@@ -240,7 +310,8 @@ pub fn advance(keys: &Keyring, members: &[Option<Progress>]) -> Option<Keyring> 
     let (rotation, own) = (keys.rotation()?, Progress::of(keys));
     let is_due = if rotation.phase == Phase::Waiting {
         let finishing = own.rotation.map(|(id, _)| (id, Phase::Finishing));
-        members.iter().flatten().any(|member| member.rotation == finishing)
+        let finished = finishing.map(|(base, _)| Progress { base, rotation: None });
+        members.iter().flatten().any(|it| it.rotation == finishing || Some(*it) == finished)
     } else {
         !members.iter().any(|member| own.is_ahead_of(*member))
     };
@@ -252,10 +323,10 @@ pub fn advance(keys: &Keyring, members: &[Option<Progress>]) -> Option<Keyring> 
 pub fn finish(keys: &Keyring, client: u32) -> Result<Option<Keyring>, Obstacle> {
     let is_new = |id: u8| u32::from(id) == client;
     match keys.rotation() {
-        _ if keys.signer(KeyKind::Client).is_some_and(|key| is_new(key.id)) => Ok(None),
         Some(own) if own.phase == Phase::Waiting && is_new(own.client) => {
             Ok(Some(next_phase(keys, own)))
         }
+        _ if keys.signer(KeyKind::Client).is_some_and(|key| is_new(key.id)) => Ok(None),
         _ => Err(Obstacle::NotWaiting(client)),
     }
 }
@@ -290,6 +361,7 @@ fn next_phase(before: &Keyring, rotation: Rotation) -> Keyring {
                     keys.identity_mut().remove(id);
                 }
             }
+            keys.set_custody(before.custody().finished());
             None
         }
     };
@@ -309,17 +381,24 @@ fn with_new_keys(
     before: Keyring,
     rotation: Rotation,
     secrets: &Secrets,
+    custody: Custody,
 ) -> Result<Keyring, Obstacle> {
     // A removed key leaves a gap, and a key that filled the first one would sign at once.
     let mut keys = before.without_gaps();
     for ((kind, id), secret) in rotation.new_keys().into_iter().zip([secrets.group, secrets.client])
     {
-        keys.add(Key::new(kind, id, secret)).map_err(Obstacle::NoRoom)?;
+        // An abort returns to keys that the file still has.
+        if keys.find(kind, id).is_none_or(|key| key.secret() != secret) {
+            keys.add(Key::new(kind, id, secret)).map_err(Obstacle::NoRoom)?;
+        }
     }
-    if let Some((id, secret)) = rotation.identity.zip(secrets.identity) {
+    if let Some((id, secret)) = rotation.identity.zip(secrets.identity)
+        && !keys.identity().iter().any(|key| key == (id, secret))
+    {
         keys.identity_mut().add(id, secret).map_err(Obstacle::NoRoom)?;
     }
     keys.set_next_client_key(rotation.client);
     keys.set_rotation(Some(rotation));
+    keys.set_custody(custody);
     Ok(keys)
 }

@@ -2,6 +2,7 @@
 
 use super::*;
 use quorate_base::prng::Prng;
+use quorate_base::types::NodeId;
 
 const NODES: usize = 4;
 
@@ -96,7 +97,7 @@ impl World {
     fn begin(&mut self, node: usize) {
         let identity = self.pick(2) == 0;
         let secrets = secrets(&mut self.random, identity);
-        self.change(node, |keys| begin(keys, &secrets).unwrap());
+        self.change(node, |keys| begin(keys, &secrets, Nodes::default()).unwrap());
     }
 
     fn step(&mut self) {
@@ -234,7 +235,7 @@ fn rotation_waits_for_a_member_that_is_down_and_goes_on_when_it_returns() {
 #[test]
 fn foreign_keys_and_early_or_stale_finishes_are_refused() {
     let secrets = secrets(&mut Prng::new(1), false);
-    let begun = begin(&first_keys(), &secrets).unwrap().unwrap();
+    let begun = begin(&first_keys(), &secrets, Nodes::default()).unwrap().unwrap();
     let foreign = Keyring::parse(&first_file().replace("0101", "0909")).unwrap();
     assert_eq!(accept(&foreign, &offer(&begun).unwrap()).err(), Some(Obstacle::OtherBase));
     assert_eq!(finish(&begun, 2).err(), Some(Obstacle::NotWaiting(2)));
@@ -243,12 +244,12 @@ fn foreign_keys_and_early_or_stale_finishes_are_refused() {
     assert!(finish(&waiting, 1).unwrap().is_none(), "a delayed request of the last rotation");
     let mut manual = first_keys();
     manual.add(Key::new(KeyKind::Client, 2, [9; 32])).unwrap();
-    assert_eq!(begin(&manual, &secrets).err(), Some(Obstacle::Manual));
+    assert_eq!(begin(&manual, &secrets, Nodes::default()).err(), Some(Obstacle::Manual));
 }
 
 #[test]
 fn offer_has_no_old_key_and_a_client_file_no_rotation() {
-    let begun = begin(&first_keys(), &secrets(&mut Prng::new(1), true)).unwrap().unwrap();
+    let begun = begin(&first_keys(), &secrets(&mut Prng::new(1), true), Nodes::default()).unwrap().unwrap();
     let offered = offer(&begun).unwrap().text(&KeyKind::ALL);
     assert!(first_file().lines().all(|line| !offered.contains(line)));
     assert!(!begun.client_text().contains("rotate"));
@@ -256,4 +257,127 @@ fn offer_has_no_old_key_and_a_client_file_no_rotation() {
         let keys = Keyring::parse(&format!("{}# quorate rotate: {comment}\n", first_file()));
         assert_eq!(keys.unwrap().rotation(), None, "{comment}");
     }
+}
+
+impl World {
+    /// Operators on any node start the waiting rotation again, or abort it, until a successor waits.
+    fn succeed(&mut self, aborts: impl Fn(usize) -> bool) {
+        let group = self.nodes[0].keys.rotation().unwrap().group;
+        self.run_until(|world| {
+            let (node, drawn) = (world.pick(NODES), secrets(&mut world.random, true));
+            world.change(node, |keys| {
+                if aborts(node) {
+                    abort(keys, group.into(), drawn.group).unwrap()
+                } else {
+                    again(keys, group.into(), &drawn, Nodes::default()).unwrap()
+                }
+            });
+            let is_successor = |it: Rotation| it.group != group && it.phase == Phase::Waiting;
+            world.nodes.iter().all(|node| node.keys.rotation().is_some_and(is_successor))
+        });
+    }
+
+    /// Every node's key lines, which must agree.
+    fn key_lines(&self) -> Vec<&str> {
+        assert!(self.nodes.iter().all(|node| self.files[node.file] == self.files[0]));
+        self.files[0].lines().collect()
+    }
+}
+
+#[test]
+fn starting_again_retires_every_key_of_the_earlier_rotation() {
+    for seed in 0..24 {
+        let mut world = World::new(seed);
+        world.start();
+        let lost = world.files[0].clone();
+        world.succeed(|_| false);
+        world.finish();
+        let kept = world.key_lines();
+        assert_eq!(kept.len(), 3, "seed {seed}: {kept:?}");
+        assert!(kept.iter().all(|line| !lost.contains(&line[line.len() - 64..])), "seed {seed}");
+    }
+}
+
+#[test]
+fn abort_returns_to_the_first_client_and_identity_keys() {
+    for seed in 0..24 {
+        let mut world = World::new(seed);
+        world.start();
+        if seed % 2 == 0 {
+            world.succeed(|_| false);
+        }
+        world.succeed(|_| true);
+        world.finish();
+        assert_eq!(world.key_lines()[1..], first_file().lines().collect::<Vec<_>>()[1..]);
+    }
+}
+
+#[test]
+fn members_share_their_keys_when_an_abort_a_new_start_and_a_finish_race() {
+    for seed in 0..48 {
+        let mut world = World::new(seed);
+        world.start();
+        if seed % 2 == 0 {
+            let waiting = world.nodes[0].keys.rotation().unwrap();
+            let drawn = secrets(&mut world.random, true);
+            world.has_faults = false;
+            world.change(0, |keys| again(keys, waiting.group.into(), &drawn, Nodes::default()).unwrap());
+            for node in 2..NODES {
+                world.change(node, |keys| finish(keys, waiting.client.into()).unwrap());
+            }
+            world.run_until(|world| world.all_in(Some(Phase::Waiting)));
+        } else {
+            world.succeed(|node| node < 2);
+        }
+        world.finish();
+        assert_eq!(world.key_lines().len(), 3, "seed {seed}");
+    }
+}
+
+fn alone_until_waiting(keys: Option<Keyring>) -> Keyring {
+    let stored = Keyring::parse(&keys.unwrap().text(&KeyKind::ALL)).unwrap();
+    advance(&advance(&stored, &[]).unwrap(), &[]).unwrap()
+}
+
+fn alone_until_finished(waiting: &Keyring) -> Keyring {
+    let finishing = finish(waiting, waiting.rotation().unwrap().client.into()).unwrap().unwrap();
+    Keyring::parse(&advance(&finishing, &[]).unwrap().text(&KeyKind::ALL)).unwrap()
+}
+
+#[test]
+fn member_that_is_removed_after_the_draw_counts_as_a_holder_of_the_keys() {
+    let set = |ids: &[u16]| ids.iter().map(|id| NodeId(*id)).collect::<Nodes>();
+    let holders = |keys: &Keyring, removed: &[u16]| keys.custody().holders(set(removed)).ids();
+    let random = &mut Prng::new(1);
+    let first = alone_until_waiting(begin(&first_keys(), &secrets(random, true), set(&[1])).unwrap());
+    assert_eq!((holders(&first, &[1]), holders(&first, &[1, 2])), (vec![], vec![2]));
+    assert_eq!(holders(&alone_until_finished(&first), &[1, 2]), [2]);
+
+    let second = alone_until_waiting(again(&first, 2, &secrets(random, true), set(&[1, 2])).unwrap());
+    let finished = alone_until_finished(&second);
+    assert!(holders(&finished, &[1, 2]).is_empty());
+    let aborted = alone_until_finished(&alone_until_waiting(abort(&second, 3, [7; 32]).unwrap()));
+    assert_eq!(holders(&aborted, &[1, 2]), [1, 2], "they hold the first client key");
+
+    // The ids 2 and 3 are used again, and the new node 2 is removed too.
+    let reused = finished.custody().after_reuse(set(&[1, 2, 3]), set(&[1]));
+    assert_eq!(reused.holders(set(&[1])).ids(), [3]);
+    assert_eq!(reused.holders(set(&[1, 2])).ids(), [2, 3]);
+}
+
+#[test]
+fn only_an_older_key_file_is_replaced_by_that_of_a_member() {
+    let begun = begin(&first_keys(), &secrets(&mut Prng::new(1), true), Nodes::default()).unwrap();
+    let (accepting, waiting) = (begun.clone().unwrap(), alone_until_waiting(begun));
+    let text = |keys: &Keyring| keys.text(&KeyKind::ALL);
+    for newer in [&waiting, &alone_until_finished(&waiting)] {
+        assert_eq!(text(&outdated::adopt(&first_keys(), newer).unwrap()), text(newer));
+        assert!(outdated::adopt(newer, &first_keys()).is_none());
+        assert!(outdated::adopt(&accepting, newer).is_none(), "it can take its own steps");
+    }
+    let foreign = Keyring::parse(&first_file().replace("0101", "0909")).unwrap();
+    assert!(outdated::adopt(&first_keys(), &foreign).is_none());
+    let last_id = Keyring::parse(&first_file().replace("group 1", "group 255")).unwrap();
+    assert!(outdated::adopt(&last_id, &foreign).is_some());
+    assert!(outdated::adopt(&foreign, &last_id).is_none());
 }

@@ -14,7 +14,7 @@ use crate::admin::protocol::response::Exported;
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::edge::leader::LocationHandler;
 use crate::node::catch_up::CatchUpHandler;
-use crate::node::catch_up::transport::TlsFault;
+use crate::node::catch_up::transport::{TlsFailure, TlsFault};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{GroupId, Nanos, NodeId};
@@ -31,6 +31,9 @@ use quorate_host::security::key_file::{
 const REPORT_NS: u64 = 60 * Nanos::SECOND;
 /// Shortest time between two events about the expiry of the node's own certificate, ns.
 const REMIND_NS: u64 = 24 * 3600 * Nanos::SECOND;
+
+/// A TLS failure explains a missing answer for this long, ns. It exceeds the timeout of a forwarded command.
+const FAULT_NS: u64 = 5 * Nanos::SECOND;
 
 /// Why a node cannot reload or replace its certificate.
 #[derive(Debug, thiserror::Error)]
@@ -67,6 +70,8 @@ pub(crate) struct CertificateHandler {
     next_key: Option<KeyPair>,
     remind_at: Nanos,
     report_at: HashMap<Discriminant<TlsFault>, Nanos>,
+    /// When and why TLS with each member last failed.
+    faults: HashMap<NodeId, (Nanos, TlsFault)>,
 }
 
 impl CertificateHandler {
@@ -83,6 +88,7 @@ impl CertificateHandler {
             next_key: None,
             remind_at: Nanos(0),
             report_at: HashMap::new(),
+            faults: HashMap::new(),
         })
     }
 
@@ -194,11 +200,15 @@ impl CertificateHandler {
             locations.renew(credentials);
             catch_up.renew(Arc::clone(credentials));
         }
-        while let Some((who, fault)) = catch_up.unproven() {
+        while let Some(TlsFailure { node, who, fault }) = catch_up.unproven() {
             let report_at = self.report_at.entry(discriminant(&fault)).or_insert(Nanos(0));
             if now >= *report_at {
                 *report_at = now.plus(REPORT_NS);
                 events.peer_unproven(&who, &fault);
+            }
+            // A node that is stopping, or renewing its certificate, also hangs up in silence.
+            if let Some(node) = node.filter(|_| fault != TlsFault::Silent) {
+                self.faults.insert(node, (now, fault));
             }
         }
         if let Some(current) = &self.current
@@ -216,6 +226,19 @@ impl CertificateHandler {
                 return;
             };
             events.own_certificate_problem(&date(until), &text);
+        }
+    }
+
+    /// Gives the cause of a member's missing answer, if TLS with it has just failed.
+    pub(crate) fn explain(&self, now: Nanos, refusal: Refusal) -> Refusal {
+        let Refusal::NoAnswer(node) = refusal else { return refusal };
+        match self.faults.get(&node).filter(|(at, _)| now.since(*at) < FAULT_NS) {
+            Some((_, fault)) => Refusal::Invalid(format!(
+                "TLS between nodes {} and {node} fails: node {node} {fault}. Issue a certificate that \
+                 both accept with `quorate cert node`, and run `quorate key reload`",
+                self.node
+            )),
+            None => refusal,
         }
     }
 

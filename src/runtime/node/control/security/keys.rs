@@ -374,8 +374,8 @@ impl KeyHandler {
     }
 }
 
-/// Keeps another node from changing a shared key file until the result is dropped.
-fn lock_directory(file: &Path) -> Result<File, Refusal> {
+/// Keeps another node from changing a shared file until the result is dropped.
+pub(super) fn lock_directory(file: &Path) -> Result<File, Refusal> {
     let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
     let directory = File::open(parent)

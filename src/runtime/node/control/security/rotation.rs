@@ -3,29 +3,39 @@
 //! `stream::auth::rotation` decides the steps.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use crossbeam_channel::{Receiver, bounded};
 
 use super::keys::{KeyHandler, KeyStep};
-use crate::admin::protocol::response::RotationProgress;
+use crate::admin::protocol::response::{Exported, RotationProgress};
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
 use crate::telemetry::event_sink::EventSink;
-use quorate_base::frame::members::ListedMember;
+use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
-use quorate_replica::clients::key_census::{Census, KeyCensus};
+use quorate_replica::clients::key_census::{Census, KeyCensus, NAMED_MAX};
+use quorate_stream::auth::authenticator::KeyRefusal;
 use quorate_stream::auth::keys::{KeyKind, Keyring};
-use quorate_stream::auth::rotation::{self, Phase, Progress};
+use quorate_stream::auth::rotation::{self, Nodes, Phase, Progress, outdated};
 
 /// Begins a forwarded command that is an offer. No operator can send one, because a node forwards only
 /// lines that are admin requests. An offer is secret, so it is neither audited nor quoted.
 pub(crate) const OFFER_PREFIX: &str = "rotation\nkey-offer\n";
 /// The number of every offer, above those of forwarded commands and surveys. A late answer does no harm.
 const OFFER_NUMBER: u64 = 1 << 52;
+/// Begins a forwarded command that asks for a newer key file. Its answer is secret.
+pub(crate) const REQUEST_PREFIX: &str = "rotation\nkey-request\n";
+const REQUEST_NUMBER: u64 = OFFER_NUMBER + 1;
+/// The shortest time between two such requests.
+const REQUEST_NS: u64 = Nanos::SECOND;
+/// A host counts as a user of an old key for this long. An idle client asks some member twice a second.
+const READER_NS: u64 = 3 * Nanos::SECOND;
 /// The time after which an offer or a failed step is repeated.
 const RETRY_NS: u64 = 500 * Nanos::MILLISECOND;
 /// A failed step is repeated, so its problem is over if it has not recurred for this long.
@@ -46,13 +56,27 @@ pub(crate) struct RotationHandler {
     censuses: Receiver<Census>,
     /// The latest census, while this node leads and the rotation waits for the operator.
     pub(crate) census: Option<Census>,
+    readers: Receiver<IpAddr>,
+    /// When each host last read with an old key.
+    old_key_hosts: BTreeMap<IpAddr, Nanos>,
+    /// The control datagrams that had been refused at the last request for a key file, and when the next may follow.
+    requested: (u64, Nanos),
+    /// The ids that were removed when this leader last brought its key file in line with the member list.
+    removed: Nodes,
+}
+
+/// The removed members of the member list.
+pub(crate) fn removed(controller: &Controller) -> Nodes {
+    let all = controller.members().list().all();
+    all.filter(|member| member.role() == Some(MemberRole::Removed)).map(ListedMember::node).collect()
 }
 
 impl RotationHandler {
     /// Also returns the core's part.
     pub(crate) fn new() -> (Self, KeyCensus) {
         let (census_key, (results, censuses)) = (Arc::<AtomicU8>::default(), bounded(1));
-        let core = KeyCensus::new(Arc::clone(&census_key), results);
+        let (old_key_reads, readers) = bounded(NAMED_MAX);
+        let core = KeyCensus::new(Arc::clone(&census_key), results, old_key_reads);
         let handler = Self {
             members: BTreeMap::new(),
             offered: None,
@@ -62,6 +86,10 @@ impl RotationHandler {
             census_key,
             censuses,
             census: None,
+            readers,
+            old_key_hosts: BTreeMap::new(),
+            requested: (0, Nanos(0)),
+            removed: Nodes::default(),
         };
         (handler, core)
     }
@@ -76,13 +104,17 @@ impl RotationHandler {
         events: &mut EventSink,
     ) {
         let current = keys.guard.keys().and_then(Keyring::rotation);
-        let counted =
-            current.filter(|it| it.phase == Phase::Waiting && controller.election().leads());
-        self.follow_census(counted.map_or(0, |it| it.client));
-        if current.is_none() || controller.is_removed() {
+        let counted = current.filter(|it| it.phase == Phase::Waiting);
+        self.follow_census(now, counted.map_or(0, |it| it.client), controller.election().leads());
+        if controller.is_removed() {
             return;
         }
         self.follow_members(controller);
+        self.request_key_file(now, keys, catch_up);
+        self.follow_reused_ids(now, keys, controller, events);
+        if current.is_none() {
+            return;
+        }
         if now >= self.step_at {
             let members: Vec<_> = self.members.values().copied().collect();
             if !self.step(now, keys, &|own| Ok(rotation::advance(own, &members)), events) {
@@ -95,9 +127,86 @@ impl RotationHandler {
         }
     }
 
-    fn follow_census(&mut self, key: u8) {
-        self.census_key.store(key, Ordering::Relaxed);
-        self.census = self.censuses.try_recv().ok().or(self.census).filter(|it| it.key == key);
+    fn follow_census(&mut self, now: Nanos, key: u8, leads: bool) {
+        let is_same = self.census_key.swap(key, Ordering::Relaxed) == key;
+        let latest = self.censuses.try_recv().ok().or(self.census);
+        self.census = latest.filter(|it| leads && it.key == key);
+        for host in self.readers.try_iter().take(NAMED_MAX) {
+            if self.old_key_hosts.len() < NAMED_MAX || self.old_key_hosts.contains_key(&host) {
+                self.old_key_hosts.insert(host, now);
+            }
+        }
+        self.old_key_hosts.retain(|_, at| is_same && now.since(*at) < READER_NS);
+    }
+
+    pub(crate) fn old_key_hosts(&self) -> impl Iterator<Item = IpAddr> {
+        self.old_key_hosts.keys().copied()
+    }
+
+    /// Asks the members for their key file while datagrams arrive whose key this node lacks.
+    fn request_key_file(&mut self, now: Nanos, keys: &KeyHandler, catch_up: &mut CatchUpHandler) {
+        let refused = keys.guard.refusals()[KeyRefusal::UnknownKey as usize];
+        if refused == self.requested.0 || now < self.requested.1 || !keys.certificates.is_used() {
+            return;
+        }
+        self.requested = (refused, now.plus(REQUEST_NS));
+        let Some(own) = keys.guard.keys() else { return };
+        let text = format!("{REQUEST_PREFIX}{}", outdated::inventory(own));
+        for &node in self.members.keys() {
+            catch_up.order(node, TransferCommand::PassOn(node, REQUEST_NUMBER, text.clone()));
+        }
+    }
+
+    /// Takes a member's answer, if it is a key file that this node has asked for.
+    pub(crate) fn receive_key_file(
+        &mut self,
+        now: Nanos,
+        (from, number, text): (NodeId, u64, &str),
+        keys: &mut KeyHandler,
+        events: &mut EventSink,
+    ) {
+        if number != REQUEST_NUMBER || !self.members.contains_key(&from) {
+            return;
+        }
+        let file = serde_json::from_str::<Exported>(text).ok().and_then(|answer| answer.text);
+        let Some(newer) = file.and_then(|file| Keyring::parse(&file).ok()) else { return };
+        let before = keys.ids(KeyKind::Group);
+        self.step(now, keys, &|own| Ok(outdated::adopt(own, &newer)), events);
+        if keys.ids(KeyKind::Group) != before {
+            events.key_file_replaced(from);
+        }
+    }
+
+    /// Records in the key file that a removed member's id is in use again. Only the leader does, because
+    /// another node may be replaying old member lists.
+    fn follow_reused_ids(
+        &mut self,
+        now: Nanos,
+        keys: &mut KeyHandler,
+        controller: &Controller,
+        events: &mut EventSink,
+    ) {
+        let (seen, removed) = (self.removed, removed(controller));
+        let step = |own: &Keyring| {
+            let custody = own.custody().after_reuse(seen, removed);
+            Ok((custody != own.custody()).then(|| {
+                let mut changed = own.clone();
+                changed.set_custody(custody);
+                changed
+            }))
+        };
+        let is_due = controller.election().leads()
+            && controller.levels().in_use() >= LEVEL_6
+            && keys.guard.keys().is_some_and(|own| own.custody().after_reuse(seen, removed) != own.custody());
+        if is_due && now < self.step_at {
+            return;
+        }
+        // A file that this node cannot write is rotated by hand.
+        if is_due && keys.check_writable().is_ok() && !self.step(now, keys, &step, events) {
+            self.step_at = now.plus(RETRY_NS);
+            return;
+        }
+        self.removed = removed;
     }
 
     /// Forgets all reports when the member list changes, because a removed node may have spread a rival rotation.
@@ -173,7 +282,7 @@ impl RotationHandler {
             }
             return true;
         };
-        let why = format!("the rotation cannot go on: {refusal}");
+        let why = format!("this node cannot update its key file: {refusal}");
         // Nodes that share a key file often want to change it at the same moment.
         let is_brief = matches!(refusal, Refusal::Unavailable { .. });
         if !is_brief && self.problem(now) != Some(why.as_str()) {

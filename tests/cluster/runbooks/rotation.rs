@@ -1,0 +1,69 @@
+//! Rotations that meet a lost host, an old key file, a change of mind, or a failure of TLS.
+
+use super::Runbook;
+
+const KEYS: &str = "how-to/keys-and-certificates.md";
+
+/// A cluster at the newest feature level, whose node 2 has its own key file, as on another host.
+fn with_own_key_file() -> Runbook {
+    Runbook::start(3, &[]).shell(
+        "export QUORATE_CONFIG=node-0.toml; cp group.key first.key
+        eventually quorate upgrade finalize
+        crash 2; cp group.key own.key; sed -i s/group.key/own.key/ node-2.toml; start 2; settle 0 1 2
+        # says PATTERN COMMAND…: the command succeeds, and its output matches.
+        says() { \"${@:2}\" > said 2>&1 && grep -e \"$1\" said; }",
+    )
+}
+
+#[test]
+fn no_key_of_a_removed_member_outlasts_a_finished_rotation() {
+    with_own_key_file()
+        .shell(
+            "says 'drew new group and client keys' quorate rotate start --to routine
+            says 'drew no new keys' quorate rotate start --to routine
+            crash 2; mv own.key lost.key; eventually quorate member remove 2
+            eventually refuses 'removed node 2 may hold' quorate rotate finish --force --wait 0
+            says 'identity keys, because the removed node 2' quorate rotate start --to urgent
+            says 'drew no new keys' quorate rotate start --to urgent
+            unload; load --set keys.file=urgent/client.key; progress
+            quorate rotate finish
+            absent lost.key group.key; absent first.key group.key
+            says 'No key rotation' quorate rotate status",
+        )
+        .run();
+}
+
+#[test]
+fn rotation_starts_again_and_is_aborted_under_load() {
+    with_own_key_file()
+        .shell("quorate identity issue alice; quorate rotate start --to new-files; cp own.key lost.key")
+        .follow(KEYS, "Start again or abort")
+        .replace("quorate rotate abort", "absent lost.key <(head -n 1 new-files/client.key); quorate rotate abort")
+        .shell("progress; cmp group.key own.key; cmp <(tail -n +2 first.key) <(tail -n +2 own.key)")
+        .shell("quorate send --credential alice.credential --timeout 60 <<< x")
+        .run();
+}
+
+#[test]
+fn node_with_an_old_key_file_gets_the_new_one() {
+    with_own_key_file()
+        .shell(
+            "put_back() { crash 2; cp first.key own.key; start 2; settle 0 1 2; cmp group.key own.key; }
+            quorate rotate start --to new-files; put_back; reports 2 Q-1343
+            unload; load --set keys.file=new-files/client.key; progress
+            quorate rotate finish; put_back; head -n 2 first.key > old.key; absent old.key own.key",
+        )
+        .run();
+}
+
+#[test]
+fn member_with_a_rejected_certificate_is_reported_as_a_tls_failure() {
+    with_own_key_file()
+        .shell(
+            "quorate cert authority --to new.pem
+            quorate cert node --authority new.pem --config node-2.toml
+            quorate key reload --config node-2.toml
+            eventually says 'TLS between nodes 0 and 2 fails.*certificate' quorate rotate status",
+        )
+        .run();
+}
