@@ -49,7 +49,8 @@ pub(crate) fn check(settings: &Settings) -> Findings {
     });
     let operators = OperatorList::of(settings);
     file("access.operators", operators.path(), &|path| {
-        let listed = operators.read().map_err(|error| error.to_string())?;
+        let roster = operators.read().map_err(|error| error.to_string())?;
+        let listed = roster.operators();
         let is_lacking = listed.is_empty() && settings.operator_list().is_some();
         let path = escape::path(path);
         Ok(is_lacking.then(|| format!("{path} is missing or empty, so nobody can log in")))

@@ -1,32 +1,43 @@
 //! `quorate operator`: issues, lists and revokes the credentials for remote administration.
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
+use quorate_host::security::key_file::behind_links;
 use quorate_io::disk::ownership::Owner;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::authorization::Role;
 use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::admin::operators::{Operator, OperatorList, hash};
+use quorate_runtime::admin::operators::{LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash};
+use quorate_runtime::admin::protocol::{Refusal, Request, Route};
 use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::{Trust, draw_secret, write_secret};
 use serde_json::json;
 
+use crate::admin::Admin;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::{ConfigFlags, directory};
 
 /// The most operators that `issue` adds to a list.
 const OPERATORS_MAX: usize = 256;
-const LIST_HEADING: &str = "# Quorate operators: name, role and the SHA-256 hash of the secret.";
+/// More than one operator's line and fingerprint take in the list.
+const ENTRY_BYTES_MAX: usize = 160;
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a command waits for the running members to confirm a change.
+const SPREAD_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Issue, list and revoke the credentials of operators
 ///
 /// Operators use them with --remote and in the web console. These commands edit the file
-/// access.operators, and need no running node. Copy that file to every node after a change; it takes
-/// effect at once.
+/// access.operators on any node's host. The node passes each change to the other members, even without
+/// a quorum.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(subcommand)]
@@ -73,57 +84,107 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let path = list.path().ok_or_else(|| {
         Failure::usage("neither access.operators nor keys.file is set; set access.operators")
     })?;
-    let changes = !matches!(args.action, Action::List { .. });
-    let _lock = changes.then(|| lock_directory(path)).transpose()?;
-    let mut operators = list.read().map_err(Failure::refused)?;
-    let done = match &args.action {
-        Action::List { json } => return Ok(print(&operators, *json)),
-        Action::Issue(args) => issue(args, &settings, &mut operators)?,
-        Action::Revoke { name } => {
-            let at = operators.iter().position(|operator| operator.name == *name);
-            operators.remove(at.ok_or_else(|| Failure::refused(format!("{name} is not listed")))?);
-            format!("revoked {name}")
+    let (name, issued) = match &args.action {
+        Action::List { json } => {
+            return Ok(print(list.read().map_err(Failure::refused)?.operators(), *json));
         }
+        Action::Issue(args) => (args.name, Some(args)),
+        Action::Revoke { name } => (*name, None),
     };
-    let line = |Operator { name, role, hash }: &Operator| format!("{name} {role} {hash}\n");
-    let lines: Vec<_> = operators.iter().map(line).collect();
+    let path = &behind_links(path);
+    let lock = lock_directory(path)?;
+    let mut roster = list.read().map_err(Failure::refused)?;
+    let find = |roster: &Roster| roster.operators().iter().find(|it| it.name == name).cloned();
+    let done = if let Some(args) = issued {
+        issue(args, &settings, &mut roster)?
+    } else {
+        find(&roster).ok_or_else(|| Failure::refused(format!("{name} is not listed")))?;
+        roster.set(name, None);
+        format!("revoked {name}")
+    };
     let (owner, fresh) = (Owner::of_node(&settings.node.data_dir), path.with_extension("new"));
-    owner
-        .replace(&fresh, path, 0o600, format!("{LIST_HEADING}\n{}", lines.concat()).as_bytes())
-        .map_err(|error| Failure::file(path, error))?;
-    Ok(print_line(format_args!("{done}; copy {} to every other node", escape::path(path))))
+    let written = owner.replace(&fresh, path, 0o600, roster.text().as_bytes());
+    written.map_err(|error| Failure::file(path, error))?;
+    drop(lock);
+    let outcome = spread(&settings, path);
+    if find(&list.read().map_err(Failure::refused)?) != find(&roster) {
+        return Err(Failure::refused(format!(
+            "another member has changed {name} at the same time; check `quorate operator list`, and \
+             repeat the command"
+        )));
+    }
+    Ok(print_line(format_args!("{done}; {outcome}")))
 }
 
-/// Keeps a concurrent command from undoing this one's change.
+/// Has the node pass the list to the members, and says how far it has come.
+fn spread(settings: &Settings, path: &Path) -> String {
+    let copy = |why: &dyn Display| {
+        format!("copy {} to every other node, because {}", escape::path(path), escape::text(&why.to_string()))
+    };
+    let begin = Instant::now();
+    let lacking = loop {
+        let node = Admin(&settings.node.admin_socket);
+        let lacking = match node.reply::<Spread>(&Request::SpreadOperators, Route::Direct) {
+            Ok(Ok(Spread { obstacle: None, lacking })) => lacking,
+            Ok(Ok(Spread { obstacle: Some(why), .. })) => return copy(&why),
+            Ok(Err(Refusal::UnknownCommand(_))) => return copy(&"this node runs an earlier release"),
+            Ok(Err(refusal)) => return copy(&refusal),
+            Err(error) if error.is_not_running() => {
+                return "the other members get the change once this node runs".to_owned();
+            }
+            Err(error) => return copy(&error),
+        };
+        let is_under_way = lacking.iter().any(|it| it.reachable && it.problem.is_none());
+        if !is_under_way || begin.elapsed() >= SPREAD_TIMEOUT {
+            break lacking;
+        }
+        sleep(POLL_INTERVAL);
+    };
+    let describe = |Lacking { node, reachable, problem }: &Lacking| match problem {
+        _ if !reachable => format!("node {node} is down, and gets the change when it returns"),
+        Some(why) => format!("WARNING: node {node} cannot store the change: {}", escape::text(why)),
+        None => format!("WARNING: node {node} has not confirmed the change; run `quorate doctor`"),
+    };
+    let lines: Vec<_> = lacking.iter().map(describe).collect();
+    if lines.is_empty() { "every member has the change".to_owned() } else { lines.join("; ") }
+}
+
+/// Keeps a node or a concurrent command from undoing this one's change.
 fn lock_directory(list: &Path) -> Result<File, Failure> {
     let parent = list.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
-    let file = File::open(parent).map_err(|error| Failure::file(parent, error))?;
-    match file.try_lock() {
-        Err(fs::TryLockError::WouldBlock) => {
-            Err(Failure::refused(format!("{} is locked; try again", escape::path(parent))))
+    let (file, begin) = (File::open(parent).map_err(|error| Failure::file(parent, error))?, Instant::now());
+    // Other errors do not count, because some network file systems cannot lock a directory.
+    while matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+        if begin.elapsed() >= LOCK_TIMEOUT {
+            return Err(Failure::refused(format!("{} is locked; try again", escape::path(parent))));
         }
-        // Some network file systems cannot lock a directory.
-        _ => Ok(file),
+        sleep(POLL_INTERVAL);
     }
+    Ok(file)
 }
 
-/// Writes the credential file, and adds its operator to `operators`.
+/// Writes the credential file, and adds its operator to `roster`.
 fn issue(
     args: &Issue,
     settings: &Settings,
-    operators: &mut Vec<Operator>,
+    roster: &mut Roster,
 ) -> Result<String, Failure> {
     let Issue { name, role, .. } = *args;
     let path = args.dir.join(format!("{name}.operator"));
-    if !args.replace && operators.iter().any(|operator| operator.name == name) {
+    if !args.replace && roster.operators().iter().any(|operator| operator.name == name) {
         return Err(Failure::refused(format!("{name} already has a credential; use --replace")));
     }
     if !args.replace && path.exists() {
         return Err(Failure::refused(format!("{} exists; use --replace", escape::path(&path))));
     }
-    operators.retain(|operator| operator.name != name);
-    if operators.len() >= OPERATORS_MAX {
+    if roster.text().len() + ENTRY_BYTES_MAX > LIST_BYTES_MAX {
+        return Err(Failure::refused(format!(
+            "the list has reached {LIST_BYTES_MAX} bytes with its revocations; stop all nodes, delete \
+             their lists, and issue the operators again"
+        )));
+    }
+    if roster.operators().iter().filter(|operator| operator.name != name).count() >= OPERATORS_MAX {
         return Err(Failure::refused(format!("the limit of {OPERATORS_MAX} operators is reached")));
     }
     let certificate = settings.keys.certificate.as_ref();
@@ -134,7 +195,7 @@ fn issue(
     fs::create_dir_all(&args.dir).map_err(|error| Failure::file(&args.dir, error))?;
     write_secret(&path, &OperatorFile::text(&operator, &secret, &trust))
         .map_err(Failure::failed)?;
-    operators.push(operator);
+    roster.set(name, Some(operator));
     Ok(format!("issued {name} with the role {role}: {}", escape::path(&path)))
 }
 

@@ -449,7 +449,10 @@ catalogue! {
         "Correct the file.",
     1355 LOGIN_FAILED Warning
         "An HTTPS request had no valid operator secret, or the operator list is unusable. Reported at most once a second; Q-1350 has the total."
-        "If the operator should have access, copy the current `access.operators` file to this node.",
+        "If the operator should have access, check `quorate operator list` on this node, and look for Q-1358.",
+    1358 OPERATORS_CHANGED Info
+        "The list of operators has changed, here or on another member. A warning if this node cannot store the list; it then refuses the revoked operators, and lacks the new ones."
+        "After a warning, correct the file, or let the node's user write it and its directory.",
     1365 ENCRYPTION_CHANGED Info
         "The node's encryption mode is now `off`, `between_nodes` or `on`."
         "If it stays `between_nodes`, copy the same key file to every node and run `quorate key reload` on each.",

@@ -748,7 +748,7 @@ pub const KEYS: &[Key] = &[
         "access.operators",
         ValueKind::Path,
         Default::Absent("`operators` in the directory of `keys.file`"),
-        "File that lists the operators who may use `--remote` and the web console, with their roles; see `quorate operator`. A change takes effect at once.",
+        "File that lists the operators who may use `--remote` and the web console, with their roles; see `quorate operator`. The members keep their files equal.",
     ),
     key(
         "systemd.user",

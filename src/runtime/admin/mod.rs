@@ -13,7 +13,6 @@ pub mod health_socket;
 pub mod members;
 #[cfg(feature = "main")]
 pub mod operator_file;
-#[cfg(feature = "http")]
 pub mod operators;
 pub(crate) mod peers;
 pub mod protocol;

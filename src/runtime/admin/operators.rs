@@ -3,11 +3,18 @@
 //! The list is a file and not replicated state, so that operators can log in while the group has no
 //! quorum or runs mixed releases. It holds the SHA-256 hash of each secret. A secret has 256 random
 //! bits, so the hash needs neither salt nor stretching.
+//!
+//! Members merge their lists without a leader or a clock. A list remembers the fingerprint of every
+//! credential that it has had, so a credential that it knows and does not list is revoked. Each
+//! credential has a new secret, and so a revocation is never undone.
 
+use std::collections::BTreeSet;
+use std::fmt::Write;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
 
 use super::authorization::{Role, UnknownRole};
 use quorate_base::frame::output::{IdentityName, NameError};
@@ -21,6 +28,12 @@ pub(crate) const SECRET_DIGITS: usize = 64;
 /// Reading the hashes gives no access, but writing them does.
 const OTHERS_WRITE: u32 = 0o002;
 
+const HEADING: &str = "# Quorate operators: name, role and the SHA-256 hash of the secret.";
+/// Precedes fingerprints. It is a comment, so that earlier releases read the file.
+const KNOWN: &str = "# known:";
+/// The largest list that a node reads.
+pub const LIST_BYTES_MAX: usize = 64 * 1024;
+
 /// One line of the list.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Operator {
@@ -28,6 +41,119 @@ pub struct Operator {
     pub role: Role,
     /// The hash of the secret, in lower-case hexadecimal.
     pub hash: String,
+}
+
+impl Operator {
+    /// The first 64 bits of the hash.
+    pub(crate) fn fingerprint(&self) -> u64 {
+        fingerprint(&self.hash)
+    }
+}
+
+fn fingerprint(hash: &str) -> u64 {
+    hash.get(..16).and_then(|start| u64::from_str_radix(start, 16).ok()).unwrap_or(0)
+}
+
+/// The content of a list.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Roster {
+    /// In the order of their names.
+    operators: Vec<Operator>,
+    /// Every credential that the list has had. It is empty in a list that an earlier release or another
+    /// tool has written, which may be a stale copy and is therefore not passed on.
+    known: BTreeSet<u64>,
+}
+
+impl Roster {
+    #[must_use]
+    pub fn operators(&self) -> &[Operator] {
+        &self.operators
+    }
+
+    /// Lists `operator` under `name`, or nobody. An earlier credential of that name is revoked.
+    pub fn set(&mut self, name: IdentityName, operator: Option<Operator>) {
+        self.known.extend(self.operators.iter().chain(&operator).map(Operator::fingerprint));
+        self.operators.retain(|listed| listed.name != name);
+        self.operators.extend(operator);
+        self.sort();
+    }
+
+    fn sort(&mut self) {
+        self.operators.sort_by(|a, b| (a.name.as_str(), &a.hash).cmp(&(b.name.as_str(), &b.hash)));
+    }
+
+    /// Whether members pass this list on.
+    pub(crate) fn is_shared(&self) -> bool {
+        !self.known.is_empty()
+    }
+
+    pub(crate) fn revoked(&self) -> BTreeSet<u64> {
+        let listed: BTreeSet<_> = self.operators.iter().map(Operator::fingerprint).collect();
+        self.known.difference(&listed).copied().collect()
+    }
+
+    /// This list, as the successor of `earlier` in the same file. A tool that has dropped the fingerprints
+    /// has still revoked the credentials that it left out.
+    pub(crate) fn after(mut self, earlier: &Self) -> Self {
+        if !self.is_shared() && earlier.is_shared() && !self.operators.is_empty() {
+            let listed = self.operators.iter().map(Operator::fingerprint);
+            self.known = earlier.known.iter().copied().chain(listed).collect();
+        }
+        self
+    }
+
+    /// Every change of both lists. A shared list replaces one that is not.
+    pub(crate) fn merged(&self, other: &Self) -> Self {
+        if !self.is_shared() || !other.is_shared() {
+            return if other.is_shared() { other } else { self }.clone();
+        }
+        let revoked = &self.revoked() | &other.revoked();
+        let mut operators = [&self.operators[..], &other.operators].concat();
+        operators.retain(|operator| !revoked.contains(&operator.fingerprint()));
+        // If a line was edited, the lower role wins. If a name was issued twice, the lower hash does.
+        operators.sort_by(|a, b| (&a.hash, a.role, a.name.as_str()).cmp(&(&b.hash, b.role, b.name.as_str())));
+        operators.dedup_by(|later, first| later.hash == first.hash);
+        let mut merged = Self { operators, known: &self.known | &other.known };
+        merged.sort();
+        merged.operators.dedup_by_key(|operator| operator.name);
+        merged
+    }
+
+    /// Identifies a shared list. It is 0 for any other.
+    pub(crate) fn digest(&self) -> u64 {
+        if self.is_shared() { fingerprint(&hash(&self.text())) } else { 0 }
+    }
+
+    /// The text of the file.
+    #[must_use]
+    pub fn text(&self) -> String {
+        let mut text = format!("{HEADING}\n");
+        for Operator { name, role, hash } in &self.operators {
+            let _ = writeln!(text, "{name} {role} {hash}");
+        }
+        let known: Vec<_> = self.known.iter().map(|it| format!("{it:016x}")).collect();
+        for line in known.chunks(8) {
+            let _ = writeln!(text, "{KNOWN} {}", line.join(" "));
+        }
+        text
+    }
+}
+
+/// The answer to the admin command `operators`: how far this node's list has spread.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Spread {
+    /// Why this node passes on no list.
+    pub obstacle: Option<String>,
+    /// The members that are not known to have stored the list.
+    pub lacking: Vec<Lacking>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Lacking {
+    pub node: u16,
+    pub reachable: bool,
+    /// Why it cannot store the list.
+    pub problem: Option<String>,
 }
 
 /// Why the list of operators is unusable.
@@ -71,9 +197,9 @@ impl OperatorList {
         self.0.as_deref()
     }
 
-    /// All operators; none if the file does not exist.
-    pub fn read(&self) -> Result<Vec<Operator>, OperatorListError> {
-        let Some(path) = self.path() else { return Ok(Vec::new()) };
+    /// The list, which is empty if the file does not exist.
+    pub fn read(&self) -> Result<Roster, OperatorListError> {
+        let Some(path) = self.path() else { return Ok(Roster::default()) };
         match read_protected(path, OTHERS_WRITE) {
             Ok(text) => parse(&text).map_err(|(line, error)| OperatorListError::Line {
                 path: path.to_owned(),
@@ -81,17 +207,18 @@ impl OperatorList {
                 error,
             }),
             Err(KeyFileError::Host { error, .. }) if error.kind() == ErrorKind::NotFound => {
-                Ok(Vec::new())
+                Ok(Roster::default())
             }
             Err(error) => Err(OperatorListError::File(error)),
         }
     }
 
     /// The operator who has this secret. Fails if the list is unusable: then nobody may log in.
+    #[cfg(any(feature = "http", test))]
     pub(crate) fn authenticate(&self, secret: &str) -> Result<Option<Operator>, OperatorListError> {
         // The time of this comparison can reveal part of a hash, which does not help to find a secret.
         let hash = hash(secret);
-        Ok(self.read()?.into_iter().find(|operator| operator.hash == hash))
+        Ok(self.read()?.operators.into_iter().find(|operator| operator.hash == hash))
     }
 }
 
@@ -107,9 +234,12 @@ pub(crate) fn is_hex(text: &str) -> bool {
 }
 
 /// The error includes the number of its line, from 1.
-fn parse(text: &str) -> Result<Vec<Operator>, (usize, LineError)> {
-    let mut operators: Vec<Operator> = Vec::new();
+pub(crate) fn parse(text: &str) -> Result<Roster, (usize, LineError)> {
+    let (mut operators, mut known) = (Vec::<Operator>::new(), BTreeSet::new());
     for (line, number) in text.lines().zip(1..) {
+        let prints = line.trim().strip_prefix(KNOWN).unwrap_or_default().split_whitespace();
+        let prints = prints.filter(|word| word.len() == 16);
+        known.extend(prints.filter_map(|word| u64::from_str_radix(word, 16).ok()));
         let words: Vec<_> = line.split('#').next().unwrap_or_default().split_whitespace().collect();
         if words.is_empty() {
             continue;
@@ -122,7 +252,12 @@ fn parse(text: &str) -> Result<Vec<Operator>, (usize, LineError)> {
         }
         operators.push(operator);
     }
-    Ok(operators)
+    if !known.is_empty() {
+        known.extend(operators.iter().map(Operator::fingerprint));
+    }
+    let mut roster = Roster { operators, known };
+    roster.sort();
+    Ok(roster)
 }
 
 fn parse_line(words: &[&str]) -> Result<Operator, LineError> {
@@ -157,6 +292,48 @@ mod tests {
         }
         write_secret(&path, &format!("{text}bob root {}\n", hash("x"))).unwrap();
         assert!(list.authenticate("abc").unwrap_err().to_string().contains("line 4: unknown role"));
+    }
+
+    fn with(mut roster: Roster, name: &str, secret: Option<&str>) -> Roster {
+        let name = name.parse().unwrap();
+        roster.set(name, secret.map(|it| Operator { name, role: Role::Operate, hash: hash(it) }));
+        parse(&roster.text()).unwrap()
+    }
+
+    fn names(roster: &Roster) -> Vec<&str> {
+        roster.operators.iter().map(|operator| operator.name.as_str()).collect()
+    }
+
+    #[test]
+    fn merge_keeps_the_changes_of_both_sides_and_undoes_no_revocation() {
+        let first = with(with(Roster::default(), "ann", Some("1")), "bob", Some("2"));
+        let left = with(with(first.clone(), "ann", None), "eve", Some("3"));
+        let right = with(with(first.clone(), "bob", Some("4")), "eve", Some("5"));
+        let merged = left.merged(&right);
+        assert_eq!(merged, right.merged(&left));
+        assert_eq!(names(&merged), ["bob", "eve"]);
+        assert_eq!(merged.operators[0].hash, hash("4"));
+        for earlier in [&first, &left, &right, &Roster::default()] {
+            assert_eq!(merged.merged(earlier), merged);
+            assert_eq!(earlier.merged(&merged).digest(), merged.digest());
+        }
+    }
+
+    #[test]
+    fn deleted_line_revokes_and_a_copy_from_an_earlier_release_is_not_passed_on() {
+        let shared = with(with(Roster::default(), "ann", Some("1")), "bob", Some("2"));
+        let without = |start: &[&str]| {
+            let text = shared.text();
+            let lines = text.lines().filter(|line| !start.iter().any(|it| line.starts_with(it)));
+            parse(&lines.collect::<Vec<_>>().join("\n")).unwrap()
+        };
+        assert_eq!(names(&shared.merged(&without(&["ann"]))), ["bob"]);
+        assert_eq!(names(&shared.merged(&without(&["ann", "#"]).after(&shared))), ["bob"]);
+        assert_eq!(shared.merged(&Roster::default().after(&shared)), shared, "a lost file");
+        let stale = parse(&format!("old unsafe {}", hash("9"))).unwrap();
+        assert_eq!((stale.merged(&shared), shared.merged(&stale)), (shared.clone(), shared.clone()));
+        let raised = parse(&shared.text().replace("ann operate", "ann unsafe")).unwrap();
+        assert_eq!(raised.merged(&shared), shared);
     }
 
     #[test]

@@ -90,9 +90,11 @@ pub(super) async fn authenticate(
     let header = header.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
     let (_, secret) = header.ok_or_else(|| fail("the request has no bearer token", REJECTED))?;
     let (list, secret) = (OperatorList::of(&context.settings), secret.to_owned());
+    let revoked = context.bridge.login_rules().await.revoked;
     let found = context.operator_reader.run(move || list.authenticate(&secret)).await;
     found
         .map_err(|why| fail(&why.to_string(), NO_LIST))?
+        .filter(|operator| !revoked.contains(&operator.fingerprint()))
         .ok_or_else(|| fail("unknown or revoked secret", REJECTED))
 }
 

@@ -19,6 +19,7 @@ use crate::admin::protocol::{Request, codec};
 use crate::admin::status::Status;
 use crate::admin::vitals::{Phase, Vitals};
 use crate::subscription::roster::Roster;
+use crate::node::control::security::operators::LoginRules;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::Assigned;
 use quorate_base::frame::output::StreamName;
@@ -33,6 +34,8 @@ const CERTIFICATE_EVENTS_MAX: usize = 8;
 /// The longest admin command line, as on the admin socket.
 const LINE_BYTES_MAX: usize = 4096;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest wait of a login for the control thread to compare the list of operators.
+const LOGIN_WAIT: Duration = Duration::from_secs(6);
 /// A sample is reused for this long, so anonymous requests cannot keep the control thread busy.
 const SAMPLE_AGE_MAX: Duration = Duration::from_millis(100);
 /// How often a forwarded command is checked for its answer.
@@ -112,6 +115,8 @@ pub(crate) type Report = fn(&mut EventSink, &str);
 pub(crate) struct SharedState {
     /// The node's certificate. The control thread only ever tries this lock.
     pub(crate) credentials: Mutex<Option<Arc<Credentials>>>,
+    /// The control thread only ever tries this lock too.
+    pub(crate) logins: Mutex<LoginRules>,
     /// Wakes the control thread of the latest start.
     waker: Mutex<Option<Arc<dyn Wake>>>,
     refusals: [AtomicU64; Refusal::ALL.len()],
@@ -142,6 +147,7 @@ impl ControlEnd {
         for count in &self.state.refusals {
             count.store(0, Ordering::Relaxed);
         }
+        self.state.logins.lock().unwrap_or_else(PoisonError::into_inner).is_current = false;
         *self.state.waker.lock().unwrap_or_else(PoisonError::into_inner) = Some(waker);
     }
 }
@@ -231,6 +237,22 @@ impl Bridge {
             *cached = Some((Instant::now(), sample.clone()));
         }
         sample
+    }
+
+    /// The rules for logins. A node that has just started first asks the members for their revocations.
+    pub(super) async fn login_rules(&self) -> LoginRules {
+        let begin = Instant::now();
+        loop {
+            let rules = self.state.logins.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            if rules.is_current || begin.elapsed() >= LOGIN_WAIT {
+                return rules;
+            }
+            let vitals = self.vitals.read();
+            if vitals.phase != Phase::Running || !vitals.is_responsive() {
+                return rules;
+            }
+            sleep(RELAY_INTERVAL).await;
+        }
     }
 
     /// The newest sample of the running node, of any age.

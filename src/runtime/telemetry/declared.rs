@@ -343,6 +343,10 @@ events! {
         "cannot reload the keys, so the old ones stay in use: {error}";
     key_file_replaced(peer: NodeId) => KEY_FILE_REPLACED
         "keys.file was from before a rotation, and has been replaced with that of node {peer}";
+    operators_changed(issued: &[String], revoked: &[String]) => OPERATORS_CHANGED
+        "the list of operators has changed: issued [{}], revoked [{}]", issued.join(", "), revoked.join(", ");
+    operators_not_stored(error: &str) => OPERATORS_CHANGED as Warning
+        "cannot store the list of operators: {error}";
     encryption_changed(encryption: &str; meaning: &str) => ENCRYPTION_CHANGED "{meaning}";
     datagrams_unauthenticated(; counts: Value, summary: &str) => UNAUTHENTICATED_DATAGRAMS [counts]
         "refused unauthenticated datagrams: so far {summary}";

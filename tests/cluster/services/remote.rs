@@ -283,7 +283,56 @@ fn setting_access_operators() {
     // A corrupt list admits nobody.
     fs::write(&list, fs::read_to_string(&list).unwrap() + "x\n").unwrap();
     fails(&lab.run("unsafe", 0, "members"), 1, "cannot read its operator list");
-    fails(&operator(&["list"]), 1, "line 4: expected NAME ROLE HASH");
+    fails(&operator(&["list"]), 1, "line 5: expected NAME ROLE HASH");
+}
+
+#[test]
+fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
+    let mut lab = Lab::loopback(3, STEADY);
+    crate::location::eventually("the newest feature level", || {
+        let output = lab.group.run(0, "upgrade", &["finalize"]);
+        output.status.success().then_some(()).ok_or_else(|| err(&output))
+    });
+    // Each node gets its own list, as on its own host. Node 1 starts without one.
+    let lists = [(); 3].map(|()| Folder::new());
+    let path = |node: usize| lists[node].path().join("operators");
+    let set = |node: usize| format!("access.operators={}", path(node).display());
+    let first = lab.group.nodes[0].settings.keys.file.as_ref().unwrap().with_file_name("operators");
+    let start = |lab: &mut Lab, node: usize| {
+        let listen = format!("http.listen={}", lab.addresses[node]);
+        lab.group.start_node_with(node, &[&listen, &set(node)]);
+    };
+    let says = |lab: &Lab, operator: &str, node: usize, text: &str| {
+        crate::location::eventually(text, || {
+            let output = lab.run(operator, node, "members");
+            let said = out(&output) + &err(&output);
+            if said.contains(text) { Ok(()) } else { Err(said) }
+        });
+    };
+    for node in 0..3 {
+        lab.group.stop(node);
+        if node != 1 {
+            fs::copy(&first, path(node)).unwrap();
+        }
+        start(&mut lab, node);
+        says(&lab, "operate", node, "voter");
+    }
+
+    lab.group.stop(2);
+    done(&lab.group.run(1, "operator", &["revoke", "operate", "--set", &set(1)]));
+    says(&lab, "operate", 0, "does not accept the operator credential");
+    // It refuses the operator although it cannot store the revocation.
+    fs::set_permissions(path(2), fs::Permissions::from_mode(0o400)).unwrap();
+    start(&mut lab, 2);
+    says(&lab, "view", 2, "voter");
+    says(&lab, "operate", 2, "does not accept the operator credential");
+    fs::set_permissions(path(2), fs::Permissions::from_mode(0o600)).unwrap();
+
+    let home = lab.home.path().to_str().unwrap();
+    let issue = ["issue", "ann", "--role", "view", "--dir", home, "--set", &set(0)];
+    done(&lab.group.run(0, "operator", &issue));
+    (0..3).for_each(|node| says(&lab, "ann", node, "voter"));
+    assert!((0..3).all(|node| !fs::read_to_string(path(node)).unwrap().contains("operate operate")));
 }
 
 #[test]

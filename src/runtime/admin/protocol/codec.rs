@@ -147,6 +147,7 @@ fn encode_response(response: &Response) -> Value {
         Response::Exported(file) => to_json(file),
         Response::Queued(request) => to_json(request),
         Response::KeysReloaded(keys) => to_json(keys),
+        Response::Spread(spread) => to_json(spread),
         Response::Stopping => json!({"stopping": true}),
         Response::StoppingCluster => json!({"stopping": "group"}),
         Response::RestartCheck(check) => to_json(check),

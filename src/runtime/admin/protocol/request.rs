@@ -117,6 +117,8 @@ requests! {
     ExportClientKey = "export client-key", Operate, Local, audited;
     Snapshot = "snapshot", Operate, Local, audited;
     ReloadKeys = "reload-keys", Operate, Local, audited;
+    /// Reads the list of operators, and passes its changes to the members.
+    SpreadOperators = "operators", Operate, Local;
     StopCluster = "stop group", Operate, Leader, audited;
     /// A leader first transfers its leadership.
     TransferAndStop = "stop after-transfer", Operate, Local, audited;

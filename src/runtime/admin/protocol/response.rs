@@ -11,6 +11,7 @@ use super::views::Verbatim;
 use crate::admin::fix_sessions::FixPage;
 use crate::admin::group::GroupStatus;
 use crate::admin::members::{ChangeAccepted, Members};
+use crate::admin::operators::Spread;
 use crate::admin::recovery::{Plan, Progress, SurplusState};
 use crate::admin::rotation::MemberKeys;
 use crate::admin::sites::SiteList;
@@ -51,6 +52,7 @@ pub enum Response {
     Exported(Exported),
     Queued(Queued),
     KeysReloaded(KeysInUse),
+    Spread(Spread),
     Stopping,
     StoppingCluster,
     RestartCheck(RestartCheck),

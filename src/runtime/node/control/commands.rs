@@ -10,6 +10,7 @@ use super::cluster::settings::ClusterSettings;
 use super::cluster::{limits, member_request, service_version, sites, skip, upgrade};
 use super::permissions::Sender;
 use super::security::identities;
+use super::security::operators::COMPARE_PREFIX;
 use super::security::rotation::{OFFER_PREFIX, REQUEST_PREFIX};
 use super::storage::disk_health;
 use super::thread::ControlThread;
@@ -48,7 +49,7 @@ impl ControlThread {
             .admin
             .http
             .as_mut()
-            .and_then(|http| http.poll(now, &self.security.keys, &mut self.events))
+            .and_then(|http| http.poll(now, &self.security, &mut self.events))
         {
             // A command whose caller was told of a timeout must not run later.
             Some(Job::Command { caller, line, reply }) if !reply.is_closed() => {
@@ -114,6 +115,7 @@ impl ControlThread {
                     self.security.rotation.answered(from, number, &text);
                     self.admin.forwarded.answered(from, number, &text);
                     let (said, events) = ((from, number, text.as_str()), &mut self.events);
+                    self.security.operators.answered(said, events);
                     self.security.rotation.receive_key_file(now, said, &mut self.security.keys, events);
                 }
             }
@@ -126,6 +128,8 @@ impl ControlThread {
             self.receive_key_offer(from, offer, now)
         } else if let Some(inventory) = text.strip_prefix(REQUEST_PREFIX) {
             Ok(self.receive_key_request(from, inventory))
+        } else if let Some(digest) = text.strip_prefix(COMPARE_PREFIX) {
+            self.security.operators.compare((from, digest), &self.controller, &mut self.events)
         } else {
             self.run_forwarded(from, text, now)
         }
@@ -226,6 +230,7 @@ impl ControlThread {
             Request::ExportClientKey => Ok(exports::client_key(self.security.keys.guard.keys())),
             Request::Snapshot => Ok(Response::Queued(self.storage.snapshots.request())),
             Request::ReloadKeys => self.security.keys.reload(&mut self.events),
+            Request::SpreadOperators => Ok(self.security.operators.spread(controller, &mut self.events)),
             Request::StopCluster => self.cluster.group_stop.request(now, by, controller),
             Request::Stop | Request::TransferAndStop => {
                 self.departure.set_transfer(request == Request::TransferAndStop);

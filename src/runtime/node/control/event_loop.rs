@@ -190,6 +190,7 @@ impl ControlThread {
         let (keys, events) = (&mut self.security.keys, &mut self.events);
         keys.advance(now, self.controller.levels().in_use(), events);
         self.security.rotation.poll(now, keys, &self.controller, &mut self.catch_up, events);
+        self.security.operators.poll(now, &self.controller, &mut self.catch_up, events);
         self.admin.survey.poll(now, &self.controller, &self.cluster.members, &mut self.catch_up);
         if let Some(subscribers) = &mut self.subscribers {
             subscribers.update(now, keys, self.controller.members().list(), verdict, events);

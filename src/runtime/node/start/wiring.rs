@@ -36,6 +36,7 @@ use crate::node::control::monitor::network::NetworkMonitor;
 use crate::node::control::monitor::slow::SlowMonitor;
 use crate::node::control::security::Security;
 use crate::node::control::security::identities::IdentityHandler;
+use crate::node::control::security::operators::OperatorHandler;
 use crate::node::control::security::rotation::RotationHandler;
 use crate::node::control::storage::NodeStorage;
 use crate::node::control::storage::disk::ControlDisk;
@@ -229,7 +230,7 @@ pub(crate) fn wire(
         ),
         departure,
         monitor: Monitor::new(settings, identity, monitoring, monitor, wall, of_core, durations),
-        security: Security { keys, identities, rotation },
+        security: Security { keys, identities, rotation, operators: OperatorHandler::new(settings) },
         storage: NodeStorage {
             disk: control_disk,
             divergence: DivergenceRecord::default(),

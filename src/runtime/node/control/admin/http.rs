@@ -1,9 +1,9 @@
-//! The control thread's side of the HTTP server: hands out its jobs, passes it the certificate, and reports its problems.
+//! The control thread's side of the HTTP server: hands out its jobs, passes it the certificate and the revocations, and reports its problems.
 
 use std::sync::Arc;
 
 use crate::http::bridge::{ControlEnd, Job};
-use crate::node::control::security::keys::KeyHandler;
+use crate::node::control::security::Security;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
@@ -35,10 +35,10 @@ impl HttpHandler {
     pub(crate) fn poll(
         &mut self,
         now: Nanos,
-        keys: &KeyHandler,
+        security: &Security,
         events: &mut EventSink,
     ) -> Option<Job> {
-        self.share_certificate(keys);
+        self.share(security);
         self.report(now, events);
         let job = self.end.jobs.try_recv().ok()?;
         if !self.end.jobs.is_empty() {
@@ -47,9 +47,12 @@ impl HttpHandler {
         Some(job)
     }
 
-    fn share_certificate(&self, keys: &KeyHandler) {
+    fn share(&self, security: &Security) {
         if let Ok(mut credentials) = self.end.state.credentials.try_lock() {
-            credentials.clone_from(&keys.certificates.current);
+            credentials.clone_from(&security.keys.certificates.current);
+        }
+        if let Ok(mut logins) = self.end.state.logins.try_lock() {
+            logins.clone_from(&security.operators.logins);
         }
     }
 

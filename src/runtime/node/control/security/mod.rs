@@ -1,13 +1,15 @@
-//! The keys, the certificate and the client identities of a running node.
+//! The keys, the certificate, the client identities and the operators of a running node.
 
 pub(super) mod certificates;
 mod encryption;
 pub(crate) mod identities;
 pub(crate) mod keys;
+pub(crate) mod operators;
 pub(crate) mod rotation;
 
 use self::identities::IdentityHandler;
 use self::keys::KeyHandler;
+use self::operators::OperatorHandler;
 use self::rotation::RotationHandler;
 
 pub(crate) struct Security {
@@ -15,6 +17,7 @@ pub(crate) struct Security {
     pub(crate) keys: KeyHandler,
     pub(crate) identities: IdentityHandler,
     pub(crate) rotation: RotationHandler,
+    pub(crate) operators: OperatorHandler,
 }
 
 impl Security {
