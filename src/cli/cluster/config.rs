@@ -33,7 +33,6 @@ pub(crate) enum Args {
     ///
     /// The client file has the cluster's id and current members. --dir writes it as client.toml,
     /// with the client key and, for output.tls, the certificates that subscribers trust.
-    /// `send` and `query` read its `# service:` line, or --set group.service; the default is echo.
     Client(super::client_file::Args),
     /// Describe every key, with its values and default
     Reference {

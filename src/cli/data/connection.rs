@@ -10,6 +10,7 @@ use quorate_host::config::{ConfigBuilder, GroupSettings, Settings};
 use quorate_runtime::{ClientConfig, ConnectError};
 use quorate_runtime::{ConnectOptions, UdpClient, UdpReader};
 
+use super::codec::Codec;
 use crate::failure::Failure;
 use crate::flags::ConfigFlags;
 use crate::security::credential::CredentialFlag;
@@ -37,8 +38,10 @@ pub(super) struct ClientFlags {
 }
 
 pub(super) struct Connection {
-    /// With a client file: the defaults, and the file's service.
+    /// With a client file: the defaults, and a guess at the service.
     pub(super) group: GroupSettings,
+    /// Nothing has named the service, so the cluster must be asked.
+    guesses_service: bool,
     credential: CredentialFlag,
     source: Source,
 }
@@ -64,7 +67,8 @@ impl ClientFlags {
             }
             (group, Source::Node(Box::new(settings)))
         };
-        Ok(Connection { group, credential: CredentialFlag { credential }, source })
+        let guesses_service = self.client.is_some() && self.config.set.pairs().is_empty();
+        Ok(Connection { group, guesses_service, credential: CredentialFlag { credential }, source })
     }
 
     fn assumed_group(&self, client: &ClientConfig) -> Result<GroupSettings, Failure> {
@@ -85,6 +89,11 @@ impl ClientFlags {
 }
 
 impl Connection {
+    /// Whether `codec` is only a guess at the cluster's built-in service.
+    pub(super) fn guesses(&self, codec: Codec) -> bool {
+        self.guesses_service && matches!(codec, Codec::BuiltIn(_))
+    }
+
     pub(super) fn has_credential(&self) -> bool {
         self.credential.credential.is_some()
     }

@@ -13,6 +13,7 @@ use serde_json::json;
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::{Lines, ReadError, editor_artifact, escape};
 use quorate_machine::service::MessageKind;
+use quorate_machine::service::ServiceKind;
 use quorate_machine::service::built_in::book::file::{FileError, LINE_BYTES_MAX, OrderFile, Row};
 use quorate_machine::typed::Schema;
 use quorate_runtime::terminal::{complain, with_stdout};
@@ -108,6 +109,11 @@ impl Input {
     pub(crate) fn open(path: &Path, format: Format) -> Result<Self, Failure> {
         let mut input = Self::new(path, format)?;
         input.check().map(|()| input)
+    }
+
+    /// Reads the lines as those of the built-in service that the cluster has named, if it has.
+    pub(super) fn set_service(&mut self, named: Option<ServiceKind>) {
+        self.format.service = named.map_or(self.format.service, Codec::BuiltIn);
     }
 
     /// Reads the lines as the JSON of `schema`, unless the first one is binary; then validates a

@@ -17,7 +17,7 @@ use quorate_runtime::{Read, ReadError, UdpReader};
 use super::codec::Codec;
 use super::connection::ClientFlags;
 use super::input::{Format, Input, InputFlags, Next};
-use super::schema::{Learned, of_nodes};
+use super::schema::{Learned, of_nodes, service_of_nodes};
 use super::send::{self, reply_json};
 use crate::failure::{Failure, Outcome};
 use crate::program::Program;
@@ -89,9 +89,12 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
     let (mut reader, nodes) = connection.reader()?;
     let mut nodes = args.node.map_or(nodes, |node| vec![NodeId(node)]);
     let (mut schema, mut is_unsure) = (None, false);
-    if kind.is_assumed() && !args.input.raw {
+    if (connection.guesses(kind) || kind.is_assumed()) && !args.input.raw {
         match of_nodes(&connection, &mut reader, &mut nodes, args.demand().wait_ns)? {
             Learned::Typed(typed) => schema = Some(*typed),
+            Learned::Untyped if connection.guesses(kind) => {
+                input.set_service(service_of_nodes(&mut reader, &nodes, args.demand().wait_ns));
+            }
             Learned::Untyped => {}
             Learned::Nothing => is_unsure = true,
         }
@@ -121,10 +124,13 @@ pub(crate) fn run(args: Args, program: &dyn Program) -> Outcome {
                 }
             }
             if is_unsure && read.is_ok() {
-                if !matches!(
-                    of_nodes(&connection, &mut reader, &mut nodes, args.demand().wait_ns),
-                    Ok(Learned::Untyped)
-                ) {
+                let wait_ns = args.demand().wait_ns;
+                let learned = of_nodes(&connection, &mut reader, &mut nodes, wait_ns);
+                if !matches!(learned, Ok(Learned::Untyped))
+                    || (connection.guesses(kind)
+                        && service_of_nodes(&mut reader, &nodes, wait_ns)
+                            .is_some_and(|it| it.name() != kind.name()))
+                {
                     complain(&"the node did not send its schema in time; repeat the command");
                     return Ok(EXIT_FAILURE);
                 }

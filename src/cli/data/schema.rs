@@ -3,7 +3,8 @@
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_client::{Outcome as Answered, ReadConsistency, ReadOutcome, Refusal};
-use quorate_machine::service::Rejection;
+use quorate_machine::service::schema::{SERVICE_ANSWER, SERVICE_QUERY};
+use quorate_machine::service::{Rejection, ServiceKind};
 use quorate_machine::typed::Schema;
 use quorate_runtime::terminal::complain;
 use quorate_runtime::{ReadError, UdpClient, UdpReader};
@@ -59,7 +60,7 @@ pub(super) fn of_leader(
     client: &mut UdpClient,
     timeout_ns: u64,
 ) -> Result<(Option<Schema>, u64), Failure> {
-    let Some(answer) = fetch(client, timeout_ns)? else { return Ok((None, 0)) };
+    let Some(answer) = fetch(client, Schema::QUERY, timeout_ns)? else { return Ok((None, 0)) };
     Ok((Schema::from_answer(&answer).map_err(Failure::failed)?, 1))
 }
 
@@ -75,6 +76,33 @@ pub(super) fn of_resumed(
         Learned::Untyped => Ok((None, 0)),
         Learned::Nothing => of_leader(client, timeout_ns),
     }
+}
+
+/// The service in an answer to [`SERVICE_QUERY`]. A user's service takes its lines as they are, as `echo` does.
+fn named_service(answer: &[u8]) -> Option<ServiceKind> {
+    let name = str::from_utf8(answer.strip_prefix(SERVICE_ANSWER)?).ok()?;
+    Some(name.parse().unwrap_or(ServiceKind::Echo))
+}
+
+/// The leader's service unless its release does not say, and how many queries it took.
+pub(super) fn service_of_leader(
+    client: &mut UdpClient,
+    timeout_ns: u64,
+) -> Result<(Option<ServiceKind>, u64), Failure> {
+    let answer = fetch(client, SERVICE_QUERY, timeout_ns)?;
+    Ok((answer.as_deref().and_then(named_service), answer.is_some().into()))
+}
+
+/// The service of the first of `nodes` that answers a local read.
+pub(super) fn service_of_nodes(
+    reader: &mut UdpReader,
+    nodes: &[NodeId],
+    wait_ns: u64,
+) -> Option<ServiceKind> {
+    let demand = ReadConsistency { wait_ns, ..ReadConsistency::default() };
+    named_service(
+        &nodes.iter().find_map(|node| reader.ask(*node, SERVICE_QUERY, demand).ok())?.reply,
+    )
 }
 
 /// What nodes said about their service.
@@ -113,10 +141,14 @@ pub(super) fn of_nodes(
     Ok(Learned::Nothing)
 }
 
-/// The leader's answer to [`Schema::QUERY`], or `None` if requests cannot be that long.
-fn fetch(client: &mut UdpClient, timeout_ns: u64) -> Result<Option<Vec<u8>>, Failure> {
+/// The leader's answer to a query, or `None` if requests cannot be that long.
+fn fetch(
+    client: &mut UdpClient,
+    query: &[u8],
+    timeout_ns: u64,
+) -> Result<Option<Vec<u8>>, Failure> {
     let deadline = client.now().plus(timeout_ns);
-    match client.call(deadline, |client| client.query(Schema::QUERY)) {
+    match client.call(deadline, |client| client.query(query)) {
         Ok(Some((outcome, answer))) if outcome != Answered::Unknown => Ok(Some(answer.reply)),
         Err(Refusal::TooLong { .. }) => Ok(None),
         Err(closed @ Refusal::Closed) => {
@@ -133,7 +165,7 @@ pub(super) fn check_leader(
     timeout_ns: u64,
 ) -> Result<u64, Failure> {
     let Some(own) = service.schema() else { return Ok(0) };
-    let Some(answer) = fetch(client, timeout_ns)? else { return Ok(0) };
+    let Some(answer) = fetch(client, Schema::QUERY, timeout_ns)? else { return Ok(0) };
     own.check_answer(&answer).map(|()| 1).map_err(Failure::failed)
 }
 

@@ -99,7 +99,8 @@ pub(super) fn run_with(
     if args.input.dry_run {
         return Input::dry_run(&args.input.input, format, args.json);
     }
-    let asks_cluster = format.service.is_assumed() && !args.input.raw;
+    let guesses = connection.guesses(format.service);
+    let asks_cluster = (guesses || format.service.is_assumed()) && !args.input.raw;
     let open = if asks_cluster { Input::new } else { Input::open };
     let mut input = open(&args.input.input, format)?;
     let mut saved = SavedSession::default();
@@ -124,7 +125,15 @@ pub(super) fn run_with(
             Some(_) => super::schema::of_resumed(connection, &mut client, timeout_ns),
             None => super::schema::of_leader(&mut client, timeout_ns),
         };
-        learned.and_then(|(schema, queries)| {
+        learned.and_then(|(schema, mut queries)| {
+            if guesses && schema.is_none() && saved.ticket.is_some() {
+                let (mut reader, nodes) = connection.reader()?;
+                input.set_service(super::schema::service_of_nodes(&mut reader, &nodes, 0));
+            } else if guesses && schema.is_none() {
+                let (service, asked) = super::schema::service_of_leader(&mut client, timeout_ns)?;
+                input.set_service(service);
+                queries += asked;
+            }
             format.service = while_polling(&mut client, || input.adopt(schema))?;
             Ok(queries)
         })

@@ -28,7 +28,8 @@ use quorate_client::{
 use quorate_machine::service::ServiceKind;
 
 const FILE_BYTES_MAX: usize = 64 * 1024;
-/// Starts the line with the built-in service. It is a comment, because released clients reject unknown keys.
+/// Starts the comment from which programs before 0.1.4 learn the built-in service. Later ones ask the
+/// cluster, and fall back on it only if the nodes are older too.
 const SERVICE_LINE: &str = "# service:";
 /// How long a new session waits for the members' DNS names.
 const RESOLVE_MAX: Duration = Duration::from_secs(5);
@@ -89,14 +90,15 @@ pub struct ClientConfig {
     watch: MemberWatch,
     /// Shared by all sessions and readers of this configuration and its clones.
     seen: SeenHistory,
-    pub(super) group: GroupId,
+    #[doc(hidden)]
+    pub group: GroupId,
     pub(crate) members: Vec<(NodeId, Endpoint)>,
     pub(crate) key_file: Option<PathBuf>,
     /// Where subscribers connect, in the order in which they try.
     #[doc(hidden)]
     pub outputs: Vec<(NodeId, Endpoint)>,
     trust: Option<TrustSource>,
-    /// The text form that `send` and `query` use, unless the program has its own service.
+    /// The text form that `send` and `query` use if the cluster does not name its service.
     #[doc(hidden)]
     pub service: ServiceKind,
     datagram_bytes: Option<usize>,

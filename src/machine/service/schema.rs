@@ -14,6 +14,13 @@ pub(crate) const SCHEMA_QUERY: &[u8] =
 /// What precedes the JSON in the answer.
 pub const SCHEMA_ANSWER: &[u8] = b"quorate schema 1\n";
 
+/// The query for the name of a node's service. Release 0.1.3 takes it for an [`ADMISSION_QUERY`], so its
+/// service never sees it.
+pub const SERVICE_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?\xFF\xFF\xFF\xFF\xFF\xFFservice?";
+/// What precedes the name in the answer.
+pub const SERVICE_ANSWER: &[u8] = b"quorate service 1\n";
+
 /// Followed by a command, this asks whether the cluster is at feature level 5 and its recorded
 /// schema has the command's variants. A typed service of an earlier release rejects it.
 pub const ADMISSION_QUERY: &[u8] =

@@ -29,6 +29,7 @@ use crate::service::output::Output;
 use crate::service::schema::{
     BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
 };
+use crate::service::schema::{SERVICE_ANSWER, SERVICE_QUERY};
 use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
@@ -555,6 +556,11 @@ impl<S: Service> State<S> {
         request: &[u8],
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
+        if request == SERVICE_QUERY {
+            return reply
+                .write(SERVICE_ANSWER)
+                .and_then(|()| reply.write(self.service().name().as_bytes()));
+        }
         if let Some(answered) = self.schema.answer(request, self.version, reply) {
             return answered;
         }

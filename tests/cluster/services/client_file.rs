@@ -26,13 +26,17 @@ fn run(host: &Folder, line: &str, input: &str) -> Output {
 }
 
 #[test]
-fn client_file_gives_the_service_and_every_member() {
+fn client_file_gives_every_member_and_needs_no_comment() {
     let mut group = Group::start(3, "book", STEADY);
     group.lead(1);
     let host = client_host(&group, &ok(&group.run(0, "key clients", &[])));
     group.kill(0);
-    ok(&run(&host, "send --timeout 40", "new buy 100 @ 585.33 id 7"));
-    assert!(ok(&run(&host, "query --within-ms 0", "best")).contains("585.33"));
+    let file = fs::read_to_string(host.path().join("client.toml")).unwrap();
+    for (id, comment) in [(7, "# service: book"), (8, ""), (9, "# service: sequencer")] {
+        host.write("client.toml", file.replace("# service: book", comment));
+        ok(&run(&host, "send --timeout 40", &format!("new buy 100 @ 585.3{id} id {id}")));
+        assert!(ok(&run(&host, "query --within-ms 0", "best")).contains(&format!("585.3{id}")));
+    }
     assert_eq!(run(&host, "query --node 0 --wait-ms 0", "best").status.code(), Some(3));
     assert_eq!(run(&host, "send --set keys.file=other", "").status.code(), Some(2));
 }
