@@ -15,13 +15,16 @@ use quorate_base::types::{GroupId, NodeId};
 use quorate_host::config::{
     Bootstrap, BootstrapMember, SERVICES, TransportKind, certificate_name, service, write_members,
 };
+use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::random::random_u64;
+use quorate_journal::backup::read_manifest;
 use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_runtime::{Authority, Endpoint, draw_key, draw_secret};
 use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
 
 use super::delta_control;
 use super::member_file::{self, ListedNode, MemberFileError};
+use crate::drill::start::recorded;
 use crate::failure::{Failure, Outcome};
 use crate::flags::{SetFlags, directory};
 use crate::program::is_custom;
@@ -72,6 +75,9 @@ pub(crate) struct Args {
     /// Encrypt all datagrams with AES-256-GCM
     #[arg(long, conflicts_with = "no_keys")]
     encrypt: bool,
+    /// Take the service and its settings from this backup, for `restore --as-new-cluster`
+    #[arg(long, value_name = "DIR", conflicts_with = "service")]
+    from_backup: Option<PathBuf>,
     #[command(flatten)]
     set: SetFlags,
 }
@@ -91,6 +97,11 @@ pub(crate) fn run(args: &Args, own_service: Option<&str>) -> Outcome {
     let Listed { members, named, observers, multicast_port } = members(args)?;
     let service = own_service.or(args.service.as_deref()).and_then(service::setting);
     let mut settings: Vec<_> = service.into_iter().collect();
+    if let Some(path) = &args.from_backup {
+        let backup = BesideDisk::new(path);
+        let manifest = read_manifest(&backup).map_err(|error| Failure::usage(error).at(path))?;
+        settings.extend(recorded(&backup, &manifest).map_err(|error| Failure::file(path, error))?);
+    }
     settings.extend(named);
     settings.extend(observers.into_iter().map(observer));
     if !args.no_keys {

@@ -14,7 +14,7 @@ mod layout;
 mod nodes;
 mod report;
 mod room;
-mod start;
+pub(crate) mod start;
 
 use std::path::PathBuf;
 

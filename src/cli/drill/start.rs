@@ -156,7 +156,7 @@ fn fitting_sizes(backup: &Manifest) -> Pairs {
 }
 
 /// The settings that a backup records.
-fn recorded(backup: &BesideDisk, manifest: &Manifest) -> std::io::Result<Pairs> {
+pub(crate) fn recorded(backup: &BesideDisk, manifest: &Manifest) -> std::io::Result<Pairs> {
     let description = Description::of_backup(backup)?.unwrap_or_default();
     let is_limit = |(key, value): &(&str, &str)| {
         (key.starts_with("group.") || key.starts_with("capacity."))

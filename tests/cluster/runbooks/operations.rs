@@ -99,7 +99,7 @@ fn dead_member_is_replaced() {
 
 #[test]
 fn backup_restores_a_node_and_then_a_whole_cluster() {
-    let runbook = Runbook::start(3, &[]);
+    let runbook = Runbook::start(3, &["group.sessions_max=77"]);
     let address = runbook.group.free_address();
     let port = address.rsplit(':').next().unwrap();
     runbook
