@@ -35,6 +35,87 @@ tests:
             exp_annotations:
               summary: "No node of quorate has a quorum. The cluster commits nothing."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenoquorum"
+  - name: LoneVoter, after a forced recovery but not in a cluster of one
+    interval: 10s
+    input_series:
+      - {series: 'quorate_voters{job="quorate",instance="a"}', values: 3x30 1x90}
+      - {series: 'quorate_has_quorum{job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_voters{job="one",instance="b"}', values: 1x120}
+      - {series: 'quorate_has_quorum{job="one",instance="b"}', values: 1x120}
+      - {series: 'quorate_member_reachable{job="one",instance="b",member="0",name="b"}', values: 1x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateLoneVoter}
+      - eval_time: 12m
+        alertname: QuorateLoneVoter
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations:
+              summary: "quorate has only one voter. Its loss would stop the cluster, and may lose commands."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratelonevoter"
+  - name: LoneVoter, while the other members are observers
+    interval: 10s
+    input_series:
+      - {series: 'quorate_voters{job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_has_quorum{job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_member_reachable{job="quorate",instance="a",member="0",name="n0"}', values: 1x120}
+      - {series: 'quorate_member_reachable{job="quorate",instance="a",member="1",name="n1"}', values: 1x120}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: QuorateLoneVoter
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate}
+            exp_annotations:
+              summary: "quorate has only one voter. Its loss would stop the cluster, and may lose commands."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratelonevoter"
+  - name: Diverged, but not for a standby node that waits to rejoin
+    interval: 10s
+    input_series:
+      - {series: 'quorate_diverged{job="quorate",instance="b"}', values: 1x120}
+      - {series: 'quorate_info{job="quorate",instance="b",name="node-1"}', values: 1x120}
+      - {series: 'quorate_member_standby{job="quorate",instance="a",member="1",name="node-1"}', values: 1x30 0x90}
+      - {series: 'quorate_has_quorum{job="quorate",instance="a"}', values: 1x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateDiverged}
+      - eval_time: 12m
+        alertname: QuorateDiverged
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: b}
+            exp_annotations:
+              summary: "The log of b contradicts the cluster. Find out which history is the real one before you discard anything."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratediverged"
+  - name: No alert while a member and its output catch up
+    interval: 10s
+    input_series:
+      - {series: 'quorate_member_lag_bytes{job="quorate",instance="a",member="1",name="node-1"}', values: 900000000-1000000x120}
+      - {series: 'quorate_output_missing_messages{job="quorate",instance="a"}', values: 9000-10x120}
+      - {series: 'quorate_output_lost_messages{job="quorate",instance="a"}', values: 0x120}
+      - {series: 'quorate_output_filled_messages_total{job="quorate",instance="a"}', values: 0+10x120}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: QuorateMemberLagging}
+      - {eval_time: 12m, alertname: QuorateOutputMissing}
+  - name: FixBacklog, but not for a closed or removed session
+    interval: 10s
+    input_series:
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x150}
+      - {series: 'quorate_info{job="quorate",instance="a",group="1"}', values: 1x150}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="a",identity="open"}', values: 3x150}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="a",identity="open"}', values: 0x150}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="a",identity="closed"}', values: 3x150}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="a",identity="closed"}', values: 0x150}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="a",identity="removed"}', values: 3x150}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="a",identity="removed"}', values: 0x150}
+      - {series: 'quorate_fix_counterparty_info{job="fix",instance="g",group="1",identity="open",counterparty="OPEN"}', values: 1x150}
+      - {series: 'quorate_fix_schedule_open{job="fix",instance="g",counterparty="OPEN"}', values: 1x150}
+      - {series: 'quorate_fix_counterparty_info{job="fix",instance="g",group="1",identity="closed",counterparty="CLOSED"}', values: 1x150}
+      - {series: 'quorate_fix_schedule_open{job="fix",instance="g",counterparty="CLOSED"}', values: 0x150}
+    alert_rule_test:
+      - eval_time: 20m
+        alertname: QuorateFixBacklog
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, identity: open}
+            exp_annotations:
+              summary: "open is not logged on, and may lack FIX reports."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixbacklog"
   - name: NodeDown
     interval: 10s
     input_series:

@@ -1,5 +1,5 @@
 # Prometheus alert rules. Give each cluster its own scrape job, with a name that starts with "quorate".
-# Adjust the latency and lag thresholds to your hardware. Test changes with: promtool test rules alerts.test.yml
+# Adjust the latency and lag thresholds to your hardware. Test changes with: promtool test rules alerts*.test.yml
 # Each `runbook` links to the manual, which Prometheus serves if you start it with --web.user-assets=/usr/share/doc/quorate.
 # Rules that combine the gauges of several targets leave out those that are down. If Prometheus restarts while a target is lost,
 # it does not mark that target's series as stale, and their last values would count for 5 more minutes.
@@ -34,8 +34,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not ready, although its cluster has a quorum. Run quorate health."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratenodenotready"
+      - alert: QuorateLoneVoter
+        expr: >
+          max by (job) (quorate_voters == 1 and quorate_has_quorum == 1
+          and (max_over_time(quorate_voters[1d]) > 1 or on (job, instance) count without (member, name) (quorate_member_reachable) > 1)
+          unless on (job, instance) up == 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has only one voter. Its loss would stop the cluster, and may lose commands."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelonevoter"
+      # A standby node that returns after a take-over waits for `quorate site rejoin`. QuorateSiteNotReady covers it.
       - alert: QuorateDiverged
-        expr: quorate_diverged == 1
+        expr: >
+          quorate_diverged == 1 unless on (job, instance) (quorate_info and on (job, name)
+          (quorate_member_standby == 1 and on (job, instance) quorate_has_quorum == 1 unless on (job, instance) up == 0))
         labels: {severity: critical}
         annotations:
           summary: "The log of {{ $labels.instance }} contradicts the cluster. Find out which history is the real one before you discard anything."
@@ -98,7 +111,7 @@ groups:
           summary: "{{ $labels.job }} changed its leader more than 3 times in 15 minutes."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefrequentleaderchanges"
       - alert: QuorateMemberLagging
-        expr: quorate_member_lag_bytes > 16 * 1024 * 1024
+        expr: quorate_member_lag_bytes > 16 * 1024 * 1024 unless deriv(quorate_member_lag_bytes[1m]) < 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -188,6 +201,15 @@ groups:
         annotations:
           summary: "Snapshots fail on {{ $labels.instance }}, so its log cannot be deleted."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesnapshotfailing"
+      - alert: QuorateBackupMissed
+        expr: >
+          time() - max by (job) (max_over_time(quorate_backup_timestamp_seconds[26h])) > 26 * 3600
+          and count by (job) (quorate_backup_timestamp_seconds offset 26h)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "No node of {{ $labels.job }} has been backed up for 26 hours."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratebackupmissed"
       - alert: QuorateCorruption
         expr: quorate_corrupt_files > 0 or increase(quorate_corruptions_total[1h]) > 0
         labels: {severity: warning}
@@ -255,10 +277,15 @@ groups:
         annotations:
           summary: "FIX messages of {{ $labels.counterparty }} may be lost. Reconcile its orders."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixmessageslost"
+      # It leaves out a counterparty that the cluster's gateways no longer list, or whose schedule is closed.
       - alert: QuorateFixBacklog
         expr: >
           max by (job, identity) (quorate_fix_session_backlog_messages > 0 and quorate_fix_session_logged_on == 0
-          and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0)
+          and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0
+          unless on (job, instance, identity) (
+          quorate_fix_session_backlog_messages * on (job, instance) group_left (group) quorate_info
+          and on (group) quorate_fix_counterparty_info
+          unless on (group, identity) (quorate_fix_counterparty_info unless on (job, instance, counterparty) quorate_fix_schedule_open == 0)))
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -281,7 +308,9 @@ groups:
           summary: "{{ $labels.instance }} lacks output messages that no member has."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateoutputlost"
       - alert: QuorateOutputMissing
-        expr: quorate_output_missing_messages > quorate_output_lost_messages
+        expr: >
+          quorate_output_missing_messages > quorate_output_lost_messages
+          unless increase(quorate_output_filled_messages_total[1m]) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

@@ -23,6 +23,8 @@ use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::state::service_name;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
+use quorate_runtime::admin::protocol::views::Accepted;
+use quorate_runtime::admin::protocol::{Refusal, Request, Route};
 use quorate_runtime::node::description;
 use quorate_runtime::state_limits;
 use quorate_runtime::status::Status;
@@ -113,6 +115,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     if status.as_ref().is_some_and(|status| !status.quorum) {
         complain(&"warning: this node has no quorum; the backup may lack recent commands");
     }
+    let is_running = status.is_some();
     let holes = status.and_then(output_holes);
     let service = service_name::owner(&from, settings.group.id);
     let service = service.as_deref().unwrap_or_else(|| program.codec(&settings.group).name());
@@ -137,6 +140,9 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         let prefix = if is_hole(flaw) { "warning" } else { "skipped a corrupt file" };
         complain(&format_args!("{prefix}: {flaw}"));
     }
+    if is_running {
+        record(&settings);
+    }
     let code = report(args, to, &taken);
     match series {
         Some(_) if has_diverged || has_other_history => complain(&"keeping all earlier backups"),
@@ -144,6 +150,21 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         None => {}
     }
     Ok(code)
+}
+
+/// Tells the node of the backup, for its metrics.
+fn record(settings: &Settings) {
+    let node = Admin(&settings.node.admin_socket);
+    let recorded = match node.reply::<Accepted>(&Request::BackupDone, Route::Direct) {
+        // An earlier release has no such metric.
+        Ok(Err(Refusal::UnknownCommand(_))) => return,
+        reply => reply.and_then(|reply| node.accept(reply)),
+    };
+    if let Err(error) = recorded {
+        complain(&format_args!(
+            "warning: the node has not recorded this backup for its metrics: {error}"
+        ));
+    }
 }
 
 /// The streams' generation and last message numbers in the snapshot of `group` at `position`.

@@ -14,7 +14,9 @@ use quorate_io::disk::ownership::Owner;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::authorization::Role;
 use quorate_runtime::admin::operator_file::OperatorFile;
-use quorate_runtime::admin::operators::{LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash};
+use quorate_runtime::admin::operators::{
+    LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash,
+};
 use quorate_runtime::admin::protocol::{Refusal, Request, Route};
 use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::{Trust, draw_secret, write_secret};
@@ -119,7 +121,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
 /// Has the node pass the list to the members, and says how far it has come.
 fn spread(settings: &Settings, path: &Path) -> String {
     let copy = |why: &dyn Display| {
-        format!("copy {} to every other node, because {}", escape::path(path), escape::text(&why.to_string()))
+        format!(
+            "copy {} to every other node, because {}",
+            escape::path(path),
+            escape::text(&why.to_string())
+        )
     };
     let begin = Instant::now();
     let lacking = loop {
@@ -127,7 +133,9 @@ fn spread(settings: &Settings, path: &Path) -> String {
         let lacking = match node.reply::<Spread>(&Request::SpreadOperators, Route::Direct) {
             Ok(Ok(Spread { obstacle: None, lacking })) => lacking,
             Ok(Ok(Spread { obstacle: Some(why), .. })) => return copy(&why),
-            Ok(Err(Refusal::UnknownCommand(_))) => return copy(&"this node runs an earlier release"),
+            Ok(Err(Refusal::UnknownCommand(_))) => {
+                return copy(&"this node runs an earlier release");
+            }
             Ok(Err(refusal)) => return copy(&refusal),
             Err(error) if error.is_not_running() => {
                 return "the other members get the change once this node runs".to_owned();
@@ -153,7 +161,8 @@ fn spread(settings: &Settings, path: &Path) -> String {
 fn lock_directory(list: &Path) -> Result<File, Failure> {
     let parent = list.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or(Path::new("."));
-    let (file, begin) = (File::open(parent).map_err(|error| Failure::file(parent, error))?, Instant::now());
+    let (file, begin) =
+        (File::open(parent).map_err(|error| Failure::file(parent, error))?, Instant::now());
     // Other errors do not count, because some network file systems cannot lock a directory.
     while matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)) {
         if begin.elapsed() >= LOCK_TIMEOUT {
@@ -165,11 +174,7 @@ fn lock_directory(list: &Path) -> Result<File, Failure> {
 }
 
 /// Writes the credential file, and adds its operator to `roster`.
-fn issue(
-    args: &Issue,
-    settings: &Settings,
-    roster: &mut Roster,
-) -> Result<String, Failure> {
+fn issue(args: &Issue, settings: &Settings, roster: &mut Roster) -> Result<String, Failure> {
     let Issue { name, role, .. } = *args;
     let path = args.dir.join(format!("{name}.operator"));
     if !args.replace && roster.operators().iter().any(|operator| operator.name == name) {

@@ -126,9 +126,9 @@ catalogue! {
         "Bring the missing voters back. No committed entry was lost.",
     1010 ROLE_CHANGED Info "This node became leader or follower." "",
     1012 PRIORITY_CHANGED Info "A member's priority changed." "",
-    1014 LOG_TRUNCATED Warning
+    1014 LOG_TRUNCATED Info
         "Entries that conflict with the leader's log were truncated and saved in `quarantine/`."
-        "None, unless Q-1104 follows.",
+        "",
     1015 SETTING_CHANGED Info "A cluster setting was changed with `quorate set`." "",
     1101 QUORUM_REACHED Info "The leader has a quorum." "",
     1102 CATCH_UP_NEEDED Info
@@ -177,8 +177,8 @@ catalogue! {
         "",
     1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
     1121 CATCH_UP_FAILED Warning
-        "Catch-up from one node failed and is retried with the others. Each reason is reported once."
-        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate recover --discard --all`. Log could not be used: harmless if the node then catches up. Otherwise check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, stop it and run `quorate set-aside`.",
+        "Catch-up from one node failed and is retried with the others. Each reason is reported once. A source that merely lacks the entries is reported only if catch-up makes no progress for 5 s."
+        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate recover --discard --all`. Log could not be used: check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, stop it and run `quorate set-aside`.",
     1122 TRUNCATION_REPORT Warning
         "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
         "If `promised_entries` is not 0, inspect the named file with `quorate-log dump`.",
@@ -248,8 +248,8 @@ catalogue! {
         "Free space. No restart is needed.",
     1162 DISK_SPACE_RECOVERED Info "The disk has enough free space again." "",
     1163 DISK_STALLED Warning
-        "No pending write became durable for `disk.stall_ms`."
-        "Check the disk. A single stall on a busy host is harmless.",
+        "No pending write became durable for `disk.stall_ms`. The first stall in 10 minutes is reported only if it lasts 2 s longer, or ends this node's leadership."
+        "Check the disk.",
     1164 DISK_RESUMED Info "The stalled disk completes writes again." "",
     1165 LEADER_DISK_STALLED Warning
         "The leader stepped down because its disk is stalled."
@@ -287,7 +287,7 @@ catalogue! {
     1183 FEW_VOTERS Warning
         "The current voters are not a majority of the former voters. Repeated every minute."
         "Run `quorate member promote` for the other nodes. After `quorate site take-over`, only start the other members of this site, which are promoted automatically.",
-    1184 LOG_DISCARDED Warning
+    1184 LOG_DISCARDED Info
         "An operator discarded this node's divergent entries or its whole log. Q-1122 follows."
         "",
     1185 SOLO_STARTED Warning
@@ -340,7 +340,7 @@ catalogue! {
         "A member's DNS name does not resolve, or not to the address that the member sends from."
         "Correct the DNS record.",
     1208 MEMBERS_DISAGREE Warning
-        "The configuration file and the log disagree about members. The log is used."
+        "The configuration file and the log have different addresses for a member. The log is used."
         "Update the file. If all addresses changed, run `quorate readdress` on each stopped node.",
     1209 READDRESSED Info
         "The addresses set by `quorate readdress` are in use, or have been committed."
@@ -422,9 +422,9 @@ catalogue! {
     1323 OUTPUT_REPAIRED Info
         "Output that was torn, corrupt or of a discarded history was removed, or missing output was restored."
         "",
-    1324 OUTPUT_MISSING Warning
-        "The log cannot rebuild some output messages, as after a snapshot install. The node fetches them, and reports again if no member has them."
-        "",
+    1324 OUTPUT_MISSING Info
+        "The log cannot rebuild some output messages, as after a snapshot install. The node fetches them, and reports a warning if no member has them."
+        "After a warning, start any member that is down.",
     1325 OUTPUT_PURGED Info "Retention deleted output segments." "",
     1326 OUTPUT_STALLED Warning
         "The output files are written too slowly, so the node has delayed applying entries for at least a second. On the leader this delays replies. Reported at most once a minute."
@@ -514,7 +514,7 @@ catalogue! {
     1503 STATE_DISPUTED Error
         "State hashes differ, and absent voters must decide. The node keeps serving."
         "Start those voters.",
-    1504 STATE_RESET Warning
+    1504 STATE_RESET Info
         "An operator ran `quorate recover --rebuild-state`."
         "",
     1505 HOOK_FAILED Error

@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use ring::digest::{SHA256, digest};
 use serde::{Deserialize, Serialize};
@@ -111,7 +112,9 @@ impl Roster {
         let mut operators = [&self.operators[..], &other.operators].concat();
         operators.retain(|operator| !revoked.contains(&operator.fingerprint()));
         // If a line was edited, the lower role wins. If a name was issued twice, the lower hash does.
-        operators.sort_by(|a, b| (&a.hash, a.role, a.name.as_str()).cmp(&(&b.hash, b.role, b.name.as_str())));
+        operators.sort_by(|a, b| {
+            (&a.hash, a.role, a.name.as_str()).cmp(&(&b.hash, b.role, b.name.as_str()))
+        });
         operators.dedup_by(|later, first| later.hash == first.hash);
         let mut merged = Self { operators, known: &self.known | &other.known };
         merged.sort();
@@ -137,6 +140,16 @@ impl Roster {
         }
         text
     }
+}
+
+/// What the HTTP server must know beyond the file.
+#[derive(Clone, Debug, Default)]
+#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "for logins"))]
+pub(crate) struct LoginRules {
+    /// Since its start, the node has learned of the revocations that the running members know.
+    pub(crate) is_current: bool,
+    /// The fingerprints of the revoked credentials. They count even if the file cannot be written.
+    pub(crate) revoked: Arc<BTreeSet<u64>>,
 }
 
 /// The answer to the admin command `operators`: how far this node's list has spread.
@@ -331,7 +344,10 @@ mod tests {
         assert_eq!(names(&shared.merged(&without(&["ann", "#"]).after(&shared))), ["bob"]);
         assert_eq!(shared.merged(&Roster::default().after(&shared)), shared, "a lost file");
         let stale = parse(&format!("old unsafe {}", hash("9"))).unwrap();
-        assert_eq!((stale.merged(&shared), shared.merged(&stale)), (shared.clone(), shared.clone()));
+        assert_eq!(
+            (stale.merged(&shared), shared.merged(&stale)),
+            (shared.clone(), shared.clone())
+        );
         let raised = parse(&shared.text().replace("ann operate", "ann unsafe")).unwrap();
         assert_eq!(raised.merged(&shared), shared);
     }

@@ -19,6 +19,7 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Peer {
     pub(crate) node: NodeId,
     pub(crate) host: Option<String>,
+    pub(crate) site: Option<String>,
     pub(crate) data: SocketAddr,
     pub(crate) control: SocketAddr,
     pub(crate) catch_up: SocketAddr,
@@ -27,7 +28,7 @@ pub(crate) struct Peer {
 impl Peer {
     pub(crate) fn of(member: &MemberSettings) -> Self {
         let MemberSettings { id: node, data, control, catch_up, .. } = *member;
-        Self { node, host: member.host.clone(), data, control, catch_up }
+        Self { node, host: member.host.clone(), site: member.site.clone(), data, control, catch_up }
     }
 
     /// One entry of the answer to the admin request `members`.
@@ -37,7 +38,14 @@ impl Peer {
             [endpoint(&member.data)?, endpoint(&member.control)?, endpoint(&member.catch_up)?];
         let host = all.iter().find_map(Endpoint::host).map(str::to_owned);
         let [data, control, catch_up] = all.each_ref().map(Endpoint::address);
-        Some(Self { node: NodeId(member.node), host, data, control, catch_up })
+        Some(Self {
+            node: NodeId(member.node),
+            host,
+            site: member.site.clone(),
+            data,
+            control,
+            catch_up,
+        })
     }
 
     /// The DNS name of each member that has one.

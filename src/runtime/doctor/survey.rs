@@ -115,7 +115,16 @@ impl Survey<'_> {
         let measure = || prober.largest_datagram(self.source(own.data), peer.data, wanted);
         let largest_datagram = data.is_ok().then(measure);
         let (multicast_out, multicast_in) = (None, None);
-        Observed { data, control, catch_up, largest_datagram, multicast_out, multicast_in }
+        let is_in_other_site = peer.site != own.site;
+        Observed {
+            data,
+            control,
+            catch_up,
+            largest_datagram,
+            multicast_out,
+            multicast_in,
+            is_in_other_site,
+        }
     }
 
     /// Asks the local node which of the peers that answered it hears.

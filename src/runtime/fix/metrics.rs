@@ -92,6 +92,15 @@ fn page(shared: &Shared) -> String {
         (party.comp_id.as_str(), u8::from(is_open))
     });
     page.metric("fix_schedule_open", "1 during an open period.").by("counterparty", states);
+    let group = format!("{:016x}", roster.config.client.group.0);
+    page.metric(
+        "fix_counterparty_info",
+        "Always 1. The labels name the cluster and the credential.",
+    );
+    for member in roster.members() {
+        let (id, identity) = (member.party.comp_id.as_str(), member.identity.as_str());
+        page.series(&[("counterparty", id), ("group", &group), ("identity", identity)], 1);
+    }
     let mut each = |name, help, counter: fn(&Counters) -> &Counter| {
         let ids = roster.members().map(|member| member.party.comp_id.as_str());
         let values = roster.members().map(|member| counter(&member.account.counters).get());

@@ -15,11 +15,11 @@ use tokio::time::{sleep, timeout};
 
 use crate::admin::authorization::Role;
 use crate::admin::members::Members;
+use crate::admin::operators::LoginRules;
 use crate::admin::protocol::{Request, codec};
 use crate::admin::status::Status;
 use crate::admin::vitals::{Phase, Vitals};
 use crate::subscription::roster::Roster;
-use crate::node::control::security::operators::LoginRules;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::Assigned;
 use quorate_base::frame::output::StreamName;
@@ -57,6 +57,8 @@ pub(crate) struct Sample {
     /// The ownership of each location.
     pub(crate) locations: Vec<Assigned>,
     pub(crate) fix_sessions: Arc<[Row]>,
+    /// The time of the last backup in seconds since the epoch, or 0.
+    pub(crate) backup_at_s: u64,
 }
 
 /// Each stream with the number of its next message, and the subscribers.

@@ -46,7 +46,7 @@ impl Page {
         }
     }
 
-    pub(super) fn series(&mut self, labels: &[(&str, &str)], value: impl Display) {
+    pub(crate) fn series(&mut self, labels: &[(&str, &str)], value: impl Display) {
         self.line("", labels, value);
     }
 

@@ -11,6 +11,7 @@ use crate::admin::sites::Site;
 use crate::admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
 use crate::admin::upgrade::UpgradeState;
 use crate::edge::api::views::ownership;
+use quorate_base::frame::members::MemberRole;
 use quorate_machine::service::fix_acceptor::Row;
 
 /// The label of each reason for refusing a client, and its counter.
@@ -44,6 +45,11 @@ pub(super) fn render(
     service(&mut page, status);
     network(&mut page, status);
     storage(&mut page, status);
+    page.metric(
+        "backup_timestamp_seconds",
+        "When the last backup of this node ended; 0 if none has.",
+    )
+    .value(sample.backup_at_s);
     locations(&mut page, sample);
     page.metric("http_refusals_total", "Refused HTTP requests and connections.")
         .by("reason", http_refusals.iter().copied());
@@ -192,6 +198,9 @@ fn members(page: &mut Page, sample: &Sample) {
     let status = &sample.status;
     let all = sample.members.members.iter().map(|located| &located.member);
     let all: Vec<_> = all.filter(|member| !member.is_removed()).collect();
+    let voters =
+        all.iter().filter(|member| member.role.as_deref() == Some(MemberRole::Voter.name()));
+    page.metric("voters", "Voters in this node's member list.").value(voters.count());
     let mut by_member = |name: &'static str, help: &str, value: &dyn Fn(u16) -> Option<f64>| {
         page.metric(name, help);
         for member in &all {
@@ -205,6 +214,11 @@ fn members(page: &mut Page, sample: &Sample) {
         |node: u16, key: &str| followers.iter().find(|row| row["node"] == node)?[key].as_u64();
     by_member("member_reachable", "1 if the member answers this node.", &|node| {
         Some(u8::from(status.present.contains(&node)).into())
+    });
+    by_member("member_standby", "1 if the member is in a standby site.", &|node| {
+        let site = all.iter().find(|member| member.node == node)?.site.as_ref();
+        let site = status.sites.iter().find(|known| Some(&known.name) == site);
+        Some(u8::from(site.is_some_and(|site| site.state == "standby")).into())
     });
     by_member("member_lag_bytes", "Log that the member lacks, on the leader.", &|node| {
         follower(node, "behind").map(|bytes| bytes as f64)

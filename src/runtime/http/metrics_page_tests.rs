@@ -61,6 +61,7 @@ fn served() -> String {
         members: serde_json::from_value(members).unwrap(),
         locations: Vec::new(),
         fix_sessions: [Row::new("alice".parse().unwrap())].into(),
+        backup_at_s: 0,
     };
     let vitals = Reading {
         phase: Phase::Running,

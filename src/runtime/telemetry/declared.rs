@@ -236,7 +236,7 @@ events! {
     output_missing(messages: u64, entry: Sequence) => OUTPUT_MISSING
         "this node lacks {messages} output messages up to entry {entry}, and its log cannot \
          rebuild them; it will fetch them from the other members";
-    output_lost(messages: u64) => OUTPUT_MISSING
+    output_lost(messages: u64) => OUTPUT_MISSING as Warning
         "{messages} output messages are lost: the log cannot rebuild them, and no other member has them";
     output_stalled(full_ms: u64) => OUTPUT_STALLED
         "the output queue has been full for {full_ms} ms; this node applies entries only as fast \

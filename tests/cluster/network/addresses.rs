@@ -108,6 +108,11 @@ fn readdress_refuses_a_file_that_lacks_a_logged_member() {
     let refused = group.run(0, "readdress", &[]);
     assert!(err(&refused).contains("the log has node 1, which"), "{}", err(&refused));
     assert!(!refused.status.success() && !group.data(0).join("readdress-pending").exists());
+    // The file need not list the new member for a start.
+    group.start_node(0);
+    group.settle();
+    group.stop(0);
+    assert_eq!(group.events_with(0, "Q-1208"), 0);
 }
 
 #[test]

@@ -1,6 +1,10 @@
 //! Rotations that meet a lost host, an old key file, a change of mind, or a failure of TLS.
 
+use std::fs;
+
 use super::Runbook;
+use crate::group::{err, out, quorate};
+use crate::location::Location;
 
 const KEYS: &str = "how-to/keys-and-certificates.md";
 
@@ -66,4 +70,27 @@ fn member_with_a_rejected_certificate_is_reported_as_a_tls_failure() {
             eventually says 'TLS between nodes 0 and 2 fails.*certificate' quorate rotate status",
         )
         .run();
+}
+
+#[test]
+fn new_authority_waits_for_an_edge_until_it_has_the_new_trust_file() {
+    let mut site = Location::start(1);
+    site.create_london();
+    site.start_edge(quorate());
+    site.until_edge_prints("connected: node 0");
+    let path = |name: &str| site.group.path().join(name).to_str().unwrap().to_owned();
+    let run = |command: &str, args: &[&str]| {
+        let output = site.group.run(0, command, args);
+        (output.status.success(), out(&output) + &err(&output))
+    };
+    let authority = path("new.pem");
+    assert!(run("cert authority", &["--to", &authority]).0);
+    assert!(run("rotate start", &["--authority", &authority, "--to", &path("new")]).0);
+    assert!(run("rotate status", &[]).1.contains("edge of london"));
+    let (is_done, said) = run("rotate finish", &["--authority", &authority, "--wait", "0"]);
+    assert!(!is_done && said.contains("edge of london"), "{said}");
+
+    fs::rename(path("new/trust.pem"), path("london/trust.pem")).unwrap();
+    let (is_done, said) = run("rotate finish", &["--authority", &authority]);
+    assert!(is_done, "{said}");
 }

@@ -332,7 +332,9 @@ fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
     let issue = ["issue", "ann", "--role", "view", "--dir", home, "--set", &set(0)];
     done(&lab.group.run(0, "operator", &issue));
     (0..3).for_each(|node| says(&lab, "ann", node, "voter"));
-    assert!((0..3).all(|node| !fs::read_to_string(path(node)).unwrap().contains("operate operate")));
+    assert!(
+        (0..3).all(|node| !fs::read_to_string(path(node)).unwrap().contains("operate operate"))
+    );
 }
 
 #[test]

@@ -161,7 +161,8 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
         let exposure = survey.exposure();
         let with_identity = args.identity || args.again || exposure.is_some();
         let request = if survey.is_rotating() {
-            survey.require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;
+            survey
+                .require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;
             let keeps_identity = survey.answers().any(|(_, keys)| keys.new_identity_key.is_none());
             let is_unfit = exposure.is_some() || (with_identity && keeps_identity);
             if !is_unfit && (has_drawn || !args.again) {
@@ -184,7 +185,9 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
         Err(Pending::Stepped)
     })?;
     if !has_drawn {
-        print_line("drew no new keys: this continues an earlier rotation, which --again would replace");
+        print_line(
+            "drew no new keys: this continues an earlier rotation, which --again would replace",
+        );
     }
     print_line(format_args!(
         "all members use group key {group_key}, and accept the new client key"
@@ -259,7 +262,9 @@ fn abort(driver: &Driver<'_>, force: bool) -> Result<(), Failure> {
             return retire(survey, force);
         }
         if survey.is_in(Phase::Finishing) {
-            return Err(refused("the rotation is retiring the old keys; run `quorate rotate finish`"));
+            return Err(refused(
+                "the rotation is retiring the old keys; run `quorate rotate finish`",
+            ));
         }
         survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
         survey.require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;

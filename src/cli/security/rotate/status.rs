@@ -52,7 +52,10 @@ fn write_text(out: &mut dyn Write, survey: &Survey) -> io::Result<()> {
         return writeln!(out, "\nThe keys differ: {}.", escape::text(&mismatch));
     }
     if survey.is_aborting() {
-        return writeln!(out, "\nThe rotation is being aborted. Run `quorate rotate abort` to end it.");
+        return writeln!(
+            out,
+            "\nThe rotation is being aborted. Run `quorate rotate abort` to end it."
+        );
     }
     if let Some(exposure) = survey.exposure() {
         return writeln!(out, "\nRun `quorate rotate start`, because {exposure}.");

@@ -7,7 +7,7 @@ use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_runtime::AdminError;
-use quorate_runtime::admin::members::Members;
+use quorate_runtime::admin::members::{LocatedMember, Members};
 use quorate_runtime::admin::protocol::{Refusal, Request, Route};
 use quorate_runtime::admin::rotation::{EdgeWithoutAuthority, MemberKeys, Named};
 use quorate_runtime::terminal::complain;
@@ -52,16 +52,16 @@ pub(super) struct Survey {
     pub(super) target: Target,
     pub(super) members: Vec<(NodeId, Result<MemberKeys, String>)>,
     /// The member list of the node that was asked.
-    list: Members,
+    list: Vec<LocatedMember>,
 }
 
 impl Survey {
     /// With several remote addresses, each survey may use another node. A member that is down costs a
     /// timeout, so a `hurried` survey leaves out those whose datagrams do not arrive.
     fn take(flags: &NodeFlags, hurried: bool) -> Result<Self, Pending> {
-        let target = flags.target()?;
-        let list: Members = target.admin().ask(&Request::Members)?;
-        let mut survey = Self { target, members: Vec::new(), list: list.clone() };
+        let mut survey = Self { target: flags.target()?, members: Vec::new(), list: Vec::new() };
+        let list: Members = survey.ask(None, &Request::Members)?;
+        survey.list.clone_from(&list.members);
         for located in list.members.iter().filter(|located| !located.member.is_removed()) {
             let node = NodeId(located.member.node);
             if hurried && located.reachable == Some(false) {
@@ -103,7 +103,7 @@ impl Survey {
     }
 
     fn silent(&self, node: NodeId) -> String {
-        let mut listed = self.list.members.iter();
+        let mut listed = self.list.iter();
         if listed.any(|it| it.member.node == node.0 && it.reachable == Some(true)) {
             return format!(
                 "node {node} runs, but does not answer on its catch-up port; run `quorate doctor`"
@@ -115,7 +115,10 @@ impl Survey {
     /// Waits for a member that has not answered, or has an old key file.
     pub(super) fn require_all(&self) -> Result<(), Pending> {
         let silent = self.members.iter().find_map(|(_, answer)| answer.as_ref().err());
-        silent.cloned().or_else(|| self.key_mismatch()).map_or(Ok(()), |why| Err(Pending::Waits(why)))
+        silent
+            .cloned()
+            .or_else(|| self.key_mismatch())
+            .map_or(Ok(()), |why| Err(Pending::Waits(why)))
     }
 
     /// Names two members that cannot authenticate each other's datagrams.
@@ -124,8 +127,11 @@ impl Survey {
             let signer = keys.group.first()?;
             let (other, theirs) = self.answers().find(|(_, it)| !it.group.contains(signer))?;
             let problem = theirs.problem.as_ref().or(keys.problem.as_ref());
-            let remedy = problem.map_or("copy the newer key file to the other node", String::as_str);
-            Some(format!("the key file of node {other} lacks the group key of node {node}; {remedy}"))
+            let remedy =
+                problem.map_or("copy the newer key file to the other node", String::as_str);
+            Some(format!(
+                "the key file of node {other} lacks the group key of node {node}; {remedy}"
+            ))
         })
     }
 
@@ -148,15 +154,17 @@ impl Survey {
 
     /// Says which removed members may hold the keys that stay in use, if any may.
     pub(super) fn exposure(&self) -> Option<String> {
-        let nodes: BTreeSet<_> = self.answers().flat_map(|(_, keys)| &keys.held_by_removed).collect();
+        let nodes: BTreeSet<_> =
+            self.answers().flat_map(|(_, keys)| &keys.held_by_removed).collect();
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
         let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-        (!ids.is_empty()).then(|| format!("the removed {noun} {} may hold the keys", ids.join(", ")))
+        (!ids.is_empty())
+            .then(|| format!("the removed {noun} {} may hold the keys", ids.join(", ")))
     }
 
     /// Whether a member has been removed, and the feature level is too low to say which keys it holds.
     pub(super) fn has_untracked_removal(&self) -> bool {
-        self.list.members.iter().any(|it| it.member.is_removed())
+        self.list.iter().any(|it| it.member.is_removed())
             && self.answers().any(|(_, keys)| keys.removed.is_none())
     }
 

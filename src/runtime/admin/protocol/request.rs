@@ -116,6 +116,8 @@ requests! {
     ExportGuardKey(location: RecordId) = "export guard-key LOCATION", Operate, Local, audited;
     ExportClientKey = "export client-key", Operate, Local, audited;
     Snapshot = "snapshot", Operate, Local, audited;
+    /// Records the time for the metrics.
+    BackupDone = "backup-done", Operate, Local;
     ReloadKeys = "reload-keys", Operate, Local, audited;
     /// Reads the list of operators, and passes its changes to the members.
     SpreadOperators = "operators", Operate, Local;

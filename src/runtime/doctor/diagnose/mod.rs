@@ -43,6 +43,7 @@ pub(super) struct Observed {
     pub(super) multicast_out: Option<Result<bool, String>>,
     /// Whether multicast from the peer reaches this host. Tried for the leader only.
     pub(super) multicast_in: Option<Result<bool, String>>,
+    pub(super) is_in_other_site: bool,
 }
 
 impl Observed {
@@ -216,7 +217,9 @@ fn catch_up_port(local: &Local, peer: &Peer, seen: &Observed) -> Check {
 
 fn multicast(local: &Local, seen: &Observed) -> Option<Check> {
     const NAME: &str = "multicast";
-    let group = local.multicast?;
+    // Unicast is the usual way to another site.
+    let is_wanted = local.transport == TransportKind::Multicast || !seen.is_in_other_site;
+    let group = local.multicast.filter(|_| is_wanted)?;
     let problem = |detail: String, fix: &str| {
         let mut check = Check::note(NAME, detail, fix);
         if local.transport == TransportKind::Multicast {

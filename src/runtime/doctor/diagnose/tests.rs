@@ -26,6 +26,7 @@ fn with_info(info: NodeInfo) -> Observed {
         largest_datagram: Some(Ok(1408)),
         multicast_out: Some(Ok(true)),
         multicast_in: None,
+        is_in_other_site: false,
     }
 }
 
@@ -36,7 +37,14 @@ fn healthy() -> Observed {
 /// The checks that are not good, as "verdict name: detail".
 fn problems(local: &Local, seen: &Observed) -> Vec<String> {
     let at = |port| SocketAddr::from(([10, 0, 0, 3], port));
-    let peer = Peer { node: NodeId(2), host: None, data: at(1), control: at(2), catch_up: at(3) };
+    let peer = Peer {
+        node: NodeId(2),
+        host: None,
+        site: None,
+        data: at(1),
+        control: at(2),
+        catch_up: at(3),
+    };
     let checks = diagnose(local, &peer, seen).into_iter();
     let line = |check: Check| {
         assert!(check.verdict != Verdict::Finding || check.fix.is_some());
@@ -78,6 +86,9 @@ fn missing_multicast_is_a_finding_only_where_it_is_required() {
         expect(&local(), &seen, &["note multicast"]);
         expect(&required, &seen, &["finding multicast"]);
         expect(&Local { multicast: None, ..local() }, &seen, &[]);
+        let remote = Observed { is_in_other_site: true, ..seen };
+        expect(&local(), &remote, &[]);
+        expect(&required, &remote, &["finding multicast"]);
     }
 }
 

@@ -432,7 +432,10 @@ impl EdgeAgent<'_> {
             // A wrong file must not end a connection that works.
             && self.trust.authorities.iter().any(|it| trust.authorities.contains(it))
         {
-            self.lost(now, &io::Error::other("the trust file has a new authority; connecting again"));
+            self.lost(
+                now,
+                &io::Error::other("the trust file has a new authority; connecting again"),
+            );
         }
     }
 

@@ -1,7 +1,6 @@
 //! Drives the ownership state machines on the leader: feeds them edge messages and time, and
 //! carries out their decisions.
 
-
 use jiff::{SignedDuration, Timestamp};
 
 use serde_json::json;
@@ -9,7 +8,7 @@ use serde_json::json;
 use super::state::{CorePort, LocationHandler};
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::edge::api::views::{EdgeStatus, LogProgress, ownership};
-use crate::edge::net::listener::{node_server, ListenerCommand, ListenerEvent, REJECTION_REASON};
+use crate::edge::net::listener::{ListenerCommand, ListenerEvent, REJECTION_REASON, node_server};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::locations::{Assigned, Body, Kept, LocationRecord, RecordId, RecordKind};

@@ -33,7 +33,9 @@ impl LocationHandler {
     /// The locations whose edge is not known to trust this authority, and whether it is connected.
     pub(crate) fn edges_without(&self, authority: u64) -> impl Iterator<Item = (RecordId, bool)> {
         let trusts = move |id: RecordId| {
-            self.masters.linked().any(|(link, of)| of == id && self.trusted.get(&link) == Some(&authority))
+            self.masters
+                .linked()
+                .any(|(link, of)| of == id && self.trusted.get(&link) == Some(&authority))
         };
         let served = self.edge_levels().filter(|_| self.listener.is_some());
         served.filter(move |(id, _)| !trusts(*id)).map(|(id, level)| (id, level.is_some()))

@@ -532,8 +532,10 @@ impl EdgeListener {
         let proven = key.is_some();
         let (state, news) = match visitor {
             PeerHello::Edge(edge_hello) if proven => {
-                let (level, trusted) = (caller.line.feature_level(), caller.line.trusted_authority());
-                let connected = ListenerEvent::Connected(link, location, edge_hello.life, level, trusted);
+                let (level, trusted) =
+                    (caller.line.feature_level(), caller.line.trusted_authority());
+                let connected =
+                    ListenerEvent::Connected(link, location, edge_hello.life, level, trusted);
                 (State::Edge(Nanos(0)), Some(connected))
             }
             PeerHello::Client(hello) if proven && !is_full => {
@@ -574,7 +576,8 @@ impl EdgeListener {
 
 /// The TLS configuration with which a node accepts edges.
 pub(crate) fn node_server(credentials: &Credentials) -> Arc<ServerConfig> {
-    let (mut server, newest) = (Arc::clone(&credentials.edges), credentials.holdings().authorities.pop());
+    let (mut server, newest) =
+        (Arc::clone(&credentials.edges), credentials.holdings().authorities.pop());
     Arc::make_mut(&mut server).alpn_protocols = protocols(newest.as_slice());
     server
 }

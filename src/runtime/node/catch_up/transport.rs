@@ -436,7 +436,11 @@ impl<D: Disk> CatchUpTransport<D> {
             Ending::Unproven(fault) => {
                 self.counts.refuse((&fault).into());
                 // If the channel is full, enough failures are being reported already.
-                let _ = self.unproven.try_send(TlsFailure { node: connection.node(), who: connection.who(), fault });
+                let _ = self.unproven.try_send(TlsFailure {
+                    node: connection.node(),
+                    who: connection.who(),
+                    fault,
+                });
             }
         }
         if let Some(node) = self.lost(&connection) {

@@ -65,7 +65,9 @@ impl ControlThread {
                 let rows = self.fix.iter().flat_map(|fix| fix.rows.iter());
                 let time = quorate_io::clock::wall_time();
                 let fix_sessions = rows.map(|row| row.at(time)).collect();
-                let _ = reply.send(Sample { status, members, locations, fix_sessions });
+                let backup_at_s = self.admin.last_backup.at_s;
+                let _ =
+                    reply.send(Sample { status, members, locations, fix_sessions, backup_at_s });
             }
             Some(Job::Streams { reply }) if !reply.is_closed() => {
                 let streams = self.admin.http.as_ref().map(|http| http.output.streams());
@@ -116,7 +118,12 @@ impl ControlThread {
                     self.admin.forwarded.answered(from, number, &text);
                     let (said, events) = ((from, number, text.as_str()), &mut self.events);
                     self.security.operators.answered(said, events);
-                    self.security.rotation.receive_key_file(now, said, &mut self.security.keys, events);
+                    self.security.rotation.receive_key_file(
+                        now,
+                        said,
+                        &mut self.security.keys,
+                        events,
+                    );
                 }
             }
         }
@@ -229,8 +236,13 @@ impl ControlThread {
             Request::ExportGuardKey(location) => self.admin.exports.guard_key(location),
             Request::ExportClientKey => Ok(exports::client_key(self.security.keys.guard.keys())),
             Request::Snapshot => Ok(Response::Queued(self.storage.snapshots.request())),
+            Request::BackupDone => {
+                self.monitor.probes.vitals.on_disk(|| self.admin.last_backup.record())
+            }
             Request::ReloadKeys => self.security.keys.reload(&mut self.events),
-            Request::SpreadOperators => Ok(self.security.operators.spread(controller, &mut self.events)),
+            Request::SpreadOperators => {
+                Ok(self.security.operators.spread(controller, &mut self.events))
+            }
             Request::StopCluster => self.cluster.group_stop.request(now, by, controller),
             Request::Stop | Request::TransferAndStop => {
                 self.departure.set_transfer(request == Request::TransferAndStop);

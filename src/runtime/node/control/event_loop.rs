@@ -186,6 +186,7 @@ impl ControlThread {
     }
 
     fn do_background_work(&mut self, now: Nanos) {
+        self.report_lasting_problems(now);
         let verdict = self.currency(now);
         let (keys, events) = (&mut self.security.keys, &mut self.events);
         keys.advance(now, self.controller.levels().in_use(), events);

@@ -8,7 +8,7 @@ use zerocopy::IntoBytes;
 use super::thread::ControlThread;
 use crate::erased::AnyControl;
 use crate::node::catch_up::transport::TransferCommand;
-use quorate_base::types::{Durable, Position};
+use quorate_base::types::{Durable, Nanos, Position};
 use quorate_control::controller::Input;
 use quorate_control::event::Event;
 use quorate_control::output::{Output, Record, Report, Stop};
@@ -132,6 +132,24 @@ impl ControlThread {
             }
             _ => None,
         };
-        self.events.event_with_leader(event, leader);
+        let now = SystemClock.now();
+        let is_held = self.monitor.held.holds(now, event);
+        if let Some(stall) = self.monitor.held.overdue_stall(now) {
+            self.events.event_with_leader(&stall, None);
+        }
+        if !is_held {
+            self.events.event_with_leader(event, leader);
+        }
+    }
+
+    /// Publishes the warnings whose cause has not passed.
+    pub(super) fn report_lasting_problems(&mut self, now: Nanos) {
+        let machine = self.controller.catch_up();
+        let is_lacking = machine.is_behind() || self.monitor.view.leader().is_none();
+        let copied = machine.progress(now).map_or(0, |it| it.snapshot.map_or(0, |_| it.position.0));
+        let reached = self.shared.words().verified.load(Ordering::Relaxed).saturating_add(copied);
+        while let Some(event) = self.monitor.held.due(now, is_lacking.then_some(reached)) {
+            self.events.event_with_leader(&event, None);
+        }
     }
 }

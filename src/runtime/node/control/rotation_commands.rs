@@ -62,7 +62,9 @@ impl ControlThread {
         self.check_rotation()?;
         let secrets = draw_secrets(with_identity || !self.removed_holders().is_empty())?;
         let removed = self.removed_members().unwrap_or_default();
-        self.security.keys.rotate(&|keys| rotation::begin(keys, &secrets, removed), &mut self.events)
+        self.security
+            .keys
+            .rotate(&|keys| rotation::begin(keys, &secrets, removed), &mut self.events)
     }
 
     /// Checks that every member can let one rotation succeed another. Returns the removed members.
@@ -85,7 +87,9 @@ impl ControlThread {
     pub(super) fn abort_rotation(&mut self, group_key: u32) -> Answer {
         self.check_succession()?;
         let secret = draw_secret().map_err(Refusal::declined)?;
-        self.security.keys.rotate(&|keys| rotation::abort(keys, group_key, secret), &mut self.events)
+        self.security
+            .keys
+            .rotate(&|keys| rotation::abort(keys, group_key, secret), &mut self.events)
     }
 
     pub(super) fn finish_rotation(&mut self, client_key: u32) -> Answer {
@@ -105,8 +109,9 @@ impl ControlThread {
     /// The answer to a member that cannot authenticate this node's datagrams: the key file, if its own is older.
     pub(super) fn receive_key_request(&self, from: NodeId, inventory: &str) -> Response {
         let is_member = self.controller.members().list().members().any(|it| it.node() == from);
-        let may_send =
-            is_member && self.check_rotation().is_ok() && self.controller.levels().in_use() >= LEVEL_6;
+        let may_send = is_member
+            && self.check_rotation().is_ok()
+            && self.controller.levels().in_use() >= LEVEL_6;
         let keys = self.security.keys.guard.keys();
         let newer = keys.filter(|keys| may_send && outdated::is_outdated(inventory, keys));
         Response::Exported(Exported { text: newer.map(|keys| keys.text(&KeyKind::ALL)) })
@@ -117,7 +122,9 @@ impl ControlThread {
         let newest = pending.and_then(|own| own.authorities.last());
         let newest = newest.filter(|_| self.controller.election().leads());
         let edges = newest.into_iter().flat_map(|newest| self.locations.edges_without(*newest));
-        edges.map(|(id, connected)| EdgeWithoutAuthority { location: id.to_string(), connected }).collect()
+        edges
+            .map(|(id, connected)| EdgeWithoutAuthority { location: id.to_string(), connected })
+            .collect()
     }
 
     pub(super) fn receive_key_offer(&mut self, from: NodeId, offer: &str, now: Nanos) -> Answer {

@@ -12,8 +12,8 @@ use std::thread;
 use std::time::Duration;
 
 use crate::erased::{AnyDisk, AnyEnvironment};
-use crate::node::catch_up::transport::{TlsFailure, 
-    CatchUpTransport, TransferCommand, TransferLink, TransferSettings,
+use crate::node::catch_up::transport::{
+    CatchUpTransport, TlsFailure, TransferCommand, TransferLink, TransferSettings,
 };
 use crate::node::control::cluster::address_book::reachable;
 use crate::node::start::open::recovery;

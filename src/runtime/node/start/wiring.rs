@@ -366,8 +366,12 @@ fn locations(
     let (Some(listen), Some(credentials)) = (settings.edge.listen, credentials) else {
         return Ok((Edges { listener: None, supervisor, log: None }, locations));
     };
-    let listener =
-        EdgeListener::open(listen, node_server(&credentials), Arc::clone(control), Arc::clone(ended));
+    let listener = EdgeListener::open(
+        listen,
+        node_server(&credentials),
+        Arc::clone(control),
+        Arc::clone(ended),
+    );
     let (listener, link) = listener.map_err(host("listening on edge.listen"))?;
     locations.listener = Some(link);
     let mut edges = Edges { listener: Some(listener), supervisor, log: None };

@@ -96,6 +96,10 @@ impl Custody {
 impl fmt::Display for Custody {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let abort = if self.is_abort { " abort" } else { "" };
-        write!(f, "{:04x} {:04x} {:04x}{abort}", self.cleared.0, self.exposed.0, self.exposed_before.0)
+        write!(
+            f,
+            "{:04x} {:04x} {:04x}{abort}",
+            self.cleared.0, self.exposed.0, self.exposed_before.0
+        )
     }
 }

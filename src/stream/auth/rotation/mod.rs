@@ -188,7 +188,11 @@ pub struct Secrets {
 
 /// The keys with which a rotation begins. `None` if one is in progress. `removed` has the removed members.
 /// If one of them may hold the keys in use, `secrets` must have an identity key.
-pub fn begin(keys: &Keyring, secrets: &Secrets, removed: Nodes) -> Result<Option<Keyring>, Obstacle> {
+pub fn begin(
+    keys: &Keyring,
+    secrets: &Secrets,
+    removed: Nodes,
+) -> Result<Option<Keyring>, Obstacle> {
     if keys.rotation().is_some() {
         return Ok(None);
     }

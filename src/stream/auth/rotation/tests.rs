@@ -249,7 +249,8 @@ fn foreign_keys_and_early_or_stale_finishes_are_refused() {
 
 #[test]
 fn offer_has_no_old_key_and_a_client_file_no_rotation() {
-    let begun = begin(&first_keys(), &secrets(&mut Prng::new(1), true), Nodes::default()).unwrap().unwrap();
+    let begun =
+        begin(&first_keys(), &secrets(&mut Prng::new(1), true), Nodes::default()).unwrap().unwrap();
     let offered = offer(&begun).unwrap().text(&KeyKind::ALL);
     assert!(first_file().lines().all(|line| !offered.contains(line)));
     assert!(!begun.client_text().contains("rotate"));
@@ -321,7 +322,9 @@ fn members_share_their_keys_when_an_abort_a_new_start_and_a_finish_race() {
             let waiting = world.nodes[0].keys.rotation().unwrap();
             let drawn = secrets(&mut world.random, true);
             world.has_faults = false;
-            world.change(0, |keys| again(keys, waiting.group.into(), &drawn, Nodes::default()).unwrap());
+            world.change(0, |keys| {
+                again(keys, waiting.group.into(), &drawn, Nodes::default()).unwrap()
+            });
             for node in 2..NODES {
                 world.change(node, |keys| finish(keys, waiting.client.into()).unwrap());
             }
@@ -349,11 +352,13 @@ fn member_that_is_removed_after_the_draw_counts_as_a_holder_of_the_keys() {
     let set = |ids: &[u16]| ids.iter().map(|id| NodeId(*id)).collect::<Nodes>();
     let holders = |keys: &Keyring, removed: &[u16]| keys.custody().holders(set(removed)).ids();
     let random = &mut Prng::new(1);
-    let first = alone_until_waiting(begin(&first_keys(), &secrets(random, true), set(&[1])).unwrap());
+    let first =
+        alone_until_waiting(begin(&first_keys(), &secrets(random, true), set(&[1])).unwrap());
     assert_eq!((holders(&first, &[1]), holders(&first, &[1, 2])), (vec![], vec![2]));
     assert_eq!(holders(&alone_until_finished(&first), &[1, 2]), [2]);
 
-    let second = alone_until_waiting(again(&first, 2, &secrets(random, true), set(&[1, 2])).unwrap());
+    let second =
+        alone_until_waiting(again(&first, 2, &secrets(random, true), set(&[1, 2])).unwrap());
     let finished = alone_until_finished(&second);
     assert!(holders(&finished, &[1, 2]).is_empty());
     let aborted = alone_until_finished(&alone_until_waiting(abort(&second, 3, [7; 32]).unwrap()));

@@ -78,8 +78,8 @@ fn every_alert_rule_passes_its_test() {
         return;
     }
     promtool(&["check", "rules", "alerts.yml"], Stdio::null());
-    promtool(&["test", "rules", "alerts.test.yml"], Stdio::null());
-    let tests = read("tools/deploy/alerts.test.yml");
+    promtool(&["test", "rules", "alerts.test.yml", "alerts.daily.test.yml"], Stdio::null());
+    let tests = read("tools/deploy/alerts.test.yml") + &read("tools/deploy/alerts.daily.test.yml");
     for name in read("tools/deploy/alerts.yml").lines().filter_map(|l| l.split("alert: ").nth(1)) {
         assert!(tests.contains(&format!("alertname: {name}\n")), "{name} has no test");
     }
@@ -105,13 +105,17 @@ fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let dashboard: Value = serde_json::from_str(&dashboard).unwrap();
     let panels = dashboard["panels"].as_array().unwrap();
     for target in panels.iter().flat_map(|panel| panel["targets"].as_array().unwrap()) {
-        let query = target["expr"].as_str().unwrap().replace("$job", "quorate");
+        let mut query = target["expr"].as_str().unwrap().replace("$job", "quorate");
+        // This cluster has no FIX sessions, so their queries only have to be valid.
+        if query.contains("quorate_fix_") {
+            query = format!("({query}) or vector(0)");
+        }
         prometheus.wait_for(&query.replace("$__rate_interval", "1m").replace("$__range", "1h"));
     }
 }
 
 #[test]
-fn metrics_count_sessions_subscribers_and_locations() {
+fn metrics_count_sessions_backups_subscribers_and_locations() {
     let mut group = Group::found(1, "echo", &[]);
     let (address, output) = (group.free_address(), group.free_address());
     let listen = format!("output.listen={output}");
@@ -131,6 +135,17 @@ fn metrics_count_sessions_subscribers_and_locations() {
         let text = out(&group.run(0, command, &[]));
         assert!(text.contains(wanted), "{text}");
     }
+
+    wait_for_metric(&address, "quorate_voters", equals(1));
+    wait_for_metric(&address, "quorate_backup_timestamp_seconds", equals(0));
+    let backup = group.run(0, "backup", &["--to", group.path().join("backup").to_str().unwrap()]);
+    assert!(backup.status.success(), "{}", err(&backup));
+    wait_for_metric(&address, "quorate_backup_timestamp_seconds", |at| at > 1e9);
+    caller.close();
+    group.stop(0);
+    group.start_node_with(0, &[&format!("http.listen={address}"), &listen]);
+    wait_for(&address, "/readyz", 200);
+    wait_for_metric(&address, "quorate_backup_timestamp_seconds", |at| at > 1e9);
 
     let created = group.run(0, "location", &["create", "lab"]);
     assert!(created.status.success(), "{}", err(&created));
@@ -156,6 +171,8 @@ fn prometheus_scrapes_a_group_and_alerts_when_two_nodes_die() {
     let leader = leader(&mut group);
     let (address, others) = (&addresses[leader], [(leader + 1) % 3, (leader + 2) % 3]);
     assert!(group.run(leader, "snapshot", &[]).status.success());
+    let backup = group.path().join("backup");
+    assert!(group.run(leader, "backup", &["--to", backup.to_str().unwrap()]).status.success());
     wait_for_metric(address, "quorate_commands_total", equals(640));
     wait_for_metric(address, "quorate_snapshots", equals(1));
     wait_for_metric(address, "quorate_elections_total", |count| count >= 1.0);

@@ -1,4 +1,5 @@
-//! The control thread's side of the HTTP server: hands out its jobs, passes it the certificate and the revocations, and reports its problems.
+//! The control thread's side of the HTTP server: hands out its jobs, passes it the certificate and the revocations,
+//! and reports its problems.
 
 use std::sync::Arc;
 

@@ -4,9 +4,11 @@ pub(super) mod exports;
 mod group_survey;
 #[cfg(feature = "http")]
 pub(crate) mod http;
+mod last_backup;
 
 use self::exports::Exports;
 use self::group_survey::GroupSurvey;
+use self::last_backup::LastBackup;
 use crate::admin::authorization::Access;
 use crate::admin::forward::Forwarded;
 use quorate_host::config::Settings;
@@ -16,6 +18,7 @@ pub(crate) struct Admin {
     pub(super) forwarded: Forwarded,
     pub(super) survey: GroupSurvey,
     pub(super) exports: Exports,
+    pub(super) last_backup: LastBackup,
     /// `None` if the node has no HTTP server.
     #[cfg(feature = "http")]
     pub(super) http: Option<http::HttpHandler>,
@@ -31,6 +34,7 @@ impl Admin {
             forwarded: Forwarded::default(),
             survey: GroupSurvey::default(),
             exports: Exports::new(settings),
+            last_backup: LastBackup::read(&settings.node.data_dir),
             #[cfg(feature = "http")]
             http,
         }

@@ -122,20 +122,16 @@ fn endpoints(list: &MemberList, member: &ListedMember) -> [Endpoint; 3] {
     [member.data, member.control, member.catch_up].map(|at| Endpoint::new(host, at.into()))
 }
 
-/// How the configuration's members differ from the logged ones, one phrase per member.
+/// How the configured addresses differ from the logged ones, one phrase per member. A file need not follow
+/// the members that are added or removed.
 fn differences(configured: &MemberList, logged: &MemberList) -> Vec<String> {
     let describe = |list: &MemberList, node: NodeId| {
-        let member = list.members().find(|member| member.node() == node);
-        member.map_or_else(
-            || "absent".to_owned(),
-            |member| {
-                let [data, control, catch_up] = endpoints(list, member);
-                format!("at {data} (control {control}, catch-up {catch_up})")
-            },
-        )
+        let [data, control, catch_up] =
+            endpoints(list, list.members().find(|it| it.node() == node)?);
+        Some(format!("at {data} (control {control}, catch-up {catch_up})"))
     };
     let difference = |node| {
-        let (file, log) = (describe(configured, node), describe(logged, node));
+        let (file, log) = (describe(configured, node)?, describe(logged, node)?);
         (file != log).then(|| format!("node {node} is {file} in the file, but {log} in the log"))
     };
     (0..NODES_MAX as u16).map(NodeId).filter_map(difference).collect()

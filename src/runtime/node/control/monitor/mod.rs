@@ -3,6 +3,7 @@
 pub(crate) mod clock;
 mod drop_stats;
 mod health;
+mod held_events;
 mod latency;
 pub(crate) mod network;
 mod service;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use self::clock::ClockMonitor;
 use self::drop_stats::DropStats;
 use self::health::HealthHandler;
+use self::held_events::HeldEvents;
 use self::latency::LatencyHandler;
 use self::network::NetworkMonitor;
 use self::service::ServiceMonitor;
@@ -40,6 +42,7 @@ pub(crate) struct Monitor {
     pub(crate) probes: Arc<Monitoring>,
     pub(super) view: ClusterView,
     pub(super) health: HealthHandler,
+    pub(super) held: HeldEvents,
     pub(super) latency: LatencyHandler,
     pub(super) network: NetworkMonitor,
     pub(super) clock: ClockMonitor,
@@ -67,6 +70,7 @@ impl Monitor {
             probes,
             view: ClusterView::new(SystemClock.now()),
             health: HealthHandler::new(settings.timing.heartbeat_ns),
+            held: HeldEvents::default(),
             latency: LatencyHandler::new(sync_durations),
             network,
             clock,

@@ -4,13 +4,15 @@
 //! receives another digest asks in return. `admin::operators` merges the lists. A cluster without
 //! operators sends nothing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::keys::lock_directory;
-use crate::admin::operators::{self, LIST_BYTES_MAX, Lacking, OperatorList, Roster, Spread};
+use crate::admin::operators::{
+    self, LIST_BYTES_MAX, Lacking, LoginRules, OperatorList, Roster, Spread,
+};
 use crate::admin::protocol::codec::to_json;
 use crate::admin::protocol::{Refusal, Response};
 use crate::node::catch_up::CatchUpHandler;
@@ -34,16 +36,6 @@ const RETRY_NS: u64 = 500 * Nanos::MILLISECOND;
 const REFRESH_NS: u64 = 10 * Nanos::SECOND;
 /// After a start, logins wait this long for members that are silent, and for those that are heard.
 const START_NS: [u64; 2] = [1500 * Nanos::MILLISECOND, 5 * Nanos::SECOND];
-
-/// What the HTTP server must know beyond the file.
-#[derive(Clone, Debug, Default)]
-#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "for logins"))]
-pub(crate) struct LoginRules {
-    /// Since its start, the node has learned of the revocations that the running members know.
-    pub(crate) is_current: bool,
-    /// The fingerprints of the revoked credentials. They count even if the file cannot be written.
-    pub(crate) revoked: Arc<BTreeSet<u64>>,
-}
 
 /// A member's answer to a digest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -197,7 +189,8 @@ impl OperatorHandler {
         self.follow_members(controller);
         self.take(&Roster::default(), events);
         let member = self.members.get_mut(&from);
-        let member = member.ok_or_else(|| Refusal::Declined(format!("node {from} is not a member")))?;
+        let member =
+            member.ok_or_else(|| Refusal::Declined(format!("node {from} is not a member")))?;
         let differs = digest != self.digest;
         if differs {
             member.is_settled = false;
@@ -208,7 +201,11 @@ impl OperatorHandler {
     }
 
     /// Takes a member's answer, if it is to a digest.
-    pub(crate) fn answered(&mut self, (from, number, text): (NodeId, u64, &str), events: &mut EventSink) {
+    pub(crate) fn answered(
+        &mut self,
+        (from, number, text): (NodeId, u64, &str),
+        events: &mut EventSink,
+    ) {
         if number != COMPARE_NUMBER || !self.members.contains_key(&from) {
             return;
         }
@@ -218,7 +215,10 @@ impl OperatorHandler {
             self.take(&list, events);
         }
         let is_settled = report.as_ref().is_none_or(|report| report.digest == self.digest);
-        self.members.insert(from, Member { report: report.or_else(|| Some(Report::default())), is_settled });
+        self.members.insert(
+            from,
+            Member { report: report.or_else(|| Some(Report::default())), is_settled },
+        );
     }
 
     /// Merges the file and `other` into the list that is held, and stores the result.
@@ -268,7 +268,8 @@ impl OperatorHandler {
         if path.metadata().is_ok_and(|found| found.permissions().readonly()) {
             return Err(Refusal::Declined(format!("{name} is read-only")));
         }
-        write_secret(&path, &text).map_err(|error| Refusal::Declined(error.describe("operator list")))?;
+        write_secret(&path, &text)
+            .map_err(|error| Refusal::Declined(error.describe("operator list")))?;
         self.stored = self.held.clone();
         Ok(())
     }

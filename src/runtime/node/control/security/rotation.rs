@@ -68,7 +68,9 @@ pub(crate) struct RotationHandler {
 /// The removed members of the member list.
 pub(crate) fn removed(controller: &Controller) -> Nodes {
     let all = controller.members().list().all();
-    all.filter(|member| member.role() == Some(MemberRole::Removed)).map(ListedMember::node).collect()
+    all.filter(|member| member.role() == Some(MemberRole::Removed))
+        .map(ListedMember::node)
+        .collect()
 }
 
 impl RotationHandler {
@@ -197,7 +199,10 @@ impl RotationHandler {
         };
         let is_due = controller.election().leads()
             && controller.levels().in_use() >= LEVEL_6
-            && keys.guard.keys().is_some_and(|own| own.custody().after_reuse(seen, removed) != own.custody());
+            && keys
+                .guard
+                .keys()
+                .is_some_and(|own| own.custody().after_reuse(seen, removed) != own.custody());
         if is_due && now < self.step_at {
             return;
         }

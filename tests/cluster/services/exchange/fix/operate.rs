@@ -171,3 +171,16 @@ fn service_without_fix_refuses_the_commands() {
     assert_says(&group.run(0, "fix", &["list"]), 1, "has no FIX sessions");
     assert_says(&group.run(0, "fix", &["messages", "alice"]), 2, "own program");
 }
+
+#[test]
+fn rotation_lists_an_idle_gateway_until_it_has_the_new_key() {
+    let venue = Venue::open(1, STEADY);
+    let _gateway = venue.gateway(PATIENT, "");
+    let rotate = |arguments: &[&str]| venue.group.run(0, "rotate", arguments);
+    let new = venue.group.path().join("new");
+    assert_says(&rotate(&["start", "--to", new.to_str().unwrap()]), 0, "drew new");
+    let is_listed = || out(&rotate(&["status"])).contains("gateway on 127.0.0.1");
+    wait_until("the gateway is listed", is_listed);
+    std::fs::rename(new.join("client.key"), venue.group.path().join("client.key")).unwrap();
+    wait_until("the gateway uses the new key", || !is_listed());
+}
