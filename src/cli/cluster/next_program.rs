@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 use quorate_base::error::EXIT_USAGE;
+use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
 use quorate_base::frame::levels::{LEVEL_5, NEWEST_LEVEL};
 use quorate_base::text::escape;
 use quorate_host::config::{Settings, Value};
@@ -32,8 +33,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const OUTPUT_BYTES_MAX: u64 = 256 * 1024;
 /// The most of the program's output that a refusal quotes.
 const QUOTED_CHARS_MAX: usize = 1000;
-/// The most limits that a service can have.
-const SERVICE_LIMITS_MAX: usize = 8;
 
 /// What a program would run with a configuration.
 #[derive(Clone, Debug, Serialize, Deserialize)]

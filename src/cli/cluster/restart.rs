@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_host::config::units;
+use quorate_host::config::{KEYS, units};
 use quorate_io::random::random_u64;
 use quorate_runtime::admin::group::{GroupStatus, MemberRow};
 use quorate_runtime::admin::protocol::response::RestartCheck;
@@ -37,7 +37,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node first checks that the program at the path from which it was started accepts its
 /// configuration. It then transfers its leadership, stops, and executes that program with the same
 /// process id. The command waits until the node is synced again. With --cluster, it restarts the
-/// followers first, and finally raises each limit for which all members have more room.
+/// followers first, and finally raises the limits to the members' `[capacity]`.
 ///
 /// Exits with 1 if a check fails, if a restart would cost the quorum, or if a node does not come back.
 #[derive(clap::Args)]
@@ -258,12 +258,16 @@ impl Restart<'_> {
         }
     }
 
-    /// Raises each limit to the least room that a member has. Returns the new values.
+    /// Raises each limit of `[capacity]` to the least room that a member has. Returns the new values.
     fn raise_limits(&self) -> Result<serde_json::Value, Failure> {
         let (table, mut raised) = (self.table()?, json!({}));
         // In the order of the status, because one limit may bound a later one.
         for limit in self.target.admin().status()?.capacities {
             let name = &limit.name;
+            // A service's own room is part of its build, and is no operator's wish.
+            if !KEYS.iter().any(|key| key.name.strip_prefix("capacity.") == Some(name)) {
+                continue;
+            }
             let room = |row: &MemberRow| row.room.get(name).copied().unwrap_or(limit.limit);
             let rooms = || table.members.iter().map(|row| (room(row), row.node));
             let (Some((least, node)), Some((most, _))) = (rooms().min(), rooms().max()) else {

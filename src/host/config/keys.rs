@@ -310,7 +310,7 @@ pub const KEYS: &[Key] = &[
         "capacity.timers_max",
         number(RAISED_TIMERS_MAX as u64, TIMER_ROOM_MAX as u64, "timers"),
         Default::Absent("262144"),
-        "Pending timers of the service for which this node reserves memory. `quorate set timers_max` can raise the limit up to this value.",
+        "Pending timers of the service for which this node reserves memory. `quorate restart --cluster` raises the limit to this value.",
     ),
     key(
         "node.id",

@@ -230,7 +230,12 @@ pub(crate) fn wire(
         ),
         departure,
         monitor: Monitor::new(settings, identity, monitoring, monitor, wall, of_core, durations),
-        security: Security { keys, identities, rotation, operators: OperatorHandler::new(settings) },
+        security: Security {
+            keys,
+            identities,
+            rotation,
+            operators: OperatorHandler::new(settings),
+        },
         storage: NodeStorage {
             disk: control_disk,
             divergence: DivergenceRecord::default(),
