@@ -14,7 +14,8 @@ use quorate_replica::clients::queries::{Asked, Ran};
 thread_local! {
     static SHIELD: RefCell<Option<(Shield, Sender<Panic>, Arc<ServiceWatch>)>> =
         const { RefCell::new(None) };
-    static TIMES: Cell<QueryTimes> = const { Cell::new(QueryTimes { slowest_ns: 0, worker_ns: 0 }) };
+    static TIMES: Cell<QueryTimes> =
+        const { Cell::new(QueryTimes { slowest_ns: 0, worker_ns: 0 }) };
 }
 
 /// What queries have cost the core thread.
