@@ -12,8 +12,11 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
+from itertools import pairwise
 from pathlib import Path
+from typing import IO, Any
 
 MIB = 1024 * 1024
 # The longest that any one step may take.
@@ -23,16 +26,27 @@ MEASURED = 2
 
 
 class Cluster:
-    def __init__(self, program, folder, hot, port):
+    def __init__(self, program: str, folder: Path, hot: str, port: int) -> None:
         self.program, self.folder, self.hot, self.port = program, folder, hot, port
-        self.nodes = {}
+        self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         # Each node's longest duty cycle: its CPU time in ms, and the step that it was in.
-        self.longest = {}
+        self.longest: dict[int, tuple[float, str]] = {}
 
-    def create(self):
+    def create(self) -> None:
         # With little log retained, a new member has to start from a snapshot.
-        self.run("init", "--nodes", 3, "--dir", ".", "--base-port", self.port,
-                 "--transport", "unicast", "--set", "retention.size_bytes=16MiB")
+        self.run(
+            "init",
+            "--nodes",
+            3,
+            "--dir",
+            ".",
+            "--base-port",
+            self.port,
+            "--transport",
+            "unicast",
+            "--set",
+            "retention.size_bytes=16MiB",
+        )
         for node in range(3):
             self.start(node)
         for node in range(3):
@@ -42,54 +56,54 @@ class Cluster:
         (self.folder / "client.key").touch(0o600)
         (self.folder / "client.key").write_text(self.at(0, "key", "clients"))
 
-    def run(self, *words, **options):
+    def run(self, *words: object, stdin: IO[str] | None = None) -> str:
         command = [self.program, *map(str, words)]
-        done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True,
-                              timeout=PATIENCE_S, check=False, **options)
+        done = subprocess.run(
+            command, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE_S, check=False, stdin=stdin
+        )
         if done.returncode != 0:
             sys.exit(f"`{' '.join(command[1:])}` failed: {done.stderr.strip() or done.stdout}")
         return done.stdout
 
-    def at(self, node, *words, **options):
-        return self.run(*words, "--config", f"node-{node}.toml", **options)
+    def at(self, node: int, *words: object) -> str:
+        return self.run(*words, "--config", f"node-{node}.toml")
 
-    def status(self, node):
-        return json.loads(self.at(node, "status", "--json"))
+    def status(self, node: int) -> dict[str, Any]:
+        return dict(json.loads(self.at(node, "status", "--json")))
 
-    def start(self, node):
-        command = [self.program, "node", "--config", f"node-{node}.toml",
-                   "--set", f"node.hot_dir={self.hot}/{node}"]
+    def start(self, node: int) -> None:
+        command = [self.program, "node", "--config", f"node-{node}.toml", "--set", f"node.hot_dir={self.hot}/{node}"]
         with open(self.folder / f"node-{node}.out", "a") as out:
             self.nodes[node] = subprocess.Popen(command, cwd=self.folder, stdout=out, stderr=out)
 
-    def wait_until_synced(self, node):
+    def wait_until_synced(self, node: int) -> None:
         self.at(node, "health", "--synced", "--wait", f"{PATIENCE_S}s")
 
-    def stop(self, node):
+    def stop(self, node: int) -> None:
         self.nodes[node].terminate()
         self.nodes[node].wait(PATIENCE_S)
         del self.nodes[node]
 
-    def kill(self):
+    def kill(self) -> None:
         for process in self.nodes.values():
             process.kill()
             process.wait()
 
-    def term(self):
-        return max(self.status(node)["term"] for node in self.nodes)
+    def term(self) -> int:
+        return max(int(self.status(node)["term"]) for node in self.nodes)
 
-    def note_cycles(self, step):
+    def note_cycles(self, step: str) -> None:
         for node in self.nodes:
             ms = self.status(node)["words"]["longest_cycle_cpu_ns"] / 1e6
             if ms > self.longest.get(node, (-1, ""))[0]:
                 self.longest[node] = (ms, step)
 
-    def memory(self, node):
+    def memory(self, node: int) -> int:
         """Resident bytes, without the hot tier and the page cache."""
         status = Path(f"/proc/{self.nodes[node].pid}/status").read_text()
         return 1024 * int(status.split("RssAnon:")[1].split()[0])
 
-    def thread(self, node, name):
+    def thread(self, node: int, name: str) -> tuple[float, int]:
         """The CPU seconds and the page faults of a thread, or of the main thread."""
         pid = self.nodes[node].pid
         tasks = Path(f"/proc/{pid}/task")
@@ -98,7 +112,7 @@ class Cluster:
         faults = int((task / "stat").read_text().rsplit(")", 1)[1].split()[7])
         return int((task / "schedstat").read_text().split()[0]) / 1e9, faults
 
-    def open_accounts(self, accounts):
+    def open_accounts(self, accounts: Iterable[int]) -> None:
         with tempfile.TemporaryFile("w+", dir=self.folder) as lines:
             lines.writelines(f'{{"Open":{{"account":{n},"balance":1}}}}\n' for n in accounts)
             lines.seek(0)
@@ -106,11 +120,11 @@ class Cluster:
         for node in self.nodes:
             self.wait_until_synced(node)
 
-    def snapshot_all(self, nodes):
+    def snapshot_all(self, nodes: Iterable[int]) -> None:
         with ThreadPoolExecutor() as pool:
             list(pool.map(lambda node: self.at(node, "snapshot"), nodes))
 
-    def snapshot(self, node):
+    def snapshot(self, node: int) -> tuple[float, int]:
         """Returns the seconds that it took, and the node's peak memory."""
         began, peak = time.monotonic(), 0
         command = [self.program, "snapshot", "--config", f"node-{node}.toml"]
@@ -122,19 +136,19 @@ class Cluster:
             sys.exit(f"node {node} took no snapshot")
         return time.monotonic() - began, peak
 
-    def report(self, accounts):
+    def report(self, accounts: int) -> None:
         """The query `null` sums all balances, and each account has a balance of 1."""
-        answer = self.at(0, "report", input="null\n")
+        answer = self.at(0, "replay", "--query", "null").splitlines()[-1]
         if str(accounts) not in answer.split():
             sys.exit(f"the report should be {accounts}, but it is {answer.strip()}")
 
-    def wait_for_purge(self, nodes):
+    def wait_for_purge(self, nodes: Iterable[int]) -> None:
         """A small run has too little log to purge, so this gives up after a minute."""
         outputs, end = [self.folder / f"node-{node}.out" for node in nodes], time.monotonic() + 60
         while time.monotonic() < end and not all("Q-1150" in it.read_text() for it in outputs):
             time.sleep(0.2)
 
-    def replace(self, old, new):
+    def replace(self, old: int, new: int) -> None:
         self.stop(old)
         self.at(0, "member", "remove", old)
         self.at(0, "member", "add", "--data", f"127.0.0.1:{self.port + 50}", "--dir", ".")
@@ -144,7 +158,7 @@ class Cluster:
         self.at(0, "member", "promote", new)
 
 
-def measure(cluster, first, size, empty_bytes):
+def measure(cluster: Cluster, first: int, size: int, empty_bytes: int) -> dict[str, str]:
     """Grows the state from `first` to `size` accounts. Returns one column of the table."""
     _, faults = cluster.thread(MEASURED, "quorate-core")
     cluster.open_accounts(range(first, size - 1))
@@ -185,13 +199,13 @@ def measure(cluster, first, size, empty_bytes):
     }
 
 
-def benchmark(cluster, sizes):
+def benchmark(cluster: Cluster, sizes: list[int]) -> int:
     """Returns the number of elections."""
     cluster.create()
     cluster.open_accounts([0])
     cluster.snapshot(MEASURED)  # this also releases the memory that the start has freed
     term, empty_bytes, columns = cluster.term(), cluster.memory(MEASURED), []
-    for first, size in zip([1, *sizes], sizes):
+    for first, size in pairwise([1, *sizes]):
         columns.append(measure(cluster, first, size, empty_bytes))
         print(f"{size:,} accounts: {cluster.term() - term} elections so far", file=sys.stderr)
     # Retention keeps the log from the older of two snapshots on.
@@ -213,25 +227,28 @@ def benchmark(cluster, sizes):
     return elections
 
 
-def sizes_of(text):
+def sizes_of(text: str) -> list[int]:
     sizes = [int(size) for size in text.split(",")]
     if sizes != sorted(set(sizes)) or sizes[0] < 500_000:
         raise argparse.ArgumentTypeError("expected rising numbers, from 500000 on")
     return sizes
 
 
-def main():
+def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("program", help="the `payments` example, optimised")
-    parser.add_argument("--accounts", type=sizes_of, default="1000000,10000000",
-                        help="measure at these sizes (default: %(default)s)")
+    parser.add_argument(
+        "--accounts", type=sizes_of, default="1000000,10000000", help="measure at these sizes (default: %(default)s)"
+    )
     parser.add_argument("--dir", help="put the data here (default: the temporary directory)")
-    parser.add_argument("--base-port", type=int, default=7600,
-                        help="use up to 60 loopback ports from this one on (default: %(default)s)")
+    parser.add_argument(
+        "--base-port", type=int, default=7600, help="use up to 60 loopback ports from this one on (default: %(default)s)"
+    )
     args = parser.parse_args()
-    program = shutil.which(args.program) or parser.error(f"{args.program} is not a program")
-    with (tempfile.TemporaryDirectory(dir=args.dir) as folder,
-          tempfile.TemporaryDirectory(dir="/dev/shm") as hot):
+    program = shutil.which(args.program)
+    if program is None:
+        parser.error(f"{args.program} is not a program")
+    with tempfile.TemporaryDirectory(dir=args.dir) as folder, tempfile.TemporaryDirectory(dir="/dev/shm") as hot:
         cluster = Cluster(str(Path(program).resolve()), Path(folder).resolve(), hot, args.base_port)
         try:
             return 1 if benchmark(cluster, args.accounts) else 0
