@@ -94,8 +94,9 @@ impl fmt::Display for Obstacle {
                  or the session to take over was opened with another; check `quorate identity list`",
             ),
             Self::NoIdentityKey => f.write_str(
-                "the leader's keys.file lacks the identity key of this credential: copy the key \
-                 file to every node, and run `quorate key reload` on each",
+                "the leader's keys.file lacks the identity key of this credential: after a \
+                 rotation, run `quorate identity issue --replace`. Otherwise copy the key file to \
+                 every node, and run `quorate key reload` on each",
             ),
             Self::NotEncrypted => f.write_str(
                 "this client requires encryption, but the nodes do not encrypt: run `quorate key \

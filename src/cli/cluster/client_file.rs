@@ -8,12 +8,13 @@ use std::path::{Path, PathBuf};
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
 use quorate_host::config::inherit::data_addresses;
+use quorate_host::security::credential::Credential;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_runtime::terminal::complain;
 use quorate_runtime::{ClientConfig, Trust, read_keys, write_public, write_secret};
-use quorate_stream::auth::keys::KeyKind;
+use quorate_stream::auth::keys::{KeyKind, Keyring};
 use serde_json::{Value, json};
 
 use crate::admin::Admin;
@@ -36,7 +37,7 @@ pub(crate) struct Args {
     /// Write the files to this directory, or update them there and keep the keys that you have added
     #[arg(long, value_name = "DIR", value_parser = directory())]
     dir: Option<PathBuf>,
-    /// Also issue a credential for this identity, unless the directory has one; the node must run
+    /// Also issue a credential for this identity, unless the directory has one from a current key; the node must run
     #[arg(long, value_name = "NAME", requires = "dir")]
     identity: Option<IdentityName>,
 }
@@ -58,8 +59,9 @@ pub(super) fn run(args: &Args, program: &dyn Program) -> Outcome {
 
 /// Writes the client file last, so that it never names a file that is missing.
 fn write_all(settings: &Settings, dir: &Path, text: &str, name: Option<IdentityName>) -> Outcome {
-    let key = settings.keys.file.as_ref().map(|path| read_keys(path, &[KeyKind::Client]));
-    let key = key.transpose().map_err(Failure::refused)?.map(|keys| keys.client_text());
+    let keys = settings.keys.file.as_ref().map(|path| read_keys(path, &[KeyKind::Client]));
+    let keys = keys.transpose().map_err(Failure::refused)?;
+    let key = keys.as_ref().map(Keyring::client_text);
     let certificate = settings.keys.certificate.as_ref().filter(|_| settings.subscription().tls);
     let trust = certificate.map(|own| Trust::text_with_members(own, settings));
     let trust = trust.transpose().map_err(Failure::refused)?;
@@ -73,8 +75,11 @@ fn write_all(settings: &Settings, dir: &Path, text: &str, name: Option<IdentityN
     let mut written = Vec::new();
     if let Some((name, file)) = name.zip(credential) {
         let path = dir.join(file);
-        if !path.exists() {
-            identity::issue_one(settings, name, &path)?;
+        let old = path.exists().then(|| Credential::load(&path)).transpose();
+        let old = old.map_err(Failure::usage)?;
+        let is_current = old.zip(keys).map(|(old, keys)| old.comes_from(keys.identity()));
+        if is_current != Some(true) {
+            identity::issue_one(settings, name, is_current.is_some(), &path)?;
             written.push(path);
         }
     }

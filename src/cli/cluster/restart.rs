@@ -25,6 +25,7 @@ use crate::admin::{NodeFlags, Target};
 use crate::failure::{Failure, Outcome, print_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a member may take to become synced, if this command has not restarted it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node runs its program twice for a check, for at most 20 s each.
@@ -128,8 +129,7 @@ impl Restart<'_> {
             if !done.is_empty() {
                 self.check(row(&table, node)?)?;
             }
-            // The check took time.
-            let table = self.settled(&[node])?;
+            let table = self.turn(node)?;
             let before = row(&table, node)?;
             self.begin(before)?;
             left.retain(|other| *other != node);
@@ -148,6 +148,42 @@ impl Restart<'_> {
                 return Err(Failure::refused(why));
             }
             std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// The table, once `node` may restart and no other command is restarting another node.
+    ///
+    /// Each command claims its node before it reads the table, so of two commands at least one sees
+    /// the other's claim. It then withdraws for a random time.
+    fn turn(&self, node: u16) -> Result<GroupStatus, Failure> {
+        let (admin, begin) = (self.target.admin(), Instant::now());
+        loop {
+            let table = self.settled(&[node])?;
+            if instance(row(&table, node)?).is_none() {
+                return Ok(table);
+            }
+            let claim =
+                admin.reply::<Accepted>(&Request::ClaimRestart(NodeId(node)), Route::Direct);
+            // Callers share a survey, so the first table may be from before the claim.
+            let table = self.table().and_then(|_| self.table())?;
+            let is_next = |row: &&MemberRow| {
+                row.restart.as_ref().is_some_and(|it| it.claimed || it.under_way)
+            };
+            let rival = table.members.iter().filter(is_next).find(|row| row.node != node);
+            let why = match (rival, claim?) {
+                (Some(rival), _) => format!("another command is restarting node {}", rival.node),
+                (None, Err(refusal)) => format!("cannot restart node {node}: {refusal}"),
+                (None, Ok(_)) => match obstacle(&table, &[node], self.args) {
+                    Some(why) => why,
+                    None => return Ok(table),
+                },
+            };
+            // If this is lost, the claim ends by itself.
+            let _ = admin.reply::<Accepted>(&Request::ReleaseRestart(NodeId(node)), Route::Direct);
+            if begin.elapsed() >= Duration::from_secs(self.args.wait) {
+                return Err(Failure::refused(why));
+            }
+            std::thread::sleep(POLL_INTERVAL * (1 + random_u64() % 20) as u32);
         }
     }
 
@@ -224,7 +260,7 @@ impl Restart<'_> {
 
     /// Waits until a new process of the node is synced.
     fn await_return(&self, before: &MemberRow) -> Result<(), Failure> {
-        let (node, begin) = (before.node, Instant::now());
+        let (node, begin, mut reports) = (before.node, Instant::now(), 1);
         loop {
             // The node that provides the table may be the one that restarts.
             let why = match self.table() {
@@ -253,6 +289,10 @@ impl Restart<'_> {
                      synced, run this command again",
                     self.args.wait
                 )));
+            }
+            if begin.elapsed() >= REPORT_INTERVAL * reports {
+                reports += 1;
+                self.say(&format!("waiting for node {node}: {why}"));
             }
             std::thread::sleep(POLL_INTERVAL);
         }

@@ -115,7 +115,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     if status.as_ref().is_some_and(|status| !status.quorum) {
         complain(&"warning: this node has no quorum; the backup may lack recent commands");
     }
-    let is_running = status.is_some();
+    let is_current = status.as_ref().is_some_and(|status| status.quorum);
     let holes = status.and_then(output_holes);
     let service = service_name::owner(&from, settings.group.id);
     let service = service.as_deref().unwrap_or_else(|| program.codec(&settings.group).name());
@@ -140,7 +140,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         let prefix = if is_hole(flaw) { "warning" } else { "skipped a corrupt file" };
         complain(&format_args!("{prefix}: {flaw}"));
     }
-    if is_running {
+    if is_current {
         record(&settings);
     }
     let code = report(args, to, &taken);

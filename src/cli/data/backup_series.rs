@@ -8,11 +8,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use jiff::civil::DateTime;
+use quorate_base::text::escape;
 use quorate_base::types::GroupId;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::backup::read_manifest;
+use quorate_runtime::terminal::complain;
 
 use crate::failure::Failure;
 
@@ -49,13 +51,25 @@ impl<'a> Series<'a> {
         Ok(self.parent.join(now()))
     }
 
-    /// Deletes the oldest backups. `newest` stays, even if the clock has gone back.
+    /// Deletes the oldest backups. `newest` stays, even if the clock has gone back. So does a backup with
+    /// a longer log, which is the only copy of its entries if the node has lost its data.
     pub(super) fn prune(&self, newest: &Path) -> Result<(), Failure> {
-        let is_own = |path: &Path| {
-            read_manifest(&BesideDisk::new(path)).is_ok_and(|it| it.group == self.group)
+        let end = |path: &Path| {
+            let manifest = read_manifest(&BesideDisk::new(path)).ok()?;
+            (manifest.group == self.group).then_some(manifest.end.sequence)
         };
-        let earlier = self.list("")?.into_iter().filter(|path| path != newest && is_own(path));
-        for path in earlier.rev().skip(self.kept - 1) {
+        let reached = end(newest);
+        let earlier =
+            self.list("")?.into_iter().filter(|path| path != newest && end(path).is_some());
+        let (longer, earlier): (Vec<_>, Vec<_>) = earlier.partition(|path| end(path) > reached);
+        for path in &longer {
+            complain(&format_args!(
+                "warning: keeping {}, because it has more entries than the new backup; this node \
+                 has lost data, or was restored",
+                escape::path(path)
+            ));
+        }
+        for path in earlier.into_iter().rev().skip(self.kept - 1) {
             let mut partial = path.clone().into_os_string();
             partial.push(PARTIAL);
             let deleted = fs::rename(&path, &partial).and_then(|()| fs::remove_dir_all(&partial));

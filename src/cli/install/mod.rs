@@ -62,6 +62,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     };
     let gateway = GatewayFiles::read(&nodes, args.fix_dir.as_deref())?;
     let path = program_path(&host, &nodes, program)?;
+    nodes.iter().try_for_each(|node| units::check_command(&host, node, &path))?;
     let build = fs::read(OWN_PROGRAM).map_err(Failure::host("reading this program"))?;
 
     let _lock = host.lock(Path::new(CONFIG_DIR))?;

@@ -12,6 +12,7 @@ use quorate_host::config::{ConfigBuilder, Settings, Value};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::state::service_name;
 use quorate_machine::service::ServiceKind;
+use quorate_runtime::admin::operators::OperatorList;
 use quorate_runtime::node::check_service;
 
 use super::host::{Access, Host};
@@ -103,16 +104,23 @@ impl Node {
             return Err(Failure::usage("a drill cannot be installed").at(&given));
         }
 
-        let mut copies = Vec::new();
+        let (mut copies, operators) = (Vec::new(), OperatorList::of(&settings));
         for (key, is_secret) in FILE_KEYS {
-            let Some(Value::Path(to)) = layers.get(key).map(|it| &it.value) else { continue };
+            let to = match layers.get(key).map(|it| &it.value) {
+                Some(Value::Path(to)) => to.as_path(),
+                _ if key == "access.operators" => match operators.path() {
+                    Some(beside_keys) => beside_keys,
+                    None => continue,
+                },
+                _ => continue,
+            };
             directories::check_visible(key, to).map_err(|failure| failure.at(&given))?;
             let beside = to.strip_prefix(CONFIG_DIR).ok().map(|rest| given.with_file_name(rest));
             let from = beside.filter(|from| from.exists());
             staged =
                 staged.set(key, &from.clone().unwrap_or_else(|| host.path(to)).to_string_lossy());
             if let Some(from) = from {
-                copies.push(FileCopy { content: read(&from)?, from, to: to.clone(), is_secret });
+                copies.push(FileCopy { content: read(&from)?, from, to: to.to_owned(), is_secret });
             }
         }
         copies.push(FileCopy { from: given.clone(), to: file.clone(), content, is_secret: false });

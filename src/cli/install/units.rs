@@ -9,13 +9,14 @@ use std::process::Command;
 
 use quorate_base::text::escape;
 use quorate_host::config::systemd::BackupSchedule;
+use quorate_runtime::terminal::complain;
 
 use super::directories::{self, Need};
 use super::host::{Access, Host};
 use super::node::Node;
 use super::{PACKAGED_PROGRAM_DIR, gateway};
 use crate::failure::Failure;
-use crate::program::is_custom;
+use crate::program::{self, is_custom};
 
 /// A link to the unit that the packages contain.
 const TEMPLATE: &str = include_str!("quorate@.service");
@@ -59,6 +60,38 @@ fn value(host: &Host, file: &Path, key: &str) -> Option<String> {
 pub(super) fn recorded_program(host: &Host, name: &str) -> Option<PathBuf> {
     let command = value(host, &drop_in(name), "ExecStart")?;
     Some(command.strip_prefix('"')?.split('"').next()?.into())
+}
+
+/// Refuses to take over a node whose unit runs something that `program` would not.
+pub(super) fn check_command(host: &Host, node: &Node, program: &Path) -> Result<(), Failure> {
+    let unit = node.unit();
+    if let Some(recorded) = recorded_program(host, &node.name) {
+        // The files of earlier releases name no service, and the data directory may be empty.
+        let name = recorded.file_name().unwrap_or_default().to_string_lossy();
+        if is_custom() || name.starts_with("quorate") || name == program::name() {
+            return Ok(());
+        }
+        let recorded = escape::path(&recorded);
+        return Err(Failure::usage(format_args!("{unit} runs {recorded}; install that program")));
+    }
+    let own = value(host, Path::new(OPERATORS_TEMPLATE_FILE), "ExecStart").filter(|_| is_custom());
+    let Some(command) = own else { return Ok(()) };
+    match command.split_whitespace().collect::<Vec<_>>()[..] {
+        [before, "node", "--config", _] => {
+            let (program, before) = (escape::path(program), escape::text(before));
+            if program != before {
+                complain(&format_args!("{unit} will run {program} instead of {before}"));
+            }
+            Ok(())
+        }
+        _ => {
+            let why =
+                format_args!("`install` would replace the command {}", escape::text(&command));
+            let advice =
+                "move its settings into the node's file, and delete that line; nothing was changed";
+            Err(Failure::usage(why).at(Path::new(OPERATORS_TEMPLATE_FILE)).hint(advice))
+        }
+    }
 }
 
 /// The node's user and group. A node that was installed by hand may have others in its template.

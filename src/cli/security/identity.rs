@@ -121,6 +121,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
 pub(crate) fn issue_one(
     settings: &quorate_host::config::Settings,
     name: IdentityName,
+    replace: bool,
     path: &std::path::Path,
 ) -> Result<(), Failure> {
     if settings.keys.file.is_none() {
@@ -130,7 +131,7 @@ pub(crate) fn issue_one(
     let deadline = Deadline::new(socket, Duration::from_secs(WAIT_S));
     let node = Admin(&deadline);
     wait_for_feature_level(node, &deadline)?;
-    issue(node, false, name, path)?.wait(node, &deadline).inspect_err(|_| {
+    issue(node, replace, name, path)?.wait(node, &deadline).inspect_err(|_| {
         let _ = std::fs::remove_file(path); // a later run must not take it for a valid one
     })
 }

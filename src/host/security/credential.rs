@@ -10,6 +10,7 @@ use super::key_file::{read_secret, toml_problem};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::text::escape;
 use quorate_base::types::GroupId;
+use quorate_stream::auth::identity_keys::IdentityKeys;
 use quorate_stream::auth::proof::{Prover, Secret};
 
 /// The sizes of the login fields of SoupBinTCP.
@@ -88,6 +89,17 @@ impl Credential {
         let secret = key.session_secret(group, name, id);
         let (user, password) = (soup_user(name, id), soup_password(key, group, name, id));
         Self { group, name, id, secret, user: text(&user), password: text(&password) }
+    }
+
+    /// Whether the credential was derived from one of these identity keys.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn comes_from(&self, keys: &IdentityKeys) -> bool {
+        keys.iter().any(|(_, key)| {
+            let secret =
+                Secret::new(key, hmac_sha256).session_secret(self.group, self.name, self.id);
+            secret.expose() == self.secret.expose()
+        })
     }
 
     /// The client's part of the handshake with `group`.

@@ -377,8 +377,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.counters.local_answers += 1;
             let (asker, number) = (waiting.nonce.get(), waiting.number.get());
             let id = QueryId { asker, number, mark: crc32c(0, question).into(), is_local: true };
-            let asked = queries::Asked { id, request: question };
-            let answered = self.serving.queries.answer(&mut self.state, at, asked, &mut reply);
+            let query = queries::Asked { id, request: question };
+            let answered = self.serving.queries.answer(&mut self.state, at, query, &mut reply);
             if let Err(rejection) = answered.result {
                 (outcome, code) = (LocalOutcome::Rejected, rejection.0);
             }

@@ -537,6 +537,8 @@ objects! {
         instance: Option<String>,
         /// Whether the node is about to restart or stop.
         under_way: bool,
+        /// Whether a `quorate restart` has chosen this node as the next. Other such commands wait.
+        claimed: bool,
     }
 
     /// The last entry of a cluster that has stopped.

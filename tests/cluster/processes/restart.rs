@@ -1,7 +1,9 @@
 //! `quorate restart`, and what a node does when it stops.
 
 use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Output;
 
@@ -119,6 +121,32 @@ fn restart_ends_at_a_node_that_does_not_come_back_and_keeps_the_quorum() {
     assert_refused(&group.run(0, "restart", &["--cluster", "--wait", "0"]), "node 1 is not synced");
     assert_refused(&group.run(2, "restart", &["--wait", "0"]), "would have no quorum");
     assert_eq!(instances(&mut group), [before[0].clone(), before[2].clone()]);
+}
+
+#[test]
+fn restart_waits_while_another_command_has_claimed_a_node() {
+    let mut group = start(3);
+    let before = instances(&mut group);
+    let ask = |line| {
+        let mut socket = UnixStream::connect(&group.nodes[2].settings.node.admin_socket).unwrap();
+        writeln!(socket, "{line}").unwrap();
+        BufReader::new(socket).read_line(&mut String::new()).unwrap();
+    };
+    std::thread::scope(|scope| {
+        let restart = scope.spawn(|| {
+            while group.status(2).unwrap()["restart"]["claimed"] != true {}
+            group.run(1, "restart", &["--wait", "2"])
+        });
+        while !restart.is_finished() {
+            ask("restart claim 2");
+            std::thread::sleep(std::time::Duration::from_millis(100));
+        }
+        assert_refused(&restart.join().unwrap(), "another command is restarting node 2");
+    });
+    ask("restart release 2");
+    assert_eq!(group.status(1).unwrap()["restart"]["instance"], before[1]);
+    let output = group.run(1, "restart", &[]);
+    assert!(output.status.success(), "{}", err(&output));
 }
 
 #[test]

@@ -156,6 +156,38 @@ fn stock_program_does_not_take_over_a_node_whose_earlier_files_name_no_service()
 }
 
 #[test]
+fn stock_program_does_not_replace_another_program() {
+    let site = Site::installed(&[]);
+    let text = site.text(DROP_IN).replace("/usr/local/bin/quorate", "/usr/local/bin/ledger");
+    fs::write(site.path(DROP_IN), text).unwrap();
+    is_refused(&site.install(&[]), "runs /usr/local/bin/ledger");
+}
+
+#[test]
+fn own_program_drops_no_argument_of_a_unit_that_was_installed_by_hand() {
+    let site = Site::new(&LEDGER.path(), &[]);
+    fs::create_dir_all(site.path("etc/systemd/system")).unwrap();
+    let install = |arguments: &str| {
+        let unit = format!("[Service]\nExecStart=/opt/ledger node --config %i.toml{arguments}\n");
+        fs::write(site.path("etc/systemd/system/quorate@.service"), unit).unwrap();
+        site.install(&["g/node-1.toml"])
+    };
+    is_refused(&install(" --set capacity.sessions_max=8192"), "capacity.sessions_max=8192");
+    assert!(err(&install("")).contains("instead of /opt/ledger"));
+    site.assert_has(DROP_IN, &["ExecStart="]);
+}
+
+#[test]
+fn operators_that_were_issued_before_the_deployment_are_installed() {
+    let site = Site::new(Path::new(env!("CARGO_BIN_EXE_quorate")), &[]);
+    let issue = ["operator", "issue", "ann", "--role", "view", "--config", "g/node-1.toml"];
+    let mut command = site.command(&site.program);
+    succeeds(&command.args(issue).arg("--set=node.data_dir=data").output().unwrap());
+    succeeds(&site.install(&["g/node-1.toml"]));
+    assert!(site.text("etc/quorate/operators").contains("ann view"));
+}
+
+#[test]
 fn installed_keys_are_never_replaced_by_older_ones() {
     let site = Site::installed(&[]);
     let rotated = site.text("etc/quorate/group.key") + "# rotated\n";
@@ -345,6 +377,25 @@ fn backups_in_a_series_replace_only_their_own_oldest() {
 }
 
 #[test]
+fn backup_of_an_emptied_node_displaces_no_longer_one() {
+    let mut group = Group::start(1, "echo", &[]);
+    let parent = group.path().join("backups");
+    for commands in [20, 1] {
+        let mut caller = group.client("backup");
+        group.load(&mut caller, commands, 8);
+        caller.close();
+        group.stop(0);
+        let output = group.run(0, "backup", &["--to", parent.to_str().unwrap(), "--keep", "1"]);
+        succeeds(&output);
+        assert_eq!(err(&output).contains("more entries than the new backup"), commands == 1);
+        fs::remove_dir_all(group.data(0)).unwrap();
+        let _ = fs::remove_dir_all(group.hot(0));
+        group.start_and_elect();
+    }
+    assert_eq!(fs::read_dir(parent).unwrap().count(), 2);
+}
+
+#[test]
 fn one_command_writes_all_files_of_a_client_and_keeps_its_own_keys() {
     let group = Group::start(1, "sequencer", &[]);
     let listen = format!("--set=output.listen={}", group.free_address());
@@ -377,5 +428,11 @@ fn one_command_writes_all_files_of_a_client_and_keeps_its_own_keys() {
     for part in ["# service: sequencer", "alice.credential", "till", "= 900", "trust.pem"] {
         assert_eq!(text.matches(part).count(), 1, "{part} in {text}");
     }
+    // A credential that comes from none of the node's keys is issued again.
+    let credential = dir.join("alice.credential");
+    let text = fs::read_to_string(&credential).unwrap();
+    let secret = text.lines().find(|line| line.starts_with("secret")).unwrap();
+    fs::write(credential, text.replace(secret, &format!("secret = '{}'", "1".repeat(64)))).unwrap();
+    assert_eq!(write(&["--identity", "alice"]), 4);
     run(&["send", "--input", input.to_str().unwrap()]);
 }

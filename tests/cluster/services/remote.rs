@@ -312,7 +312,10 @@ fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
     for node in 0..3 {
         lab.group.stop(node);
         if node != 1 {
-            fs::copy(&first, path(node)).unwrap();
+            // Release 0.1.3 wrote no fingerprints.
+            let text = fs::read_to_string(&first).unwrap();
+            let lines: Vec<_> = text.lines().filter(|line| !line.starts_with("# known")).collect();
+            fs::write(path(node), lines.join("\n")).unwrap();
         }
         start(&mut lab, node);
         says(&lab, "operate", node, "voter");

@@ -149,7 +149,7 @@ fn read_authority(driver: &Driver<'_>, path: &Path) -> Result<Authority, Failure
 fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
     let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
     create_directory(&args.to)?;
-    let mut has_drawn = false;
+    let (mut has_drawn, mut has_new_identity, mut was_exposed) = (false, false, false);
     let group_key = driver.repeat(|survey| {
         survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
         if survey.is_aborting() && !args.again {
@@ -159,6 +159,8 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
             spread_trust(survey, authority)?;
         }
         let exposure = survey.exposure();
+        was_exposed |= exposure.is_some();
+        has_new_identity = survey.answers().any(|(_, keys)| keys.new_identity_key.is_some());
         let with_identity = args.identity || args.again || exposure.is_some();
         let request = if survey.is_rotating() {
             survey
@@ -196,6 +198,18 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
         update_operator_file(driver)?;
     }
     write_client_files(driver, &args.to)?;
+    if has_new_identity {
+        print_line(
+            "the identity key is new: give each client a new credential, from `quorate identity \
+             issue --replace NAME`",
+        );
+    }
+    if was_exposed && authority.is_none() {
+        complain(
+            &"warning: the removed member's certificate is still valid; if its host was lost, run \
+              `quorate rotate start` again with a new --authority",
+        );
+    }
     let flag = if authority.is_some() { " --authority FILE" } else { "" };
     print_line(format_args!(
         "give these files to the clients, and then run `quorate rotate finish{flag}`"

@@ -127,8 +127,8 @@ impl Survey {
             let signer = keys.group.first()?;
             let (other, theirs) = self.answers().find(|(_, it)| !it.group.contains(signer))?;
             let problem = theirs.problem.as_ref().or(keys.problem.as_ref());
-            let remedy =
-                problem.map_or("copy the newer key file to the other node", String::as_str);
+            let remedy = problem
+                .map_or("if that lasts, copy the newer key file to the other node", String::as_str);
             Some(format!(
                 "the key file of node {other} lacks the group key of node {node}; {remedy}"
             ))

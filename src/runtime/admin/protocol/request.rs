@@ -127,6 +127,9 @@ requests! {
     Stop = "stop", Operate, Local, audited;
     /// Each new ticket starts a check. The node that receives this or `Restart` passes it to `NODE`.
     CheckRestart(node: NodeId, ticket: Hex) = "restart check NODE TICKET", Operate, Any;
+    /// Shows other callers for a few seconds that the node is next, or stops doing so.
+    ClaimRestart(node: NodeId) = "restart claim NODE", Operate, Any;
+    ReleaseRestart(node: NodeId) = "restart release NODE", Operate, Any;
     Restart(node: NodeId, instance: Hex) = "restart NODE INSTANCE", Operate, Any, audited;
 
     StepDown = "step-down", Operate, Leader, audited;

@@ -16,6 +16,8 @@ stages 12 345
 events 5:120
 export guard-key london
 restart check 1 00000000000000ff
+restart claim 1
+restart release 1
 restart 1 00000000000000ff
 transfer 2
 member {"do":"add","name":"n","again":false,"data":"q:1","control":"q:2","catch_up":"q:2","wait_ms":5,"site":"east"}

@@ -249,7 +249,10 @@ impl ControlThread {
                 self.stop.store(true, Ordering::Release);
                 Ok(Response::Stopping)
             }
-            Request::CheckRestart(node, _) | Request::Restart(node, _)
+            Request::CheckRestart(node, _)
+            | Request::ClaimRestart(node)
+            | Request::ReleaseRestart(node)
+            | Request::Restart(node, _)
                 if node != controller.members().own() =>
             {
                 self.forward_to_member(node, call, now)
@@ -259,6 +262,8 @@ impl ControlThread {
                 let running = Running { status: self.status(now), has_logged_members };
                 self.departure.check(now, ticket, running)
             }
+            Request::ClaimRestart(_) => Ok(self.departure.claim(Some(now))),
+            Request::ReleaseRestart(_) => Ok(self.departure.claim(None)),
             Request::Restart(_, instance) => self.departure.restart(now, instance),
 
             Request::StepDown => {

@@ -86,7 +86,7 @@ impl ControlThread {
             controls: self.cluster.settings.status(),
             service_version: service_version::status(&self.controller),
             group_stop: self.cluster.group_stop.status(&self.controller),
-            restart: Some(self.departure.status()),
+            restart: Some(self.departure.status(now)),
             scrub: self.catch_up.repairs.status(),
             keys: self.security.keys.status(words),
             subscribers: self.subscribers.as_ref().map(SubscriberHandler::status),

@@ -21,6 +21,8 @@ const TRANSFER_NS: u64 = 5 * Nanos::SECOND;
 const PAUSE_NS: u64 = 100 * Nanos::MILLISECOND;
 /// How long a passed check allows a restart.
 const CHECK_VALID_NS: u64 = 60 * Nanos::SECOND;
+/// How long a claim lasts, in case its caller has died.
+const CLAIM_NS: u64 = 15 * Nanos::SECOND;
 
 enum Check {
     Running(JoinHandle<Verdict>),
@@ -43,11 +45,18 @@ pub(crate) struct Departure {
     check: Option<(Hex, Check)>,
     transfers_leadership: bool,
     leaving: Option<Leaving>,
+    claimed_at: Option<Nanos>,
 }
 
 impl Departure {
     pub(crate) fn new(process: Option<Arc<OwnProcess>>) -> Self {
-        Self { transfers_leadership: process.is_some(), process, check: None, leaving: None }
+        Self {
+            transfers_leadership: process.is_some(),
+            process,
+            check: None,
+            leaving: None,
+            claimed_at: None,
+        }
     }
 
     /// Sets whether a leader transfers its leadership before it stops.
@@ -59,11 +68,18 @@ impl Departure {
         self.process.as_ref().is_some_and(|process| process.restarts())
     }
 
-    pub(crate) fn status(&self) -> Restart {
+    pub(crate) fn status(&self, now: Nanos) -> Restart {
         Restart {
             instance: self.process.as_ref().map(|process| format!("{:016x}", process.instance)),
             under_way: self.restarts() || self.leaving.is_some(),
+            claimed: self.claimed_at.is_some_and(|at| now.since(at) < CLAIM_NS),
         }
+    }
+
+    /// The admin commands `restart claim` and `restart release`.
+    pub(crate) const fn claim(&mut self, at: Option<Nanos>) -> Response {
+        self.claimed_at = at;
+        Response::Started
     }
 
     fn process(&self) -> Result<&Arc<OwnProcess>, Refusal> {

@@ -195,7 +195,9 @@ impl OperatorHandler {
         if differs {
             member.is_settled = false;
         }
-        let list = (differs && self.held.is_shared()).then(|| self.held.text());
+        // A new member has no list, and needs one even if this one is not shared yet.
+        let offers = if self.held.is_shared() { differs } else { digest == 0 };
+        let list = (offers && self.held != Roster::default()).then(|| self.held.text());
         let report = Report { digest: self.digest, list, problem: self.problem.clone() };
         Ok(Response::RelayedAnswer(to_json(&report)))
     }
@@ -212,6 +214,11 @@ impl OperatorHandler {
         // A member that refuses is asked again at the next refresh.
         let mut report = serde_json::from_str::<Report>(text).ok();
         if let Some(list) = report.as_mut().and_then(|it| operators::parse(&it.list.take()?).ok()) {
+            if !list.is_shared()
+                && let Err(why) = self.copy_first(&list)
+            {
+                events.operators_not_stored(&why.to_string());
+            }
             self.take(&list, events);
         }
         let is_settled = report.as_ref().is_none_or(|report| report.digest == self.digest);
@@ -219,6 +226,18 @@ impl OperatorHandler {
             from,
             Member { report: report.or_else(|| Some(Report::default())), is_settled },
         );
+    }
+
+    /// Stores a member's list if this node has none. Its first change would otherwise revoke all others.
+    fn copy_first(&self, list: &Roster) -> Result<(), Refusal> {
+        let path = self.file.path().filter(|path| !path.exists() && self.held == Roster::default());
+        let Some(path) = path.map(behind_links) else { return Ok(()) };
+        let _lock = lock_directory(&path)?;
+        if path.exists() {
+            return Ok(());
+        }
+        write_secret(&path, &list.text())
+            .map_err(|error| Refusal::Declined(error.describe("operator list")))
     }
 
     /// Merges the file and `other` into the list that is held, and stores the result.
