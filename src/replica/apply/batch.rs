@@ -3,7 +3,7 @@
 //!
 //! Reading the clock costs as much as a tenth of a cheap command. It is therefore read once for each
 //! *step* of entries. A batch's first step is one entry. Each further step is larger, but only as
-//! large as fits in [`STEP_NS`] at the speed of the step before it.
+//! large as fits in 25 µs at the speed of the step before it.
 //!
 //! Where a batch ends changes no state, so the clock need not agree between nodes.
 
