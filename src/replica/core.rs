@@ -237,6 +237,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn housekeeping(&mut self, now: Now) {
         self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
         self.retire_segments();
+        self.rests_from_queries(now); // a rest that is over must not remain a deadline
         self.publish_counters();
         self.publish_service_counters();
         self.publish_usage(now);
@@ -263,7 +264,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let counters = Some(self.counters_due.plus(slack));
         let placed = self.has_more_locations().then_some(self.notifier.next_wake());
         let soft = [role.soft, wake, placed, counters].into_iter().flatten().min();
-        let sharp = [role.sharp, self.serving.locals.deadline()].into_iter().flatten().min();
+        let (reads, rest) = (self.serving.locals.deadline(), self.serving.queries.rest_until);
+        let sharp = [role.sharp, reads, rest].into_iter().flatten().min();
         Deadlines { sharp, soft }
     }
 

@@ -16,7 +16,8 @@ const FIRST_OF_SERVICE: usize = 5;
 /// The number of limits that a service can have.
 pub const SERVICE_LIMITS_MAX: usize = 8;
 
-const NAMES: [&str; LimitId::COUNT] = [
+/// By [`LimitId::index`].
+pub const LIMIT_NAMES: [&str; LimitId::COUNT] = [
     "sessions_max",
     "session_in_flight_max",
     "reply_bytes_total",
@@ -65,7 +66,7 @@ impl LimitId {
     /// The name of an engine's limit. The log has only the number of a service's limit.
     #[must_use]
     pub const fn name(self) -> &'static str {
-        NAMES[self.index()]
+        LIMIT_NAMES[self.index()]
     }
 
     #[must_use]

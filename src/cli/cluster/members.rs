@@ -214,7 +214,7 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
     };
     let (node, list) = admin.change_member(action, deadline.remaining())?;
     if matches!(change, Change::Add { again: true, number: Some(_), .. }) {
-        quorate_runtime::terminal::complain(&format_args!(
+        complain(&format_args!(
             "warning: any earlier certificate of node {node} admits its holder again; if that host \
              was lost, rotate with a new --authority"
         ));

@@ -42,6 +42,7 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// Exits with 1 if a check fails, if a restart would cost the quorum, or if a node does not come back.
 #[derive(clap::Args)]
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,

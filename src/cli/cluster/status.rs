@@ -258,7 +258,12 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
     if let Some(last) = &status.slow_requests.last {
         let (kind, name, ms) = (&last.kind, &last.name, last.duration_ms);
         let count = status.slow_requests.count;
-        line(out, "slow_request", &format!("{kind} {name}, {ms} ms; {count} in all (Q-1506)"))?;
+        let state = if last.is_running { "still running after " } else { "" };
+        line(
+            out,
+            "slow_request",
+            &format!("{kind} {name}, {state}{ms} ms; {count} ended (Q-1506)"),
+        )?;
     }
     if let Some(entry) = &status.paused_before {
         line(out, "paused_before", &format!("entry {entry} (Q-1271)"))?;

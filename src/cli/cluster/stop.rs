@@ -72,8 +72,17 @@ pub(crate) fn run(args: &Args) -> Outcome {
     };
     if !left_out.contains(&id) {
         wait_for_exit(node, id, &deadline)?;
-        if let Some(settings) = target.settings() {
-            wait_for_unlock(&settings.node.data_dir, UNLOCK_TIMEOUT.min(deadline.remaining()));
+        // A supervisor may have started the node again.
+        let has_ended = |data_dir| !is_locked(data_dir) || node.status().is_ok();
+        if let Some(settings) = target.settings()
+            && !deadline.poll_at_most(deadline.remaining(), POLL_INTERVAL, || {
+                has_ended(&settings.node.data_dir)
+            })
+        {
+            return Err(Failure::refused(format_args!(
+                "node {id} has stopped serving, but still holds its data directory at the end of \
+                 the wait; see `quorate events`"
+            )));
         }
     }
     for other in members.iter().filter(|_| end.is_some()) {
@@ -160,13 +169,15 @@ fn wait_for_member(other: &LocatedMember, deadline: &Deadline) -> bool {
 
 /// A node unlocks its data directory last, when its ports are free for the next start.
 pub(crate) fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
-    let Ok(lock) = File::open(data_dir.join(LOCK_NAME)) else { return };
     let deadline = Instant::now() + timeout;
-    while matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))
-        && Instant::now() < deadline
-    {
+    while is_locked(data_dir) && Instant::now() < deadline {
         std::thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn is_locked(data_dir: &Path) -> bool {
+    let lock = File::open(data_dir.join(LOCK_NAME));
+    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
 #[cfg(test)]

@@ -76,22 +76,17 @@ pub(super) fn check_command(host: &Host, node: &Node, program: &Path) -> Result<
     }
     let own = value(host, Path::new(OPERATORS_TEMPLATE_FILE), "ExecStart").filter(|_| is_custom());
     let Some(command) = own else { return Ok(()) };
-    match command.split_whitespace().collect::<Vec<_>>()[..] {
-        [before, "node", "--config", _] => {
-            let (program, before) = (escape::path(program), escape::text(before));
-            if program != before {
-                complain(&format_args!("{unit} will run {program} instead of {before}"));
-            }
-            Ok(())
-        }
-        _ => {
-            let why =
-                format_args!("`install` would replace the command {}", escape::text(&command));
-            let advice =
-                "move its settings into the node's file, and delete that line; nothing was changed";
-            Err(Failure::usage(why).at(Path::new(OPERATORS_TEMPLATE_FILE)).hint(advice))
-        }
+    let [before, "node", "--config", _] = command.split_whitespace().collect::<Vec<_>>()[..] else {
+        let why = format!("`install` would replace the command {}", escape::text(&command));
+        let advice =
+            "move its settings into the node's file, and delete that line; nothing was changed";
+        return Err(Failure::usage(why).at(Path::new(OPERATORS_TEMPLATE_FILE)).hint(advice));
+    };
+    let (program, before) = (escape::path(program), escape::text(before));
+    if program != before {
+        complain(&format_args!("{unit} will run {program} instead of {before}"));
     }
+    Ok(())
 }
 
 /// The node's user and group. A node that was installed by hand may have others in its template.

@@ -3,6 +3,7 @@
 use core::ops::RangeInclusive;
 
 use crate::service::Capacity;
+use quorate_base::frame::capacity::LIMIT_NAMES;
 
 /// A limit that `quorate set` raises while the cluster serves. The status and the metrics show it.
 ///
@@ -60,8 +61,8 @@ impl<M> Limit<M> {
     /// build may allow more, but must start at the same value.
     ///
     /// # Panics
-    /// If `values` is empty, or `name` is not printable ASCII without spaces. In a constant, that is
-    /// an error of the compiler. The name must also differ from those of the engine's limits and settings.
+    /// If `values` is empty, or `name` is not printable ASCII without spaces, or is that of a limit of
+    /// the engine. In a constant, that is an error of the compiler.
     #[must_use]
     pub const fn new(name: &'static str, values: RangeInclusive<usize>) -> Self {
         let (initial, highest) = (*values.start(), *values.end());
@@ -72,7 +73,26 @@ impl<M> Limit<M> {
             assert!(first.is_ascii_graphic(), "a limit's name is printable ASCII without spaces");
             rest = others;
         }
+        let mut taken = LIMIT_NAMES.as_slice();
+        while let [first, others @ ..] = taken {
+            assert!(!first.eq_ignore_ascii_case(name), "the engine has a limit of this name");
+            taken = others;
+        }
         Self { name, initial, highest, used: None }
+    }
+
+    pub(super) const fn have_distinct_names(mut limits: &[Self]) -> bool {
+        while let [first, others @ ..] = limits {
+            let mut later = others;
+            while let [other, rest @ ..] = later {
+                if other.name.eq_ignore_ascii_case(first.name) {
+                    return false;
+                }
+                later = rest;
+            }
+            limits = others;
+        }
+        true
     }
 
     /// Measures how much of the limit is in use, for the status and the alert. The core thread calls
@@ -86,5 +106,18 @@ impl<M> Limit<M> {
     pub(super) fn capacity(&self, machine: &M) -> Capacity {
         let used = self.used.map(|used| used(machine) as u64);
         Capacity { name: self.name, limit: self.initial as u64, room: self.highest as u64, used }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_of_a_limit_is_its_own() {
+        let limit = |name| Limit::<()>::new(name, 1..=2);
+        assert!(Limit::have_distinct_names(&["a", "b", "c"].map(limit)));
+        assert!(!Limit::have_distinct_names(&["a", "b", "c", "b"].map(limit)));
+        std::panic::catch_unwind(|| limit("timers_max")).unwrap_err();
     }
 }

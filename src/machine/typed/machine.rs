@@ -256,6 +256,7 @@ impl<M: Machine> Service for M {
     }
     fn capacity(&self, index: usize) -> Option<Capacity> {
         const { assert!(M::LIMITS.len() <= SERVICE_LIMITS_MAX, "a service has at most 8 limits") };
+        const { assert!(Limit::have_distinct_names(M::LIMITS), "two limits have the same name") };
         M::LIMITS.get(index).map(|limit| limit.capacity(self))
     }
     fn faults_in_use(&self) -> Option<TypeFaults> {

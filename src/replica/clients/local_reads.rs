@@ -176,6 +176,13 @@ impl Locals {
         }
     }
 
+    fn id(&self, waiting: &Waiting) -> QueryId {
+        let question =
+            &self.questions[waiting.place * LOCAL_QUESTION_BYTES_MAX..][..waiting.length];
+        let (asker, number) = (waiting.nonce.get(), waiting.number.get());
+        QueryId { asker, number, mark: crc32c(0, question).into(), is_local: true }
+    }
+
     /// Copies a query out of the receive ring and queues it.
     fn take(&mut self, now: Nanos, from: SocketAddr, bytes: &[u8]) -> Taken {
         let Ok((body, question)) = LocalQueryBody::read_from_prefix(bytes) else {
@@ -333,13 +340,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 at += 1;
                 continue;
             };
+            if outcome == LocalOutcome::Answered
+                && self.rests_from_queries(now)
+                && !self.has_kept_answer(|| Some(self.serving.locals.id(&waiting)))
+            {
+                at += 1;
+                continue;
+            }
             self.serving.locals.waiting.remove(at);
             self.serving.locals.free.push(waiting.place);
             self.answer_local(now, &waiting, outcome);
             done += 1;
-            if self.serving.queries.ends_cycle {
-                break;
-            }
         }
         done + usize::from(asked)
     }
@@ -369,14 +380,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     fn answer_local(&mut self, now: Now, waiting: &Waiting, outcome: LocalOutcome) {
         let (start, at) = (waiting.place * LOCAL_QUESTION_BYTES_MAX, (now.at, self.seen()));
+        let id = self.serving.locals.id(waiting);
         let Locals { questions, reply, .. } = &mut self.serving.locals;
         let question = &questions[start..start + waiting.length];
         let mut reply = Reply::new(reply);
         let (mut outcome, mut code, mut earlier) = (outcome, 0, None);
         if outcome == LocalOutcome::Answered {
             self.counters.local_answers += 1;
-            let (asker, number) = (waiting.nonce.get(), waiting.number.get());
-            let id = QueryId { asker, number, mark: crc32c(0, question).into(), is_local: true };
             let query = queries::Asked { id, request: question };
             let answered = self.serving.queries.answer(&mut self.state, at, query, &mut reply);
             if let Err(rejection) = answered.result {

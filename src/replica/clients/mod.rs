@@ -19,6 +19,7 @@ mod gateway;
 mod holders;
 pub mod identities;
 mod invitations;
+mod kept;
 pub mod key_census;
 mod local_reads;
 mod order;
@@ -202,6 +203,8 @@ struct PendingHello {
 
 #[derive(Clone, Copy, Debug)]
 struct PendingQuery {
+    /// It has run before, and its answer was kept when it arrived again.
+    is_kept: bool,
     channel: ChannelIndex,
     session: SessionId,
     since: Nanos,
@@ -772,7 +775,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) => leading.read_index(self.commit),
             _ => self.commit.0,
         };
-        self.clients.queries.push_back(PendingQuery { channel, session, since: now.at, commit });
+        let message = self.clients.channels.message(channel).ok().flatten();
+        let number = message.map(|message| message.request().client_sequence());
+        let is_kept = self.has_kept_answer(|| Some(self.query_id(channel, session, number?)));
+        let query = PendingQuery { is_kept, channel, session, since: now.at, commit };
+        if is_kept {
+            self.clients.queries.push_front(query);
+        } else {
+            self.clients.queries.push_back(query);
+        }
         self.as_leader.sender.speak_now();
         true
     }
@@ -792,20 +803,30 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.clients.queries.pop_front();
                 continue;
             }
+            if !query.is_kept && self.rests_from_queries(now) {
+                return;
+            }
             if !self.answer_query(now, query.channel, query.session) {
                 return; // no room for the answer now
             }
             self.clients.queries.pop_front();
             self.clients.ingress[query.channel.0 as usize].queries = false;
             self.clients.channels.consume(now.at, query.channel);
-            if self.serving.queries.ends_cycle {
-                return;
-            }
         }
     }
 
+    fn query_id(
+        &self,
+        channel: ChannelIndex,
+        session: SessionId,
+        number: ClientSequence,
+    ) -> QueryId {
+        let mark = self.clients.channels.end(channel).epoch();
+        QueryId { asker: session.0, number: number.0, mark, is_local: false }
+    }
+
     fn answer_query(&mut self, now: Now, channel: ChannelIndex, session: SessionId) -> bool {
-        let (at, mark) = ((now.at, self.seen()), self.clients.channels.end(channel).epoch());
+        let (at, id) = ((now.at, self.seen()), self.query_id(channel, session, ClientSequence(0)));
         let Clients { channels, scratch, .. } = &mut self.clients;
         let Ok(Some(message)) = channels.message(channel) else { return true };
         let number = message.request().client_sequence();
@@ -816,8 +837,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         message.payload.copy_to(question);
         let mut reply = Reply::new(space);
-        let id = QueryId { asker: session.0, number: number.0, mark, is_local: false };
-        let asked = Asked { id, request: question };
+        let asked = Asked { id: QueryId { number: number.0, ..id }, request: question };
         let answered = self.serving.queries.answer(&mut self.state, at, asked, &mut reply);
         let (kind, code) = match answered.result {
             Ok(()) => (AnswerKind::Applied, 0),

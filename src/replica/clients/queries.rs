@@ -3,8 +3,13 @@
 //! A client cannot tell a node that is busy with its query from one that has crashed, so it sends the
 //! query again. A slow query still runs only once. Its node keeps the answer for the resend, and the
 //! other nodes hear of the query from that node's control thread, and reject it.
+//!
+//! After a slow query the core *rests* from new queries. Meanwhile its clients reconnect and collect
+//! their answers, commands advance, and a leader hears its quorum again.
 
-use crate::core::Core;
+use super::kept::Kept;
+use crate::core::{Core, Now, Work};
+use crate::leader::quorum::quorum_heard;
 use quorate_base::link::QueryId;
 use quorate_base::types::{Generation, Nanos, Position, Sequence, SessionId, Term};
 use quorate_journal::SegmentMemory;
@@ -12,10 +17,10 @@ use quorate_machine::service::{Rejection, Reply, Service};
 use quorate_machine::session::State;
 use quorate_stream::transport::network::Network;
 
-/// A query that takes this long is the last one of its duty cycle, and its answer is kept.
+/// After a query that takes this long, its answer is kept and the core rests.
 const SLOW_NS: u64 = 2 * Nanos::MILLISECOND;
-/// The answers that are kept.
-const KEPT_MAX: usize = 4;
+/// The rest lasts a quarter of the query's time, up to this.
+const REST_NS_MAX: u64 = 50 * Nanos::MILLISECOND;
 /// The queries of other nodes that are remembered.
 const REJECTED_MAX: usize = 16;
 /// A reader's repeats of a local read are rejected for this long. Control renews that each second.
@@ -56,23 +61,17 @@ pub(super) struct Answered {
     pub(super) is_kept: bool,
 }
 
-#[derive(Debug)]
-struct Kept {
-    of: Option<(QueryId, Answered)>,
-    reply: Vec<u8>,
-}
-
 #[derive(Debug, Default)]
 pub(crate) struct Queries {
     /// Without one, as in the simulator, a panic is not caught and no query is slow.
     runner: Option<Runner>,
     pub(crate) panics: u64,
-    /// Oldest first.
-    kept: Vec<Kept>,
+    kept: Kept,
     /// Oldest first, each with the time at which it was last named.
     rejected: Vec<(QueryId, Nanos)>,
-    /// The last answer was slow or kept, and must be sent before another query can stall the core.
-    pub(super) ends_cycle: bool,
+    pub(crate) rest_until: Option<Nanos>,
+    /// When the last slow query ended, until a leader has heard its quorum again.
+    unheard_since: Option<Nanos>,
 }
 
 impl Queries {
@@ -96,9 +95,9 @@ impl Queries {
             result
         };
         let Some(run) = self.runner else { return fresh(query(reply)) };
-        let kept = self.kept_answer(&id, seen.generation, reply);
-        self.ends_cycle = kept.is_some();
-        if let Some(kept) = kept {
+        if let Some(kept) = self.kept.answer(&id, seen.generation, reply) {
+            // It must be sent before another query can stall the core.
+            self.rest_until = self.rest_until.max(Some(now.plus(1)));
             return kept;
         }
         if self.is_rejected(now, &id) {
@@ -112,28 +111,12 @@ impl Queries {
             result = Err(Rejection::QUERY_PANICKED);
         }
         if ran.ns >= SLOW_NS {
-            self.ends_cycle = true;
-            self.kept.rotate_left(1);
-            let Kept { of, reply: bytes } = &mut self.kept[KEPT_MAX - 1];
-            *of = Some((id, Answered { is_kept: true, ..fresh(result) }));
-            bytes.clear();
-            bytes.extend_from_slice(reply.written());
+            let ended = now.plus(ran.ns);
+            self.rest_until = Some(ended.plus((ran.ns / 4).min(REST_NS_MAX)));
+            self.unheard_since = Some(ended);
+            self.kept.keep(ended, id, fresh(result), reply.written());
         }
         fresh(result)
-    }
-
-    /// The earlier run began after the query was asked, so its answer is as valid as a new one.
-    fn kept_answer(
-        &self,
-        id: &QueryId,
-        generation: Generation,
-        reply: &mut Reply<'_>,
-    ) -> Option<Answered> {
-        self.kept.iter().find_map(|kept| {
-            let (first, answered) = kept.of.as_ref()?;
-            let fits = id.is_resend_of(first) && answered.seen.generation == generation;
-            (fits && reply.write(&kept.reply).is_ok()).then_some(*answered)
-        })
     }
 
     fn is_rejected(&self, now: Nanos, id: &QueryId) -> bool {
@@ -153,11 +136,31 @@ impl Queries {
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub fn set_query_runner(&mut self, runner: Runner) {
-        let bytes = self.clients.scratch.len().max(quorate_base::limits::LOCAL_REPLY_BYTES_MAX);
-        let kept = (0..KEPT_MAX).map(|_| Kept { of: None, reply: Vec::with_capacity(bytes) });
-        let (kept, rejected) = (kept.collect(), Vec::with_capacity(REJECTED_MAX));
+        let (kept, rejected) = (Kept::new(), Vec::with_capacity(REJECTED_MAX));
         self.serving.queries =
             Queries { runner: Some(runner), kept, rejected, ..Queries::default() };
+    }
+
+    /// Ends the rest if it is over. Returns whether no new query may run yet.
+    pub(crate) fn rests_from_queries(&mut self, now: Now) -> bool {
+        let (queries, settings) = (&mut self.serving.queries, &self.settings);
+        queries.kept.expire(now.at);
+        queries.rest_until.take_if(|until| now.at >= *until);
+        queries.unheard_since.take_if(|since| match &self.work {
+            Work::Leader(leading) if !leading.over => {
+                let recently = Nanos(now.at.0.saturating_sub(settings.leader_timeout_ns / 4));
+                let others = leading.others(settings.peers.len());
+                now.at >= *since && quorum_heard(others, settings.voters(), recently.min(*since))
+            }
+            _ => true,
+        });
+        queries.rest_until.is_some() || queries.unheard_since.is_some()
+    }
+
+    /// Whether the query that `id` computes has run already.
+    pub(super) fn has_kept_answer(&self, id: impl FnOnce() -> Option<QueryId>) -> bool {
+        let kept = &self.serving.queries.kept;
+        !kept.is_empty() && id().is_some_and(|id| kept.has(&id, self.fence.generation))
     }
 
     pub(super) fn seen(&self) -> Seen {

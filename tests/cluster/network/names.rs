@@ -97,8 +97,8 @@ fn node_whose_own_name_is_loopback_joins_remote_peers() {
         // A client on that host has the same resolver.
         let (input, mut send) = (dns.0.write("input", "hello\n"), on_host());
         send.args(["send", "--timeout", "30", "--config"]).arg(&group.nodes[2].file);
-        let sent = send.stdin(fs::File::open(input).unwrap()).output().unwrap();
-        assert!(sent.status.success(), "{}", err(&sent));
+        let output = send.stdin(fs::File::open(input).unwrap()).output().unwrap();
+        assert!(output.status.success(), "{}", err(&output));
     });
 }
 

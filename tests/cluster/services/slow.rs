@@ -24,6 +24,8 @@ enum Command {
 enum Query {
     Quick,
     Total,
+    /// Takes longer than a client waits for a silent node.
+    Nap,
 }
 
 /// Counts those who arrive, and holds them until it is opened.
@@ -113,6 +115,10 @@ impl Machine for Sluggish {
         if matches!(query, Query::Total) {
             self.gate.pass();
         }
+        if matches!(query, Query::Nap) {
+            self.gate.arrived.fetch_add(1, SeqCst);
+            std::thread::sleep(Duration::from_millis(250));
+        }
         *self.count.value.get()
     }
 }
@@ -188,6 +194,32 @@ fn slow_local_read_runs_once_although_it_is_resent() {
     // This one is answered after the resends of the first.
     client.query_local(&Query::Quick, patient).wait().unwrap();
     assert_eq!(service.gate.arrived.load(SeqCst), 1);
+}
+
+#[test]
+fn slow_queries_of_many_clients_run_once_each() {
+    let service = Sluggish::default();
+    let (group, _nodes, _) = start(1, CALM, &service);
+    let clients: Vec<_> = (0..12).map(|_| connect(&group)).collect();
+    let patient = ReadConsistency { wait_ns: 30_000_000_000, ..ReadConsistency::default() };
+    let naps: Vec<_> = clients.iter().map(|client| client.query(&Query::Nap)).collect();
+    let local: Vec<_> =
+        clients[..6].iter().map(|it| it.query_local(&Query::Nap, patient)).collect();
+    assert!(naps.into_iter().all(|nap| nap.wait().unwrap() == 1));
+    assert!(local.into_iter().all(|nap| nap.wait().unwrap().1 == 1));
+    assert_eq!(service.gate.arrived.load(SeqCst), 18);
+}
+
+#[test]
+fn stop_fails_while_the_core_is_in_a_query() {
+    let service = Sluggish::default();
+    let (group, _nodes, client) = start(1, CALM, &service);
+    let _total = client.query(&Query::Total);
+    service.gate.wait_for(1);
+    let output = group.run(0, "stop", &["--wait", "13"]);
+    wait("the event", || reported(&group, "still in a command or a query"));
+    service.gate.is_open.store(true, SeqCst);
+    assert!(!output.status.success(), "{output:?}");
 }
 
 #[test]

@@ -346,6 +346,10 @@ impl ControlThread {
                 break;
             }
         }
+        if end.is_none() {
+            self.events.node_failed("the core thread is still in a command or a query (Q-1506)");
+            return Ended::Halted;
+        }
         Ended::Unsynced
     }
 }

@@ -11,9 +11,10 @@ use quorate_io::process::cpu::thread_time_ns;
 use quorate_io::process::panic_shield::{Panic, Shield};
 use quorate_replica::clients::queries::{Asked, Ran};
 
+type Installed = (Shield, Sender<Panic>, Arc<ServiceWatch>);
+
 thread_local! {
-    static SHIELD: RefCell<Option<(Shield, Sender<Panic>, Arc<ServiceWatch>)>> =
-        const { RefCell::new(None) };
+    static SHIELD: RefCell<Option<Installed>> = const { RefCell::new(None) };
     static TIMES: Cell<QueryTimes> =
         const { Cell::new(QueryTimes { slowest_ns: 0, worker_ns: 0 }) };
 }
