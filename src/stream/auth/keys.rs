@@ -443,10 +443,10 @@ mod tests {
     #[test]
     fn no_secret_is_printed() {
         let mut keys = Keyring::default();
-        keys.add(Key::new(KeyKind::Group, 7, [0xAB; SECRET_BYTES])).unwrap();
+        keys.add(Key::new(KeyKind::Group, 7, [0xCD; SECRET_BYTES])).unwrap();
         let printed = format!("{keys:?}");
         assert!(printed.contains("group 7"), "{printed}");
-        assert!(!printed.contains("ab") && !printed.contains("171"), "{printed}");
+        assert!(!printed.contains("cd") && !printed.contains("205"), "{printed}");
     }
 
     /// Matches a `HighwayHash` test vector, so other implementations can compute the same MACs.

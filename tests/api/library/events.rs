@@ -204,8 +204,8 @@ fn status_and_members_keep_their_keys_in_order() {
          standing durability sequence positions state_hash present sites followers threads events old_clients stages \
          started last_alive words control_dropped leader quorum since since_ms last_transfer diverged histories \
          snapshot catch_up retention memory_bytes disk event_outputs clock controls service_version group_stop \
-         scrub keys subscribers output_history member_transports send_error elections latency health upgrade \
-         capacities"
+         restart scrub keys subscribers output_history member_transports send_error elections latency health upgrade \
+         slow_requests capacities"
     );
     assert_eq!(status["events"][0]["code"], "Q-1001", "`events` is the table of events by code");
     assert_eq!((&status["role"], &status["standing"]), (&"leader".into(), &"voter".into()));
@@ -227,7 +227,7 @@ fn malformed_admin_commands_are_rejected_without_effect() {
     let engine = open(directory.path());
     engine.execute(b"one", PATIENCE).unwrap();
     for (line, error) in [
-        ("stop grup", "expected `stop group` or `stop`"),
+        ("stop grup", "expected `stop group` or `stop after-transfer` or `stop`"),
         ("transfer x", "expected `transfer NODE`"),
         ("frame 1", "expected `frame NODE POSITION`"),
         ("\x1b[2J", r#"unknown command "\x1b[2J""#),
