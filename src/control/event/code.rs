@@ -137,9 +137,9 @@ catalogue! {
     1103 LOG_DIVERGED Error
         "This node's log contradicts the leader's at a committed position. The node does not follow."
         "Keep both logs and report it. This is a bug, or the files were modified.",
-    1104 TAIL_DISCARDED Warning
+    1104 TAIL_DISCARDED Info
         "At start: a torn write at the end of the log was truncated. Later, as an error: truncated entries had been acknowledged and may have been committed."
-        "None for a torn write. Otherwise run `quorate-log dump` on the quarantined file and compare it with the replies that clients received.",
+        "After an error, run `quorate-log dump` on the quarantined file and compare it with the replies that clients received.",
     1105 STATE_HASH_MISMATCH Error
         "This node's state hash differs from the majority's. The node halts."
         "The service is not deterministic, or memory is faulty. Fix the cause, then run `quorate recover --rebuild-state`.",
@@ -256,7 +256,7 @@ catalogue! {
         "As for Q-1163.",
     1170 CORRUPTION_FOUND Error
         "A stored file is corrupt. Reported once per file, with the position and the failed check."
-        "None if Q-1171 follows. Replace the disk if this recurs.",
+        "Check that Q-1171 follows, and replace the disk if this recurs.",
     1171 SEGMENT_REPAIRED Info
         "A corrupt segment was repaired. The corrupt file is saved in `quarantine/`."
         "",
@@ -347,7 +347,7 @@ catalogue! {
         "",
     1230 DATA_ROLLED_BACK Error
         "At start: the newest segment is missing or incomplete, or the data directory is a copy. The node may have lost acknowledged entries and is provisional."
-        "None if you moved the directory; otherwise check the disk. Without a leader, start all voters.",
+        "Check that Q-1117 follows, and check the disk unless you have moved the directory. Without a leader, start all voters.",
     1231 SYNCED_ENTRIES_LOST Error
         "At start: this node is the only voter, and lacks entries that it had synced. It changes nothing and exits with code 3."
         "Put the files back, restore a backup, or run `quorate recover --accept-loss`.",
@@ -399,11 +399,11 @@ catalogue! {
         "If the leader was not stopped on purpose, read its events.",
     1310 INTAKE_SLOWED Warning
         "The leader slows commands, because the snapshots of the named member fall behind the log."
-        "None for a burst. Otherwise give that member more CPU or a faster disk, or raise its `snapshot.backlog_bytes`.",
+        "Give that member more CPU or a faster disk, or raise its `snapshot.backlog_bytes`.",
     1311 INTAKE_RESTORED Info "The leader has not slowed commands for 5 s." "",
-    1312 SNAPSHOTS_BEHIND Warning
+    1312 SNAPSHOTS_BEHIND Info
         "This node's snapshot backlog is over twice `snapshot.backlog_bytes`. Retention cannot delete that log yet."
-        "None after a catch-up. Otherwise look for failed snapshots, and watch the free disk space.",
+        "",
     1315 FEATURE_LEVEL_RAISED Info
         "The log has enabled a higher cluster feature level. Older releases refuse the data directory from now on."
         "",

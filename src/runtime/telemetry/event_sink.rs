@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledged_loss_is_an_error_and_a_torn_write_is_a_warning() {
+    fn acknowledged_loss_is_an_error_and_a_torn_write_is_not() {
         let directory = tempfile::tempdir().unwrap();
         let mut sink = EventSink::open(directory.path(), NodeId(2), true).unwrap();
         sink.line(1104, "Q-1104 torn");
@@ -306,7 +306,7 @@ mod tests {
         let lines: Vec<Value> =
             lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let time = &lines[0]["time"];
-        let torn = json!({"time": time, "node": 2, "code": "Q-1104", "text": "torn", "severity": "warning"});
+        let torn = json!({"time": time, "node": 2, "code": "Q-1104", "text": "torn", "severity": "info"});
         assert_eq!(lines[0].to_string(), torn.to_string());
         assert_eq!((&lines[1]["code"], &lines[1]["severity"]), (&json!("Q-1104"), &json!("error")));
         assert_eq!(lines[1]["details"], json!({"promised_bytes": 96}));
