@@ -306,7 +306,8 @@ mod tests {
         let lines: Vec<Value> =
             lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         let time = &lines[0]["time"];
-        let torn = json!({"time": time, "node": 2, "code": "Q-1104", "text": "torn", "severity": "info"});
+        let torn =
+            json!({"time": time, "node": 2, "code": "Q-1104", "text": "torn", "severity": "info"});
         assert_eq!(lines[0].to_string(), torn.to_string());
         assert_eq!((&lines[1]["code"], &lines[1]["severity"]), (&json!("Q-1104"), &json!("error")));
         assert_eq!(lines[1]["details"], json!({"promised_bytes": 96}));

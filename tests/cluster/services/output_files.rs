@@ -14,7 +14,7 @@ fn tool(group: &Group, node: usize, subcommand: &str, args: &[&str]) -> Output {
 }
 
 /// Waits until the node's line of the stream `commands` is as wanted.
-fn listed(group: &Group, node: usize, wanted: impl Fn(&Value) -> bool) -> Value {
+pub(super) fn listed(group: &Group, node: usize, wanted: impl Fn(&Value) -> bool) -> Value {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
         let output = tool(group, node, "streams", &["--json"]);

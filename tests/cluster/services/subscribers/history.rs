@@ -14,7 +14,10 @@ fn purged_history_comes_from_another_node_or_gives_the_oldest_number() {
     feed.group.start_node_with(0, &["output.retention_bytes=1048576"]);
     feed.group.start_node(1);
     let mut caller = feed.group.client("publisher");
-    publish(&mut caller, 1..=200, 20_000);
+    // A burst can make one block that exceeds the limit. The last message must not be deleted with it.
+    publish(&mut caller, 1..=199, 20_000);
+    crate::services::output_files::listed(&feed.group, 0, |line| line["last"] == 199);
+    publish(&mut caller, [200], 20_000);
     let [_, user, password] = feed.issue("alice");
     let deadline = Instant::now() + PATIENCE;
     while feed.stdout(0, "subscribe --stream commands --from oldest -n 1").starts_with("1 ") {
