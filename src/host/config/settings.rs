@@ -318,7 +318,6 @@ impl Settings {
     }
 
     /// The value of `access.operators`.
-    #[cfg(feature = "http")]
     #[doc(hidden)]
     #[must_use]
     pub fn operator_list(&self) -> Option<PathBuf> {

@@ -144,7 +144,6 @@ impl Roster {
 
 /// What the HTTP server must know beyond the file.
 #[derive(Clone, Debug, Default)]
-#[cfg_attr(not(feature = "http"), expect(dead_code, reason = "for logins"))]
 pub(crate) struct LoginRules {
     /// Since its start, the node has learned of the revocations that the running members know.
     pub(crate) is_current: bool,
