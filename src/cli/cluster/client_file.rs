@@ -98,7 +98,7 @@ fn write_all(settings: &Settings, dir: &Path, text: &str, name: Option<IdentityN
     Ok(print_line(paths.join("\n")))
 }
 
-/// The user and group of whoever runs this through `sudo`, if `dir` is or will be in a directory of theirs.
+/// The user and group that ran `sudo`, if that user owns `dir` or its nearest existing ancestor.
 fn sudo_caller(dir: &Path) -> Option<(u32, u32)> {
     let user: u32 = std::env::var("SUDO_UID").ok()?.parse().ok()?;
     let nearest = dir.ancestors().find_map(|path| path.metadata().ok())?;

@@ -54,8 +54,8 @@ pub(crate) struct Args {
 enum Action {
     /// Replace the group key, add a new client key, and write the files for clients
     ///
-    /// If a rotation is in progress, the command continues it and says so. If a removed member may
-    /// hold the keys, it draws new ones, including an identity key.
+    /// If a rotation is in progress, the command continues it and reports that. If a removed member
+    /// may hold the keys, it draws new ones, including an identity key.
     Start(Start),
     /// Show each member's keys, and the clients that still use an old key
     Status {

@@ -161,8 +161,8 @@ impl Threads {
     }
 }
 
-/// A thread that keeps the data directory locked until it has closed its files and sockets. Whoever
-/// gets the lock next can therefore also open the node's ports.
+/// A thread that keeps the data directory locked until it has closed its files and sockets. The next
+/// holder of the lock can therefore also open the node's ports.
 struct Named {
     name: &'static str,
     lock: FileDisk,

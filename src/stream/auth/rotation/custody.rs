@@ -1,7 +1,7 @@
 //! Records which removed members may hold the keys of a key file.
 //!
 //! A removed member stays in the member list, so a rotation only notes who was already removed when it
-//! drew its keys. Whoever is removed later may hold them.
+//! drew its keys. A member that is removed later may hold them.
 
 use core::fmt;
 
