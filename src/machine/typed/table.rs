@@ -7,8 +7,6 @@
 use core::borrow::Borrow;
 use core::cmp::Reverse;
 use core::hash::{BuildHasher, Hash};
-use std::collections::BinaryHeap;
-use std::collections::binary_heap::PeekMut;
 
 use hashbrown::{HashTable, hash_table};
 
@@ -24,6 +22,8 @@ const SLOTS_PER_PART_MAX: usize = 16;
 const SHRINK_ABOVE: usize = 64;
 /// The buckets that a `u16` can tell apart.
 const RUN_BUCKETS: usize = 1 << u16::BITS;
+/// The most entries that one round of a merge takes from one part.
+const ROUND_ENTRIES: usize = 32;
 
 #[derive(Clone)]
 pub(super) struct Table<K, V> {
@@ -194,15 +194,15 @@ impl<K: Ord + Hash, V> Table<K, V> {
             self.mask = self.directory.len() - 1;
         }
         let Part { entries, depth } = &mut self.parts[index];
-        let (hasher, old) = (self.hasher, core::mem::take(entries));
-        let mut halves = [(); 2].map(|()| HashTable::with_capacity(old.len()));
-        for entry in old {
+        // The part keeps its memory. What a restore allocated on another thread would stay unused
+        // once it is freed.
+        let (hasher, mut high) = (self.hasher, HashTable::with_capacity(entries.len()));
+        for entry in entries.drain().collect::<Vec<_>>() {
             let hash = hasher.hash_one(&entry.0);
-            let half = &mut halves[usize::from(slot_of(hash) & bit != 0)];
+            let half = if slot_of(hash) & bit == 0 { &mut *entries } else { &mut high };
             half.insert_unique(hash, entry, |(key, _)| hasher.hash_one(key));
         }
-        let [low, high] = halves;
-        (*entries, *depth) = (low, *depth + 1);
+        *depth += 1;
         let high = Part { entries: high, depth: *depth };
         self.parts.push(high);
         for taken in self.directory.iter_mut().skip(slot & (bit - 1) | bit).step_by(2 * bit) {
@@ -250,25 +250,26 @@ impl<K: Ord + Hash, V> Table<K, V> {
     }
 
     /// Iterates in key order. It sorts each part and merges them, which needs two bytes for each entry.
+    ///
+    /// It merges in rounds, each of which takes the entries up to one key from all parts and sorts them.
+    /// A heap would wait for a cache miss in a different part for each entry.
     pub(super) fn merged(&self) -> impl Iterator<Item = (&K, &V)>
     where
         K: Clone,
     {
         let mut runs: Vec<_> = self.tables().flat_map(Run::all_of).collect();
         // It has copies of the keys, because references would point to thousands of different pages.
-        let mut heads: BinaryHeap<_> = (runs.iter().enumerate())
-            .filter_map(|(index, run)| Some(Reverse((run.first()?.0.clone(), index))))
-            .collect();
+        let mut round: Vec<(K, &(K, V))> = Vec::new();
         core::iter::from_fn(move || {
-            let mut head = heads.peek_mut()?;
-            let run = &mut runs[head.0.1];
-            let (key, value) = run.first()?;
-            run.left.pop();
-            match run.first() {
-                Some((next, _)) => head.0.0.clone_from(next),
-                None => drop(PeekMut::pop(head)),
+            if round.is_empty() {
+                let end = runs.iter().filter_map(|run| run.key_after(ROUND_ENTRIES)).min();
+                for run in &mut runs {
+                    let entries = core::iter::from_fn(|| run.take_below(end));
+                    round.extend(entries.map(|entry| (entry.0.clone(), entry)));
+                }
+                round.sort_unstable_by(|(one, _), (other, _)| other.cmp(one));
             }
-            Some((key, value))
+            round.pop().map(|(_, (key, value))| (key, value))
         })
     }
 }
@@ -299,8 +300,18 @@ impl<'a, K: Ord, V> Run<'a, K, V> {
         entry.expect("the table has listed the bucket")
     }
 
-    fn first(&self) -> Option<&'a (K, V)> {
-        self.left.last().map(|offset| self.at(*offset))
+    /// The key that follows the `count` lowest ones.
+    fn key_after(&self, count: usize) -> Option<&'a K> {
+        self.left.iter().nth_back(count).map(|offset| &self.at(*offset).0)
+    }
+
+    /// Takes the lowest entry, unless its key is `end` or higher.
+    fn take_below(&mut self, end: Option<&K>) -> Option<&'a (K, V)> {
+        let entry = self.at(*self.left.last()?);
+        end.is_none_or(|end| entry.0 < *end).then(|| {
+            self.left.pop();
+            entry
+        })
     }
 }
 
@@ -363,6 +374,24 @@ mod tests {
         (100..50_000).for_each(|key| _ = table.remove_entry(&key));
         assert!(room(&table) < 5_000, "{}", room(&table));
         assert!(table.merged().map(|(key, _)| *key).eq(0..100));
+    }
+
+    #[test]
+    fn growth_frees_no_part() {
+        let places = |table: &Table<u64, u64>| -> Vec<usize> {
+            // The address of a part's first bucket, whichever buckets are in use.
+            let first = |part: &Part<_, _>| {
+                let bucket = part.entries.iter_buckets().next().unwrap();
+                let entry = core::ptr::from_ref(part.entries.get_bucket(bucket).unwrap());
+                entry.addr() + bucket * size_of::<(u64, u64)>()
+            };
+            table.parts.iter().map(first).collect()
+        };
+        let mut table = Table::default();
+        (0..10_000).for_each(|key| table.insert(key, key));
+        let before = places(&table);
+        (10_000..40_000).for_each(|key| table.insert(key, key));
+        assert!(places(&table).len() > before.len() && places(&table).starts_with(&before));
     }
 
     #[test]
