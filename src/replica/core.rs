@@ -265,7 +265,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let placed = self.has_more_locations().then_some(self.notifier.next_wake());
         let soft = [role.soft, wake, placed, counters].into_iter().flatten().min();
         let (reads, rest) = (self.serving.locals.deadline(), self.serving.queries.rest_until);
-        let sharp = [role.sharp, reads, rest].into_iter().flatten().min();
+        let sharp = [role.sharp, reads, rest, self.rest_deadline()].into_iter().flatten().min();
         Deadlines { sharp, soft }
     }
 

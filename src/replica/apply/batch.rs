@@ -95,15 +95,16 @@ impl Batch {
         applied >= self.look_at.get() && (self.is_over() || self.look(applied) == applied)
     }
 
-    /// Times the last step.
+    /// Times the last step. Returns the time of the slowest one.
     #[inline(always)]
-    pub(super) fn end(&self, timing: &mut Timing, applied: Sequence) {
+    pub(super) fn end(&self, timing: &mut Timing, applied: Sequence) -> u64 {
         if applied > self.looked.get().1 {
             self.look(applied);
         }
         if self.slowest.get().ns > timing.slowest.ns {
             timing.slowest = self.slowest.get();
         }
+        self.slowest.get().ns
     }
 
     /// Returns the number of entries of the next step.

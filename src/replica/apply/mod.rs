@@ -14,12 +14,14 @@ pub mod output;
 #[cfg(test)]
 mod output_tests;
 mod pause;
+mod rest;
 mod versions;
 
 use self::batch::{Batch, Timing};
 use self::hash_reports::HashReports;
 use self::output::OutputTap;
 use self::pause::Pause;
+use self::rest::Rest;
 use self::versions::Checkpoints;
 use super::core::{Core, Now, Work};
 use super::leader::cluster_stop::stops_group;
@@ -41,6 +43,7 @@ const APPLY_ENTRIES_MAX: usize = RUN_COMMANDS_MAX;
 pub(super) struct Applier {
     pub(super) output: OutputTap,
     pause: Option<Pause>,
+    rest: Option<Rest>,
     checkpoints: Option<Checkpoints>,
     hash_reports: HashReports,
     timing: Timing,
@@ -50,6 +53,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Applies the next committed entries. Returns their number.
     #[inline(always)]
     pub(super) fn apply_committed(&mut self, now: Now) -> usize {
+        if self.applier.rest.is_some_and(|rest| self.rests(now, rest)) {
+            return 0;
+        }
         let mut end = self.commit.0.min(self.log.tail().position);
         if self.applier.output.is_full() || self.applied.0 >= end || self.state.stopped().is_some()
         {
@@ -189,7 +195,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 break;
             }
         }
-        batch.end(&mut self.applier.timing, self.state.sequence());
+        let slowest_ns = batch.end(&mut self.applier.timing, self.state.sequence());
+        self.rest_after(now, slowest_ns);
         self.counters.commands_applied += commands;
         assert!(applied > 0, "committed entries are held until they are applied");
         self.state.verify(at, chain);

@@ -9,7 +9,6 @@
 
 use super::kept::Kept;
 use crate::core::{Core, Now, Work};
-use crate::leader::quorum::quorum_heard;
 use quorate_base::link::QueryId;
 use quorate_base::types::{Generation, Nanos, Position, Sequence, SessionId, Term};
 use quorate_journal::SegmentMemory;
@@ -147,11 +146,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         queries.kept.expire(now.at);
         queries.rest_until.take_if(|until| now.at >= *until);
         queries.unheard_since.take_if(|since| match &self.work {
-            Work::Leader(leading) if !leading.over => {
-                let recently = Nanos(now.at.0.saturating_sub(settings.leader_timeout_ns / 4));
-                let others = leading.others(settings.peers.len());
-                now.at >= *since && quorum_heard(others, settings.voters(), recently.min(*since))
-            }
+            Work::Leader(it) => now.at >= *since && !it.awaits_echo(now.at, *since, settings),
             _ => true,
         });
         queries.rest_until.is_some() || queries.unheard_since.is_some()

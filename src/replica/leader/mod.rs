@@ -165,6 +165,14 @@ impl Leading {
         !self.over && (self.quorum || now.since(self.since) < self.young_ns)
     }
 
+    /// Whether a leader whose core was stalled until `stalled` must hear its quorum again, before it
+    /// can afford another stall.
+    pub(super) fn awaits_echo(&self, now: Nanos, stalled: Nanos, settings: &CoreSettings) -> bool {
+        let recently = Nanos(now.0.saturating_sub(settings.leader_timeout_ns / 4)).min(stalled);
+        let others = self.others(settings.peers.len());
+        !self.over && !quorum::quorum_heard(others, self.voters, recently)
+    }
+
     /// The read index (Raft §8): a position that covers everything reported as committed so far.
     ///
     /// Until the term is open, the commits of earlier leaders are unknown, so the end of the term
@@ -418,6 +426,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let header = self.heartbeat(now, tail);
         self.as_leader.paths.send(&mut self.network, Destination::Members, &header, &[]);
         self.advertised_commit();
+    }
+
+    /// Makes a leader send a heartbeat at `at`, unless data goes out first.
+    pub(super) fn send_heartbeat_at(&mut self, at: Nanos) {
+        if let Work::Leader(leading) = &mut self.work {
+            leading.commit_due = Some(at);
+        }
     }
 
     fn advertised_commit(&mut self) {

@@ -1,5 +1,5 @@
-//! Commands, queries and snapshots that take long, on embedded nodes. Each waits at a gate, so that no test
-//! depends on how long anything takes.
+//! Commands, queries and snapshots that take long, on embedded nodes. Most wait at a gate, and the others sleep
+//! for far less than the leader timeout, so that no test depends on how fast the host is.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -14,18 +14,25 @@ use quorate::{Client, Engine, Rejection};
 
 use crate::group::{CALM, Group, PATIENCE, SMALL, STEADY, err, out};
 
+/// About half the leader timeout of [`CALM`].
+const HALF_TIMEOUT_MS: u64 = 1550;
+/// Longer than a client waits for a silent node.
+const PAST_RESEND_MS: u64 = 250;
+
 #[derive(Serialize, Deserialize)]
 enum Command {
     Quick,
     Slow,
+    /// Takes this many milliseconds.
+    Nap(u64),
 }
 
 #[derive(Serialize, Deserialize)]
 enum Query {
     Quick,
     Total,
-    /// Takes longer than a client waits for a silent node.
-    Nap,
+    /// Takes this many milliseconds.
+    Nap(u64),
 }
 
 /// Counts those who arrive, and holds them until it is opened.
@@ -107,6 +114,9 @@ impl Machine for Sluggish {
         if matches!(command, Command::Slow) {
             self.gate.pass();
         }
+        if let Command::Nap(ms) = command {
+            std::thread::sleep(Duration::from_millis(ms));
+        }
         self.count.value.update(|count| *count += 1);
         Ok(())
     }
@@ -115,9 +125,9 @@ impl Machine for Sluggish {
         if matches!(query, Query::Total) {
             self.gate.pass();
         }
-        if matches!(query, Query::Nap) {
+        if let Query::Nap(ms) = query {
             self.gate.arrived.fetch_add(1, SeqCst);
-            std::thread::sleep(Duration::from_millis(250));
+            std::thread::sleep(Duration::from_millis(ms));
         }
         *self.count.value.get()
     }
@@ -159,6 +169,10 @@ fn start(
     (group, engines, client)
 }
 
+fn highest_term(group: &Group) -> Option<u64> {
+    (0..group.nodes.len()).map(|node| group.word(node, "term")).max()
+}
+
 fn reported(group: &Group, text: &str) -> bool {
     (0..group.nodes.len()).any(|node| group.events(node).contains(text))
 }
@@ -197,14 +211,39 @@ fn slow_local_read_runs_once_although_it_is_resent() {
 }
 
 #[test]
-fn slow_queries_of_many_clients_run_once_each() {
+fn slow_commands_in_a_row_cause_no_election() {
+    let (group, _nodes, client) = start(3, CALM, &Sluggish::default());
+    let before = highest_term(&group);
+    let naps: Vec<_> = (0..4).map(|_| client.execute(&Command::Nap(HALF_TIMEOUT_MS))).collect();
+    naps.into_iter().for_each(|nap| nap.wait().unwrap());
+    assert_eq!(client.query(&Query::Quick).wait().unwrap(), 5);
+    assert_eq!(highest_term(&group), before);
+}
+
+#[test]
+fn slow_queries_of_many_clients_run_once_each_and_cause_no_election() {
+    let service = Sluggish::default();
+    let (group, _nodes, _) = start(3, CALM, &service);
+    let clients: Vec<_> = (0..4).map(|_| connect(&group)).collect();
+    let before = highest_term(&group);
+    let naps: Vec<_> =
+        clients.iter().map(|client| client.query(&Query::Nap(HALF_TIMEOUT_MS))).collect();
+    assert!(naps.into_iter().all(|nap| nap.wait().unwrap() == 1));
+    assert_eq!((service.gate.arrived.load(SeqCst), highest_term(&group)), (4, before));
+}
+
+#[test]
+fn slow_queries_and_local_reads_of_a_lone_node_run_once_each() {
     let service = Sluggish::default();
     let (group, _nodes, _) = start(1, CALM, &service);
     let clients: Vec<_> = (0..12).map(|_| connect(&group)).collect();
     let patient = ReadConsistency { wait_ns: 30_000_000_000, ..ReadConsistency::default() };
-    let naps: Vec<_> = clients.iter().map(|client| client.query(&Query::Nap)).collect();
-    let local: Vec<_> =
-        clients[..6].iter().map(|it| it.query_local(&Query::Nap, patient)).collect();
+    let naps: Vec<_> =
+        clients.iter().map(|client| client.query(&Query::Nap(PAST_RESEND_MS))).collect();
+    let local: Vec<_> = clients[..6]
+        .iter()
+        .map(|it| it.query_local(&Query::Nap(PAST_RESEND_MS), patient))
+        .collect();
     assert!(naps.into_iter().all(|nap| nap.wait().unwrap() == 1));
     assert!(local.into_iter().all(|nap| nap.wait().unwrap().1 == 1));
     assert_eq!(service.gate.arrived.load(SeqCst), 18);
@@ -245,13 +284,12 @@ fn query_that_stalls_a_node_is_rejected_by_the_others() {
 fn slow_command_runs_on_all_nodes_at_once() {
     let service = Sluggish::default();
     let (group, _nodes, client) = start(3, CALM, &service);
-    let terms = || (0..3).map(|node| group.word(node, "term")).max();
-    let before = terms();
+    let before = highest_term(&group);
     // The core times entries together that follow quick ones.
     let quick: Vec<_> = (0..20).map(|_| client.execute(&Command::Quick)).collect();
     let (slow, last) = (client.execute_at(&Command::Slow), client.execute(&Command::Quick));
     service.gate.wait_for(3);
-    assert_eq!(terms(), before);
+    assert_eq!(highest_term(&group), before);
     service.gate.open_late();
     let (entry, ()) = slow.wait().unwrap();
     quick.into_iter().chain([last]).for_each(|pending| pending.wait().unwrap());
