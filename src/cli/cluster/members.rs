@@ -213,12 +213,6 @@ pub(crate) fn run_change(args: &ChangeArgs) -> Outcome {
         _ => None,
     };
     let (node, list) = admin.change_member(action, deadline.remaining())?;
-    if matches!(change, Change::Add { again: true, number: Some(_), .. }) {
-        complain(&format_args!(
-            "warning: any earlier certificate of node {node} admits its holder again; if that host \
-             was lost, rotate with a new --authority"
-        ));
-    }
     let file = template.map(|(dir, like)| write_configuration(&like, dir, NodeId(node), &list));
     let file = file.transpose()?;
     Ok(with_stdout(|out| {

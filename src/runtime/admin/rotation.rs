@@ -33,9 +33,12 @@ pub struct MemberKeys {
     pub edges_without_authority: Vec<EdgeWithoutAuthority>,
     /// The removed members in this node's list. `None` below feature level 6.
     pub removed: Option<Vec<u16>>,
-    /// The removed members that may hold the keys that stay in use.
+    /// The removed members that may hold the group and client keys that stay in use.
     #[serde(default)]
     pub held_by_removed: Vec<u16>,
+    /// The removed members that may hold the identity key that stays in use.
+    #[serde(default)]
+    pub identity_held_by_removed: Vec<u16>,
     #[serde(default)]
     pub aborting: bool,
 }

@@ -27,12 +27,52 @@ fn no_key_of_a_removed_member_outlasts_a_finished_rotation() {
             says 'drew no new keys' quorate rotate start --to routine
             crash 2; mv own.key lost.key; eventually quorate member remove 2
             eventually refuses 'removed node 2 may hold' quorate rotate finish --force --wait 0
-            says 'identity keys, because the removed node 2' quorate rotate start --to urgent
+            says 'identity keys, because the removed node 2' quorate rotate start --identity --to urgent
             says 'drew no new keys' quorate rotate start --to urgent
             unload; load --set keys.file=urgent/client.key; progress
             quorate rotate finish
             absent lost.key group.key; absent first.key group.key
-            says 'No key rotation' quorate rotate status",
+            says 'No key rotation' quorate rotate status; [[ $(< said) != *removed* ]]",
+        )
+        .run();
+}
+
+#[test]
+fn rotation_after_a_removal_keeps_the_identity_key_and_names_who_holds_it() {
+    with_own_key_file()
+        .shell(
+            "quorate identity issue alice; crash 2; eventually quorate member remove 2
+            held='removed node 2 may hold the identity key.*rotate start --identity'
+            says 'drew new group and client keys' quorate rotate start --to new-files; grep \"$held\" said
+            unload; load --set keys.file=new-files/client.key; progress
+            says \"$held\" quorate rotate finish; says \"$held\" quorate rotate status
+            quorate send --credential alice.credential --timeout 60 <<< x
+            says 'drew new group, client and identity keys' quorate rotate start --identity --to last
+            eventually says 'credential of alice' quorate rotate status
+            [[ $(< said) != *removed* ]]",
+        )
+        .run();
+}
+
+#[test]
+fn lost_host_gets_no_keys_when_its_id_is_used_again() {
+    with_own_key_file()
+        .shell(
+            r#"address() { sed -n "s/^$1 = \"\(.*\)\"/\1/p" node-2.toml | tail -n 1; }
+            crash 2; cp node-2.pem lost.pem; eventually quorate member remove 2
+            eventually quorate member add --number 2 --again --data "$(address data)" --control "$(address control)"
+            quorate cert node --config node-2.toml --authority authority.pem
+            cp group.key own.key; start 2; settle 2
+            quorate rotate start --to new-files
+            unload; load --set keys.file=new-files/client.key; progress
+            # The lost host takes the new one's place, and meets members that have just started.
+            crash 2; mv own.key new.key; mv node-2.pem new.pem; cp first.key own.key; cp lost.pem node-2.pem
+            start 2; crash 1; start 1; settle 0 1
+            eventually says 'key file of node 2 lacks' quorate rotate status
+            refuses 'key file of node' quorate rotate finish --wait 3
+            head -n 2 own.key | cmp - <(head -n 2 first.key)
+            crash 2; mv new.key own.key; mv new.pem node-2.pem; start 2; settle 2
+            quorate rotate finish"#,
         )
         .run();
 }

@@ -55,7 +55,7 @@ enum Action {
     /// Replace the group key, add a new client key, and write the files for clients
     ///
     /// If a rotation is in progress, the command continues it and reports that. If a removed member
-    /// may hold the keys, it draws new ones, including an identity key.
+    /// may hold the keys, it draws new ones. The identity key is replaced only with --identity.
     Start(Start),
     /// Show each member's keys, and the clients that still use an old key
     Status {
@@ -98,7 +98,7 @@ struct Start {
     /// Also replace the identity key; every credential must then be issued again
     #[arg(long)]
     identity: bool,
-    /// Draw new group, client and identity keys, even if a rotation is in progress
+    /// Draw new keys, even if a rotation is in progress
     #[arg(long)]
     again: bool,
 }
@@ -149,7 +149,7 @@ fn read_authority(driver: &Driver<'_>, path: &Path) -> Result<Authority, Failure
 fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
     let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
     create_directory(&args.to)?;
-    let (mut has_drawn, mut has_new_identity, mut was_exposed) = (false, false, false);
+    let (mut has_drawn, mut has_new_identity, mut identity_exposure) = (false, false, None);
     let group_key = driver.repeat(|survey| {
         survey.refuse_if(|keys| keys.key_file_problem.as_ref())?;
         if survey.is_aborting() && !args.again {
@@ -159,18 +159,22 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
             spread_trust(survey, authority)?;
         }
         let exposure = survey.exposure();
-        was_exposed |= exposure.is_some();
+        identity_exposure = survey.identity_exposure();
         has_new_identity = survey.answers().any(|(_, keys)| keys.new_identity_key.is_some());
-        let with_identity = args.identity || args.again || exposure.is_some();
+        let with_identity = args.identity || has_new_identity;
         let request = if survey.is_rotating() {
             survey
                 .require("retire the old group key", |keys| keys.phase == Some(Phase::Waiting))?;
-            let keeps_identity = survey.answers().any(|(_, keys)| keys.new_identity_key.is_none());
-            let is_unfit = exposure.is_some() || (with_identity && keeps_identity);
+            let is_unfit = exposure.is_some() || (args.identity && !has_new_identity);
             if !is_unfit && (has_drawn || !args.again) {
                 return Ok(survey.group_key());
             }
-            Request::RestartRotation(survey.group_key().into())
+            let key = survey.group_key().into();
+            if with_identity {
+                Request::RestartRotationWithIdentity(key)
+            } else {
+                Request::RestartRotation(key)
+            }
         } else if let Some(mismatch) = survey.key_mismatch() {
             return Err(Pending::Waits(mismatch));
         } else if with_identity {
@@ -204,17 +208,18 @@ fn start(driver: &Driver<'_>, args: &Start) -> Result<(), Failure> {
              issue --replace NAME`",
         );
     }
-    if was_exposed && authority.is_none() {
-        complain(
-            &"warning: the removed member's certificate is still valid; if its host was lost, run \
-              `quorate rotate start` again with a new --authority",
-        );
-    }
+    warn(identity_exposure);
     let flag = if authority.is_some() { " --authority FILE" } else { "" };
     print_line(format_args!(
         "give these files to the clients, and then run `quorate rotate finish{flag}`"
     ));
     Ok(())
+}
+
+fn warn(warning: Option<String>) {
+    if let Some(warning) = warning {
+        complain(&format_args!("warning: {warning}"));
+    }
 }
 
 /// Makes one more member trust the authority, unless all that answer do.
@@ -234,12 +239,15 @@ fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
     let authority = args.authority.as_ref().map(|path| read_authority(driver, path)).transpose()?;
     args.to.as_deref().map(create_directory).transpose()?;
     let (mut was_rotating, mut reminder, mut is_untracked) = (false, None, false);
+    let (mut exposure, mut identity_exposure) = (None, None);
     driver.repeat(|survey| {
+        (exposure, identity_exposure) = (survey.exposure(), survey.identity_exposure());
+        was_rotating |= survey.is_rotating();
         (reminder, is_untracked) = (survey.authority_reminder(), survey.has_untracked_removal());
         if survey.is_aborting() {
             return Err(refused(ABORTING));
         }
-        if let Some(exposure) = survey.exposure() {
+        if let Some(exposure) = exposure.as_ref().filter(|_| was_rotating) {
             return Err(refused(&format!(
                 "{exposure} that would stay in use; run `quorate rotate start`, which draws new ones"
             )));
@@ -249,10 +257,11 @@ fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
             plan(survey, authority, &BTreeMap::new())?;
             require_edges(survey, args.force)?;
         }
-        was_rotating |= survey.is_rotating();
         retire(survey, args.force)
     })?;
     print_line(if was_rotating { "all members have retired the old keys" } else { NO_ROTATION });
+    warn(exposure.map(|it| format!("{it}; run `quorate rotate start`")));
+    warn(identity_exposure);
     if was_rotating && is_untracked {
         complain(
             &"warning: a member that was removed after `rotate start` holds the new keys; in that \
@@ -269,7 +278,9 @@ fn finish(driver: &Driver<'_>, args: &Finish) -> Result<(), Failure> {
 
 fn abort(driver: &Driver<'_>, force: bool) -> Result<(), Failure> {
     let (mut was_rotating, mut exposure, mut reminder) = (false, None, None);
+    let mut identity_exposure = None;
     driver.repeat(|survey| {
+        identity_exposure = survey.identity_exposure();
         (exposure, reminder) = (survey.exposure(), survey.authority_reminder());
         was_rotating |= survey.is_rotating();
         if !survey.is_rotating() || survey.is_aborting() {
@@ -293,9 +304,8 @@ fn abort(driver: &Driver<'_>, force: bool) -> Result<(), Failure> {
     if let Some(reminder) = reminder {
         print_line(reminder);
     }
-    if let Some(exposure) = exposure {
-        complain(&format_args!("warning: {exposure}; run `quorate rotate start`"));
-    }
+    warn(exposure.map(|it| format!("{it}; run `quorate rotate start`")));
+    warn(identity_exposure);
     Ok(())
 }
 

@@ -43,6 +43,9 @@ fn write_text(out: &mut dyn Write, survey: &Survey) -> io::Result<()> {
     if let Some(reminder) = survey.authority_reminder() {
         writeln!(out, "\n{reminder}")?;
     }
+    if let Some(exposure) = survey.identity_exposure() {
+        writeln!(out, "\nNote: {exposure}.")?;
+    }
     let edges = survey.edges_without_authority();
     if !edges.is_empty() {
         writeln!(out, "\nThese are not known to trust the newest authority:")?;

@@ -152,14 +152,26 @@ impl Survey {
         self.answers().find_map(|(_, keys)| keys.group.first().copied()).unwrap_or(0)
     }
 
-    /// Says which removed members may hold the keys that stay in use, if any may.
+    /// Says which removed members may hold the group and client keys that stay in use, if any may.
     pub(super) fn exposure(&self) -> Option<String> {
-        let nodes: BTreeSet<_> =
-            self.answers().flat_map(|(_, keys)| &keys.held_by_removed).collect();
+        let holders = self.removed(|keys| &keys.held_by_removed)?;
+        Some(format!("{holders} may hold the group and client keys"))
+    }
+
+    /// The same for the identity key, with the command that replaces it.
+    pub(super) fn identity_exposure(&self) -> Option<String> {
+        let holders = self.removed(|keys| &keys.identity_held_by_removed)?;
+        Some(format!(
+            "{holders} may hold the identity key, from which all credentials are derived; `quorate \
+             rotate start --identity` replaces it"
+        ))
+    }
+
+    fn removed(&self, ids: fn(&MemberKeys) -> &Vec<u16>) -> Option<String> {
+        let nodes: BTreeSet<_> = self.answers().flat_map(|(_, keys)| ids(keys)).collect();
         let noun = if nodes.len() == 1 { "node" } else { "nodes" };
         let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
-        (!ids.is_empty())
-            .then(|| format!("the removed {noun} {} may hold the keys", ids.join(", ")))
+        (!ids.is_empty()).then(|| format!("the removed {noun} {}", ids.join(", ")))
     }
 
     /// Whether a member has been removed, and the feature level is too low to say which keys it holds.

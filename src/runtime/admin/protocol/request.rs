@@ -187,6 +187,7 @@ requests! {
     StartRotationWithIdentity = "rotate start identity", Operate, Local, audited;
     StartRotation = "rotate start", Operate, Local, audited;
     /// `group_key` names the waiting rotation, so that a repeated request has no effect.
+    RestartRotationWithIdentity(group_key: u32) = "rotate again identity KEY", Operate, Local, audited;
     RestartRotation(group_key: u32) = "rotate again KEY", Operate, Local, audited;
     AbortRotation(group_key: u32) = "rotate abort KEY", Operate, Local, audited;
     FinishRotation(node: NodeId, client_key: u32) = "rotate finish NODE KEY", Operate, Any, audited;

@@ -58,6 +58,7 @@ fix cancel ann 00000000000000ff:3:4
 fix kill ann 00000000000000ff:4:5
 fix set-numbers ann 7 0 00000000000000ff:5:6
 rotate show 1
+rotate again identity 2
 rotate again 2
 rotate abort 2
 rotate finish 1 2

@@ -52,15 +52,33 @@ impl ControlThread {
         (self.controller.levels().in_use() >= LEVEL_6).then(|| removed(&self.controller))
     }
 
-    /// The removed members that may hold the keys that stay in use.
+    /// The removed members that may hold the group and client keys that stay in use.
     fn removed_holders(&self) -> Nodes {
         let known = self.security.keys.guard.keys().zip(self.removed_members());
         known.map(|(keys, removed)| keys.custody().holders(removed)).unwrap_or_default()
     }
 
+    /// The removed members that may hold the identity key that stays in use.
+    fn removed_identity_holders(&self) -> Nodes {
+        let keys = self.security.keys.guard.keys();
+        let keys = keys.filter(|keys| keys.identity().iter().next().is_some());
+        let Some((keys, removed)) = keys.zip(self.removed_members()) else {
+            return Nodes::default();
+        };
+        if self.rotates_identity() && !self.is_aborting() {
+            return self.removed_holders();
+        }
+        keys.custody().identity_holders(removed)
+    }
+
+    fn rotates_identity(&self) -> bool {
+        let rotation = self.security.keys.guard.keys().and_then(Keyring::rotation);
+        rotation.is_some_and(|it| it.identity.is_some())
+    }
+
     pub(super) fn start_rotation(&mut self, with_identity: bool) -> Answer {
         self.check_rotation()?;
-        let secrets = draw_secrets(with_identity || !self.removed_holders().is_empty())?;
+        let secrets = draw_secrets(with_identity)?;
         let removed = self.removed_members().unwrap_or_default();
         self.security
             .keys
@@ -78,8 +96,9 @@ impl ControlThread {
         })
     }
 
-    pub(super) fn restart_rotation(&mut self, group_key: u32) -> Answer {
-        let (removed, secrets) = (self.check_succession()?, draw_secrets(true)?);
+    pub(super) fn restart_rotation(&mut self, group_key: u32, with_identity: bool) -> Answer {
+        let removed = self.check_succession()?;
+        let secrets = draw_secrets(with_identity || self.rotates_identity())?;
         let (keys, events) = (&mut self.security.keys, &mut self.events);
         keys.rotate(&|keys| rotation::again(keys, group_key, &secrets, removed), events)
     }
@@ -107,12 +126,17 @@ impl ControlThread {
     }
 
     /// The answer to a member that cannot authenticate this node's datagrams: the key file, if its own is older.
+    ///
+    /// Only the certificate vouches for the request, so an id that a removed member has had gets nothing.
+    /// Neither does anybody if this node cannot record those ids.
     pub(super) fn receive_key_request(&self, from: NodeId, inventory: &str) -> Response {
         let is_member = self.controller.members().list().members().any(|it| it.node() == from);
         let may_send = is_member
             && self.check_rotation().is_ok()
-            && self.controller.levels().in_use() >= LEVEL_6;
+            && self.controller.levels().in_use() >= LEVEL_6
+            && self.security.keys.check_writable().is_ok();
         let keys = self.security.keys.guard.keys();
+        let keys = keys.filter(|keys| !keys.custody().former.contains(from));
         let newer = keys.filter(|keys| may_send && outdated::is_outdated(inventory, keys));
         Response::Exported(Exported { text: newer.map(|keys| keys.text(&KeyKind::ALL)) })
     }
@@ -146,6 +170,7 @@ impl ControlThread {
             old_key_hosts: handler.old_key_hosts().take(NAMED_MAX).collect(),
             removed: self.removed_members().map(Nodes::ids),
             held_by_removed: self.removed_holders().ids(),
+            identity_held_by_removed: self.removed_identity_holders().ids(),
             aborting: self.is_aborting(),
             phase: rotation.map(|it| it.phase),
             group: keys.ids(KeyKind::Group),

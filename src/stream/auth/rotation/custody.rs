@@ -21,6 +21,11 @@ impl Nodes {
     }
 
     #[must_use]
+    pub fn contains(self, node: NodeId) -> bool {
+        1_u16.checked_shl(node.0.into()).is_some_and(|bit| self.0 & bit != 0)
+    }
+
+    #[must_use]
     pub const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
@@ -52,6 +57,10 @@ pub struct Custody {
     exposed: Nodes,
     /// Removed members that may hold the keys to which an abort would return.
     exposed_before: Nodes,
+    /// Removed members that may hold an identity key from before these keys.
+    identity: Nodes,
+    /// Every id that a removed member has had. That member's certificate names the id too.
+    pub former: Nodes,
     /// The rotation in progress returns to the client and identity keys from before an earlier one.
     pub is_abort: bool,
 }
@@ -61,6 +70,23 @@ impl Custody {
     #[must_use]
     pub const fn holders(self, removed: Nodes) -> Nodes {
         self.exposed.with(removed.without(self.cleared))
+    }
+
+    /// The removed members that may hold the identity key, unless a rotation is replacing it.
+    #[must_use]
+    pub const fn identity_holders(self, removed: Nodes) -> Nodes {
+        self.identity.with(self.holders(removed))
+    }
+
+    #[must_use]
+    pub const fn with_former(self, removed: Nodes) -> Self {
+        Self { former: self.former.with(removed), ..self }
+    }
+
+    /// This record in place of `own`, which may know of removals that this one's author has missed.
+    pub(super) const fn replacing(self, own: Self) -> Self {
+        let identity = self.identity.with(own.identity).with(own.exposed);
+        Self { identity, ..self.with_former(own.former) }
     }
 
     /// The record after the member list has changed. `seen` has the ids that were removed earlier. If
@@ -73,15 +99,18 @@ impl Custody {
 
     pub(super) const fn of_new_keys(self, removed: Nodes) -> Self {
         let exposed_before = self.exposed_before.with(self.holders(removed));
-        Self { cleared: removed, exposed: Nodes(0), exposed_before, is_abort: false }
+        let (identity, former) = (self.identity_holders(removed), self.former.with(removed));
+        let exposed = Nodes(0);
+        Self { cleared: removed, exposed, exposed_before, identity, former, is_abort: false }
     }
 
     pub(super) const fn of_abort(self) -> Self {
         Self { exposed: self.exposed.with(self.exposed_before), is_abort: true, ..self }
     }
 
-    pub(super) const fn finished(self) -> Self {
-        Self { exposed_before: Nodes(0), is_abort: false, ..self }
+    pub(super) const fn finished(self, has_identity: bool) -> Self {
+        let identity = if has_identity && !self.is_abort { Nodes(0) } else { self.identity };
+        Self { exposed_before: Nodes(0), identity, is_abort: false, ..self }
     }
 
     /// Reads what `Display` writes.
@@ -89,7 +118,9 @@ impl Custody {
         let mut words = text.split_ascii_whitespace();
         let mut nodes = || u16::from_str_radix(words.next()?, 16).ok().map(Nodes);
         let (cleared, exposed, exposed_before) = (nodes()?, nodes()?, nodes()?);
-        Some(Self { cleared, exposed, exposed_before, is_abort: words.next() == Some("abort") })
+        let (identity, former) = (nodes()?, nodes()?);
+        let is_abort = words.next() == Some("abort");
+        Some(Self { cleared, exposed, exposed_before, identity, former, is_abort })
     }
 }
 
@@ -98,8 +129,8 @@ impl fmt::Display for Custody {
         let abort = if self.is_abort { " abort" } else { "" };
         write!(
             f,
-            "{:04x} {:04x} {:04x}{abort}",
-            self.cleared.0, self.exposed.0, self.exposed_before.0
+            "{:04x} {:04x} {:04x} {:04x} {:04x}{abort}",
+            self.cleared.0, self.exposed.0, self.exposed_before.0, self.identity.0, self.former.0
         )
     }
 }

@@ -187,7 +187,6 @@ pub struct Secrets {
 }
 
 /// The keys with which a rotation begins. `None` if one is in progress. `removed` has the removed members.
-/// If one of them may hold the keys in use, `secrets` must have an identity key.
 pub fn begin(
     keys: &Keyring,
     secrets: &Secrets,
@@ -203,7 +202,7 @@ pub fn begin(
 }
 
 /// As [`begin`], in place of the waiting rotation whose group key has the id `group`. `None` if that one
-/// does not wait.
+/// does not wait. If it has an identity key, `secrets` must have one too.
 pub fn again(
     keys: &Keyring,
     group: u32,
@@ -365,7 +364,7 @@ fn next_phase(before: &Keyring, rotation: Rotation) -> Keyring {
                     keys.identity_mut().remove(id);
                 }
             }
-            keys.set_custody(before.custody().finished());
+            keys.set_custody(before.custody().finished(rotation.identity.is_some()));
             None
         }
     };
@@ -403,6 +402,6 @@ fn with_new_keys(
     }
     keys.set_next_client_key(rotation.client);
     keys.set_rotation(Some(rotation));
-    keys.set_custody(custody);
+    keys.set_custody(custody.replacing(keys.custody()));
     Ok(keys)
 }

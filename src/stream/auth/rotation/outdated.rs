@@ -34,6 +34,7 @@ pub fn adopt(keys: &Keyring, member: &Keyring) -> Option<Keyring> {
         let mut adopted = member.clone();
         // Only an operator changes the encryption mode.
         adopted.set_encryption(keys.encryption());
+        adopted.set_custody(member.custody().with_former(keys.custody().former));
         adopted
     })
 }

@@ -371,6 +371,24 @@ fn member_that_is_removed_after_the_draw_counts_as_a_holder_of_the_keys() {
 }
 
 #[test]
+fn removed_member_holds_the_identity_key_until_a_rotation_replaces_it() {
+    let (random, removed) = (&mut Prng::new(1), [NodeId(2)].into_iter().collect::<Nodes>());
+    let mut start = |keys: &Keyring, identity| {
+        alone_until_waiting(begin(keys, &secrets(random, identity), removed).unwrap())
+    };
+    let holders = |keys: &Keyring| keys.custody().identity_holders(removed).ids();
+    let kept = alone_until_finished(&start(&first_keys(), false));
+    assert!(kept.custody().holders(removed).is_empty());
+    assert_eq!(holders(&kept), [2]);
+
+    let waiting = start(&kept, true);
+    let aborting = alone_until_waiting(abort(&waiting, 3, [7; 32]).unwrap());
+    assert_eq!(holders(&alone_until_finished(&aborting)), [2]);
+    let replaced = alone_until_finished(&waiting);
+    assert!(holders(&replaced).is_empty() && replaced.custody().former.contains(NodeId(2)));
+}
+
+#[test]
 fn only_an_older_key_file_is_replaced_by_that_of_a_member() {
     let begun = begin(&first_keys(), &secrets(&mut Prng::new(1), true), Nodes::default()).unwrap();
     let (accepting, waiting) = (begun.clone().unwrap(), alone_until_waiting(begun));

@@ -61,7 +61,7 @@ pub(crate) struct RotationHandler {
     old_key_hosts: BTreeMap<IpAddr, Nanos>,
     /// The control datagrams that had been refused at the last request for a key file, and when the next may follow.
     requested: (u64, Nanos),
-    /// The ids that were removed when this leader last brought its key file in line with the member list.
+    /// The ids that were removed when this node last brought its key file in line with the member list.
     removed: Nodes,
 }
 
@@ -113,7 +113,7 @@ impl RotationHandler {
         }
         self.follow_members(controller);
         self.request_key_file(now, keys, catch_up);
-        self.follow_reused_ids(now, keys, controller, events);
+        self.follow_removals(now, keys, controller, events);
         if current.is_none() {
             return;
         }
@@ -179,9 +179,9 @@ impl RotationHandler {
         }
     }
 
-    /// Records in the key file that a removed member's id is in use again. Only the leader does, because
-    /// another node may be replaying old member lists.
-    fn follow_reused_ids(
+    /// Records the removed members' ids in the key file. Only the leader also records that one is in use
+    /// again, because another node may be replaying old member lists.
+    fn follow_removals(
         &mut self,
         now: Nanos,
         keys: &mut KeyHandler,
@@ -189,25 +189,25 @@ impl RotationHandler {
         events: &mut EventSink,
     ) {
         let (seen, removed) = (self.removed, removed(controller));
+        let recorded = |own: &Keyring| {
+            let custody = own.custody().with_former(seen.with(removed));
+            if controller.election().leads() { custody.after_reuse(seen, removed) } else { custody }
+        };
         let step = |own: &Keyring| {
-            let custody = own.custody().after_reuse(seen, removed);
-            Ok((custody != own.custody()).then(|| {
+            Ok((recorded(own) != own.custody()).then(|| {
                 let mut changed = own.clone();
-                changed.set_custody(custody);
+                changed.set_custody(recorded(own));
                 changed
             }))
         };
-        let is_due = controller.election().leads()
-            && controller.levels().in_use() >= LEVEL_6
-            && keys
-                .guard
-                .keys()
-                .is_some_and(|own| own.custody().after_reuse(seen, removed) != own.custody());
+        let is_due = controller.levels().in_use() >= LEVEL_6
+            && keys.certificates.is_used()
+            && keys.guard.keys().is_some_and(|own| recorded(own) != own.custody());
         if is_due && now < self.step_at {
             return;
         }
         // A file that this node cannot write is rotated by hand.
-        if is_due && keys.check_writable().is_ok() && !self.step(now, keys, &step, events) {
+        if is_due && (keys.check_writable().is_err() || !self.step(now, keys, &step, events)) {
             self.step_at = now.plus(RETRY_NS);
             return;
         }
@@ -232,8 +232,15 @@ impl RotationHandler {
         }
         (self.offered, self.offer_at) = (Some(own), now.plus(RETRY_NS));
         let Some(offer) = rotation::offer(keys) else { return };
+        // After the first phase every member has the new keys. An id that a removed member has had then
+        // gets only the progress, because that member's host may be the one that answers.
+        let is_spread = offer.rotation().is_some_and(|it| it.phase > Phase::Accepting);
         for (&node, _) in self.members.iter().filter(|(_, heard)| own.is_ahead_of(**heard)) {
-            let text = format!("{OFFER_PREFIX}{}", offer.text(&KeyKind::ALL));
+            let text = if is_spread && keys.custody().former.contains(node) {
+                format!("{OFFER_PREFIX}{own}")
+            } else {
+                format!("{OFFER_PREFIX}{}", offer.text(&KeyKind::ALL))
+            };
             catch_up.order(node, TransferCommand::PassOn(node, OFFER_NUMBER, text));
         }
     }
@@ -251,9 +258,13 @@ impl RotationHandler {
         let heard = self.members.get_mut(&from);
         let heard =
             heard.ok_or_else(|| Refusal::Declined(format!("node {from} is not a member")))?;
-        let offer = Keyring::parse(text).map_err(|(_, fault)| Refusal::invalid(fault))?;
-        *heard = Some(Progress::of(&offer));
-        self.step(now, keys, &|own| rotation::accept(own, &offer), events);
+        if let Some(progress) = Progress::parse(text) {
+            *heard = Some(progress);
+        } else {
+            let offer = Keyring::parse(text).map_err(|(_, fault)| Refusal::invalid(fault))?;
+            *heard = Some(Progress::of(&offer));
+            self.step(now, keys, &|own| rotation::accept(own, &offer), events);
+        }
         let progress = keys.guard.keys().map(|own| Progress::of(own).to_string());
         Ok(Response::RotationProgress(RotationProgress(progress)))
     }
