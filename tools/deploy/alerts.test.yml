@@ -614,20 +614,38 @@ tests:
             exp_annotations:
               summary: "alice is not logged on, and may lack FIX reports."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixbacklog"
-  - name: FixSuspended
-    interval: 10s
+  - name: A suspended counterparty raises no alert until it is resumed
+    interval: 1m
     input_series:
-      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x120}
-      - {series: 'quorate_fix_session_suspended{job="quorate",instance="a",identity="alice"}', values: 0x30 1x90}
-    alert_rule_test:
-      - {eval_time: 8m, alertname: QuorateFixSuspended}
-      - eval_time: 12m
-        alertname: QuorateFixSuspended
-        exp_alerts:
-          - exp_labels: {severity: warning, job: quorate, identity: alice}
-            exp_annotations:
-              summary: "The FIX session of alice is suspended."
-              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixsuspended"
+      - {series: 'quorate_ready{job="quorate",instance="a"}', values: 1x50}
+      - {series: 'quorate_info{job="quorate",instance="a",group="7",name="node-0"}', values: 1x50}
+      - {series: 'quorate_fix_session_suspended{job="quorate",instance="a",identity="alice"}', values: 1x25 0x25}
+      - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="a",identity="alice"}', values: 3x50}
+      - {series: 'quorate_fix_session_logged_on{job="quorate",instance="a",identity="alice"}', values: 0x50}
+      - {series: 'quorate_fix_counterparty_info{job="quorate-fix",instance="g",counterparty="ALICE",group="7",identity="alice"}', values: 1x50}
+      - {series: 'quorate_fix_schedule_open{job="quorate-fix",instance="g",counterparty="ALICE"}', values: 1x50}
+      - {series: 'quorate_fix_logged_on{job="quorate-fix",instance="g",counterparty="ALICE"}', values: 0x50}
+    promql_expr_test:
+      - {expr: ALERTS, eval_time: 24m}
+      - {expr: 'count(ALERTS{alertname=~"QuorateFix(Absent|Backlog)",alertstate="firing"})', eval_time: 45m, exp_samples: [{labels: '{}', value: 2}]}
+  - name: A site raises no alert from its take-over until its fail-back
+    interval: 1m
+    input_series:
+      # London is lost at minute 5, taken over at 10, ready again at 30, and lost again at 35.
+      - {series: 'up{job="quorate",instance="a"}', values: 1x4 0x24 1x4 0x10}
+      - {series: 'quorate_info{job="quorate",instance="a",name="node-0"}', values: 1x4 stale _x24 1x4 stale}
+      - {series: 'up{job="quorate",instance="b"}', values: 1x45}
+      - {series: 'quorate_has_quorum{job="quorate",instance="b"}', values: 1x4 0x4 1x35}
+      - {series: 'quorate_site_active{job="quorate",instance="b",site="london"}', values: 1x9 0x35}
+      - {series: 'quorate_site_active{job="quorate",instance="b",site="paris"}', values: 0x9 1x35}
+      - {series: 'quorate_site_ready{job="quorate",instance="b",site="london"}', values: 1x4 0x24 1x4 0x10}
+      - {series: 'quorate_member_standby{job="quorate",instance="b",member="0",name="node-0",site="london"}', values: 0x9 1x35}
+      - {series: 'quorate_member_lag_bytes{job="quorate",instance="b",member="0",name="node-0"}', values: _x10 99999999x18 0x15}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname=~"Quorate(NodeDown|SiteNotReady)"})', eval_time: 9m, exp_samples: [{labels: '{}', value: 2}]}
+      - {expr: ALERTS, eval_time: 12m}
+      - {expr: ALERTS, eval_time: 28m}
+      - {expr: 'count(ALERTS{alertname=~"Quorate(NodeDown|SiteNotReady)"})', eval_time: 40m, exp_samples: [{labels: '{}', value: 2}]}
   - name: OutputLost
     interval: 10s
     input_series:
@@ -762,7 +780,6 @@ tests:
       - {series: 'quorate_ready{job="quorate",instance="c"}', values: 1x84}
       - {series: 'quorate_fix_session_backlog_messages{job="quorate",instance="c",identity="bob"}', values: 3x84}
       - {series: 'quorate_fix_session_logged_on{job="quorate",instance="c",identity="bob"}', values: 0x84}
-      - {series: 'quorate_fix_session_suspended{job="quorate",instance="c",identity="bob"}', values: 1x84}
     alert_rule_test:
       - eval_time: 16m
         alertname: QuorateFixAbsent
@@ -772,4 +789,3 @@ tests:
               summary: "ALICE has not been logged on for 10 minutes of an open period."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
       - {eval_time: 16m, alertname: QuorateFixBacklog}
-      - {eval_time: 16m, alertname: QuorateFixSuspended}

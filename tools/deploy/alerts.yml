@@ -11,6 +11,21 @@ groups:
         expr: >
           (group by (job) (quorate_fix_refused_total) or group by (job) (last_over_time(quorate:gateway_job[1d])))
           unless group by (job) (last_over_time(quorate_has_quorum[1d]))
+      # 1 from when a site is active until it is a ready standby. A switch ends that at once, and a take-over only with the fail-back.
+      - record: quorate:site_was_active
+        expr: >
+          0 * group by (job, site) (quorate_site_active == 0 and quorate_site_ready == 1
+          and on (job, instance) quorate_has_quorum == 1 unless on (job, instance) up == 0)
+          or group by (job, site) (quorate_site_active == 1 unless on (job, instance) up == 0)
+          or last_over_time(quorate:site_was_active[1d])
+      # The members of a site that an operator has given up in a take-over.
+      - record: quorate:lost_member
+        expr: >
+          group by (job, site, name) (quorate_member_standby == 1 and on (job, instance) quorate_has_quorum == 1
+          and on (job, site) quorate:site_was_active == 1 unless on (job, instance) up == 0)
+      # The name of each node, which lasts while the node is down.
+      - record: quorate:node_name
+        expr: group by (job, instance, name) (quorate_info) or on (job, instance) last_over_time(quorate:node_name[1d])
       - alert: QuorateNoQuorum
         expr: >
           (sum by (job) (quorate_has_quorum unless on (job, instance) up == 0) or 0 * sum by (job) (up{job=~"quorate.*"})) == 0
@@ -21,7 +36,9 @@ groups:
           summary: "No node of {{ $labels.job }} has a quorum. The cluster commits nothing."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratenoquorum"
       - alert: QuorateNodeDown
-        expr: up{job=~"quorate.*"} == 0 unless on (job) quorate:gateway_job
+        expr: >
+          up{job=~"quorate.*"} == 0 unless on (job) quorate:gateway_job
+          unless on (job, instance) (quorate:node_name and on (job, name) quorate:lost_member)
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -44,7 +61,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has only one voter. Its loss would stop the cluster, and may lose commands."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelonevoter"
-      # A standby node that returns after a take-over waits for `quorate site rejoin`. QuorateSiteNotReady covers it.
+      # A standby node that returns after a take-over waits for `quorate site rejoin`. QuorateNodeNotReady covers it.
       - alert: QuorateDiverged
         expr: >
           quorate_diverged == 1 unless on (job, instance) (quorate_info and on (job, name)
@@ -111,21 +128,23 @@ groups:
           summary: "{{ $labels.job }} changed its leader more than 3 times in 15 minutes."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefrequentleaderchanges"
       - alert: QuorateMemberLagging
-        expr: quorate_member_lag_bytes > 16 * 1024 * 1024 unless deriv(quorate_member_lag_bytes[1m]) < 0
+        expr: >
+          quorate_member_lag_bytes > 16 * 1024 * 1024 unless deriv(quorate_member_lag_bytes[1m]) < 0
+          unless on (job, name) quorate:lost_member
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "Member {{ $labels.name }} is more than 16 MiB behind the leader."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratememberlagging"
       - alert: QuorateSiteLagging
-        expr: max by (job, site) (quorate_site_lag_seconds unless on (job, instance) up == 0) > 5
+        expr: max by (job, site) (quorate_site_lag_seconds unless on (job, instance) up == 0) > 5 unless on (job, site) quorate:lost_member
         for: 10s
         labels: {severity: warning}
         annotations:
           summary: "Site {{ $labels.site }} is more than 5 s behind. A take-over would lose those commands."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesitelagging"
       - alert: QuorateSiteNotReady
-        expr: max by (job, site) (quorate_site_ready unless on (job, instance) up == 0) == 0
+        expr: max by (job, site) (quorate_site_ready unless on (job, instance) up == 0) == 0 unless on (job, site) quorate:lost_member
         for: 30s
         labels: {severity: warning}
         annotations:
@@ -266,6 +285,9 @@ groups:
         expr: >
           max by (job, counterparty) (quorate_fix_schedule_open unless on (job, instance) up == 0) == 1
           and sum by (job, counterparty) (quorate_fix_logged_on unless on (job, instance) up == 0) == 0
+          unless on (job, counterparty) (quorate_fix_counterparty_info and on (group, identity) (
+          (quorate_fix_session_suspended == 1 and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0)
+          * on (job, instance) group_left (group) quorate_info))
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -277,11 +299,12 @@ groups:
         annotations:
           summary: "FIX messages of {{ $labels.counterparty }} may be lost. Reconcile its orders."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixmessageslost"
-      # It leaves out a counterparty that the cluster's gateways no longer list, or whose schedule is closed.
+      # It leaves out a counterparty that is suspended, that the cluster's gateways no longer list, or whose schedule is closed.
       - alert: QuorateFixBacklog
         expr: >
           max by (job, identity) (quorate_fix_session_backlog_messages > 0 and quorate_fix_session_logged_on == 0
           and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0
+          unless quorate_fix_session_suspended == 1
           unless on (job, instance, identity) (
           quorate_fix_session_backlog_messages * on (job, instance) group_left (group) quorate_info
           and on (group) quorate_fix_counterparty_info
@@ -291,15 +314,6 @@ groups:
         annotations:
           summary: "{{ $labels.identity }} is not logged on, and may lack FIX reports."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixbacklog"
-      - alert: QuorateFixSuspended
-        expr: >
-          max by (job, identity) (quorate_fix_session_suspended == 1
-          and ignoring (identity) quorate_ready == 1 unless on (job, instance) up == 0)
-        for: 5m
-        labels: {severity: warning}
-        annotations:
-          summary: "The FIX session of {{ $labels.identity }} is suspended."
-          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixsuspended"
       - alert: QuorateOutputLost
         expr: quorate_output_lost_messages > 0
         for: 1m

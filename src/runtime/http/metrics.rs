@@ -215,17 +215,19 @@ fn members(page: &mut Page, sample: &Sample) {
     by_member("member_reachable", "1 if the member answers this node.", &|node| {
         Some(u8::from(status.present.contains(&node)).into())
     });
-    by_member("member_standby", "1 if the member is in a standby site.", &|node| {
-        let site = all.iter().find(|member| member.node == node)?.site.as_ref();
-        let site = status.sites.iter().find(|known| Some(&known.name) == site);
-        Some(u8::from(site.is_some_and(|site| site.state == "standby")).into())
-    });
     by_member("member_lag_bytes", "Log that the member lacks, on the leader.", &|node| {
         follower(node, "behind").map(|bytes| bytes as f64)
     });
     by_member("member_silence_seconds", "Time since this leader last heard the member.", &|node| {
         follower(node, "silent_ms").map(seconds_of_ms)
     });
+    page.metric("member_standby", "1 if the member is in a standby site.");
+    for member in &all {
+        let (id, name) = (member.node.to_string(), member.site.as_deref().unwrap_or_default());
+        let is_standby = |site: &Site| site.name == name && site.state == Site::STANDBY;
+        let labels = [("member", id.as_str()), ("name", member.name.as_str()), ("site", name)];
+        page.series(&labels, f64::from(u8::from(status.sites.iter().any(is_standby))));
+    }
 }
 
 fn sites(page: &mut Page, sites: &[Site]) {
