@@ -69,8 +69,7 @@ impl Settings {
         let place = self.members.iter().position(|other| other.id == member.id);
         let [data, control, catch_up] = ADDRESS_FIELDS.map(|field| {
             let key = format!("members.{}.{field}", place?);
-            let (_, assigned) = self.effective.iter().find(|(name, _)| *name == key)?;
-            endpoint(&assigned.as_ref()?.value)
+            endpoint(self.value(&key)?)
         });
         let control = control.unwrap_or_else(|| member.control.into());
         // A member that is not in the file has no assigned address at all.
@@ -120,6 +119,13 @@ impl Settings {
         for member in &mut values.members {
             let node = member.id;
             member.addresses_mut().into_iter().for_each(|at| *at = names.locate(node, *at));
+        }
+        // In place of the loopback address of its own name, a node uses the address that it binds.
+        let (own, bind) = (values.node.id, values.node.bind.filter(|ip| !ip.is_unspecified()));
+        if let Some(ip) = bind.filter(|_| names.answer(own).is_some_and(|ip| ip.is_loopback())) {
+            let member = values.members.iter_mut().filter(|it| it.id == own);
+            let addresses = member.flat_map(MemberSettings::addresses_mut);
+            addresses.filter(|at| !at.ip().is_loopback()).for_each(|at| at.set_ip(ip));
         }
         if values.family() == Family::V6 {
             let all = values.members.iter_mut().flat_map(MemberSettings::addresses_mut);

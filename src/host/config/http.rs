@@ -24,11 +24,7 @@ impl Settings {
     #[doc(hidden)]
     #[must_use]
     pub fn http(&self) -> HttpSettings {
-        let value = |key: &str| {
-            let (_, assigned) = self.effective.iter().find(|(name, _)| name == key)?;
-            Some(assigned.as_ref()?.value.clone())
-        };
-        read(&value).expect("the settings were validated")
+        read(&|key| self.value(key).cloned()).expect("the settings were validated")
     }
 }
 

@@ -321,11 +321,16 @@ impl Settings {
     #[doc(hidden)]
     #[must_use]
     pub fn operator_list(&self) -> Option<PathBuf> {
-        let (_, assigned) = self.effective.iter().find(|(name, _)| name == "access.operators")?;
-        match &assigned.as_ref()?.value {
+        match self.value("access.operators")? {
             super::value::Value::Path(path) => Some(path.clone()),
             _ => None,
         }
+    }
+
+    /// The effective value of a key.
+    pub(super) fn value(&self, key: &str) -> Option<&super::value::Value> {
+        let (_, assigned) = self.effective.iter().find(|(name, _)| name == key)?;
+        Some(&assigned.as_ref()?.value)
     }
 
     /// This node's entry in the member list.

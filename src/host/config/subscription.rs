@@ -41,11 +41,7 @@ impl Settings {
     #[doc(hidden)]
     #[must_use]
     pub fn subscription(&self) -> SubscriptionSettings {
-        let value = |key: &str| {
-            let (_, assigned) = self.effective.iter().find(|(name, _)| name == key)?;
-            Some(assigned.as_ref()?.value.clone())
-        };
-        read(self, &value).expect("the settings were validated")
+        read(self, &|key| self.value(key).cloned()).expect("the settings were validated")
     }
 }
 

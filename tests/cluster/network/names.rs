@@ -99,6 +99,22 @@ fn node_whose_own_name_is_loopback_joins_remote_peers() {
         send.args(["send", "--timeout", "30", "--config"]).arg(&group.nodes[2].file);
         let output = send.stdin(fs::File::open(input).unwrap()).output().unwrap();
         assert!(output.status.success(), "{}", err(&output));
+
+        // With a second address, the node does not guess.
+        group.stop(2);
+        let mut ip = Command::new("ip");
+        ip.args(["-netns", &lab.hosts.host(2), "address", "add", "10.78.0.3/32", "dev", "lo"]);
+        assert!(ip.status().unwrap().success());
+        let (said, mut node) = (dns.0.write("said", ""), on_host());
+        node.args(["node", "--config"]).arg(&group.nodes[2].file);
+        let mut node = node.stderr(fs::File::create(&said).unwrap()).spawn().unwrap();
+        let read = || fs::read_to_string(&said).unwrap();
+        let begin = std::time::Instant::now();
+        while !read().contains("resolves to") && begin.elapsed().as_secs() < 60 {
+            std::thread::sleep(std::time::Duration::from_millis(50));
+        }
+        node.kill().and_then(|()| node.wait()).unwrap();
+        assert!(read().contains("as 10.77.0.3 or as 10.78.0.3"), "{}", read());
     });
 }
 

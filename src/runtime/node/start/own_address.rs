@@ -11,6 +11,7 @@ use crate::terminal::complain;
 use quorate_base::types::NodeId;
 use quorate_host::config::Settings;
 use quorate_host::names::Names;
+use quorate_io::net::interface::{interfaces, unplugged};
 
 /// How long a node waits for its own name. A restarted pod's record can be stale for a while.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -53,6 +54,13 @@ pub(crate) fn resolve(settings: &Settings, options: &NodeOptions) -> Result<Loca
                 "{host} resolves to the loopback address {ip}, and no other member's name resolves \
                  to an address that this host can reach"
             ))
+        } else if let Some((found, rival)) =
+            found.filter(|found| *found != ip).and_then(|found| Some((found, rival_of(ip)?)))
+        {
+            Some(format!(
+                "{host} resolves to the loopback address {found}, and the other members may know \
+                 this host as {ip} or as {rival}; give the name its address in /etc/hosts"
+            ))
         } else {
             let elsewhere = UdpSocket::bind((ip, 0)).is_err();
             elsewhere.then(|| format!("{host} resolves to {ip}, which is not on this host"))
@@ -72,6 +80,17 @@ pub(crate) fn resolve(settings: &Settings, options: &NodeOptions) -> Result<Loca
         reported = problem;
         thread::sleep(RETRY);
     }
+}
+
+/// Another address of this host by which members could know it. They ignore datagrams from any but one.
+fn rival_of(chosen: IpAddr) -> Option<IpAddr> {
+    let is_routable = |ip: &IpAddr| match ip {
+        IpAddr::V4(ip) => chosen.is_ipv4() && !ip.is_loopback() && !ip.is_link_local(),
+        IpAddr::V6(ip) => chosen.is_ipv6() && !ip.is_loopback() && !ip.is_unicast_link_local(),
+    };
+    let has_carrier = |ip: &IpAddr| !matches!(unplugged(*ip, [0, 0, 0, 0].into()), Ok(Some(_)));
+    let all = interfaces().ok()?.into_iter().flat_map(|interface| interface.addresses);
+    all.filter(is_routable).filter(has_carrier).find(|ip| *ip != chosen)
 }
 
 /// The known IP addresses of the other members, as the configuration or DNS gives them.
