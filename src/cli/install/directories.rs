@@ -5,11 +5,12 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
 use quorate_base::text::escape;
+use quorate_host::config::ConfigBuilder;
 use quorate_io::net::peer::user_number;
 use quorate_runtime::terminal::complain;
 
 use super::host::{Access, Host};
-use super::node::Node;
+use super::node::{self, Node};
 use super::{CONFIG_DIR, units};
 use crate::failure::Failure;
 
@@ -95,6 +96,38 @@ pub(super) fn check(node: &Node) -> Result<(), Failure> {
         }
         if !directory.is_provided() || need == Need::Backups {
             units::check_path(key, path)?;
+        }
+    }
+    Ok(())
+}
+
+/// Refuses a data directory that overlaps with that of another node of this host.
+pub(super) fn check_apart(host: &Host, nodes: &[Node]) -> Result<(), Failure> {
+    let mut all: Vec<_> =
+        nodes.iter().map(|it| (it.name.clone(), it.settings.node.data_dir.clone())).collect();
+    for file in node::installed_files(host)? {
+        let name = node::name_of(&file)?;
+        if units::exists(host, &name) && nodes.iter().all(|node| node.name != name) {
+            let text = String::from_utf8_lossy(&node::read(&file)?).into_owned();
+            let installed = Path::new(CONFIG_DIR).join(format!("{name}.toml"));
+            // A node whose file is invalid does not run.
+            let settings = ConfigBuilder::new().text(&installed, &text).check().ok();
+            all.extend(settings.map(|it| (name, it.node.data_dir.clone())));
+        }
+    }
+    for node in nodes {
+        let own = resolved(host, &node.settings.node.data_dir);
+        for (name, dir) in all.iter().filter(|(name, _)| *name != node.name) {
+            let other = resolved(host, dir);
+            if own.starts_with(&other) || other.starts_with(&own) {
+                let (own, other) = (escape::path(&own), escape::path(&other));
+                let why =
+                    format!("node.data_dir of {} is {own}, and {name} uses {other}", node.name);
+                return Err(Failure::usage(why).hint(format!(
+                    "give each node a directory of its own, or remove {CONFIG_DIR}/{name}.toml if \
+                     that node is gone; nothing was changed"
+                )));
+            }
         }
     }
     Ok(())

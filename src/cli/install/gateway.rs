@@ -1,10 +1,12 @@
 //! The FIX gateway beside an installed node. It has a user of its own, which cannot read the node's keys.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::Duration;
+
+use quorate_base::text::escape;
 
 use super::host::{self, Access, Host};
 use super::node::{Node, read_at_most};
@@ -17,6 +19,19 @@ const FILE_NAME: &str = "fix.toml";
 const ENTRIES_MAX: usize = 4096;
 const FILE_BYTES_MAX: usize = 16 << 20;
 const BYTES_MAX: usize = 256 << 20;
+/// The keys that name a file, in the gateway's file and in its client file.
+const PATH_KEYS: [&str; 10] = [
+    "client",
+    "dictionary",
+    "transport_dictionary",
+    "certificate",
+    "credential",
+    "client_certificate",
+    "client_authority",
+    "key_file",
+    "trust_file",
+    "credential_file",
+];
 /// A gateway that cannot read its files or bind its port exits within this time.
 const START_TIME: Duration = Duration::from_secs(1);
 
@@ -53,6 +68,7 @@ impl GatewayFiles {
         #[cfg(feature = "fix")]
         quorate_runtime::fix::GatewayConfig::load(dir.join(FILE_NAME)).map_err(Failure::usage)?;
         let mut files = read_tree(dir)?;
+        check_paths(dir, &files, Path::new(FILE_NAME))?;
         files.sort_by_key(|(name, _)| (name == Path::new(FILE_NAME), name.clone()));
         Ok(Self { is_wanted, files })
     }
@@ -73,6 +89,49 @@ impl GatewayFiles {
         }
         Ok(())
     }
+}
+
+/// Refuses a path that would not lead to its file in the copy of `top`. `name` is the gateway's file, or
+/// the client file that it names.
+fn check_paths(top: &Path, files: &[(PathBuf, Vec<u8>)], name: &Path) -> Result<(), Failure> {
+    let content = |name: &Path| Some(&files.iter().find(|(known, _)| known == name)?.1);
+    let wrong = |why: String| Failure::usage(why).at(&top.join(name));
+    let text = content(name).ok_or_else(|| wrong("the file is missing".to_owned()))?;
+    let table = String::from_utf8_lossy(text).parse::<toml::Table>();
+    let table = table.map_err(|error| wrong(escape::text(error.message()).into_owned()))?;
+    let mut left: Vec<_> = table.iter().collect();
+    while let Some((key, value)) = left.pop() {
+        if let Some(table) = value.as_table() {
+            left.extend(table);
+        } else if let Some(array) = value.as_array() {
+            left.extend(array.iter().map(|item| (key, item)));
+        } else if let Some(path) = value.as_str().filter(|_| PATH_KEYS.contains(&key.as_str())) {
+            let found = below(&name.with_file_name("").join(path));
+            let Some(found) = found.filter(|found| content(found).is_some()) else {
+                let why = format!("{key} is {}, which is not in --fix-dir", escape::quoted(path));
+                let advice = "put the file there, and use a relative path; nothing was changed";
+                return Err(wrong(why).hint(advice));
+            };
+            if key == "client" && name == Path::new(FILE_NAME) && found != name {
+                check_paths(top, files, &found)?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A relative path without its `.` and `..`. `None` if it leaves the directory in which it starts.
+fn below(path: &Path) -> Option<PathBuf> {
+    let mut plain = PathBuf::new();
+    for part in path.components() {
+        match part {
+            Component::Normal(name) => plain.push(name),
+            Component::CurDir => {}
+            Component::ParentDir => plain.pop().then_some(())?,
+            Component::RootDir | Component::Prefix(_) => return None,
+        }
+    }
+    Some(plain)
 }
 
 fn read_tree(top: &Path) -> Result<Vec<(PathBuf, Vec<u8>)>, Failure> {

@@ -60,6 +60,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         Some(file) => vec![Node::load(&host, file, program)?],
         None => installed(&host, program)?,
     };
+    directories::check_apart(&host, &nodes)?;
     let gateway = GatewayFiles::read(&nodes, args.fix_dir.as_deref())?;
     let path = program_path(&host, &nodes, program)?;
     nodes.iter().try_for_each(|node| units::check_command(&host, node, &path))?;

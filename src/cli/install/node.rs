@@ -244,7 +244,7 @@ pub(super) fn read_at_most(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Fai
     Ok(content)
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, Failure> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     read_at_most(path, FILE_BYTES_MAX)
 }
 

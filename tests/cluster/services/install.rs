@@ -283,6 +283,19 @@ fn users_under_access_reach_the_configuration_and_the_socket_but_no_secret() {
 }
 
 #[test]
+fn two_nodes_cannot_share_a_data_directory() {
+    let site = Site::installed(&[]);
+    is_refused(&site.install(&["g/node-2.toml"]), "node-1 uses /var/lib/quorate");
+    let text = fs::read_to_string(site.folder.path().join("g/node-2.toml")).unwrap();
+    site.folder.write("g/node-2.toml", &text.replace("/var/lib/quorate", "/var/lib/quorate/2"));
+    is_refused(&site.install(&["g/node-2.toml"]), "node-1 uses /var/lib/quorate");
+    site.folder.write("g/node-2.toml", &text.replace("/var/lib/quorate", "/var/lib/quorate-2"));
+    succeeds(&site.install(&["g/node-2.toml"]));
+    fs::write(site.path("etc/quorate/node-2.toml"), text).unwrap();
+    is_refused(&site.install(&[]), "node-2 uses /var/lib/quorate");
+}
+
+#[test]
 fn setting_systemd_user() {
     let site = Site::installed(&["systemd.user=ledger", "systemd.backup.dir=/backups"]);
     site.assert_has(DROP_IN, &["User=ledger", "Group=ledger"]);
@@ -330,6 +343,16 @@ fn gateway_gets_a_unit_and_its_files() {
     let args = ["g/node-1.toml", "--fix-dir", "fix"];
     is_refused(&site.install(&args), "fix.xml");
     site.folder.write("fix/fix.xml", include_str!("../../../tools/examples/exchange/fix.xml"));
+    let (inside, outside) = (site.folder.path().join("fix"), site.folder.path().join("g"));
+    for (file, name) in [("fix.toml", "fix.xml"), ("client.toml", "client.key")] {
+        let text = fs::read_to_string(inside.join(file)).unwrap();
+        fs::copy(inside.join(name), outside.join(name)).unwrap();
+        for path in [Path::new("../g").join(name), inside.join(name)] {
+            fs::write(inside.join(file), text.replace(name, path.to_str().unwrap())).unwrap();
+            is_refused(&site.install(&args), "is not in --fix-dir");
+        }
+        fs::write(inside.join(file), text).unwrap();
+    }
     succeeds(&site.install(&args));
     let command = "ExecStart=\"/usr/local/bin/exchange\" fix-gateway --config /etc/quorate-fix/fix.toml \
                    --listen 0.0.0.0:7300 --metrics [::]:7301 --node 1";

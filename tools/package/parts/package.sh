@@ -12,7 +12,8 @@ else
   scp quorate quorate-enable db-3.example.com:
   on 'install quorate /usr/local/bin/; install quorate-enable /usr/local/sbin/'
 fi
-on "quorate init --nodes 1 --dir files --service book --set node.data_dir=/var/lib/quorate ${calm:?} --set node.hot_dir=/run/hot"
+on "quorate init --nodes 1 --dir files --service book --set node.data_dir=/var/lib/quorate ${calm:?} --set node.hot_dir=/run/hot \
+  --set systemd.backup.dir=/srv/backups"
 on 'quorate-enable 2> /dev/null || test $? = 2'
 on 'quorate-enable --move files/node-0.toml | tail -n 1 | grep -x "quorate@node-0 is running with /etc/quorate/node-0.toml"'
 on 'rm files/authority.pem files/failover.csv; rmdir files'
@@ -36,8 +37,10 @@ if [ -n "$package" ]; then
   node=$(on 'systemctl show --property MainPID quorate@node-0')
   on 'dpkg --install quorate_*.deb > /dev/null'
   [ "$(on 'systemctl show --property MainPID quorate@node-0')" = "$node" ]
+  on 'systemctl is-active quorate-backup@node-0.timer'
   on 'dpkg --purge quorate > /dev/null; test -s /etc/quorate/group.key; test -s /var/lib/quorate/node.state'
-  on '! systemctl is-active quorate@node-0'
+  on '! systemctl is-active quorate@node-0 quorate-backup@node-0.timer'
+  on '! ls /etc/systemd/system/*.wants | grep quorate'
   on 'dpkg --install quorate_*.deb > /dev/null; test -s /etc/needrestart/conf.d/quorate.conf'
 else
   on 'systemctl disable --now quorate@node-0'
