@@ -59,6 +59,8 @@ enum Action {
         json: bool,
     },
     /// Remove an operator
+    ///
+    /// Exits with 1 if a member lacks the revocation, and so may still admit the operator.
     Revoke {
         /// The operator
         name: IdentityName,
@@ -100,7 +102,12 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let done = if let Some(args) = issued {
         issue(args, &settings, &mut roster)?
     } else {
-        find(&roster).ok_or_else(|| Failure::refused(format!("{name} is not listed")))?;
+        if find(&roster).is_none() {
+            drop(lock);
+            let (outcome, _) = spread(&settings, path);
+            let failure = Failure::refused(format!("{name} is not listed"));
+            return Err(failure.hint(format!("as for the last change, {outcome}")));
+        }
         roster.set(name, None);
         format!("revoked {name}")
     };
@@ -108,24 +115,30 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let written = owner.replace(&fresh, path, 0o600, roster.text().as_bytes());
     written.map_err(|error| Failure::file(path, error))?;
     drop(lock);
-    let outcome = spread(&settings, path);
+    let (outcome, is_lacking) = spread(&settings, path);
     if find(&list.read().map_err(Failure::refused)?) != find(&roster) {
         return Err(Failure::refused(format!(
             "another member has changed {name} at the same time; check `quorate operator list`, and \
              repeat the command"
         )));
     }
+    if is_lacking && issued.is_none() {
+        let advice = format!("until then, such a node admits {name} whenever it reaches no member");
+        return Err(Failure::refused(format!("{done}, but not everywhere: {outcome}")).hint(advice));
+    }
     Ok(print_line(format_args!("{done}; {outcome}")))
 }
 
-/// Has the node pass the list to the members, and says how far it has come.
-fn spread(settings: &Settings, path: &Path) -> String {
+/// Has the node pass the list to the members, and says how far it has come. The flag is set if the
+/// node knows of a member that lacks the list.
+fn spread(settings: &Settings, path: &Path) -> (String, bool) {
     let copy = |why: &dyn Display| {
-        format!(
+        let advice = format!(
             "copy {} to every other node, because {}",
             escape::path(path),
             escape::text(&why.to_string())
-        )
+        );
+        (advice, false)
     };
     let begin = Instant::now();
     let lacking = loop {
@@ -138,7 +151,7 @@ fn spread(settings: &Settings, path: &Path) -> String {
             }
             Ok(Err(refusal)) => return copy(&refusal),
             Err(error) if error.is_not_running() => {
-                return "the other members get the change once this node runs".to_owned();
+                return ("the other members get the change once this node runs".to_owned(), false);
             }
             Err(error) => return copy(&error),
         };
@@ -154,7 +167,10 @@ fn spread(settings: &Settings, path: &Path) -> String {
         None => format!("WARNING: node {node} has not confirmed the change; run `quorate doctor`"),
     };
     let lines: Vec<_> = lacking.iter().map(describe).collect();
-    if lines.is_empty() { "every member has the change".to_owned() } else { lines.join("; ") }
+    if lines.is_empty() {
+        return ("every member has the change".to_owned(), false);
+    }
+    (lines.join("; "), true)
 }
 
 /// Keeps a node or a concurrent command from undoing this one's change.

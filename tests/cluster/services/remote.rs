@@ -309,8 +309,11 @@ fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
             if said.contains(text) { Ok(()) } else { Err(said) }
         });
     };
+    // A node that still ran would pass on the list with its fingerprints.
     for node in 0..3 {
         lab.group.stop(node);
+    }
+    for node in 0..3 {
         if node != 1 {
             // Release 0.1.3 wrote no fingerprints.
             let text = fs::read_to_string(&first).unwrap();
@@ -318,11 +321,12 @@ fn every_member_refuses_a_revoked_operator_even_if_it_was_down() {
             fs::write(path(node), lines.join("\n")).unwrap();
         }
         start(&mut lab, node);
-        says(&lab, "operate", node, "voter");
     }
+    (0..3).for_each(|node| says(&lab, "operate", node, "voter"));
 
     lab.group.stop(2);
-    done(&lab.group.run(1, "operator", &["revoke", "operate", "--set", &set(1)]));
+    let revoked = lab.group.run(1, "operator", &["revoke", "operate", "--set", &set(1)]);
+    fails(&revoked, 1, "node 2 is down");
     says(&lab, "operate", 0, "does not accept the operator credential");
     // It refuses the operator although it cannot store the revocation.
     fs::set_permissions(path(2), fs::Permissions::from_mode(0o400)).unwrap();
