@@ -4,6 +4,7 @@
 //! The core passes all messages of a run in one record, whose argument is their size.
 
 use core::array::from_fn;
+use core::hint::black_box;
 use core::sync::atomic::AtomicBool;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed, Release, SeqCst};
@@ -18,6 +19,10 @@ use quorate_base::mutants::Mutant;
 use quorate_base::types::{Chain, Generation, Position, Sequence, Timestamp};
 
 const WORD_BYTES: usize = size_of::<u64>();
+/// The smallest page of any supported host.
+const PAGE_WORDS: usize = 4096 / WORD_BYTES;
+/// Twice what the core publishes before it wakes the writer.
+const PREPARED_WORDS_MIN: u64 = (1 << 20) / WORD_BYTES as u64;
 const TAG_NAME: u32 = u32::MAX;
 const TAG_MARK: u32 = u32::MAX - 1;
 const TAG_GENERATION_END: u32 = u32::MAX - 2;
@@ -149,6 +154,18 @@ impl Queue {
 
     pub(super) fn tail(&self) -> u64 {
         self.tail.0.load(SeqCst)
+    }
+
+    /// Makes the pages that the core writes next resident, so that it takes no page fault. The more it
+    /// has published, the further ahead that reaches. Takes and returns the number of prepared words.
+    pub(super) fn prepare(&self, prepared: usize) -> usize {
+        let end = (2 * self.head() + PREPARED_WORDS_MIN).min(self.words.len() as u64) as usize;
+        for word in self.words[prepared.min(end)..end].iter().step_by(PAGE_WORDS) {
+            // A write that changes nothing, even if the core stores this word at the same time. The
+            // compiler would turn it into a read if it saw the 0.
+            word.fetch_or(black_box(0), Relaxed);
+        }
+        prepared.max(end)
     }
 
     /// Whether the committed records leave no room for another entry.

@@ -479,3 +479,23 @@ fn messages_of_any_length_survive_the_wrap_of_the_queue() {
     }
     assert!(rig.read(stream, 1).0 == sent);
 }
+
+#[test]
+fn writer_prepares_the_queue_ahead_of_the_core_from_the_first_message_on() {
+    let settings = OutputSettings { queue_bytes: 8 * MIB, ..settings() };
+    let mut rig = Rig::open(&MemoryDisk::new(), settings, Position(0));
+    let prepared_bytes = |rig: &mut Rig| {
+        rig.settle();
+        rig.store.writer.prepared * size_of::<u64>()
+    };
+    assert_eq!(prepared_bytes(&mut rig), 0);
+    rig.publish(TRADES, b"first");
+    assert!((MIB..MIB + KIB).contains(&prepared_bytes(&mut rig)));
+    let large = vec![7; 32 * KIB];
+    for count in 1..=120 {
+        rig.publish(TRADES, &large);
+        assert!(prepared_bytes(&mut rig) >= count * large.len() + MIB);
+    }
+    assert_eq!(prepared_bytes(&mut rig), 8 * MIB);
+    assert_eq!(rig.read(TRADES, 2).0, vec![large; 120]);
+}

@@ -48,6 +48,8 @@ pub struct OutputWriter<D: Disk> {
     block: BlockBuilder,
     /// The queue's tail at the last step.
     seen: u64,
+    /// The words of the queue that are resident.
+    pub(super) prepared: usize,
     /// When the unwritten messages are due.
     due: Option<Nanos>,
     /// No disk operation is tried before this.
@@ -70,6 +72,7 @@ impl<D: Disk> OutputWriter<D> {
             hole: false,
             block: BlockBuilder::default(),
             seen: 0,
+            prepared: 0,
             due: None,
             not_before: Nanos(0),
             failing: false,
@@ -111,7 +114,11 @@ impl<D: Disk> OutputWriter<D> {
             return false;
         }
         let unwritten_bytes = catalog.unwritten_bytes as u64;
+        let has_published = !catalog.streams.is_empty();
         drop(catalog);
+        if has_published {
+            self.prepared = store.queue.prepare(self.prepared);
+        }
         let wake_after = if self.due.is_some() { settings.block_bytes / 2 } else { 0 };
         let stalled = waits && backlog_is_full;
         store.queue.wake_writer_after(self.seen, Some(wake_after).filter(|_| !stalled));
