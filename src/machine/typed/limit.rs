@@ -58,7 +58,7 @@ pub struct Limit<M> {
 
 impl<M> Limit<M> {
     /// Declares a limit that starts at the first of `values`, and can be raised up to the last. A later
-    /// build may allow more, but must start at the same value.
+    /// build may allow more. A node refuses a build that starts at another value.
     ///
     /// # Panics
     /// If `values` is empty, or `name` is not printable ASCII without spaces, or is that of a limit of
@@ -100,6 +100,11 @@ impl<M> Limit<M> {
     #[must_use]
     pub const fn with_used(self, used: fn(&M) -> usize) -> Self {
         Self { used: Some(used), ..self }
+    }
+
+    /// What the schema records.
+    pub(super) fn start(&self) -> (String, u64) {
+        (self.name.to_owned(), self.initial as u64)
     }
 
     /// The limit before any entry has raised it.

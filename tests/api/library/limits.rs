@@ -247,3 +247,57 @@ fn new_build_raises_the_service_version_right_after_open() {
     engine.stop();
     open_build(&folder, 1, 2).unwrap().set_service_version(2).unwrap();
 }
+
+/// Declares a build of a service that differs from the others only in its limits.
+macro_rules! club {
+    ($build:ident: $($name:literal = $values:expr),+) => {
+        quorate::state! {
+            struct $build {
+                members: quorate::typed::Map<u8, ()>,
+            }
+        }
+
+        impl quorate::typed::Machine for $build {
+            const NAME: &'static str = "club";
+            const LIMITS: &'static [quorate::typed::Limit<Self>] =
+                &[$(quorate::typed::Limit::new($name, $values)),+];
+            type Command = u8;
+            type Reply = ();
+            type Error = ();
+            type Query = ();
+            type Answer = ();
+            type Event = ();
+
+            fn apply(&mut self, _: &mut quorate::typed::Cx<'_, Self>, id: u8) -> Result<(), ()> {
+                self.members.insert(id, ());
+                Ok(())
+            }
+
+            fn query(&self, (): ()) {}
+        }
+    };
+}
+
+#[test]
+fn build_that_starts_a_limit_at_another_value_or_moves_it_is_refused() {
+    club!(First: "members_max" = 1..=4);
+    club!(Higher: "members_max" = 2..=4);
+    club!(Moved: "guests_max" = 1..=4, "members_max" = 1..=4);
+    club!(Extended: "members_max" = 1..=9, "guests_max" = 5..=6);
+
+    let folder = tempfile::tempdir().unwrap();
+    let builder = || Engine::builder(folder.path()).set("threads.idle", "park");
+    let engine = builder().open(First::default()).unwrap();
+    engine.execute(&[1], PATIENCE).unwrap();
+    engine.stop();
+
+    let Err(why) = builder().open(Higher::default()) else { panic!("the start value differs") };
+    let expected = "limit members_max: this build starts it at 2 instead of 1";
+    assert!(why.to_string().contains(expected), "{why}");
+
+    let (first, schema) = (quorate::typed::schema::<First>(), quorate::typed::schema::<Moved>());
+    let why = schema.can_read(first).unwrap_err().to_string();
+    assert_eq!(why, "limit members_max: guests_max has taken its place in LIMITS");
+    quorate::typed::schema::<Extended>().can_read(first).unwrap();
+    quorate::typed::schema::<Higher>().can_call(first).unwrap();
+}

@@ -11,7 +11,7 @@ use crate::service::schema::{
     BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER, SCHEMA_QUERY, Severity, TypeFaults,
 };
 use crate::service::{Rejection, StreamName};
-use crate::typed::{Machine, Message, UNKNOWN_MESSAGE};
+use crate::typed::{Limit, Machine, Message, UNKNOWN_MESSAGE};
 use quorate_base::limits::SCHEMA_BYTES_MAX;
 
 /// Returns the schema of `M`. The parts that cannot be derived are listed in
@@ -124,6 +124,7 @@ impl Build {
             query: types.message::<M::Query>("query"),
             answer: types.message::<M::Answer>("answer"),
             event: types.message::<M::Event>("event"),
+            limits: M::LIMITS.iter().map(Limit::start).collect(),
             ..types.schema
         };
         if schema.to_json().len() > SCHEMA_BYTES_MAX {

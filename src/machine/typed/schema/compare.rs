@@ -17,7 +17,7 @@ impl Schema {
     /// Checks that this build reads everything that a build with the schema `older` can write.
     ///
     /// # Errors
-    /// The first change, other than an added variant, collection, stream, `Since` field or
+    /// The first change, other than an added variant, collection, stream, limit, `Since` field or
     /// `Changed` form.
     pub fn can_read(&self, older: &Self) -> Result<(), SchemaChange> {
         self.difference(older).map_or(Ok(()), |difference| Err(SchemaChange(difference.text)))
@@ -42,6 +42,7 @@ impl Schema {
             }
         }
         comparison.new_forms(false);
+        comparison.limits();
         comparison.push("state".into(), &old.state, &self.state, true);
         let result = match self.unreadable.first() {
             Some(text) if old.unreadable.is_empty() => Err(text.clone()),
@@ -104,6 +105,26 @@ impl<'a> Comparison<'a> {
                 let severity = if runs_it { Severity::Conflict } else { Severity::MissingVariant };
                 self.note(severity, key, &format!("the form of version {version} is missing"));
             }
+        }
+    }
+
+    /// The log has only the values to which limits were raised, and names each limit by its place.
+    fn limits(&mut self) {
+        let (before, after) = (self.old, self.new);
+        for (index, (name, was)) in before.limits.iter().enumerate() {
+            let (severity, what) = match after.limits.get(index) {
+                None => (Severity::MissingVariant, "it was removed".to_owned()),
+                Some((other, _)) if other != name => {
+                    (Severity::Conflict, format!("{other} has taken its place in LIMITS"))
+                }
+                Some((_, now)) if now != was => {
+                    let advice = "keep that value, and raise the limit with `quorate set`";
+                    let what = format!("this build starts it at {now} instead of {was}; {advice}");
+                    (Severity::Conflict, what)
+                }
+                Some(_) => continue,
+            };
+            self.note(severity, &format!("limit {name}"), &what);
         }
     }
 

@@ -37,6 +37,9 @@ pub struct Schema {
     /// message, each with the version, the layout and the prefix length of its new form.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub changed: BTreeMap<String, (u32, Shape, u16)>,
+    /// The name and the start value of each of `Machine::LIMITS`, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub limits: Vec<(String, u64)>,
     /// The types that the encoding can write but not read, each with the reason.
     pub unreadable: Vec<String>,
     /// The types that a restart does not reproduce: a stored field is skipped, or a `HashMap` or
