@@ -35,6 +35,7 @@ mod feed_tests;
 #[doc(hidden)]
 pub mod file;
 mod ladder;
+mod ranks;
 pub mod report;
 mod rules;
 mod snapshot;

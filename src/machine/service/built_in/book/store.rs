@@ -9,6 +9,7 @@
 use super::BookLimits;
 use super::command::{LEVELS_FULL, ORDERS_FULL, SESSION_ORDERS_FULL, Side, UNIT_TOO_LARGE};
 use super::ladder::{Ladder, Rung};
+use super::ranks::Ranks;
 use super::vacant::Vacant;
 use crate::service::hash::Fingerprint;
 use crate::service::index::Index;
@@ -17,6 +18,9 @@ use quorate_base::frame::output::NAME_BYTES;
 
 /// No slot.
 pub(super) const NONE: u32 = u32::MAX;
+
+/// A queue keeps at most this many orders outside [`Ranks`], so a short queue pays nothing for it.
+const UNRANKED_MAX: u32 = if cfg!(test) { 2 } else { 1024 };
 
 /// [`Order::flags`]: stands for all orders of a level, as seeded.
 pub(super) const FLAG_SEEDED: u8 = 0x80;
@@ -41,6 +45,8 @@ pub(super) struct Order {
     owner_behind: u32,
     pub(super) side: Side,
     pub(super) flags: u8,
+    /// The order is in [`Ranks`], and so are all behind it. This is not part of the replicated state.
+    is_ranked: bool,
 }
 
 const _: () = assert!(size_of::<Order>() == 64);
@@ -62,6 +68,7 @@ impl Order {
             owner_behind: NONE,
             side,
             flags,
+            is_ranked: false,
         }
     }
     pub(super) fn has_identity(&self) -> bool {
@@ -83,10 +90,13 @@ pub(super) struct Level {
     pub(super) count: u32,
     pub(super) first: u32,
     last: u32,
+    /// The root of the queue's trie in [`Ranks`].
+    ranked: u32,
 }
 
 impl Level {
-    const VACANT: Self = Self { price: 0, total: 0, count: 0, first: NONE, last: NONE };
+    const VACANT: Self =
+        Self { price: 0, total: 0, count: 0, first: NONE, last: NONE, ranked: NONE };
 }
 
 /// What changes besides orders.
@@ -112,6 +122,7 @@ pub(super) struct Store {
     levels: Box<[Level]>,
     vacant_levels: Vacant,
     ladders: [Ladder; 2],
+    ranks: Ranks,
     /// The side and slot of the level that changed last, which the book publishes next.
     changed: (Side, u32),
     by_id: Index,
@@ -165,6 +176,7 @@ impl Store {
             levels: vec![Level::VACANT; 2 * levels_max].into_boxed_slice(),
             vacant_levels: Vacant::new(2 * levels_max),
             ladders: [ladder(), ladder()],
+            ranks: Ranks::new(orders_max),
             changed: (Side::Buy, NONE),
             by_id: Index::compact(orders_max),
             by_owner: Index::new(orders_max),
@@ -180,6 +192,7 @@ impl Store {
         self.vacant_orders.clear();
         self.vacant_levels.clear();
         self.ladders.iter_mut().for_each(Ladder::clear);
+        self.ranks.clear();
         self.changed.1 = NONE;
         self.by_id.clear();
         self.by_owner.clear();
@@ -212,6 +225,7 @@ impl Store {
         lengthen(&mut self.levels, 2 * levels_max, Level::VACANT);
         // This also gives a clone the spare capacity that cloning has dropped.
         self.vacant_orders.reserve(orders_max);
+        self.ranks.reserve(orders_max);
         self.vacant_levels.reserve(2 * levels_max);
         for ladder in &mut self.ladders {
             ladder.reserve(levels_max);
@@ -275,11 +289,18 @@ impl Store {
     }
     /// Orders in front of this one at its price.
     pub(super) fn ahead_of(&self, slot: u32) -> usize {
-        core::iter::successors(Some(self.order(slot).ahead), |&at| {
-            self.orders.get(at as usize).map(|order| order.ahead)
-        })
-        .take_while(|&at| at != NONE)
-        .count()
+        let order = self.order(slot);
+        if order.is_ranked {
+            let Level { count, ranked, .. } = self.levels[order.level as usize];
+            let unranked = count - self.ranks.count(ranked);
+            return (unranked + self.ranks.before(ranked, order.arrival)) as usize;
+        }
+        let ahead = |order: &&Order| {
+            #[cfg(test)]
+            crate::service::work::add(1);
+            self.orders.get(order.ahead as usize)
+        };
+        core::iter::successors(Some(order), ahead).count() - 1
     }
     /// The first order of a session.
     pub(super) fn first_of(&self, owner: u64) -> Option<u32> {
@@ -351,7 +372,9 @@ impl Store {
         let slot = self.vacant_orders.pop().expect("a slot is vacant");
         order.arrival = self.scalars.next_arrival;
         self.scalars.next_arrival += 1;
-        order.ahead = self.levels[order.level as usize].last;
+        let level = &self.levels[order.level as usize];
+        order.is_ranked = level.count >= UNRANKED_MAX || level.ranked != NONE;
+        order.ahead = level.last;
         order.behind = NONE;
         let name = identity.map(|identity| {
             order.identity = Fingerprint::new(0).bytes(&identity.to_bytes()).finish() as u32 | 1;
@@ -429,6 +452,9 @@ impl Store {
         self.changed = (order.side, order.level);
         level.total += u64::from(order.size);
         level.count += 1;
+        if order.is_ranked {
+            self.ranks.insert(&mut level.ranked, slot, order.arrival, &self.orders);
+        }
         match order.ahead {
             NONE => level.first = slot,
             ahead => self.orders[ahead as usize].behind = slot,
@@ -460,6 +486,9 @@ impl Store {
         self.changed = (order.side, order.level);
         level.total -= u64::from(order.size);
         level.count -= 1;
+        if order.is_ranked {
+            self.ranks.remove(&mut level.ranked, order.arrival);
+        }
         match order.ahead {
             NONE => level.first = order.behind,
             ahead => self.orders[ahead as usize].behind = order.behind,
@@ -516,7 +545,7 @@ impl Store {
         }
         let level = self.vacant_levels.pop().expect("as many as both ladders hold");
         ladder.insert(at, Rung { key, level });
-        self.levels[level as usize] = Level { price, total: 0, count: 0, first: NONE, last: NONE };
+        self.levels[level as usize] = Level { price, ..Level::VACANT };
         Ok(level)
     }
     fn remove_level(&mut self, side: Side, level: u32) {
@@ -568,10 +597,10 @@ impl Store {
                     level.total
                 );
                 assert!(queue.is_sorted_by(|a, b| a.arrival < b.arrival));
-                for order in queue {
+                for (place, order) in queue.into_iter().enumerate() {
                     assert!(order.price == level.price && order.side == side && order.size > 0);
                     let slot = self.find(order.id).expect("indexed");
-                    assert_eq!(self.order(slot), order);
+                    assert_eq!((self.order(slot), self.ahead_of(slot)), (order, place));
                     orders += 1;
                     sum = sum.wrapping_add(order.digest());
                     if order.owner != 0 {

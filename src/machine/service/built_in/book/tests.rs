@@ -681,3 +681,37 @@ fn deep_book_rolls_back_and_restores_after_its_limits_rise() {
         assert!(book.levels(Side::Buy).map(|level| level.price).eq((1..=LEVELS).rev()));
     }
 }
+
+#[test]
+fn place_in_a_long_queue_is_found_and_kept_in_few_steps() {
+    use super::store::Order;
+    use crate::service::work;
+
+    const ORDERS: u64 = 4000;
+    let limits = BookLimits { orders_max: ORDERS as usize, changes_max: 1000, ..TINY };
+    let (mut store, mut random) = (Store::new(limits), quorate_base::prng::Prng::new(1));
+    let mut toggle = |store: &mut Store| {
+        let id = 1 + random.below(ORDERS);
+        let work = work::of(|| match store.find(id) {
+            Some(slot) => _ = store.unlink(slot).unwrap(),
+            None => store.link(Order::new(id, 0, Side::Buy, 1 + id % 2, 1, 0), None).unwrap(),
+        });
+        assert!(work < 40, "{work} steps to add or remove one of {}", store.count());
+    };
+    for round in 0..20 {
+        store.begin();
+        (0..1000).for_each(|_| toggle(&mut store));
+        if round % 3 == 2 {
+            store.roll_back();
+        } else {
+            store.keep();
+        }
+        store.reserve(BookLimits { orders_max: limits.orders_max + round, ..limits });
+        store.assert_sound();
+    }
+    assert!(store.count() > 1500);
+    for slot in (1..=ORDERS).filter_map(|id| store.find(id)) {
+        let work = work::of(|| _ = store.ahead_of(slot));
+        assert!(work < 40, "{work} steps to find one of {}", store.count());
+    }
+}

@@ -49,6 +49,11 @@ impl Vacant {
         self.freed.push(slot);
     }
 
+    /// No slot from this one on has been used.
+    pub(super) fn ever_used(&self) -> usize {
+        self.unused as usize
+    }
+
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         self.freed.len() + (self.limit - self.unused) as usize
