@@ -93,7 +93,10 @@ pub fn replay<D: Disk + Clone, M, V, S: Service>(
 ) -> Result<Replay<D>, ReplayFailure> {
     let (commit, tail) = (recovered.known_commit.position(), recovered.tail.position);
     // Only the snapshot at first: which entries are applied depends on the log after it.
-    let on_read = |done, total| progress(Progress::Restoring { done, total });
+    let on_read = |done, total| {
+        progress(Progress::Restoring { done, total });
+        Ok(())
+    };
     let restored = log.replay_reporting(Commit::default(), tail, state, &on_read);
     let restored = restored.map_err(ReplayFailure::Log)?;
     let replay = StartupReplay::prepare(log, files, restored.at, commit, tail, state)?;
@@ -106,8 +109,7 @@ pub fn replay<D: Disk + Clone, M, V, S: Service>(
         output.reach(log, &*state, restored.at, &skipped, fresh).map(|()| output)
     });
     let mut output = output.transpose().map_err(ReplayFailure::Output)?;
-    let at = replay.run(state, |state, end| {
-        progress(Progress::Applied(end.position));
+    let at = replay.run(state, &|end| progress(Progress::Applied(end)), |state, end| {
         if let Some(output) = &mut output {
             output.entry(state, end);
         }

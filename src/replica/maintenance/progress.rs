@@ -1,13 +1,20 @@
 //! How far a snapshot or a restore has got, for another thread to show.
 
+use core::cell::RefCell;
+use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::io::{self, Read};
 use std::sync::{Mutex, PoisonError};
+
+use quorate_base::types::Position;
 
 /// Reading is reported after this many bytes.
 const REPORT_BYTES: u64 = 64 * 1024;
 
-/// Receives the bytes of a snapshot that have been restored, and its bytes in all.
-pub type OnRead<'a> = &'a dyn Fn(u64, u64);
+/// Receives the bytes of a snapshot that have been restored, and its bytes in all. An error ends the
+/// restore.
+pub type OnRead<'a> = &'a dyn Fn(u64, u64) -> io::Result<()>;
+/// Receives the end of each entry that a replay has applied.
+pub type OnEntry<'a> = &'a dyn Fn(Position);
 
 /// One step of taking a snapshot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -19,19 +26,33 @@ pub struct Step {
 
 /// The current step, if a snapshot is being taken.
 #[derive(Debug, Default)]
-pub struct Progress(Mutex<Option<Step>>);
+pub struct Progress {
+    /// The step's name and total.
+    step: Mutex<Option<(&'static str, Option<u64>)>>,
+    /// A replay changes it with each entry, so it needs no lock.
+    done: AtomicU64,
+}
 
 impl Progress {
     pub fn get(&self) -> Option<Step> {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        step.map(|(name, total)| Step { name, done: self.done.load(Relaxed), total })
     }
 
     pub(super) fn set(&self, name: &'static str, done: u64, total: Option<u64>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Step { name, done, total });
+        let mut step = self.step.lock().unwrap_or_else(PoisonError::into_inner);
+        *step = Some((name, total));
+        self.advance(done);
+    }
+
+    /// Updates the current step.
+    #[inline]
+    pub(super) fn advance(&self, done: u64) {
+        self.done.store(done, Relaxed);
     }
 
     pub(super) fn clear(&self) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.step.lock().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
     /// Returns `pace`, which then also counts its bytes as the step `name`.
@@ -48,6 +69,39 @@ impl Progress {
             self.set(name, done, total);
             pace(bytes)
         }
+    }
+}
+
+/// Shows a restore as the step `name`, and lets `pace` abort it.
+pub(super) struct Restore<'a> {
+    progress: &'a Progress,
+    name: &'static str,
+    pace: RefCell<&'a mut dyn FnMut(usize) -> io::Result<()>>,
+    abort: RefCell<Option<io::Error>>,
+}
+
+impl<'a> Restore<'a> {
+    pub(super) fn new(
+        progress: &'a Progress,
+        name: &'static str,
+        pace: &'a mut dyn FnMut(usize) -> io::Result<()>,
+    ) -> Self {
+        Self { progress, name, pace: RefCell::new(pace), abort: RefCell::new(None) }
+    }
+
+    /// An [`OnRead`]. Its error is not that of `pace`, whose kind may make a reader try again.
+    pub(super) fn on_read(&self, done: u64, total: u64) -> io::Result<()> {
+        self.progress.set(self.name, done, Some(total));
+        let mut abort = self.abort.borrow_mut();
+        if abort.is_none() && done >= REPORT_BYTES {
+            *abort = (self.pace.borrow_mut())(0).err();
+        }
+        if abort.is_some() { Err(io::Error::other("the restore was aborted")) } else { Ok(()) }
+    }
+
+    /// The error of `pace`. After one, a failed restore says nothing about the snapshot.
+    pub(super) fn end(self) -> io::Result<()> {
+        self.abort.into_inner().map_or(Ok(()), Err)
     }
 }
 
@@ -72,7 +126,7 @@ impl<R: Read> Read for Counted<'_, R> {
         self.done += read as u64;
         if self.done >= self.report_at {
             self.report_at = self.done + REPORT_BYTES;
-            (self.report)(self.done, self.total);
+            (self.report)(self.done, self.total)?;
         }
         Ok(read)
     }

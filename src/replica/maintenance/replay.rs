@@ -8,20 +8,21 @@
 //! * A snapshot is used only if this log has its last entry at the same position.
 //! * A restored state must have the sequence and state hash that the snapshot records.
 
+use core::fmt;
 use std::io;
 
-use super::progress::{Counted, OnRead};
+use super::progress::{Counted, OnEntry, OnRead};
 use crate::apply::current_entry;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
-use quorate_base::frame::{Predecessor, run};
+use quorate_base::frame::{FrameHeader, Predecessor, run};
 use quorate_base::types::{Commit, Generation, GroupId, Position, Sequence};
 use quorate_journal::Disk;
 use quorate_journal::segment::files::{LogFiles, Presence, gone_below};
 use quorate_journal::segment::reader::{Cause, Found, FrameWalker, ReadFailure};
 use quorate_journal::snapshot::{SnapshotError, SnapshotReader, SnapshotWriter, Stamp, snapshots};
 use quorate_machine::service::Service;
-use quorate_machine::session::{Outcome, Reach, State};
+use quorate_machine::session::{Outcome, Pace, Reach, State};
 
 /// The result of a start-up replay.
 #[derive(Debug)]
@@ -82,7 +83,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         tail: Position,
         state: &mut State<S>,
     ) -> Result<Replayed, ReadFailure> {
-        self.replay_reporting(commit, tail, state, &|_, _| {})
+        self.replay_reporting(commit, tail, state, &|_, _| Ok(()))
     }
 
     /// As [`ReplayLog::replay`], and reports the progress of the restore.
@@ -120,7 +121,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         bytes: u64,
         state: &mut State<S>,
     ) -> Result<Place, ReadFailure> {
-        self.apply_collecting(from, limit, bytes, usize::MAX, state, |_, _| {})
+        self.apply_watched(from, limit, bytes, Watch::NOTHING, state, |_, _| {})
     }
 
     /// As [`ReplayLog::apply`], and calls `applied` with the end of each frame, and of each
@@ -133,19 +134,25 @@ impl<D: Disk> ReplayLog<'_, D> {
         state: &mut State<S>,
         applied: impl FnMut(&mut State<S>, Predecessor),
     ) -> Result<Place, ReadFailure> {
-        self.apply_collecting(from, limit, bytes, 0, state, applied)
+        self.apply_watched(from, limit, bytes, Watch::OUTPUT, state, applied)
     }
 
-    /// Interrupts a run to call `applied` only once its messages exceed `output_bytes`.
-    fn apply_collecting<S: Service>(
+    /// As [`ReplayLog::apply`], and calls `applied` with the end of each frame, and as `watch` says.
+    pub(super) fn apply_watched<S: Service>(
         &self,
         from: Place,
         limit: Position,
         bytes: u64,
-        output_bytes: usize,
+        watch: Watch<'_>,
         state: &mut State<S>,
         mut applied: impl FnMut(&mut State<S>, Predecessor),
     ) -> Result<Place, ReadFailure> {
+        let mut applied = |state: &mut State<S>, end: Predecessor| {
+            if let Some(on_entry) = watch.on_entry {
+                on_entry(end.position);
+            }
+            applied(state, end);
+        };
         let log = LogFiles::new(self.disk, self.segment_bytes);
         let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
         let mut generation = from.generation;
@@ -165,7 +172,7 @@ impl<D: Disk> ReplayLog<'_, D> {
                     let before = walker.before();
                     let partial = walker.run_around(limit)?;
                     let before = partial.map_or(before, |(found, last)| {
-                        apply_run(state, &found, last, output_bytes, &mut applied)
+                        apply_run(state, &found, last, watch, &mut applied)
                     });
                     return state.stopped().map_or(Ok(Place { before, generation }), |why| {
                         Err(stopped(position, why))
@@ -174,7 +181,7 @@ impl<D: Disk> ReplayLog<'_, D> {
                 Err(failure) => return Err(self.gone(failure)),
             };
             if found.header.is_run() {
-                apply_run(state, &found, found.header.sequence(), output_bytes, &mut applied);
+                apply_run(state, &found, found.header.sequence(), watch, &mut applied);
                 continue;
             }
             generation =
@@ -239,7 +246,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         limit: Position,
         state: &mut State<S>,
     ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
-        self.restore_reporting(limit, state, &|_, _| {})
+        self.restore_reporting(limit, state, &|_, _| Ok(()))
     }
 
     fn restore_reporting<S: Service>(
@@ -313,7 +320,9 @@ impl<D: Disk> ReplayLog<'_, D> {
         state: &mut State<S>,
     ) -> io::Result<()> {
         let reader = SnapshotReader::open(self.disk, self.group, from.before.position);
-        reader.and_then(|reader| self.load(reader, state, &|_, _| {})).map_err(io::Error::other)?;
+        reader
+            .and_then(|reader| self.load(reader, state, &|_, _| Ok(())))
+            .map_err(io::Error::other)?;
         // A later record can skip one of these entries. The search ends where the log does.
         let _ = self.find_skipped(Place::of(from), Position(u64::MAX), state.skipped_mut());
         let at = self.apply(Place::of(from), limit, u64::MAX, state).map_err(io::Error::other)?;
@@ -381,16 +390,56 @@ impl<D: Disk> ReplayLog<'_, D> {
     }
 }
 
+/// What the caller of a replay learns before the end of a frame.
+#[derive(Clone, Copy)]
+pub(super) struct Watch<'a> {
+    /// A run is interrupted to call `applied` once its messages exceed this size.
+    output_bytes: usize,
+    on_entry: Option<OnEntry<'a>>,
+}
+
+impl<'a> Watch<'a> {
+    pub(super) const NOTHING: Self = Self { output_bytes: usize::MAX, on_entry: None };
+    /// Each entry that publishes.
+    pub(super) const OUTPUT: Self = Self { output_bytes: 0, on_entry: None };
+
+    pub(super) const fn reporting(self, on_entry: OnEntry<'a>) -> Self {
+        Self { on_entry: Some(on_entry), ..self }
+    }
+}
+
+/// Reports each entry of the run at `position`, without interrupting the run.
+struct RunReport<'a> {
+    position: Position,
+    header: &'a FrameHeader,
+    on_entry: OnEntry<'a>,
+}
+
+impl fmt::Debug for RunReport<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RunReport").field("position", &self.position).finish_non_exhaustive()
+    }
+}
+
+impl Pace for RunReport<'_> {
+    fn look(&self, applied: Sequence) -> Sequence {
+        (self.on_entry)(run::entry_end(self.position, self.header, applied).position);
+        applied.next()
+    }
+}
+
 /// Applies a run through entry `last`, unless the state stops. Returns the end of the last applied entry.
 fn apply_run<S: Service>(
     state: &mut State<S>,
     found: &Found<'_>,
     last: Sequence,
-    output_bytes: usize,
+    watch: Watch<'_>,
     applied: &mut impl FnMut(&mut State<S>, Predecessor),
 ) -> Predecessor {
     let Found { position, header, payload } = found;
-    let reach = Reach::new(last, output_bytes);
+    let reach = Reach::new(last, watch.output_bytes);
+    let report = watch.on_entry.map(|on_entry| RunReport { position: *position, header, on_entry });
+    let reach = report.as_ref().map_or(reach, |report| reach.paced(report, Sequence(0)));
     loop {
         current_entry::apply_run(state, *position, header, payload, reach, &mut Outcome::None);
         let end = run::entry_end(*position, header, state.sequence());

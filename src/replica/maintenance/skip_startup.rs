@@ -2,6 +2,8 @@
 
 use std::io;
 
+use super::progress::OnEntry;
+use super::replay::Watch;
 use super::skip_files::{
     PAUSE_NAME, SKIPPED_NAME, SkipFiles, StoredPause, TextFiles, UNAPPLIED_NAME,
 };
@@ -73,15 +75,19 @@ impl<'a, D: Disk, F: TextFiles> StartupReplay<'a, D, F> {
         self.commit.min(self.limit)
     }
 
-    /// Applies the entries, and calls `applied` after each. Returns the place reached.
+    /// Applies the entries, and calls `applied` after each frame and each entry that publishes.
+    /// Returns the place reached.
     pub fn run<S: Service>(
         &self,
         state: &mut State<S>,
+        on_entry: OnEntry<'_>,
         mut applied: impl FnMut(&mut State<S>, Predecessor),
     ) -> Result<Place, ReplayFailure> {
         use ReplayFailure::{File, Log};
-        let mut apply =
-            |from, to| self.log.apply_with(from, to, u64::MAX, state, &mut applied).map_err(Log);
+        let watch = Watch::OUTPUT.reporting(on_entry);
+        let mut apply = |from, to| {
+            self.log.apply_watched(from, to, u64::MAX, watch, state, &mut applied).map_err(Log)
+        };
         let (mut at, limit) = (self.from, self.limit);
         let proof = self.files.unapplied().map_err(File)?;
         if let Some(entry) = proof

@@ -23,8 +23,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use self::first_state::{FirstState, Pace};
 use self::output_rebuild::Rebuilds;
-use super::progress::{Counted, Progress};
-use super::replay::{Place, ReplayLog};
+use super::progress::{Counted, Progress, Restore};
+use super::replay::{Place, ReplayLog, Watch};
 use quorate_base::frame::skip::Skipped;
 use quorate_base::link::Shared;
 use quorate_base::types::{GroupId, Nanos, Position};
@@ -301,8 +301,13 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         }
         let positions = snapshots(&self.disk)?;
         let mut state = self.first_state(pace)?;
-        let on_read = |done, total| self.progress.set("restoring", done, Some(total));
+        let restore = Restore::new(&self.progress, "restoring", pace);
+        let on_read = |done, total| restore.on_read(done, total);
         let (stamp, refused) = self.log().restore_among(&positions, goal, &mut state, &on_read);
+        if let Err(error) = restore.end() {
+            self.service = Some(state.into_service());
+            return Err(error);
+        }
         let spoilt = stamp.is_none() && !refused.is_empty();
         for (position, error) in refused {
             self.refuse(position, error);
@@ -366,7 +371,10 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
 
     fn follow(&self, work: &mut Work<S>) -> io::Result<u64> {
         let from = work.at.before.position;
-        let at = self.log().apply(work.at, work.goal, STEP_BYTES, &mut work.state);
+        let start = work.from;
+        let on_entry = |end: Position| self.progress.advance(end.since(start));
+        let (watch, state) = (Watch::NOTHING.reporting(&on_entry), &mut work.state);
+        let at = self.log().apply_watched(work.at, work.goal, STEP_BYTES, watch, state, |_, _| {});
         work.at = at.map_err(|failure| match work.state.stopped() {
             Some(why) => io::Error::other(why),
             None => broken(failure),
@@ -401,11 +409,13 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let opened = SnapshotReader::open(&self.disk, self.settings.group, position);
         let mut reader = opened.map_err(io::Error::other)?;
         let mut state = self.first_state(pace)?;
-        let on_read = |done, total| self.progress.set("checking", done, Some(total));
+        let restore = Restore::new(&self.progress, "checking", pace);
+        let on_read = |done, total| restore.on_read(done, total);
         let total = reader.stamp().state_bytes;
         let restored = state.restore(&mut Counted::new(&mut reader, total, &on_read));
         let restored = restored.and_then(|()| reader.finish());
         self.service = Some(state.into_service());
+        restore.end()?;
         let Err(error) = restored else { return Ok(()) };
         if error.raw_os_error().is_some() {
             return Err(error);

@@ -1,7 +1,8 @@
 //! Commands, queries and snapshots that take long, on embedded nodes. Most wait at a gate, and the others sleep
 //! for far less than the leader timeout, so that no test depends on how fast the host is.
 
-use std::io::{self, Read, Write};
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::os::unix::net::UnixListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -40,12 +41,14 @@ enum Query {
 struct Gate {
     arrived: AtomicU64,
     is_open: AtomicBool,
+    /// So many of those who have arrived may pass the closed gate.
+    admitted: AtomicU64,
 }
 
 impl Gate {
     fn pass(&self) {
-        self.arrived.fetch_add(1, SeqCst);
-        wait("the gate", || self.is_open.load(SeqCst));
+        let earlier = self.arrived.fetch_add(1, SeqCst);
+        wait("the gate", || self.is_open.load(SeqCst) || earlier < self.admitted.load(SeqCst));
     }
 
     fn wait_for(&self, count: u64) {
@@ -71,6 +74,17 @@ struct Sluggish {
     gate: Arc<Gate>,
     /// Snapshots of a state with commands wait at the gate.
     has_slow_snapshots: bool,
+    /// Snapshots of a state with commands have 4 MiB, which take 80 s to restore while the gate is closed.
+    has_large_snapshots: bool,
+}
+
+const PADDING: [u8; 512] = [0; 512];
+const PADDINGS: usize = 8192;
+
+impl Sluggish {
+    fn paddings(&self) -> usize {
+        if self.has_large_snapshots && *self.count.value.get() > 0 { PADDINGS } else { 0 }
+    }
 }
 
 impl Replicated for Sluggish {
@@ -90,10 +104,18 @@ impl Replicated for Sluggish {
         if self.has_slow_snapshots && *self.count.value.get() > 0 {
             self.gate.pass();
         }
-        self.count.snapshot(writer)
+        self.count.snapshot(writer)?;
+        (0..self.paddings()).try_for_each(|_| writer.write_all(&PADDING))
     }
     fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
-        self.count.restore(reader)?;
+        let Some(reader) = reader else { return self.count.restore(None) };
+        self.count.restore(Some(&mut *reader))?;
+        for _ in 0..self.paddings() {
+            reader.read_exact(&mut [0; PADDING.len()])?;
+            if !self.gate.is_open.load(SeqCst) {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        }
         if self.has_slow_snapshots && *self.count.value.get() > 0 {
             self.gate.pass();
         }
@@ -321,4 +343,105 @@ fn snapshot_and_restart_show_their_progress() {
         assert!(health.contains("restoring a snapshot") && health.contains("% ("), "{health}");
         node.join().unwrap();
     });
+}
+
+#[test]
+fn progress_of_a_replay_moves_with_each_entry() {
+    const COMMANDS: u64 = 6;
+    let service = Sluggish::default();
+    let (group, nodes, client) = start(1, CALM, &service);
+    let gate = &service.gate;
+    gate.admitted.store(COMMANDS, SeqCst);
+    // Commands that are sent together usually share a frame.
+    let slow: Vec<_> = (0..COMMANDS).map(|_| client.execute(&Command::Slow)).collect();
+    for pending in slow {
+        pending.wait().unwrap();
+    }
+    client.execute(&Command::Quick).wait().unwrap();
+    drop((client, nodes));
+
+    let follow = |done: &dyn Fn() -> Option<u64>| {
+        let mut last = 0;
+        for _ in 0..COMMANDS {
+            gate.wait_for(gate.admitted.load(SeqCst) + 1);
+            wait("more progress", || done() > Some(last));
+            last = done().unwrap();
+            gate.admitted.fetch_add(1, SeqCst);
+        }
+    };
+    std::thread::scope(|scope| {
+        let node = scope.spawn(|| open(&group, 0, &service));
+        follow(&|| {
+            let health = out(&group.run(0, "health", &[]));
+            health.split_once("% (")?.1.split_once(' ')?.0.parse().ok()
+        });
+        let _node = node.join().unwrap();
+        let command = scope.spawn(|| group.run(0, "snapshot", &[]));
+        follow(&|| group.status(0)?["snapshot"]["progress"]["done_bytes"].as_u64());
+        assert!(command.join().unwrap().status.success());
+    });
+}
+
+#[test]
+fn snapshot_keeps_waiting_for_a_node_that_does_not_answer_in_time() {
+    let service = Sluggish { has_slow_snapshots: true, ..Sluggish::default() };
+    let (group, _nodes, _client) = start(1, CALM, &service);
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("relay.sock");
+    let relay = UnixListener::bind(&path).unwrap();
+    relay.set_nonblocking(true).unwrap();
+    let setting = format!("node.admin_socket={}", path.display());
+    std::thread::scope(|scope| {
+        let command = scope.spawn(|| group.run(0, "snapshot", &["--set", &setting]));
+        // The first poll gets no answer. The snapshot ends only once the command has polled again.
+        let mut unanswered = None;
+        wait("the end of the command", || {
+            let Ok((mut stream, _)) = relay.accept() else { return command.is_finished() };
+            let mut request = String::new();
+            BufReader::new(&stream).read_line(&mut request).unwrap();
+            if unanswered.is_none() && request.trim_end() == "status" {
+                unanswered = Some(stream);
+                return false;
+            }
+            service.gate.is_open.store(unanswered.is_some(), SeqCst);
+            let socket = &group.nodes[0].settings.node.admin_socket;
+            let answer = quorate::runtime::ask(socket, request.trim_end()).unwrap();
+            writeln!(stream, "{}", answer.trim_end()).unwrap();
+            false
+        });
+        service.gate.is_open.store(true, SeqCst);
+        let output = command.join().unwrap();
+        assert!(output.status.success() && unanswered.is_some(), "{output:?}");
+    });
+}
+
+#[test]
+fn backup_and_stop_do_not_wait_for_a_large_snapshot() {
+    let service = Sluggish { has_large_snapshots: true, ..Sluggish::default() };
+    let (group, nodes, client) = start(1, CALM, &service);
+    let succeeds = |subcommand, args: &[&str]| {
+        let output = group.run(0, subcommand, args);
+        assert!(output.status.success(), "{output:?}");
+    };
+    let snapshots = || group.status(0).unwrap()["snapshot"].clone();
+    service.gate.is_open.store(true, SeqCst);
+    succeeds("snapshot", &[]);
+    let first = snapshots()["newest"]["position"].as_u64().unwrap();
+
+    service.gate.is_open.store(false, SeqCst);
+    client.execute(&Command::Quick).wait().unwrap();
+    let mut late = String::new();
+    wait("the restore of the first snapshot", || {
+        late = err(&group.run(0, "snapshot", &["--wait", "1"]));
+        snapshots()["progress"]["step"] == "restoring"
+    });
+    assert!(late.contains("the node continues to write it"), "{late}");
+    succeeds("backup", &["--to", group.path().join("backup").to_str().unwrap()]);
+    succeeds("stop", &[]);
+    drop((client, nodes));
+
+    // The aborted restore is not taken for damage.
+    service.gate.is_open.store(true, SeqCst);
+    let _node = open(&group, 0, &service);
+    wait("the first snapshot", || snapshots()["newest"]["position"] == first);
 }

@@ -114,7 +114,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         for position in snapshots(&self.disk)?.into_iter().rev() {
             let mut state = self.first_state(pace)?;
             let (stamp, mut refused) =
-                self.log().restore_among(&[position], position, &mut state, &|_, _| {});
+                self.log().restore_among(&[position], position, &mut state, &|_, _| Ok(()));
             if let Some(stamp) = stamp {
                 oldest = oldest.min(total(&state));
                 if oldest <= hole.start {
