@@ -1,18 +1,20 @@
 //! `quorate replay`: rebuilds the state of the program's service at any entry.
 
 use std::io::{self, Write};
+use std::panic;
 use std::path::Path;
 
 use serde_json::{Value, json};
 
-use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_base::types::{Position, Sequence};
 use quorate_io::disk::archive::history_of;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
 use quorate_io::process::background;
-use quorate_machine::service::{MessageKind, Rejection, Reply};
+use quorate_io::process::panic_shield::{self, Panic, Shield};
+use quorate_machine::service::{MessageKind, Rejection, Reply, Service};
 use quorate_machine::session::State;
 use quorate_replica::{Place, ReplayLog};
 use quorate_runtime::node::check_service;
@@ -32,7 +34,7 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 ///
 /// Reads the committed log on this node's disk, starting from the newest snapshot at or before the entry. The node may be
 /// running or stopped, and no file is changed. Exits with 1 if the log does not hold the entry or a query is rejected, and
-/// with 3 if the replay fails or contradicts the hashes that the node recorded.
+/// with 3 if a query panics, or the replay fails or contradicts the hashes that the node recorded.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
@@ -60,7 +62,13 @@ struct Report {
     position: Position,
     state_hash: u64,
     from_snapshot: Option<Sequence>,
-    answers: Vec<(Result<(), Rejection>, Vec<u8>)>,
+    answers: Vec<Answer>,
+}
+
+enum Answer {
+    Answered(Vec<u8>),
+    Rejected(Rejection, Vec<u8>),
+    Panicked(Panic),
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
@@ -101,21 +109,41 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         Failure::file(directory, format_args!("cannot replay the log: {failure}"))
     })?;
 
-    let mut buffer = vec![0; ANSWER_BYTES_MAX];
-    let answers = queries.iter().map(|query| {
-        let mut reply = Reply::new(&mut buffer);
-        let result = state.query(query, &mut reply);
-        let length = if result.is_ok() { reply.written().len() } else { reply.rejection_bytes() };
-        (result, reply.written()[..length].to_vec())
-    });
     let report = Report {
-        answers: answers.collect(),
+        answers: answer(&mut state, &queries).map_err(Failure::host("starting a thread"))?,
         sequence: state.sequence(),
         position: reached.before.position,
         state_hash: state.state_hash(),
         from_snapshot: snapshot.map(|stamp| stamp.before.sequence),
     };
     Ok(with_stdout(|out| print(out, args, codec, &report)))
+}
+
+/// Runs each query, even if an earlier one has panicked.
+fn answer<S: Service>(state: &mut State<S>, queries: &[Vec<u8>]) -> io::Result<Vec<Answer>> {
+    let previous = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        if !panic_shield::intercept(info) {
+            previous(info);
+        }
+    }));
+    let (mut shield, mut buffer) = (Shield::new()?, vec![0; ANSWER_BYTES_MAX]);
+    let answers = queries.iter().map(|query| {
+        let mut answer = Answer::Answered(Vec::new());
+        // The shield may use another thread, and a state can be sent but not shared.
+        let (state, buffer, place) = (&mut *state, &mut buffer[..], &mut answer);
+        let ended = shield.run(&mut move || {
+            let mut reply = Reply::new(buffer);
+            *place = match state.query(query, &mut reply) {
+                Ok(()) => Answer::Answered(reply.written().to_vec()),
+                Err(why) => {
+                    Answer::Rejected(why, reply.written()[..reply.rejection_bytes()].to_vec())
+                }
+            };
+        });
+        ended.map_or_else(Answer::Panicked, |()| answer)
+    });
+    Ok(answers.collect())
 }
 
 fn parse_queries(args: &Args, codec: Codec) -> Result<Vec<Vec<u8>>, Failure> {
@@ -162,13 +190,22 @@ fn print(out: &mut dyn Write, args: &Args, codec: Codec, report: &Report) -> io:
         writeln!(out, "state_hash    {state_hash}\nfrom_snapshot {snapshot}")?;
     }
     let mut answers = Vec::new();
-    for (query, (result, bytes)) in args.query.iter().zip(&report.answers) {
-        let (outcome, line, reply) = match result {
-            Ok(()) => {
+    let mut code = EXIT_DONE;
+    for (query, answer) in args.query.iter().zip(&report.answers) {
+        let (outcome, line, reply) = match answer {
+            Answer::Answered(bytes) => {
                 let answer = codec.describe(MessageKind::Answer, bytes);
                 ("answered", answer.text.clone(), reply_json(&answer))
             }
-            Err(rejection) => {
+            Answer::Panicked(panic) => {
+                code = EXIT_FAILURE;
+                let text = panic.to_string();
+                let line = format!("panicked: {}", escape::text(&text));
+                complain(&format_args!("--query {} {line}", escape::quoted(query)));
+                ("panicked", line, Value::from(text))
+            }
+            Answer::Rejected(rejection, bytes) => {
+                code = code.max(EXIT_FINDINGS);
                 let text = codec.describe_rejection(*rejection, bytes);
                 ("rejected", format!("rejected: {text}"), Value::from(text))
             }
@@ -186,6 +223,59 @@ fn print(out: &mut dyn Write, args: &Args, codec: Codec, report: &Report) -> io:
         });
         writeln!(out, "{}", escape::json(&object.to_string()))?;
     }
-    let rejected = report.answers.iter().any(|(result, _)| result.is_err());
-    Ok(if rejected { EXIT_FINDINGS } else { EXIT_DONE })
+    Ok(code)
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_machine::service::ServiceKind;
+    use quorate_machine::session::StateLimits;
+    use quorate_machine::typed::prelude::*;
+
+    use super::*;
+
+    state! {
+        struct Divider {
+            unused: Cell<u8>,
+        }
+    }
+
+    impl Machine for Divider {
+        const NAME: &'static str = "divider";
+        type Command = ();
+        type Reply = ();
+        type Error = ();
+        type Query = u8;
+        type Answer = u8;
+        type Event = ();
+
+        fn apply(&mut self, _: &mut Cx<'_, Self>, (): ()) -> Result<(), ()> {
+            Ok(())
+        }
+
+        fn query(&self, divisor: u8) -> u8 {
+            100 / divisor
+        }
+    }
+
+    #[test]
+    fn query_that_panics_is_named_and_the_others_are_answered() {
+        let mut state = State::new(Divider::default(), StateLimits::default());
+        let answers = answer(&mut state, &[vec![2], vec![0], Vec::new(), vec![4]]).unwrap();
+        assert!(matches!(&answers[3], Answer::Answered(bytes) if bytes == &[25]));
+
+        let query = ["two", "zero", "none", "four"].map(String::from).into();
+        let config = ConfigFlags::default();
+        let args = Args { config, to: None, from_start: false, query, json: true };
+        let (sequence, position) = (Sequence(0), Position(0));
+        let report = Report { sequence, position, state_hash: 0, from_snapshot: None, answers };
+        let mut out = Vec::new();
+        let code = print(&mut out, &args, Codec::BuiltIn(ServiceKind::Echo), &report).unwrap();
+        assert_eq!(code, EXIT_FAILURE);
+        let answers = &serde_json::from_slice::<Value>(&out).unwrap()["answers"];
+        let outcomes = [0, 1, 2, 3].map(|index| answers[index]["outcome"].as_str().unwrap());
+        assert_eq!(outcomes, ["answered", "panicked", "rejected", "answered"]);
+        assert_eq!(answers[1]["query"], "zero");
+        assert!(answers[1]["reply"].as_str().unwrap().contains("divide by zero (at "));
+    }
 }
