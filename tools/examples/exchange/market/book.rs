@@ -53,12 +53,6 @@ impl Book {
         self.counts.get(&account).copied().unwrap_or(0)
     }
 
-    /// All resting orders, unless there are more than `most`.
-    #[cfg(feature = "fix")]
-    pub(super) fn all(&self, most: usize) -> Option<impl Iterator<Item = &Order>> {
-        (self.orders.len() <= most).then(|| self.orders.values())
-    }
-
     /// One side of a symbol, best first.
     pub(super) fn side(&self, locate: u16, buy: bool) -> impl Iterator<Item = &Order> {
         let best = Place { locate, buy, rank: 0, reference: 0 };

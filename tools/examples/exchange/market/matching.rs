@@ -11,7 +11,8 @@ use super::ouch::{
 use super::{Context, Error, Exchange, Phase, TIMER, head, publish, time};
 
 const RESTING_PER_ACCOUNT_MAX: u32 = 10_000;
-/// Keeps the messages of one order within the engine's limit for an entry.
+/// Keeps the messages of one order within the engine's limit for an entry. A revoked order that it
+/// meets counts as a trade.
 const TRADES_PER_ORDER_MAX: usize = 4096;
 
 impl Exchange {
@@ -41,7 +42,7 @@ impl Exchange {
             }
             Request::Replace { old, new } => {
                 let Replacement { token, shares, price, time_in_force, display, .. } = new;
-                let Some(old) = self.live(account, old) else { return Ok(()) };
+                let Some(old) = self.changeable(cx, account, old) else { return Ok(()) };
                 let mut terms = Terms { token, shares, price, time_in_force, display, ..old.terms };
                 let Replacement { sweep, minimum, .. } = new;
                 let conditions = Conditions { sweep, minimum, ..old.conditions };
@@ -55,7 +56,7 @@ impl Exchange {
                 self.accept(cx, account, locate, terms, conditions, Some(&old))
             }
             Request::Cancel { token, shares } => {
-                let Some(order) = self.live(account, token) else { return Ok(()) };
+                let Some(order) = self.changeable(cx, account, token) else { return Ok(()) };
                 let open = shares.saturating_sub(order.executed);
                 if open < order.terms.shares {
                     self.cancel(cx, &order, order.terms.shares - open, b'U');
@@ -67,6 +68,11 @@ impl Exchange {
 
     pub(super) fn live(&self, account: u32, token: Token) -> Option<Order> {
         self.book.get(self.tokens.get(&(account, token))?)
+    }
+
+    /// Like [`Exchange::live`], but first cancels the order if it is revoked.
+    fn changeable(&mut self, cx: &mut Context<'_>, account: u32, token: Token) -> Option<Order> {
+        self.live(account, token).filter(|order| !self.cancel_if_revoked(cx, order))
     }
 
     /// Returns the symbol's locate code, or the reason for a rejection. `resting` counts the
@@ -165,6 +171,9 @@ impl Exchange {
         for _ in 0..TRADES_PER_ORDER_MAX {
             let resting = self.book.counterpart(incoming).filter(|_| incoming.terms.shares > 0);
             let Some(resting) = resting else { return };
+            if self.cancel_if_revoked(cx, &resting) {
+                continue;
+            }
             let shares = resting.terms.shares.min(incoming.terms.shares);
             self.book.reduce(&resting, shares, true);
             incoming.terms.shares -= shares;

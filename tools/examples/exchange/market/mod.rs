@@ -26,7 +26,8 @@ pub(crate) const FEED: StreamName = StreamName::public("itch");
 /// The identity that may list symbols, grant drop copies and close the market.
 pub(crate) const OPERATOR: &str = "operator";
 
-/// The close reports to every account in one transaction, which bounds how far this can rise.
+/// Before service version 4, the close reports to every account in one transaction, which bounds how far
+/// this can rise.
 const ACCOUNTS_MAX: Limit<Exchange> =
     Limit::<Exchange>::new("accounts_max", 1024..=4096).with_used(|it| it.accounts.len());
 const TOKENS_PER_ACCOUNT_MAX: u32 = 1_000_000;
@@ -34,6 +35,8 @@ const TOKENS_PER_ACCOUNT_MAX: u32 = 1_000_000;
 const DEPTH_MAX: usize = 10_000;
 /// The most orders that one firing of the timer cancels, so that it delays commands only briefly.
 const EXPIRIES_PER_TIMER: usize = 256;
+/// The most orders or accounts that one step of a mass request or of the close reports on.
+const STEP_MAX: usize = 256;
 const TIMER: u64 = 0;
 const DAY_NS: u64 = 86_400_000_000_000;
 
@@ -126,6 +129,8 @@ macro_rules! exchange {
                 book: Book,
                 last_reference: Cell<u64>,
                 last_trade: Cell<u64>,
+                /// The first account that has yet to learn of the close, between two steps.
+                next_to_close: Cell<u32>,
                 $($field: $type,)?
             }
         }
@@ -142,9 +147,9 @@ type Context<'a> = Cx<'a, Exchange>;
 impl Machine for Exchange {
     const NAME: &'static str = "exchange";
     /// Version 2 adds FIX. Version 3 follows its order state matrices, and adds status requests, mass
-    /// cancels and drop copies.
+    /// cancels and drop copies. Version 4 spreads mass requests and the close over several transactions.
     #[cfg(feature = "fix")]
-    const VERSIONS: RangeInclusive<u32> = 1..=3;
+    const VERSIONS: RangeInclusive<u32> = 1..=4;
     const LIMITS: &'static [Limit<Self>] = &[ACCOUNTS_MAX];
     type Command = Command;
     type Reply = ();
@@ -200,7 +205,7 @@ impl Machine for Exchange {
             self.expire(cx);
         } else {
             #[cfg(feature = "fix")]
-            self.fix.resume_sending(cx);
+            self.fix_timer(cx, id);
         }
     }
 
@@ -292,17 +297,38 @@ impl Exchange {
         };
         for _ in 0..EXPIRIES_PER_TIMER {
             let Some((_, order)) = next(&self.book).filter(|&(due, _)| due <= now) else { break };
-            self.cancel(cx, &order, order.terms.shares, b'T');
+            if !self.cancel_if_revoked(cx, &order) {
+                self.cancel(cx, &order, order.terms.shares, b'T');
+            }
         }
         if let Some((due, _)) = next(&self.book) {
             cx.schedule(TIMER, Duration::from_nanos(due.saturating_sub(now)));
         } else if closing {
-            self.phase.set(Phase::Closed);
-            for account in 0..self.accounts.len() as u32 {
-                self.report(cx, account, Report::SystemEvent { time: time(cx), event: code(b'E') });
-            }
-            announce(cx, b"EC");
+            self.end_day(cx);
         }
+    }
+
+    /// Reports the close to some more accounts, and after the last one on the feed.
+    fn end_day(&mut self, cx: &mut Context<'_>) {
+        let mut accounts = *self.next_to_close.get()..self.accounts.len() as u32;
+        for account in accounts.by_ref().take(step_max(cx)) {
+            self.report(cx, account, Report::SystemEvent { time: time(cx), event: code(b'E') });
+        }
+        if accounts.is_empty() {
+            self.next_to_close.set(0);
+            self.phase.set(Phase::Closed);
+            announce(cx, b"EC");
+        } else {
+            self.next_to_close.set(accounts.start);
+            cx.schedule(TIMER, Duration::ZERO);
+        }
+    }
+
+    /// Only FIX and its operators revoke orders.
+    #[cfg(not(feature = "fix"))]
+    #[allow(clippy::unused_self)]
+    fn cancel_if_revoked(&mut self, _: &mut Context<'_>, _: &book::Order) -> bool {
+        false
     }
 
     fn use_token(&mut self, account: u32, token: Token, place: Place) -> Result<(), Error> {
@@ -323,6 +349,11 @@ impl Exchange {
         let name = self.accounts.get(&account).and_then(|it| IdentityName::from_bytes(it.name));
         cx.publish(StreamName::private(name.expect("accounts are never removed")), &OnWire(report));
     }
+}
+
+/// Before service version 4, one step does all the work. That remains so that old logs give the same results.
+fn step_max(cx: &Context<'_>) -> usize {
+    if cx.version() < 4 { usize::MAX } else { STEP_MAX }
 }
 
 /// Nanoseconds since midnight UTC.

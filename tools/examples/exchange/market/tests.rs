@@ -44,23 +44,6 @@ fn orders_expire_on_time_after_a_restart() {
     assert_eq!(canceled.count(), orders);
 }
 
-#[cfg(feature = "fix")]
-#[test]
-fn both_searches_find_the_resting_orders_in_the_order_of_their_tokens() {
-    let mut exchange = Harness::new(Exchange::default());
-    let [operator, alice, bob] = [OPERATOR, "alice", "bob"].map(|name| exchange.open(Some(name)));
-    exchange.execute(operator, &Command::List("ACME".into())).unwrap();
-    // With Bob's orders, the book has more orders than Alice has tokens.
-    for trader in [alice, bob] {
-        exchange.execute(trader, &Command::Login).unwrap();
-        for (number, price) in [(2, 30), (4, 0), (1, 10), (3, 20)] {
-            exchange.execute(trader, &order(token(number), b'B', 100, price, 60)).unwrap();
-        }
-        let found = exchange.state().resting_orders(0);
-        assert!(found.iter().map(|order| order.terms.token).eq([1, 2, 3].map(token)));
-    }
-}
-
 #[cfg(feature = "sim")]
 #[test]
 fn book_stays_consistent_through_faults() {

@@ -90,7 +90,7 @@ impl<M: Machine + Clone> Desk<M> {
         if let Some(shares) = action.strip_prefix("sell ") {
             self.sales += 1;
             let order = enter(&self.sales.to_string(), 'S', shares.parse().unwrap(), 100_000);
-            self.execute(self.seller, &Command::Ouch(Request::read(&order).unwrap())).unwrap();
+            self.send_ouch(&order);
         } else if action == "close" {
             self.execute(self.operator, &Command::Close).unwrap();
         } else if action == "disconnect" {
@@ -98,6 +98,11 @@ impl<M: Machine + Clone> Desk<M> {
         } else {
             self.send("alice", action);
         }
+    }
+
+    /// Sends an OUCH message of the seller.
+    pub(super) fn send_ouch(&mut self, message: &[u8]) {
+        self.execute(self.seller, &Command::Ouch(Request::read(message).unwrap())).unwrap();
     }
 
     /// The new application messages and Rejects to a counterparty.

@@ -18,6 +18,7 @@ mod session;
 mod settings;
 #[cfg(feature = "sim")]
 mod simulation;
+mod steps;
 mod transport;
 mod venue;
 mod versions;

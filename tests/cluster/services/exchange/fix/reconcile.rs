@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use quorate::service::fix_acceptor::{Action, Operation, Ticket, Who};
-use quorate::testing::Rejected;
+use quorate::testing::{Harness, Rejected};
 
-use super::super::market::{Command, Error};
+use super::super::market::{Command, Error, Exchange};
 use super::desk::Desk;
 use super::{XML, assert_has, value};
 
@@ -166,7 +166,9 @@ fn reports_beyond_the_limit_of_a_transaction_arrive_whole_and_in_order() {
         }
     }
 
-    let (mut desk, long) = (Desk::open(), "=".repeat(40));
+    // Later versions cancel too few orders in one transaction.
+    let mut desk = Desk::of(Harness::at_version(Exchange::default(), 3), XML);
+    let long = "=".repeat(40);
     for number in 0..ORDERS {
         desk.perform(&format!("D|50={long}|57={long}|11={number:040}|38=999999|1={long}"));
     }

@@ -52,7 +52,12 @@ impl Labels {
 
     /// An answer about an order goes to the desk that has asked, but has the order's `Account`.
     pub(super) fn answering(self, cx: &Context<'_>, request: Message<'_>) -> Self {
-        Self { account: self.account, ..Self::of(cx, request).or(self) }
+        self.answering_desk(Self::of(cx, request))
+    }
+
+    /// Like [`Labels::answering`], with the labels of the request.
+    pub(super) fn answering_desk(self, desk: Self) -> Self {
+        Self { account: self.account, ..desk.or(self) }
     }
 
     /// Starts a message to the trader.

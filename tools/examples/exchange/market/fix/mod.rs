@@ -7,7 +7,9 @@ mod mass;
 mod outbox;
 mod reports;
 mod requests;
+mod revoke;
 mod status;
+mod steps;
 
 use quorate::fix::{self, BusinessReject, Message, Version, tag};
 use quorate::service::IdentityName;
@@ -15,12 +17,14 @@ use quorate::typed::prelude::*;
 
 use self::drop_copy::DropCopies;
 use self::labels::Labels;
-use self::mass::{MassCancel, Scope};
+use self::mass::{Listing, MassCancel, Scope};
 use self::outbox::Outbox;
 use self::requests::DUPLICATE;
+use self::revoke::Revocation;
+use self::steps::Task;
 use super::ouch::{Symbol, Token};
 use super::wire::Text;
-use super::{Command, Context, Error, Exchange, book};
+use super::{Command, Context, Error, Exchange};
 
 const PRICE_PLACES: u8 = 4;
 
@@ -48,6 +52,12 @@ state! {
         /// replacements that the order had then. The trader may have named it in its next request.
         refused: OrderedMap<(u32, ClientId), (u64, u32)>,
         mass_cancels: OrderedMap<(u32, ClientId), MassCancel>,
+        /// By account, the cancels that have not reached all their orders yet, oldest first.
+        revocations: OrderedMap<u32, Vec<Revocation>>,
+        /// The unfinished mass statuses, by the account that has asked.
+        listings: OrderedMap<u32, Listing>,
+        /// One for each entry of `revocations` and `listings`, in the order of their next steps.
+        tasks: Queue<Task>,
         drop_copies: DropCopies,
         outbox: Outbox,
         /// The last `OrderID` or `ExecID`.
@@ -158,25 +168,12 @@ impl Exchange {
         Ok(())
     }
 
-    /// An operator may name any identity, and is then told that all its orders are cancelled.
-    fn cancel_ouch_orders(&mut self, cx: &mut Context<'_>, account: u32) {
-        for order in &self.resting_orders(account) {
-            self.cancel(cx, order, order.terms.shares, b'S');
+    pub(super) fn fix_timer(&mut self, cx: &mut Context<'_>, id: u64) {
+        if id == steps::TIMER {
+            self.take_step(cx);
+        } else {
+            self.fix.resume_sending(cx);
         }
-    }
-
-    /// The account's resting orders, in the order of their tokens. An index by account would slow down
-    /// every order, so this searches the book or the account's tokens, whichever is fewer.
-    pub(super) fn resting_orders(&self, account: u32) -> Vec<book::Order> {
-        let count = self.book.count(account) as usize;
-        if let Some(all) = self.book.all(self.tokens_used(account) as usize) {
-            let own = all.filter(|order| order.account == account);
-            let mut own: Vec<_> = own.take(count).copied().collect();
-            own.sort_unstable_by_key(|order| order.terms.token);
-            return own;
-        }
-        let tokens = self.tokens.range((account, Text([0; 14]))..=(account, Text([u8::MAX; 14])));
-        tokens.filter_map(|(_, place)| self.book.get(place)).take(count).collect()
     }
 
     /// Opens the account unless it exists. An identity's first login decides its protocol.
@@ -209,17 +206,19 @@ impl fix::Application for Exchange {
         message: Message<'_>,
     ) -> Result<(), BusinessReject> {
         let account = self.account(from).expect("`apply_fix` has opened the account");
+        self.cancel_named_if_revoked(cx, account, message);
         let is_known = |id| self.fix.ids.contains_key(&(account, id));
         let is_old = has_old_rules(cx);
         let has_mass_requests = || !is_old && self.fix.sessions.version(from) > Version::Fix42;
         match message.kind() {
             "H" if !is_old => {
                 let trader = self.subject(account, message)?;
+                self.cancel_named_if_revoked(cx, trader, message);
                 self.fix.order_status(cx, from, trader, message)?;
             }
             "AF" if has_mass_requests() => {
                 let trader = self.subject(account, message)?;
-                self.mass_status(cx, from, trader, message)?;
+                self.mass_status(cx, account, trader, message)?;
             }
             _ if self.fix.drop_copies.is_reader(account) => {
                 return Err(self.fix.not_authorized(from, "A drop-copy session cannot trade"));
@@ -252,12 +251,9 @@ impl fix::Application for Exchange {
     }
 
     fn cancel_orders(&mut self, cx: &mut Context<'_>, party: IdentityName) {
-        match self.account(party) {
-            Some(account) if self.fix.serves(account) => {
-                self.cancel_all(cx, account, Scope::default());
-            }
-            Some(account) => self.cancel_ouch_orders(cx, account),
-            None => {}
+        // An operator may name any identity, also one that uses OUCH.
+        if let Some(account) = self.account(party) {
+            self.revoke(cx, account, Scope::default());
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Spreads the messages of a large transaction over several.
 //!
-//! The engine lets a transaction publish 4 MiB, and canceling all orders of an account can need more.
+//! The engine lets a transaction publish 4 MiB, and the trades of one order can need more.
 //! The orders still change at once. Only the messages that do not fit wait, as part of the replicated
 //! state, and a timer sends them in their order.
 //!
@@ -75,7 +75,7 @@ impl Fix {
 }
 
 /// Reverses [`Outgoing::as_bytes`] for a message without data fields.
-fn rebuild(fields: &[u8]) -> Option<Outgoing> {
+pub(super) fn rebuild(fields: &[u8]) -> Option<Outgoing> {
     let mut fields = fields.strip_suffix(b"\x01")?.split(|&byte| byte == 1);
     let mut message = Outgoing::new(str::from_utf8(fields.next()?.strip_prefix(b"35=")?).ok()?);
     for field in fields {
