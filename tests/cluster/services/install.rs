@@ -287,9 +287,9 @@ fn two_nodes_cannot_share_a_data_directory() {
     let site = Site::installed(&[]);
     is_refused(&site.install(&["g/node-2.toml"]), "node-1 uses /var/lib/quorate");
     let text = fs::read_to_string(site.folder.path().join("g/node-2.toml")).unwrap();
-    site.folder.write("g/node-2.toml", &text.replace("/var/lib/quorate", "/var/lib/quorate/2"));
+    site.folder.write("g/node-2.toml", text.replace("/var/lib/quorate", "/var/lib/quorate/2"));
     is_refused(&site.install(&["g/node-2.toml"]), "node-1 uses /var/lib/quorate");
-    site.folder.write("g/node-2.toml", &text.replace("/var/lib/quorate", "/var/lib/quorate-2"));
+    site.folder.write("g/node-2.toml", text.replace("/var/lib/quorate", "/var/lib/quorate-2"));
     succeeds(&site.install(&["g/node-2.toml"]));
     fs::write(site.path("etc/quorate/node-2.toml"), text).unwrap();
     is_refused(&site.install(&[]), "node-2 uses /var/lib/quorate");

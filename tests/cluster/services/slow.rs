@@ -237,7 +237,9 @@ fn slow_commands_in_a_row_cause_no_election() {
     let (group, _nodes, client) = start(3, CALM, &Sluggish::default());
     let before = highest_term(&group);
     let naps: Vec<_> = (0..4).map(|_| client.execute(&Command::Nap(HALF_TIMEOUT_MS))).collect();
-    naps.into_iter().for_each(|nap| nap.wait().unwrap());
+    for nap in naps {
+        nap.wait().unwrap();
+    }
     assert_eq!(client.query(&Query::Quick).wait().unwrap(), 5);
     assert_eq!(highest_term(&group), before);
 }

@@ -85,7 +85,9 @@ fn every_kind_of_mass_cancel_takes_steps_and_its_orders_never_trade() {
         desk.exchange.restart().unwrap();
         desk.exchange.advance(Duration::ZERO).unwrap();
         reports.extend(desk.receive("alice"));
-        reports.iter().for_each(|report| assert_has(report, "150=4|14=0"));
+        for report in &reports {
+            assert_has(report, "150=4|14=0");
+        }
         let mut ids = ids(&reports);
         ids.sort_unstable();
         assert!(ids.into_iter().eq(0..ORDERS), "{request}");
@@ -142,7 +144,9 @@ fn mass_status_takes_steps_and_marks_its_last_report() {
     reports.extend(desk.receive("alice"));
     assert!(ids(&reports).into_iter().eq((0..ORDERS).filter(|id| ![255, 400].contains(id))));
     assert_has(&reports.pop().unwrap(), &format!("11=599|584=s|911={}|912=Y", ORDERS - 2));
-    reports.iter().for_each(|report| assert_has(report, "150=I|584=s|912=N"));
+    for report in &reports {
+        assert_has(report, "150=I|584=s|912=N");
+    }
 
     // The orders that were left end before their step.
     desk.perform("AF|584=u|585=7");
