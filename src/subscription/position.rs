@@ -4,7 +4,7 @@ use core::fmt;
 use core::str::FromStr;
 
 use quorate_base::frame::crc::crc32c;
-use quorate_base::frame::lineage::Fingerprint;
+use quorate_base::frame::lineage::{Fingerprint, Lineage, Stamp};
 use quorate_base::frame::output::StreamName;
 use quorate_base::types::Generation;
 
@@ -35,13 +35,33 @@ pub enum PositionError {
 }
 
 impl StreamPosition {
+    /// The position in [`StreamName::ALL`] after the applied `entry`, at which the streams have these
+    /// last numbers and this generation. `None` below feature level 4.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after_entry(
+        last_numbers: impl IntoIterator<Item = u64>,
+        generation: Generation,
+        lineage: &Lineage,
+        entry: Stamp,
+    ) -> Option<Self> {
+        let (number, fingerprint) = (last_numbers.into_iter().sum(), lineage.fingerprint(entry));
+        (fingerprint.term != 0).then_some(Self {
+            stream: StreamName::ALL,
+            number,
+            generation,
+            fingerprint,
+        })
+    }
+
     /// The stream that was read.
     #[must_use]
     pub fn stream(&self) -> StreamName {
         self.stream
     }
 
-    /// The number of the last message that was read.
+    /// The number of the last message that was read. In [`StreamName::ALL`] it is an *overall
+    /// number*, which counts the messages of all streams, including those that the reader may not read.
     #[must_use]
     pub fn number(&self) -> u64 {
         self.number
@@ -60,7 +80,7 @@ impl StreamPosition {
         let bytes: [u8; 8 + Fingerprint::BYTES + 4] = from_hex(digits)?;
         let (&generation, rest) = bytes.split_first_chunk()?;
         let position = Self {
-            stream: stream.parse().ok()?,
+            stream: StreamName::parse_subscribed(stream.as_bytes()).ok()?,
             number: number.parse().ok().filter(|&number| number < u64::MAX)?,
             generation: Generation::from_u64(u64::from_be_bytes(generation)),
             fingerprint: Fingerprint::from_bytes(*rest.first_chunk()?),

@@ -98,6 +98,14 @@ impl StreamName {
     /// The committed log. Clients can subscribe to it, but services cannot publish to it.
     pub const LOG: Self = Self::public("log");
 
+    /// Every stream that a subscriber may read, except the log, in the order of the log. It is
+    /// written `*`. Services cannot publish to it, and [`StreamName::parse`] does not accept it.
+    pub const ALL: Self = {
+        let mut bytes = [0; NAME_BYTES];
+        bytes[0] = b'*';
+        Self(bytes)
+    };
+
     /// Names a public stream. Use [`StreamName::parse`] for a name that comes from outside.
     ///
     /// # Panics
@@ -133,6 +141,14 @@ impl StreamName {
             Some(bytes) if bytes[0].is_ascii_lowercase() => Ok(Self(bytes)),
             _ => Err(NameError::Stream),
         }
+    }
+
+    /// As [`StreamName::parse`], but also accepts `*`, which only a subscriber may name.
+    ///
+    /// # Errors
+    /// The rule that the name breaks.
+    pub const fn parse_subscribed(text: &[u8]) -> Result<Self, NameError> {
+        if let b"*" = text { Ok(Self::ALL) } else { Self::parse(text) }
     }
 
     /// Returns whether the stream belongs to an identity.

@@ -294,7 +294,7 @@ impl Rejection {
     pub const OUTPUT_FULL: Self = Self(0xFF11);
     /// The message would start a new stream, and the maximum number of streams exists.
     pub const STREAMS_FULL: Self = Self(0xFF12);
-    /// The service published to [`StreamName::LOG`].
+    /// The service published to [`StreamName::LOG`] or [`StreamName::ALL`].
     pub const STREAM_RESERVED: Self = Self(0xFF13);
     /// A typed service published a message of another type than it has declared for the stream.
     pub const WRONG_STREAM_TYPE: Self = Self(0xFF14);

@@ -388,7 +388,7 @@ impl Output {
 fn check(stream: StreamName, length: usize) -> Result<(), Rejection> {
     if length > MESSAGE_BYTES_MAX {
         Err(Rejection::MESSAGE_TOO_LONG)
-    } else if stream == StreamName::LOG {
+    } else if stream == StreamName::LOG || stream == StreamName::ALL {
         Err(Rejection::STREAM_RESERVED)
     } else {
         Ok(())

@@ -39,6 +39,7 @@ fn limits_reject_the_message_and_change_nothing() {
     assert_eq!(output.publish(TRADES, &too_long), Err(Rejection::MESSAGE_TOO_LONG));
     assert_eq!(output.publish_rejection(TRADES, &too_long), Err(Rejection::MESSAGE_TOO_LONG));
     assert_eq!(output.publish(StreamName::LOG, b""), Err(Rejection::STREAM_RESERVED));
+    assert_eq!(output.publish(StreamName::ALL, b""), Err(Rejection::STREAM_RESERVED));
     let fit = ENTRY_OUTPUT_BYTES_MAX / (MESSAGE_BYTES_MAX + MESSAGE_OVERHEAD_BYTES);
     for _ in 0..fit {
         output.publish(TRADES, &largest).unwrap();
