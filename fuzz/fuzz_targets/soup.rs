@@ -5,6 +5,7 @@
 use libfuzzer_sys::fuzz_target;
 use quorate::subscribe::{Start, StreamName};
 use quorate::subscription::client::Follower;
+use quorate::subscription::entry;
 use quorate::subscription::history::History;
 use quorate::subscription::server::{Connection, Phase, Timeouts};
 use quorate::subscription::soup::{PAYLOAD_BYTES_MAX, Packet};
@@ -22,6 +23,7 @@ fuzz_target!(|bytes: &[u8]| {
     }
     serve(bytes);
     follow(bytes);
+    follow_all(bytes);
 });
 
 fn serve(bytes: &[u8]) {
@@ -53,6 +55,31 @@ fn follow(bytes: &[u8]) {
         while follower.advance() == Ok(true) {
             assert_eq!(follower.message().0, expected);
             expected += 1;
+        }
+    }
+}
+
+/// Starts after an accepted login, so that the input needs only to be entries.
+fn follow_all(bytes: &[u8]) {
+    let mut follower = Follower::new(StreamName::ALL, Start::At(7), &[NodeId(0)], 0);
+    let mut input = Vec::new();
+    Packet::Debug(b"accepted generation=1.00000000 last=9").append(&mut input);
+    Packet::Accepted { session: b"*", next: 7 }.append(&mut input);
+    input.extend_from_slice(bytes);
+    follower.connect(b"-", b"", Nanos(0));
+    let mut last = 6;
+    for piece in input.chunks(64) {
+        follower.space()[..piece.len()].copy_from_slice(piece);
+        follower.received(piece.len(), Nanos(0));
+        while follower.advance() == Ok(true) {
+            let (end, packet) = follower.message();
+            assert!(end > last);
+            for message in entry::messages(packet) {
+                assert!(message.overall > last && message.ends_entry == (message.overall == end));
+                last = message.overall;
+            }
+            assert!(last == end || entry::messages(packet).next().is_none());
+            last = end;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use core::ops::Range;
 
+use super::entry;
 use super::history::{Claim, Start};
 use super::notice::{
     MEMBERS_NOTICE, Notice, Reason, Refusal, fingerprint_notice, parse_fingerprint,
@@ -23,7 +24,12 @@ const BUFFER_BYTES: usize = 256 * 1024;
 /// The largest message: a log entry, its position and its fingerprint.
 const MESSAGE_BYTES_MAX: usize = FRAME_BYTES_MAX + 8 + Fingerprint::BYTES;
 
+/// How nodes up to 0.1.3 refuse the session `*`. Their notice has no other sign of the cause.
+const UNKNOWN_STREAM: &str = "names no stream";
+
 /// Why a subscriber cannot continue. After an error, the next call tries again.
+///
+/// For a subscriber of [`StreamName::ALL`], the numbers are overall numbers, as in its positions.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum SubscribeError {
@@ -70,7 +76,7 @@ enum Phase {
 }
 
 /// Follows one stream across nodes. The caller owns the socket, and closes it whenever
-/// [`Follower::is_connected`] is false.
+/// [`Follower::is_connected`] is false. For [`StreamName::ALL`], each message is an [`entry`].
 pub struct Follower {
     stream: StreamName,
     /// After the first login this is always [`Start::At`].
@@ -224,7 +230,9 @@ impl Follower {
             Packet::Debug(MEMBERS_NOTICE.as_bytes()).append(&mut self.output);
         }
         let next = self.next_number();
-        Packet::Login { user, password, session: &[], next }.append(&mut self.output);
+        // A node up to 0.1.3 ignores the notice for `*`, and would take a blank for the user's stream.
+        let session = if self.reads_all() { self.stream.as_str().as_bytes() } else { &[] };
+        Packet::Login { user, password, session, next }.append(&mut self.output);
         Some(self.nodes[self.current].0)
     }
 
@@ -286,7 +294,9 @@ impl Follower {
             self.unread.start += length;
             match (packet, self.phase) {
                 (Packet::Sequenced(part) | Packet::Unsequenced(part), _)
-                    if self.parts.len() + part.len() > MESSAGE_BYTES_MAX =>
+                    if self.parts.len() + part.len() > MESSAGE_BYTES_MAX
+                        && (!self.reads_all()
+                            || self.parts.len() + part.len() > entry::BYTES_MAX) =>
                 {
                     break Refusal::unavailable("the node sent an oversized message");
                 }
@@ -296,12 +306,20 @@ impl Follower {
                         self.parts.extend_from_slice(part);
                         (self.message, self.parts_complete) = (0..self.parts.len(), true);
                     }
-                    if !self.take_fingerprint() {
+                    let Some(fingerprint) = self.take_fingerprint() else {
                         break Refusal::unavailable(
                             "the node sent a message without a fingerprint",
                         );
+                    };
+                    let mut last = self.next_number();
+                    if self.reads_all() {
+                        let Some(end) = entry::check(self.message().1, last) else {
+                            break Refusal::unavailable("the node sent an invalid entry");
+                        };
+                        last = end;
                     }
-                    self.start = Start::At(self.next_number().saturating_add(1));
+                    (self.start, self.fingerprint) =
+                        (Start::At(last.saturating_add(1)), fingerprint);
                     self.served = true;
                     return Ok(true);
                 }
@@ -311,7 +329,7 @@ impl Follower {
                     Some(Notice::Accepted { generation, last }) => {
                         self.offered = Some((generation, last));
                     }
-                    Some(Notice::Refused(refusal)) => break refusal,
+                    Some(Notice::Refused(refusal)) => break self.explain(refusal),
                     Some(Notice::NoLeader) if self.phase == Phase::LoggingIn => {
                         self.offer_is_stale = true;
                     }
@@ -342,17 +360,30 @@ impl Follower {
         self.failed(refusal, self.heard_at).map(|()| false)
     }
 
-    /// Removes the fingerprint from the start of the current message. False if it is missing.
+    /// Removes the fingerprint from the start of the current message. `None` if it is missing.
     #[inline]
-    fn take_fingerprint(&mut self) -> bool {
+    fn take_fingerprint(&mut self) -> Option<Fingerprint> {
         if self.offered_fingerprint.is_none() {
-            self.fingerprint = Fingerprint::default();
-            return true;
+            return Some(Fingerprint::default());
         }
-        let Some(&bytes) = self.message().1.first_chunk() else { return false };
-        self.fingerprint = Fingerprint::from_bytes(bytes);
+        let &bytes = self.message().1.first_chunk()?;
         self.message.start += Fingerprint::BYTES;
-        true
+        Some(Fingerprint::from_bytes(bytes))
+    }
+
+    #[inline]
+    #[must_use]
+    pub fn reads_all(&self) -> bool {
+        self.stream == StreamName::ALL
+    }
+
+    fn explain(&self, refusal: Refusal) -> Refusal {
+        if self.reads_all() && refusal.text.contains(UNKNOWN_STREAM) {
+            return Refusal::unavailable(
+                "reading all streams needs version 0.1.4; upgrade the node",
+            );
+        }
+        refusal
     }
 
     fn accept(&mut self, next: u64) -> bool {

@@ -2,6 +2,7 @@
 //!
 //! `applied` is always the last entry that the node applied before the caller polled the output.
 
+use super::all_streams::AllStreams;
 use super::currency::{Currency, Stale};
 use super::notice::{Reason, Refusal};
 use super::server::{Connection, Phase};
@@ -11,8 +12,8 @@ use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Generation, Nanos, Sequence};
 use quorate_journal::output::{Cursor, OutputReader, ReadError};
 
-/// A subscriber's buffer holds at most this much and one more message. It is refilled only when
-/// the socket has taken all of it.
+/// A subscriber's buffer holds at most this much and one more message or entry. It is refilled only
+/// when the socket has taken all of it.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// Reads the committed log for one subscriber.
@@ -30,8 +31,12 @@ pub trait LogFeed: Send {
     ) -> Result<usize, Refusal>;
 }
 
-/// How far the server's copy of the identities trails the core's.
+/// The server's copy of the identities, and how far it trails the core's.
 pub trait Rights {
+    type User;
+
+    /// Whether the user may read the stream. For [`StreamName::ALL`], whether its login is valid.
+    fn may_read(&self, user: &Self::User, stream: StreamName) -> bool;
     /// The last change against which all subscribers were checked.
     fn checked(&self) -> Sequence;
     /// The last change that the core has applied. It rises before any later message is readable.
@@ -40,6 +45,7 @@ pub trait Rights {
 
 pub(super) enum Source {
     Stream(Cursor),
+    All(Box<AllStreams>),
     Log(Box<dyn LogFeed>),
 }
 
@@ -82,18 +88,31 @@ fn is_unchecked(rights: &impl Rights) -> bool {
     rights.checked() < rights.last_applied()
 }
 
+fn has_room(connection: &Connection) -> bool {
+    connection.phase() == Phase::Streaming && connection.pending().is_empty()
+}
+
 impl<U> Subscription<U> {
     fn has_more(&self, (output, applied): (&OutputReader, u64)) -> bool {
         match &self.source {
             Source::Stream(cursor) => cursor.next_number() < output.next(self.stream),
+            Source::All(all) => all.next_number() < output.next(self.stream),
             Source::Log(log) => log.has_more(applied),
+        }
+    }
+
+    /// The number of the first message that is not sent yet; unknown for the log.
+    pub fn next_number(&self) -> Option<u64> {
+        match &self.source {
+            Source::Stream(cursor) => Some(cursor.next_number()),
+            Source::All(all) => Some(all.resumes_at()),
+            Source::Log(_) => None,
         }
     }
 
     /// The number of messages that are not sent yet; unknown for the log.
     pub fn unsent(&self, output: &OutputReader) -> Option<u64> {
-        let Source::Stream(cursor) = &self.source else { return None };
-        Some(output.next(self.stream).saturating_sub(cursor.next_number()))
+        Some(output.next(self.stream).saturating_sub(self.next_number()?))
     }
 
     /// Whether messages are held back until a change of the identities has been checked.
@@ -102,9 +121,7 @@ impl<U> Subscription<U> {
     }
 
     pub fn can_fill(&self, connection: &Connection, node: (&OutputReader, u64)) -> bool {
-        connection.phase() == Phase::Streaming
-            && connection.pending().is_empty()
-            && self.has_more(node)
+        has_room(connection) && self.has_more(node)
     }
 
     /// Queues the next batch of messages, and returns their number.
@@ -112,24 +129,42 @@ impl<U> Subscription<U> {
         &mut self,
         connection: &mut Connection,
         (output, applied): (&mut OutputReader, u64),
-        rights: &impl Rights,
+        rights: &impl Rights<User = U>,
         now: Nanos,
     ) -> usize {
-        if !self.can_fill(connection, (output, applied)) || self.awaits_rights(rights) {
+        let owes_progress = matches!(&self.source, Source::All(all) if all.owes_progress(now));
+        let has_work = has_room(connection) && (owes_progress || self.has_more((output, applied)));
+        if !has_work || self.awaits_rights(rights) {
             return 0;
         }
         let (lineage, _) = output.lineage();
         let mut push =
             |stamp, message: &[u8]| connection.push_with(lineage.fingerprint(stamp), message);
+        // Unlike the log, a stream has no bound that was fixed before the first check.
+        let is_outdated = |output: &OutputReader| {
+            output.lineage().0.term_id() != lineage.term_id()
+                || self.is_revocable && is_unchecked(rights)
+        };
         let read = match &mut self.source {
             Source::Stream(cursor) => {
                 let before = cursor.clone();
                 let read = output
                     .read_stamped(cursor, BATCH_BYTES, |_, stamp, message| push(stamp, message));
-                // Unlike the log, a stream has no bound that was fixed before the first check.
-                let is_new_term = output.lineage().0.term_id() != lineage.term_id();
-                if is_new_term || self.is_revocable && is_unchecked(rights) {
+                if is_outdated(output) {
                     *cursor = before;
+                    connection.discard();
+                    return 0;
+                }
+                read.map_err(|error| explain_hole(refusal(error), output, self.stream))
+            }
+            Source::All(all) => {
+                let before = all.resumes_at();
+                let may_read = |stream| rights.may_read(&self.user, stream);
+                let source = (&mut *output, &*lineage, BATCH_BYTES);
+                let read = all.read(connection, source, (rights.checked(), may_read), now);
+                // An invalid login may read nothing, and its position must not pass its own messages.
+                if is_outdated(output) || !may_read(StreamName::ALL) {
+                    all.rewind(before);
                     connection.discard();
                     return 0;
                 }

@@ -6,9 +6,11 @@
 #![forbid(unsafe_code)]
 #![allow(missing_docs, clippy::missing_errors_doc)] // most items are public only for other crates
 
+mod all_streams;
 pub mod client;
 pub mod currency;
 pub mod delivery;
+pub mod entry;
 pub mod history;
 pub mod login;
 pub mod mold;

@@ -2,6 +2,7 @@
 
 use std::io;
 
+use super::all_streams::AllStreams;
 use super::currency::Currency;
 use super::delivery::{LogFeed, Source, Subscription, explain_hole, refusal};
 use super::history::{Claim, History, NoStart, Start};
@@ -26,8 +27,8 @@ pub trait Host {
         output: &OutputReader,
     ) -> Result<(Self::User, StreamName, Claim), Refusal>;
     fn identity(user: Self::User) -> Option<IdentityName>;
-    /// Fails if the node can take no further subscriber.
-    fn check_room(&self) -> Result<(), Refusal>;
+    /// Fails if the node can take no further subscriber of `stream`.
+    fn check_room(&self, stream: StreamName) -> Result<(), Refusal>;
     fn open_log(&self) -> Result<Box<dyn LogFeed>, Refusal>;
 }
 
@@ -79,7 +80,7 @@ impl Logins<'_> {
             }
             _ => {}
         }
-        host.check_room()?;
+        host.check_room(stream)?;
         let (mut view, log) = if stream == StreamName::LOG {
             let log = host.open_log()?;
             let next = log.oldest().max(self.applied + 1);
@@ -111,6 +112,10 @@ impl Logins<'_> {
             }
             resumed => resumed?,
         };
+        if stream == StreamName::ALL && view.lineage.term_id() == 0 {
+            let text = "reading all streams needs feature level 4; run `quorate upgrade finalize`";
+            return Err(NoStart::NotYet(Refusal::unavailable(text)));
+        }
         if let Some(refusal) = objection {
             if next == history.next {
                 return Err(refusal.into());
@@ -121,6 +126,9 @@ impl Logins<'_> {
             Some(mut log) => {
                 log.seek(next);
                 Source::Log(log)
+            }
+            None if stream == StreamName::ALL => {
+                Source::All(Box::new(AllStreams::new(next, history.next - 1)))
             }
             None => Source::Stream(Cursor::new(stream, next)),
         };

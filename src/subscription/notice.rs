@@ -98,7 +98,7 @@ impl Notice {
         let refused = |reason| Self::Refused(Refusal::new(reason, text));
         Some(match head.split(' ').next()? {
             "subscribe" => Self::Subscribe {
-                stream: value("stream")?.parse().ok()?,
+                stream: StreamName::parse_subscribed(value("stream")?.as_bytes()).ok()?,
                 claim: match value("generation") {
                     None => Claim::Unstated,
                     Some("current") => Claim::Current,

@@ -341,6 +341,12 @@ impl Connection {
         self.fingerprint.unwrap_or_default()
     }
 
+    /// Whether the subscriber has resumed from a position.
+    #[must_use]
+    pub fn has_position(&self) -> bool {
+        self.fingerprint().term != 0
+    }
+
     /// Answers with the node's, before the acceptance. Use [`Connection::push_with`] from then on.
     pub(crate) fn confirm_fingerprint(&mut self, fingerprint: Fingerprint) {
         if self.fingerprint.is_some() {

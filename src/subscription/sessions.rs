@@ -34,6 +34,9 @@ pub fn requested(
 ) -> Result<(StreamName, Claim), Refusal> {
     match connection.session_field() {
         Some(field) => resolve(field, reader),
+        None if request.stream == StreamName::ALL.as_str().as_bytes() => {
+            Ok((StreamName::ALL, request.claim))
+        }
         None => Ok((named_stream(&request.stream, reader)?, request.claim)),
     }
 }

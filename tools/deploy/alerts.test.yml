@@ -699,6 +699,32 @@ tests:
             exp_annotations:
               summary: "a has subscribers that do not read."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesubscribersstalled"
+  - name: SubscriberBehind
+    interval: 10s
+    input_series:
+      - {series: 'quorate_subscriber_connected{identity="away",stream="*",job="quorate",instance="a"}', values: 0x120}
+      - {series: 'quorate_subscriber_margin_ratio{identity="away",stream="*",job="quorate",instance="a"}', values: 0.5x30 0.2x90}
+      - {series: 'quorate_subscriber_connected{identity="moved",stream="*",job="quorate",instance="a"}', values: 0x120}
+      - {series: 'quorate_subscriber_margin_ratio{identity="moved",stream="*",job="quorate",instance="a"}', values: 0x120}
+      - {series: 'quorate_subscriber_connected{identity="moved",stream="*",job="quorate",instance="b"}', values: 1x120}
+      - {series: 'quorate_subscriber_margin_ratio{identity="moved",stream="*",job="quorate",instance="b"}', values: 1x120}
+      - {series: 'quorate_subscriber_connected{identity="slow",stream="*",job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_subscriber_margin_ratio{identity="slow",stream="*",job="quorate",instance="a"}', values: 0.5x30 0.2x90}
+      - {series: 'quorate_subscriber_connected{identity="slow",stream="*",job="quorate",instance="b"}', values: 1x120}
+      - {series: 'quorate_subscriber_margin_ratio{identity="slow",stream="*",job="quorate",instance="b"}', values: 1x120}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateSubscriberBehind}
+      - eval_time: 12m
+        alertname: QuorateSubscriberBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, identity: away, stream: "*"}
+            exp_annotations:
+              summary: "Retention will soon delete messages of * that away has not read."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesubscriberbehind"
+          - exp_labels: {severity: warning, job: quorate, identity: slow, stream: "*"}
+            exp_annotations:
+              summary: "Retention will soon delete messages of * that slow has not read."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesubscriberbehind"
   - name: SubscribersRefused
     interval: 10s
     input_series:

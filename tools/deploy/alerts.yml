@@ -345,6 +345,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has subscribers that do not read."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesubscribersstalled"
+      # A subscriber that has moved to another node leaves an old position behind, so the best one counts unless it is connected.
+      - alert: QuorateSubscriberBehind
+        expr: >
+          (min by (job, identity, stream) (quorate_subscriber_margin_ratio and quorate_subscriber_connected == 1
+          unless on (job, instance) up == 0)
+          or max by (job, identity, stream) (quorate_subscriber_margin_ratio unless on (job, instance) up == 0)) < 0.25
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Retention will soon delete messages of {{ $labels.stream }} that {{ $labels.identity }} has not read."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesubscriberbehind"
       - alert: QuorateSubscribersRefused
         expr: sum without (code) (increase(quorate_events_total{code="Q-1330"}[3m])) > 0
         for: 5m

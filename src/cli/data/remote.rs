@@ -107,7 +107,7 @@ impl RemoteFlags {
                 let is_done = extent.no_follow && subscriber.is_caught_up();
                 if was_empty.is_none() {
                     was_empty = subscriber.was_empty();
-                    if was_empty == Some(true) {
+                    if was_empty == Some(true) && stream != StreamName::ALL {
                         complain(&format_args!(
                             "warning: the stream {stream} has no messages yet; check its name"
                         ));
@@ -127,7 +127,9 @@ impl RemoteFlags {
                     }
                     Err(error) => {
                         out.flush()?;
-                        complain(&format_args!("{stream}: {error}{}", advice(&error)));
+                        let name =
+                            if stream == StreamName::ALL { "all streams" } else { stream.as_str() };
+                        complain(&format_args!("{name}: {error}{}", advice(&error)));
                         match error {
                             SubscribeError::Unavailable(_) if connected && !extent.no_follow => {}
                             SubscribeError::Unavailable(_) => return Ok(EXIT_FAILURE),

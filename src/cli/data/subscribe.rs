@@ -7,7 +7,7 @@ use std::{mem, thread};
 
 use serde_json::json;
 
-use quorate_base::frame::output::StreamName;
+use quorate_base::frame::output::{NameError, StreamName};
 use quorate_host::client::background::nanoseconds;
 use quorate_host::client::schema;
 use quorate_io::clock::SystemClock;
@@ -37,8 +37,11 @@ pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
     /// Stream to read: a public name, @IDENTITY for a private stream, or `log`
-    #[arg(long, value_name = "NAME")]
-    stream: StreamName,
+    #[arg(long, value_name = "NAME", value_parser = stream, required_unless_present = "all")]
+    stream: Option<StreamName>,
+    /// Read every stream that the credential permits, in the order of the log
+    #[arg(long, conflicts_with = "stream")]
+    all: bool,
     /// Start at this message number, at the `oldest` one kept, or with `new` messages
     #[arg(long, value_name = "N", default_value = "1", value_parser = start)]
     from: Start,
@@ -58,6 +61,10 @@ pub(crate) struct Args {
     raw: bool,
 }
 
+fn stream(text: &str) -> Result<StreamName, NameError> {
+    StreamName::parse_subscribed(text.as_bytes())
+}
+
 fn start(text: &str) -> Result<Start, &'static str> {
     match (text, text.parse::<u64>()) {
         ("oldest", _) => Ok(Start::Oldest),
@@ -70,13 +77,14 @@ fn start(text: &str) -> Result<Start, &'static str> {
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let (client, codec) = args.remote.client(&args.config, program)?;
     let extent = Extent { start: args.from, count: args.count, no_follow: args.no_follow };
-    if args.stream == StreamName::LOG {
+    let stream = args.stream.unwrap_or(StreamName::ALL);
+    if stream == StreamName::LOG {
         return tail::remote(&args.remote, &client, extent, codec, args.json, true);
     }
     let asks_cluster = codec.is_assumed() && !args.raw;
     let attempts = asks_cluster.then(|| ask_in_background(&client)).transpose()?;
     let (mut typed, mut is_first) = (codec.schema().filter(|_| !args.raw).map(Codec::json), true);
-    args.remote.follow(&client, args.stream, extent, |out, message| {
+    args.remote.follow(&client, stream, extent, |out, message| {
         if let Some(attempts) = &attempts {
             match if mem::take(&mut is_first) {
                 attempts.recv().ok()
@@ -90,7 +98,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
                 None => {}
             }
         }
-        let describe = |codec: Codec| codec.describe_message(args.stream, message.bytes);
+        let describe = |codec: Codec| codec.describe_message(message.stream, message.bytes);
         let json = typed.and_then(describe);
         let own = describe(codec).filter(|_| json.is_none() || !codec.is_assumed());
         let text = own.or_else(|| json.clone());
@@ -135,15 +143,23 @@ fn print(
     text: &str,
     value: Option<&str>,
 ) -> io::Result<()> {
+    let reads_all = message.position.stream() == StreamName::ALL;
     if !args.json {
+        if reads_all {
+            write!(out, "{} {} ", message.sequence.map_or(0, |entry| entry.0), message.stream)?;
+        }
         return writeln!(out, "{} {text}", message.number);
     }
-    let object = json!({
-        "stream": args.stream.as_str(), "number": message.number,
+    let mut object = json!({
+        "stream": message.stream.as_str(), "number": message.number,
         "generation": message.generation.to_string(), "bytes": message.bytes.len(),
         "after": message.position.to_string(), "sequence": message.sequence.map(|entry| entry.0),
         "timestamp": message.time.map(|time| time.0),
         "text": text, "hex": hex::encode(message.bytes),
     });
+    if reads_all {
+        object["overall_number"] = message.position.number().into();
+        object["ends_entry"] = message.ends_entry.into();
+    }
     writeln!(out, "{}", with_value(&object, value))
 }

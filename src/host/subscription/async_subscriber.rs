@@ -4,6 +4,7 @@ use core::future::poll_fn;
 
 use super::subscriber::{Message, Subscriber};
 use quorate_subscription::client::SubscribeError;
+use quorate_subscription::position::StreamPosition;
 
 /// A [`Subscriber`] for any async runtime. Created by [`Subscriber::into_async`].
 #[derive(Debug)]
@@ -13,6 +14,12 @@ impl AsyncSubscriber {
     /// The async form of [`Subscriber::wait_for_start`].
     pub async fn started(&mut self) {
         poll_fn(|context| self.0.poll_start(context)).await;
+    }
+
+    /// As [`Subscriber::progress`].
+    #[must_use]
+    pub fn progress(&self) -> Option<StreamPosition> {
+        self.0.progress()
     }
 
     /// Waits for the next message. Dropping the future loses no message, so it is safe in a

@@ -6,23 +6,52 @@ use std::time::Duration;
 
 use super::connection::Connection;
 use crate::client::background::{Next, Task, nanoseconds};
+use quorate_base::frame::output::StreamName;
 use quorate_io::clock::SystemClock;
-use quorate_subscription::client::SubscribeError;
+use quorate_subscription::client::{Follower, SubscribeError};
+use quorate_subscription::entry::{self, Published};
 use quorate_subscription::position::StreamPosition;
 
-/// A batch ends after the message that reaches either limit.
+/// A batch ends after the message or entry that reaches either limit.
 const BATCH_BYTES: usize = 256 * 1024;
 const BATCH_MESSAGES: usize = 1024;
 
 pub(super) struct Batch {
     pub(super) bytes: Vec<u8>,
-    pub(super) messages: Vec<(StreamPosition, Range<usize>)>,
+    pub(super) messages: Vec<Received>,
+}
+
+pub(super) struct Received {
+    pub(super) position: StreamPosition,
+    pub(super) stream: StreamName,
+    pub(super) number: u64,
+    pub(super) ends_entry: bool,
+    pub(super) bytes: Range<usize>,
 }
 
 impl Batch {
     pub(super) fn new() -> Self {
         // With a capacity, even an empty message has a real address, which C callers need.
         Self { bytes: Vec::with_capacity(4096), messages: Vec::new() }
+    }
+
+    /// Adds the message that the follower has found, or all messages of its entry.
+    #[inline]
+    fn add(&mut self, follower: &Follower) {
+        let (position, (number, bytes)) = (follower.position(), follower.message());
+        let mut push = |Published { overall, stream, number, bytes, ends_entry }: Published<'_>| {
+            let (start, position) =
+                (self.bytes.len(), StreamPosition { number: overall, ..position });
+            self.bytes.extend_from_slice(bytes);
+            let bytes = start..self.bytes.len();
+            self.messages.push(Received { position, stream, number, ends_entry, bytes });
+        };
+        if follower.reads_all() {
+            entry::messages(bytes).for_each(push);
+        } else {
+            let stream = position.stream;
+            push(Published { overall: number, stream, number, bytes, ends_entry: false });
+        }
     }
 }
 
@@ -118,11 +147,11 @@ impl Feed {
         self.connection.wait(Duration::ZERO);
         self.read();
         if let Some((position, length)) = self.checkpoint
-            && let Some((_, first)) = self.batch.messages.get(length)
+            && let Some(first) = self.batch.messages.get(length)
             && self.connection.follower.node().is_none()
             && self.error.is_none()
         {
-            self.batch.bytes.truncate(first.start);
+            self.batch.bytes.truncate(first.bytes.start);
             self.batch.messages.truncate(length);
             self.connection.disconnect();
             self.connection.follower.resume(&position);
@@ -138,9 +167,7 @@ impl Feed {
         let before = batch.messages.len();
         while batch.bytes.len() < BATCH_BYTES && batch.messages.len() < BATCH_MESSAGES {
             if connection.advance()? {
-                let start = batch.bytes.len();
-                batch.bytes.extend_from_slice(connection.follower.message().1);
-                batch.messages.push((connection.follower.position(), start..batch.bytes.len()));
+                batch.add(&connection.follower);
             } else if batch.messages.len() > before || !connection.turn(now)? {
                 break;
             }
@@ -153,14 +180,17 @@ impl Task for Feed {
     const ABSENCE: Duration = Duration::from_millis(100);
 
     fn run(&mut self) -> Next {
-        let before = (self.is_starting, self.connection.follower.node());
+        let state = |feed: &Self| {
+            let follower = &feed.connection.follower;
+            (feed.is_starting, follower.node(), follower.is_caught_up())
+        };
+        let before = state(self);
         // A failed start must reach the program before any message does.
         let is_outage = matches!(self.error, Some(SubscribeError::Unavailable(_)));
         if self.is_active && (self.error.is_none() || is_outage && !self.is_starting) {
             self.read_unattended();
         }
-        let has_changed = before != (self.is_starting, self.connection.follower.node());
-        if has_changed || self.has_news() || !self.is_active {
+        if before != state(self) || self.has_news() || !self.is_active {
             return self.waker.take().map_or(Next::Sleep(Self::ABSENCE), Next::Wake);
         }
         if self.waker.is_none() && self.connection.follower.node().is_some() {

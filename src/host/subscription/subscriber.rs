@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::async_subscriber::AsyncSubscriber;
 use super::connection::{Connection, invalid};
-use super::feed::{Batch, Feed};
+use super::feed::{Batch, Feed, Received};
 use super::log_source;
 use crate::client::background::Background;
 use crate::client::file::ClientConfig;
@@ -22,6 +22,8 @@ use quorate_subscription::position::StreamPosition;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct Message<'a> {
+    /// The stream on which it was published.
+    pub stream: StreamName,
     /// The number in the stream, from 1 without gaps.
     pub number: u64,
     /// The streams' generation when the message was read. It changes whenever numbers may be reused.
@@ -35,19 +37,23 @@ pub struct Message<'a> {
     pub sequence: Option<Sequence>,
     /// The cluster time of that entry.
     pub time: Option<Timestamp>,
+    /// For a subscriber of [`StreamName::ALL`], whether this is the last message that it gets of that
+    /// entry. If not, the next one has already arrived. Always false for other subscribers.
+    pub ends_entry: bool,
 }
 
 impl<'a> Message<'a> {
     #[inline]
-    fn new(position: StreamPosition, bytes: &'a [u8]) -> Self {
-        let StreamPosition { stream, number, generation, fingerprint } = position;
+    fn new(received: &Received, bytes: &'a [u8]) -> Self {
+        let &Received { position, stream, number, ends_entry, .. } = received;
+        let StreamPosition { generation, fingerprint, .. } = position;
         let stamp = if stream == StreamName::LOG {
             log_source::entry(bytes).as_ref().map(log_source::stamp)
         } else {
             fingerprint.stamp.is_known().then_some(fingerprint.stamp)
         };
         let (sequence, time) = stamp.map(|stamp| (stamp.sequence, stamp.time)).unzip();
-        Self { number, generation, bytes, position, sequence, time }
+        Self { stream, number, generation, bytes, position, sequence, time, ends_entry }
     }
 
     /// Decodes a message of [`StreamName::LOG`]. Returns `None` if it is too short to be one.
@@ -61,6 +67,9 @@ impl<'a> Message<'a> {
 }
 
 /// Reads one output stream in order, without gaps or repeats.
+///
+/// With [`StreamName::ALL`], it reads every stream that its credential permits, in the order of the
+/// log. Its start, its positions and its errors then use [overall numbers](StreamPosition::number).
 ///
 /// When its node fails, lacks the requested history or is not current, the subscriber continues at
 /// another node. [`poll`](Self::poll) and [`recv`](Self::recv) do the work on the caller's thread.
@@ -193,6 +202,20 @@ impl Subscriber {
         feed.connection.follower.node().and(self.upcoming(&feed))
     }
 
+    /// The position after everything that has been returned. `None` while a message is waiting to be
+    /// read, and before the first login.
+    ///
+    /// For [`StreamName::ALL`] it also passes the messages that the subscriber may not read. Save it
+    /// whenever a read returns nothing, so that retention does not overtake a quiet subscriber.
+    #[must_use]
+    pub fn progress(&self) -> Option<StreamPosition> {
+        let feed = self.feed.lock();
+        let follower = &feed.connection.follower;
+        let is_idle = self.delivered == self.batch.messages.len() && feed.batch.messages.is_empty();
+        let has_start = follower.next_number() > 0 && follower.generation().is_some();
+        (is_idle && has_start).then(|| follower.position())
+    }
+
     /// Whether every message that existed at the first login to a current node has been returned.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
@@ -213,7 +236,7 @@ impl Subscriber {
     fn upcoming(&self, feed: &Feed) -> Option<(u64, Generation)> {
         let follower = &feed.connection.follower;
         match self.batch.messages.get(self.delivered).or(feed.batch.messages.first()) {
-            Some((position, _)) => Some((position.number, position.generation)),
+            Some(Received { position, .. }) => Some((position.number, position.generation)),
             None => Some((follower.next_number(), follower.generation()?)),
         }
     }
@@ -274,9 +297,9 @@ impl Subscriber {
 
     #[inline]
     pub(super) fn deliver(&mut self) -> Message<'_> {
-        let (position, range) = self.batch.messages[self.delivered].clone();
+        let received = &self.batch.messages[self.delivered];
         self.delivered += 1;
-        Message::new(position, &self.batch.bytes[range])
+        Message::new(received, &self.batch.bytes[received.bytes.clone()])
     }
 }
 

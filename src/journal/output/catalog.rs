@@ -128,6 +128,8 @@ pub(super) struct Catalog {
     /// By replicated stream index.
     pub(super) streams: Vec<Stream>,
     pub(super) by_name: BTreeMap<StreamName, u32>,
+    /// The sum of the streams' last numbers.
+    pub(super) total: u64,
     /// The streams that have unwritten messages.
     pub(super) unwritten: Vec<u32>,
     pub(super) unwritten_bytes: usize,
@@ -160,6 +162,7 @@ impl Catalog {
     pub(super) fn add_stream(&mut self, name: StreamName, next: u64) {
         self.by_name.insert(name, self.streams.len() as u32);
         self.streams.push(Stream::new(name, next));
+        self.total += next - 1;
     }
 
     pub(super) fn stream(&self, name: StreamName) -> Option<(u32, &Stream)> {
@@ -237,6 +240,7 @@ impl Consumer for Catalog {
             self.changed.push(index);
         }
         stream.next += 1;
+        self.total += 1;
         self.unwritten_bytes += append_message(&mut stream.unwritten, self.stamp, bytes);
     }
 

@@ -52,6 +52,8 @@ pub use self::fill::Fill;
 pub use self::holes::History;
 pub use self::maintenance::OutputMaintainer;
 pub use self::queue::{OutputFloor, Producer, QueueWakers};
+pub use self::reader::margin::Margin;
+pub use self::reader::merged::MergedCursor;
 pub use self::reader::{Cursor, OutputReader, ReadError};
 pub use self::recovery::{OutputStore, Reopened};
 pub use self::stall::StallWatch;

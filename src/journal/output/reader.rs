@@ -1,4 +1,9 @@
 //! Reads one stream from any number: old messages from the files, the newest from memory.
+//!
+//! The methods that describe a stream also take [`StreamName::ALL`], and then use overall numbers.
+
+pub(super) mod margin;
+pub(super) mod merged;
 
 use core::ops::Range;
 use core::sync::atomic::Ordering;
@@ -208,8 +213,12 @@ impl OutputReader {
         let catalog = self.store.lock();
         let index = catalog.stream(stream).map(|(index, _)| index as usize);
         let ends = catalog.ends.iter().map(|end| {
-            let last = index.and_then(|index| end.last.get(index).copied()).unwrap_or(0);
-            (end.generation, if stream == StreamName::LOG { end.last_entry.0 } else { last })
+            let last = match stream {
+                StreamName::LOG => end.last_entry.0,
+                StreamName::ALL => end.last.iter().sum(),
+                _ => index.and_then(|index| end.last.get(index).copied()).unwrap_or(0),
+            };
+            (end.generation, last)
         });
         (catalog.generation, ends.collect())
     }
@@ -217,7 +226,11 @@ impl OutputReader {
     /// The number of the stream's next message.
     #[must_use]
     pub fn next(&self, stream: StreamName) -> u64 {
-        self.store.lock().stream(stream).map_or(1, |(_, stream)| stream.next)
+        let catalog = self.store.lock();
+        if stream == StreamName::ALL {
+            return catalog.total + 1;
+        }
+        catalog.stream(stream).map_or(1, |(_, stream)| stream.next)
     }
 
     /// Each stream with the number of its next message.
@@ -232,6 +245,10 @@ impl OutputReader {
     /// # Errors
     /// An index file cannot be read.
     pub fn bounds(&mut self, stream: StreamName) -> io::Result<(u64, u64)> {
+        if stream == StreamName::ALL {
+            let catalog = self.store.lock();
+            return Ok((catalog.first_after(0), catalog.total + 1));
+        }
         let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
             return Ok((1, 1));
         };
@@ -532,6 +549,13 @@ impl OutputReader {
 
     /// The stream's oldest message after the last gap that retention has left.
     pub fn oldest_contiguous(&mut self, stream: StreamName) -> io::Result<u64> {
+        if stream == StreamName::ALL {
+            let catalog = self.store.lock();
+            let gap = catalog.uncovered(0..catalog.holes.purged).pop();
+            let oldest = catalog.first_after(gap.map_or(0, |gap| gap.totals.end));
+            drop(catalog);
+            return self.first_ordered(oldest);
+        }
         let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
             return Ok(1);
         };
@@ -570,6 +594,9 @@ impl OutputReader {
 
     /// Whether a hole before the stored message `number`, or in its segment, may still be filled.
     pub fn is_restoring_before(&mut self, stream: StreamName, number: u64) -> io::Result<bool> {
+        if stream == StreamName::ALL {
+            return Ok(self.store.lock().holes.is_filling_before(number.saturating_sub(1)));
+        }
         let Some(index) = self.store.lock().stream(stream).map(|(index, _)| index) else {
             return Ok(false);
         };
@@ -584,6 +611,10 @@ impl OutputReader {
 
     /// Whether `number` is [`OutputReader::oldest_contiguous`], and no earlier one may yet be restored.
     pub fn starts_at(&mut self, stream: StreamName, number: u64) -> io::Result<bool> {
+        if stream == StreamName::ALL {
+            return Ok(!self.is_restoring_before(stream, number)?
+                && self.oldest_contiguous(stream)? == number);
+        }
         let catalog = self.store.lock();
         let (index, changes) = (catalog.stream(stream).map(|(index, _)| index), catalog.changes);
         drop(catalog);
@@ -611,6 +642,9 @@ impl OutputReader {
         stream: StreamName,
         mut number: u64,
     ) -> io::Result<Option<(u64, Stamp)>> {
+        if stream == StreamName::ALL {
+            return self.overall_stamp_from(number);
+        }
         loop {
             let (mut cursor, mut found) = (Cursor::new(stream, number), None);
             match self

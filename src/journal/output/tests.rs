@@ -1,4 +1,5 @@
 mod damage;
+mod merged;
 mod peers;
 
 use core::ops::RangeInclusive;

@@ -19,6 +19,7 @@ use crate::admin::operators::LoginRules;
 use crate::admin::protocol::{Request, codec};
 use crate::admin::status::Status;
 use crate::admin::vitals::{Phase, Vitals};
+use crate::subscription::margins::Measured;
 use crate::subscription::roster::Roster;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::Assigned;
@@ -57,6 +58,7 @@ pub(crate) struct Sample {
     /// The ownership of each location.
     pub(crate) locations: Vec<Assigned>,
     pub(crate) fix_sessions: Arc<[Row]>,
+    pub(crate) margins: Arc<[Measured]>,
     /// The time of the last backup in seconds since the epoch, or 0.
     pub(crate) backup_at_s: u64,
 }

@@ -11,7 +11,10 @@ use crate::admin::sites::Site;
 use crate::admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
 use crate::admin::upgrade::UpgradeState;
 use crate::edge::api::views::ownership;
+use crate::subscription::margins::Measured;
 use quorate_base::frame::members::MemberRole;
+use quorate_base::frame::output::IdentityName;
+use quorate_journal::output::Margin;
 use quorate_machine::service::fix_acceptor::Row;
 
 /// The label of each reason for refusing a client, and its counter.
@@ -41,6 +44,7 @@ pub(super) fn render(
     members(&mut page, sample);
     sites(&mut page, &status.sites);
     clients(&mut page, status);
+    margins(&mut page, &sample.margins);
     capacities(&mut page, &status.capacities);
     service(&mut page, status);
     network(&mut page, status);
@@ -261,6 +265,24 @@ fn clients(page: &mut Page, status: &Status) {
     page.metric("subscribers_stalled", "Subscribers that do not read.").value(output.stalled);
     page.metric("subscriber_messages_total", "Messages sent to subscribers.")
         .value(output.messages);
+}
+
+fn margins(page: &mut Page, all: &[Measured]) {
+    let mut by_subscriber = |name: &'static str, help: &str, value: fn(&Measured) -> f64| {
+        page.metric(name, help);
+        for measured @ Measured { label: (identity, stream), .. } in all {
+            let identity = identity.as_ref().map_or("-", IdentityName::as_str);
+            page.series(&[("identity", identity), ("stream", stream.as_str())], value(measured));
+        }
+    };
+    let help = "1 if the subscriber is connected; 0 if the node only remembers its position.";
+    by_subscriber("subscriber_connected", help, |it| u8::from(it.is_connected).into());
+    let help = "Stored messages before the subscriber's next one; negative once it has lost some.";
+    by_subscriber("subscriber_margin_messages", help, |it| it.margin.messages as f64);
+    let help = "The share of the output retention that is left until its next message is deleted.";
+    by_subscriber("subscriber_margin_ratio", help, |it| {
+        it.margin.left_permille as f64 / Margin::WHOLE as f64
+    });
 }
 
 fn capacities(page: &mut Page, all: &[Capacity]) {

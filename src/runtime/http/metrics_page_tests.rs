@@ -9,6 +9,9 @@ use super::bridge::{Sample, SharedState};
 use super::{metrics, outage};
 use crate::admin::status::Health;
 use crate::admin::vitals::{Phase, Reading};
+use crate::subscription::margins::Measured;
+use quorate_base::frame::output::StreamName;
+use quorate_journal::output::Margin;
 use quorate_machine::service::fix_acceptor::Row;
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/metrics.md");
@@ -61,6 +64,12 @@ fn served() -> String {
         members: serde_json::from_value(members).unwrap(),
         locations: Vec::new(),
         fix_sessions: [Row::new("alice".parse().unwrap())].into(),
+        margins: [Measured {
+            label: (None, StreamName::ALL),
+            is_connected: true,
+            margin: Margin { messages: 0, left_permille: 0 },
+        }]
+        .into(),
         backup_at_s: 0,
     };
     let vitals = Reading {

@@ -59,6 +59,16 @@ pub(super) struct Access {
 }
 
 impl Rights for Access {
+    type User = User;
+
+    fn may_read(&self, user: &User, stream: StreamName) -> bool {
+        match user {
+            User::Key(kind) if stream == StreamName::LOG => *kind == KeyKind::Group,
+            User::Key(_) => !stream.is_private(),
+            User::Identity(login) => self.identities.may_read(login, stream),
+        }
+    }
+
     fn checked(&self) -> Sequence {
         self.checked
     }
@@ -101,16 +111,11 @@ impl Access {
         stream: StreamName,
     ) -> Result<(), Refusal> {
         let is_log = stream == StreamName::LOG;
-        let (valid, allowed) = match user {
-            User::Key(kind) => (
-                self.keys.accept(kind, &request.password),
-                if is_log { kind == KeyKind::Group } else { stream.owner().is_none() },
-            ),
-            User::Identity(login) => {
-                (self.identities.is_valid(&login), self.identities.may_read(&login, stream))
-            }
+        let valid = match user {
+            User::Key(kind) => self.keys.accept(kind, &request.password),
+            User::Identity(login) => self.identities.is_valid(&login),
         };
-        let text = match (valid, allowed) {
+        let text = match (valid, self.may_read(&user, stream)) {
             (true, true) => return Ok(()),
             (false, _) => "the credential was revoked".to_owned(),
             _ if is_log => {

@@ -1,6 +1,7 @@
 //! The thread of a node that serves output streams.
 
 pub(crate) mod access;
+pub(crate) mod margins;
 mod mold;
 mod peer;
 pub(crate) mod roster;

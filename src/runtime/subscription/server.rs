@@ -18,6 +18,7 @@ use rustls::{ServerConfig, ServerConnection};
 use socket2::SockRef;
 
 use super::access::{Access, User};
+use super::margins::Margins;
 use super::mold::Publisher;
 use super::peer::Peer;
 use super::state::{Counters, SharedState};
@@ -48,6 +49,8 @@ const ACCEPTS_PER_TURN: usize = 32;
 const BACKLOG_MIN: usize = 1024;
 /// Each subscriber of the log has a read buffer of up to one entry, and open files.
 const LOG_SUBSCRIBERS_MAX: usize = 8;
+/// Each subscriber of all streams holds a block of the output, and sorts every message.
+const ALL_SUBSCRIBERS_MAX: usize = 64;
 /// Bounds the kernel's memory for a subscriber that does not read.
 const SEND_BUFFER_BYTES: usize = 512 * 1024;
 /// How often deadlines, keys and the end of the node are checked.
@@ -83,6 +86,7 @@ pub(crate) struct Server {
     state: SharedState,
     currency: Currency,
     counters: Counters,
+    margins: Margins,
     shared: Shared,
     /// The last entry applied before this turn's look at the output.
     applied: u64,
@@ -140,6 +144,7 @@ impl Server {
             state,
             currency: Currency::default(),
             counters: Counters { limit: capacity.subscribers as u64, ..Counters::default() },
+            margins: Margins::default(),
             shared,
             applied: 0,
             ended,
@@ -177,7 +182,7 @@ impl Server {
                 self.check_access(now);
             }
             self.output.take_changed(&mut changed);
-            for stream in changed.drain(..).chain([StreamName::LOG]) {
+            for stream in changed.drain(..).chain([StreamName::LOG, StreamName::ALL]) {
                 self.runnable.extend(subscribers_of(&self.subscribers, stream));
             }
             let mold_busy = (self.mold.as_mut()).is_some_and(|mold| {
@@ -228,6 +233,10 @@ impl Server {
     /// Exchanges state with the control thread, and checks every connection's deadlines.
     fn tick(&mut self, now: Nanos) {
         super::roster::publish(&self.state, self.peers.values(), &self.output, now);
+        let node = (&mut self.output, &self.access);
+        if let Some(margins) = self.margins.tick(self.peers.values(), node, now) {
+            self.state.lock().margins = margins;
+        }
         self.counters.subscribers = self.subscribers.len() as u64;
         self.counters.stalled = self.peers.values().filter(|peer| peer.is_stalled()).count() as u64;
         let (keys, outputs) = {
@@ -342,6 +351,7 @@ impl Server {
                 self.runnable.insert(token);
             }
         } else if let Some(peer) = self.peers.remove(&token) {
+            self.margins.note(&peer, now);
             self.forget(token, &peer);
         }
     }
@@ -404,7 +414,13 @@ impl Host for Admission<'_> {
         user.identity()
     }
 
-    fn check_room(&self) -> Result<(), Refusal> {
+    fn check_room(&self, stream: StreamName) -> Result<(), Refusal> {
+        if stream == StreamName::ALL
+            && subscribers_of(self.subscribers, stream).count() >= ALL_SUBSCRIBERS_MAX
+        {
+            let text = format!("the node has {ALL_SUBSCRIBERS_MAX} subscribers of all streams");
+            return Err(Refusal::unavailable(text));
+        }
         let limit = self.capacity.subscribers;
         if self.subscribers.len() >= limit {
             let cause = self.capacity.shortage();

@@ -27,7 +27,7 @@ pub(crate) struct Counters {
     pub(crate) last_mold_failure: String,
 }
 
-/// The control thread writes all but the counters, the roster and the shortage.
+/// The control thread writes all but the counters, the roster, the margins and the shortage.
 pub(crate) struct ServerState {
     pub(crate) keys: KeyPasswords,
     /// The node's current certificate, if it has one.
@@ -37,6 +37,7 @@ pub(crate) struct ServerState {
     pub(crate) outputs: String,
     pub(crate) counters: Counters,
     pub(crate) roster: super::roster::Roster,
+    pub(crate) margins: Arc<[super::margins::Measured]>,
     /// A lack of open files that has not been reported yet.
     pub(crate) shortage: Option<String>,
 }
@@ -54,6 +55,7 @@ impl SharedState {
             outputs: String::new(),
             counters: Counters::default(),
             roster: super::roster::Roster::default(),
+            margins: Arc::default(),
             shortage: None,
         };
         Self(Arc::new(Mutex::new(state)))

@@ -66,8 +66,17 @@ impl ControlThread {
                 let time = quorate_io::clock::wall_time();
                 let fix_sessions = rows.map(|row| row.at(time)).collect();
                 let backup_at_s = self.admin.last_backup.at_s;
-                let _ =
-                    reply.send(Sample { status, members, locations, fix_sessions, backup_at_s });
+                let margins =
+                    self.subscribers.as_ref().map(|all| all.state().lock().margins.clone());
+                let margins = margins.unwrap_or_default();
+                let _ = reply.send(Sample {
+                    status,
+                    members,
+                    locations,
+                    fix_sessions,
+                    margins,
+                    backup_at_s,
+                });
             }
             Some(Job::Streams { reply }) if !reply.is_closed() => {
                 let streams = self.admin.http.as_ref().map(|http| http.output.streams());

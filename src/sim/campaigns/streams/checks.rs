@@ -7,7 +7,8 @@
 //! * `stream_history`: in the end every node reports a complete history, and has every message.
 //! * `stream_current`: a node that claims to have the newest message has what was applied anywhere
 //!   [`LAG_NS`] ago. A diverged node sends no message.
-//! * `stream_access`: a subscriber gets only its stream, and nothing from after its revocation.
+//! * `stream_access`: a subscriber gets only its stream, and nothing from after its revocation. One
+//!   of all streams gets exactly what it may read of each entry.
 
 use std::collections::VecDeque;
 
@@ -19,9 +20,12 @@ use crate::world::World;
 use quorate_base::frame::output::StreamName;
 use quorate_base::types::Nanos;
 use quorate_journal::output::Cursor;
+use quorate_subscription::entry;
 
 /// The documented 2 s, and the time in which a deposed leader notices, ns.
 const LAG_NS: u64 = 2300 * MS;
+/// One on the public stream, and one on a private stream.
+pub(super) const MESSAGES_PER_COMMAND: u64 = 2;
 
 /// What no single node knows.
 #[derive(Default)]
@@ -127,6 +131,26 @@ pub(super) fn message(
         format!("sends command {place} to a reader of {stream}, revoked from {revoked_from:?}")
     })?;
     Ok(command)
+}
+
+/// Checks an entry that a subscriber of all streams has received, and adds its commands to `read`.
+/// `own` is the subscriber's private stream.
+pub(super) fn entry(
+    machine: &Machine,
+    (own, revoked_from): (Option<StreamName>, Option<usize>),
+    (last, packet): (u64, &[u8]),
+    read: &mut Vec<u64>,
+) -> Checked {
+    let (before, mut private) = (read.len(), Vec::new());
+    for published in entry::messages(packet) {
+        let command = message(machine, published.stream, published.bytes, revoked_from)?;
+        if published.stream == Ledger::ALL { read.push(command) } else { private.push(command) }
+    }
+    let owned = read[before..].iter().filter(|&&command| own == Some(Ledger::private(command)));
+    let is_whole = owned.eq(&private) && last == MESSAGES_PER_COMMAND * read.len() as u64;
+    require(is_whole, "stream_access", machine, || {
+        format!("sends {:?} and {private:?} up to message {last} to {own:?}", &read[before..])
+    })
 }
 
 pub(super) fn reports_complete(machine: &Machine) -> bool {

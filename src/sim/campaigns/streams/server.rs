@@ -150,6 +150,12 @@ impl Server {
 }
 
 impl Rights for Server {
+    type User = User;
+
+    fn may_read(&self, user: &User, stream: StreamName) -> bool {
+        user.check(&self.registry).is_ok() && user.may_read(stream)
+    }
+
     fn checked(&self) -> Sequence {
         self.registry.changed()
     }
@@ -177,7 +183,7 @@ impl Host for Server {
         user.identity()
     }
 
-    fn check_room(&self) -> Result<(), Refusal> {
+    fn check_room(&self, _: StreamName) -> Result<(), Refusal> {
         Ok(())
     }
 

@@ -31,7 +31,9 @@ enum Behaviour {
 
 pub(super) struct Subscriber {
     number: usize,
+    /// The stream whose commands are in `read`. It is the public one for a subscriber of all streams.
     stream: StreamName,
+    subscribed: StreamName,
     nodes: Vec<NodeId>,
     behaviour: Behaviour,
     has_identity: bool,
@@ -56,6 +58,8 @@ impl Subscriber {
             (private, Behaviour::Stays, true, true),
             (public, Behaviour::Sleeps, false, false),
             (private, Behaviour::Roams, true, false),
+            (StreamName::ALL, Behaviour::Roams, true, true),
+            (StreamName::ALL, Behaviour::Sleeps, false, true),
         ];
         let pinned =
             (0..nodes).map(|node| ((public, Behaviour::Stays, false, true), node..node + 1));
@@ -65,7 +69,8 @@ impl Subscriber {
             let nodes: Vec<_> = nodes.map(|node| NodeId(node as u16)).collect();
             all.push(Self {
                 number,
-                stream,
+                stream: if stream == StreamName::ALL { public } else { stream },
+                subscribed: stream,
                 behaviour,
                 has_identity,
                 library: is_library.then(|| follower(stream, 1, &nodes)),
@@ -194,7 +199,9 @@ impl Subscriber {
                     Some(Notice::Accepted { .. }) if !warned => truth.claims_newest(machine)?,
                     Some(Notice::Refused(Refusal { reason: Reason::Cut { last, .. }, .. })) => {
                         world.coverage.hit("subscriber-cut", 1);
-                        self.read.truncate(last as usize);
+                        let is_all = self.subscribed == StreamName::ALL;
+                        let each = if is_all { checks::MESSAGES_PER_COMMAND } else { 1 };
+                        self.read.truncate((last / each) as usize);
                         truth.cut(machine, self.stream, &self.read)?;
                     }
                     _ => {}
@@ -215,6 +222,11 @@ impl Subscriber {
         library.received(bytes.len(), world.now);
         loop {
             match library.advance() {
+                Ok(true) if library.reads_all() => {
+                    let own = self.has_identity.then(|| StreamName::private(identity()));
+                    let (machine, reader) = (&world.machines[link.node], (own, link.revoked_from));
+                    checks::entry(machine, reader, library.message(), &mut self.read)?;
+                }
                 Ok(true) => {
                     let (machine, (_, message)) = (&world.machines[link.node], library.message());
                     self.read.push(checks::message(
@@ -225,7 +237,7 @@ impl Subscriber {
                     )?);
                 }
                 Err(SubscribeError::Cut { last, generation, .. }) => {
-                    *library = follower(self.stream, last + 1, &self.nodes);
+                    *library = follower(self.subscribed, last + 1, &self.nodes);
                     library.set_claim(Claim::Generation(generation));
                 }
                 Ok(false) | Err(_) => return Ok(()),

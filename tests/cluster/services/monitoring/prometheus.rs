@@ -97,10 +97,12 @@ fn check_page(group: &Group, address: &str) {
 fn check_dashboard_and_rules(prometheus: &Prometheus) {
     let (dashboard, rules) = (read("tools/deploy/dashboard.json"), read("tools/deploy/alerts.yml"));
     for name in metric_names(&dashboard).union(&metric_names(&rules)) {
-        // Only a FIX gateway has the first, a host may deny reading the second, and no request was slow.
+        // Only a FIX gateway has the first, a host may deny reading the second, no request was slow,
+        // and nobody subscribes.
         if !name.starts_with("quorate_fix_")
             && !name.ends_with("_error_seconds")
             && !name.ends_with("_slow_request_seconds")
+            && !name.starts_with("quorate_subscriber_")
         {
             prometheus.wait_for(name);
         }
@@ -203,4 +205,45 @@ fn prometheus_scrapes_a_group_and_alerts_when_two_nodes_die() {
     prometheus.wait_for(r#"count(ALERTS{severity="critical"}) == 1"#);
     prometheus.wait_for(r#"count(ALERTS{alertname="QuorateNodeDown"}) == 2"#);
     prometheus.wait_for("sum(quorate_member_reachable) == 1");
+}
+
+#[test]
+fn margin_of_a_disconnected_subscriber_shrinks_until_it_loses_messages() {
+    let mut group = Group::found(1, "sequencer", &[]);
+    let address = group.free_address();
+    let listen = format!("output.listen={}", group.free_address());
+    let http = format!("http.listen={address}");
+    group.start_node_with(0, &[&listen, &http, "output.retention_bytes=1048576"]);
+    let mut caller = group.client("publisher");
+    group.load(&mut caller, 2, 8);
+    let directory = group.path().display().to_string();
+    let credential = format!("{directory}/office.credential");
+    let run = |subcommand, args: &[&str]| {
+        let output = group.run(0, subcommand, args);
+        assert!(output.status.success(), "{}", err(&output));
+    };
+    run("identity", &["issue", "office", "--dir", &directory]);
+    let series = |name: &str, stream: &str| {
+        format!("quorate_subscriber_{name}{{identity=\"office\",stream=\"{stream}\"}}")
+    };
+    let streams = ["*", "commands"];
+    for stream in streams {
+        let flags = ["--no-follow", "--set", &listen, "--stream", stream];
+        run("subscribe", &flags);
+        run("subscribe", &[&flags[..], &["--credential", &credential]].concat());
+        wait_for_metric(&address, &series("connected", stream), equals(0));
+        wait_for_metric(&address, &series("margin_messages", stream), equals(2));
+        wait_for_metric(&address, &series("margin_ratio", stream), |left| left > 0.99);
+    }
+    group.load(&mut caller, 42, 20_000);
+    for stream in streams {
+        wait_for_metric(&address, &series("margin_ratio", stream), |it| (0.1..0.25).contains(&it));
+        wait_for_metric(&address, &series("margin_messages", stream), equals(2));
+    }
+    group.load(&mut caller, 60, 20_000);
+    for stream in streams {
+        wait_for_metric(&address, &series("margin_messages", stream), |margin| margin < 0.0);
+    }
+    let page = wait_for(&address, "/metrics", 200);
+    assert!(!page.contains("identity=\"-\""), "a passing reader is remembered: {page}");
 }

@@ -35,6 +35,9 @@ fn purged_history_comes_from_another_node_or_gives_the_oldest_number() {
     let oldest: u64 = error.trim().rsplit(' ').next().unwrap().parse().expect(&error);
     assert!(error.contains("message 1 is no longer kept") && oldest > 1, "{error}");
     expect(&mut feed.subscriber(0, 200), [200], 20_000);
+    let error = feed.refusal(0, "subscribe --all --timeout 0");
+    assert!(error.contains("all streams: message 1 is no longer kept"), "{error}");
+    assert!(feed.stdout(0, "subscribe --all --from oldest --no-follow").contains(" commands 200 "));
 }
 
 #[test]

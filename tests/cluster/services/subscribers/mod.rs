@@ -1,6 +1,7 @@
 //! Subscribers of a group that runs the `sequencer`, which publishes each command on `commands`.
 
 mod access;
+mod all_streams;
 mod capacity;
 mod following;
 mod history;

@@ -63,6 +63,7 @@ fn tail_lost_by_a_single_node_cuts_every_kind_of_subscriber() {
     publish(&mut feed.group.client("publisher"), 1..=3, 8);
     let session = feed.session(&standard("commands", 1));
     let [(kept, _), (kept_log, entry)] = ["commands", "log"].map(|name| feed.saved(0, name));
+    let (kept_all, _) = feed.saved(0, "*");
     let synced = feed.group.path().join("synced");
     feed.crash_when_synced();
     copy(feed.group.data(0), &synced);
@@ -71,6 +72,7 @@ fn tail_lost_by_a_single_node_cuts_every_kind_of_subscriber() {
     publish(&mut feed.group.client("publisher"), 4..=6, 8);
     assert_eq!(feed.session(&standard(&session, 7)), session, "a crash loses nothing");
     let [(lost, _), (lost_log, lost_entry)] = ["commands", "log"].map(|name| feed.saved(0, name));
+    let (lost_all, _) = feed.saved(0, "*");
     let mut live = feed.subscriber(0, 1);
     expect(&mut live, 1..=6, 8);
     let (_, generation) = live.position().unwrap();
@@ -90,6 +92,8 @@ fn tail_lost_by_a_single_node_cuts_every_kind_of_subscriber() {
     assert!(matches!(live.recv(PATIENCE), Err(SubscribeError::Cut { last: 3, .. })));
     assert_eq!(feed.cut(0, &format!("--stream commands --from 7 --generation {generation}")), 3);
     assert!((entry..lost_entry - 3).contains(&feed.cut(0, &lost_log)));
+    assert_eq!(feed.cut(0, &lost_all), 3);
+    assert_eq!(feed.export(0, &kept_all)[0]["overall_number"], 4);
     assert_eq!(feed.export(0, &kept)[0]["number"], 4);
     assert_eq!(feed.export(0, &kept_log)[0]["sequence"], entry + 1);
 

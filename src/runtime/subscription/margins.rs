@@ -1,0 +1,117 @@
+//! How close retention has come to each subscriber, including those that have disconnected.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::access::{Access, User};
+use super::peer::Peer;
+use quorate_base::frame::output::{IdentityName, StreamName};
+use quorate_base::types::Nanos;
+use quorate_io::clock::wall_time;
+use quorate_journal::output::{Margin, OutputReader};
+
+/// Disconnected subscribers that are remembered. One more replaces the one that left first.
+const ABSENT_MAX: usize = 1024;
+/// How long an absent subscriber is remembered after it has lost messages.
+const LOST_NS: u64 = 24 * 3600 * Nanos::SECOND;
+/// Each measurement may search index files, while other subscribers wait.
+const MEASURED_PER_TICK: usize = 16;
+
+/// The holders of a key share one label for each stream.
+type Label = (Option<IdentityName>, StreamName);
+
+#[derive(Clone, Debug)]
+#[cfg_attr(not(feature = "http"), allow(dead_code))] // only the metrics read it
+pub(crate) struct Measured {
+    pub(crate) label: Label,
+    pub(crate) is_connected: bool,
+    pub(crate) margin: Margin,
+}
+
+struct Known {
+    user: User,
+    /// The next message of the connection that is furthest behind.
+    next: u64,
+    /// It has an identity or has resumed from a position, which a passing reader does not.
+    will_return: bool,
+    seen_at: Nanos,
+    is_connected: bool,
+    margin: Option<Margin>,
+    lost_at: Option<Nanos>,
+}
+
+#[derive(Default)]
+pub(super) struct Margins {
+    known: BTreeMap<Label, Known>,
+    /// What the current round has yet to measure.
+    due: Vec<Label>,
+    round_at: Nanos,
+}
+
+impl Margins {
+    /// Notes a subscriber's position. The log has its own retention, and is left out.
+    pub(super) fn note(&mut self, peer: &Peer, now: Nanos) {
+        let Some(subscription) = &peer.subscription else { return };
+        let Some(next) = subscription.next_number() else { return };
+        let (user, identity) = (subscription.user, subscription.user.identity());
+        let known = self.known.entry((identity, subscription.stream)).or_insert(Known {
+            user,
+            next,
+            will_return: false,
+            seen_at: now,
+            is_connected: false,
+            margin: None,
+            lost_at: None,
+        });
+        known.next = if known.seen_at == now { known.next.min(next) } else { next };
+        known.will_return |= identity.is_some() || peer.connection.has_position();
+        (known.user, known.seen_at) = (user, now);
+    }
+
+    /// Continues the round, which starts at most once a second. Returns its result when it ends.
+    pub(super) fn tick<'a>(
+        &mut self,
+        peers: impl Iterator<Item = &'a Peer>,
+        (output, access): (&mut OutputReader, &Access),
+        now: Nanos,
+    ) -> Option<Arc<[Measured]>> {
+        if self.due.is_empty() {
+            if now < self.round_at {
+                return None;
+            }
+            peers.for_each(|peer| self.note(peer, now));
+            self.forget_absent(access, now);
+            self.due.extend(self.known.keys());
+            self.round_at = now.plus(Nanos::SECOND);
+        }
+        for label in self.due.split_off(self.due.len().saturating_sub(MEASURED_PER_TICK)) {
+            // The store reports an index that it cannot read, and the last margin stays.
+            if let Some(known) = self.known.get_mut(&label)
+                && let Ok(margin) = output.margin(label.1, known.next, wall_time())
+            {
+                known.lost_at = (margin.messages < 0).then(|| known.lost_at.unwrap_or(now));
+                known.margin = Some(margin);
+            }
+        }
+        let measured = self.known.iter().filter_map(|(&label, known)| {
+            Some(Measured { label, is_connected: known.is_connected, margin: known.margin? })
+        });
+        self.due.is_empty().then(|| measured.collect())
+    }
+
+    fn forget_absent(&mut self, access: &Access, now: Nanos) {
+        self.known.retain(|_, known| {
+            known.is_connected = known.seen_at == now;
+            let is_revoked =
+                matches!(known.user, User::Identity(login) if !access.identities.is_valid(&login));
+            let is_long_lost = known.lost_at.is_some_and(|at| now.since(at) > LOST_NS);
+            known.is_connected || known.will_return && !is_revoked && !is_long_lost
+        });
+        let absent = self.known.iter().filter(|(_, known)| !known.is_connected);
+        let mut absent: Vec<_> = absent.map(|(&label, known)| (known.seen_at, label)).collect();
+        absent.sort_unstable();
+        for (_, label) in absent.iter().rev().skip(ABSENT_MAX) {
+            self.known.remove(label);
+        }
+    }
+}
