@@ -124,6 +124,9 @@
 // The size of the longest position, with its NUL.
 #define QUORATE_POSITION_BYTES 128
 
+// Room for the longest name of a stream, with its NUL.
+#define QUORATE_STREAM_BYTES 40
+
 // The result of a call.
 typedef enum quorate_status {
   // Success.
@@ -216,6 +219,9 @@ typedef struct quorate_shared quorate_shared;
 // Reads one stream in order, without gaps or repeats, and moves to another node when its node
 // fails. quorate_subscriber_next does the work on the caller's thread. When it has not been called
 // for 100 ms, the library's thread keeps the connection up.
+//
+// The stream "*" stands for every stream that the credential permits, in the order of the log.
+// The start, the positions and the numbers in errors then count the messages of all streams.
 typedef struct quorate_subscriber quorate_subscriber;
 
 // How far the replaced client had got.
@@ -263,6 +269,38 @@ typedef struct quorate_entry {
   // The term of the leader that appended the entry.
   uint32_t term;
 } quorate_entry;
+
+// One message of a quorate_message_batch.
+typedef struct quorate_batch_message {
+  // The stream on which it was published.
+  char stream[QUORATE_STREAM_BYTES];
+  // The number in that stream.
+  uint64_t number;
+  // The number in the message's position. It differs from `number` for a subscriber of "*".
+  uint64_t overall_number;
+  // As in quorate_message_info.
+  uint64_t sequence;
+  // As in quorate_message_info.
+  uint64_t timestamp_ns;
+  // Where its bytes start in the batch's `data`.
+  uint64_t offset;
+  // Their length.
+  uint64_t length;
+} quorate_batch_message;
+
+// Consecutive messages. The memory belongs to the subscriber, and is valid until its next read.
+typedef struct quorate_message_batch {
+  const struct quorate_batch_message *messages;
+  size_t count;
+  // The bytes of all messages.
+  struct quorate_bytes data;
+  // The generation of the last message, or the one in which to continue after QUORATE_CUT.
+  uint64_t generation;
+  // After QUORATE_TOO_OLD or QUORATE_CUT, the number at which a subscription can start.
+  uint64_t start;
+  // The string to save for quorate_subscriber_resume. It is empty if it is not known yet.
+  char position[QUORATE_POSITION_BYTES];
+} quorate_message_batch;
 
 // The reply to a request of a quorate_shared.
 typedef struct quorate_reply {
@@ -375,6 +413,15 @@ typedef struct quorate_message_info {
   // The string to save for quorate_subscriber_resume.
   char position[QUORATE_POSITION_BYTES];
 } quorate_message_info;
+
+// What a subscriber of "*" needs to know of a message besides its quorate_message_info.
+typedef struct quorate_message_origin {
+  // The stream on which it was published.
+  char stream[QUORATE_STREAM_BYTES];
+  // Whether it is the last message of its log entry that the subscriber gets. If not, the next one
+  // has already arrived. Always false for a subscriber of one stream.
+  bool ends_entry;
+} quorate_message_origin;
 
 // The result of a command of the replaced client.
 typedef struct quorate_stored_reply {
@@ -516,6 +563,16 @@ void quorate_log_free(struct quorate_log *log);
 // Moves the first command of a "command-batch" payload from `rest` to `command`, without a copy.
 // Returns QUORATE_AGAIN when `rest` is empty, and QUORATE_CORRUPT if the batch is malformed.
 enum quorate_status quorate_batch_next(struct quorate_bytes *rest, struct quorate_bytes *command);
+
+// Waits up to `timeout_ns` for a message, and takes it with those that have already arrived, up to
+// `limit`. For a subscriber of "*", the batch continues to the end of its last log entry.
+//
+// Returns QUORATE_AGAIN if no message arrives. `position` is then as for quorate_subscriber_progress.
+// The errors are those of quorate_subscriber_next.
+enum quorate_status quorate_subscriber_next_batch(const struct quorate_subscriber *subscriber,
+                                                  uint64_t timeout_ns,
+                                                  size_t limit,
+                                                  struct quorate_message_batch *batch);
 
 // Creates an empty notifier.
 enum quorate_status quorate_notifier_new(struct quorate_notifier **notifier);
@@ -721,6 +778,14 @@ enum quorate_status quorate_schema_decode(const struct quorate_schema *schema,
                                           size_t capacity,
                                           size_t *length);
 
+// Converts each message of a batch to one line of JSON. The line is empty if the schema does not
+// declare the message's stream, or does not match its bytes. QUORATE_TOO_LONG is as for _encode.
+enum quorate_status quorate_schema_decode_batch(const struct quorate_schema *schema,
+                                                const struct quorate_message_batch *batch,
+                                                void *buffer,
+                                                size_t capacity,
+                                                size_t *length);
+
 // Frees the schema.
 void quorate_schema_free(struct quorate_schema *schema);
 
@@ -831,8 +896,8 @@ const char *quorate_last_error(void);
 // Returns the library's version, such as "0.1.0". The text is static.
 const char *quorate_version(void);
 
-// Creates a subscriber to a stream such as "trades" or "@alice". For QUORATE_START_NEW it waits until
-// a node has fixed the start; if that fails, the first read returns the error. For other starts it
+// Creates a subscriber to a stream such as "trades", "@alice" or "*". For QUORATE_START_NEW it waits
+// until a node has fixed the start; if that fails, the first read returns the error. For other starts it
 // connects at the first read.
 //
 // `start` is a message number, QUORATE_START_NEW or QUORATE_START_OLDEST. To resume, point
@@ -881,6 +946,17 @@ enum quorate_status quorate_subscriber_next_with_info(const struct quorate_subsc
                                                       uint64_t timeout_ns,
                                                       struct quorate_message *message,
                                                       struct quorate_message_info *info);
+
+// Describes the last message that quorate_subscriber_next or _next_with_info has returned.
+enum quorate_status quorate_subscriber_origin(const struct quorate_subscriber *subscriber,
+                                              struct quorate_message_origin *origin);
+
+// Stores the position after everything that was returned, in QUORATE_POSITION_BYTES at `position`.
+// Returns QUORATE_AGAIN while a message is waiting to be read, and before the first login.
+//
+// For "*" it also passes the messages that the subscriber may not read. Save it whenever a read
+// returns nothing, so that retention does not overtake a quiet subscriber.
+enum quorate_status quorate_subscriber_progress(const struct quorate_subscriber *subscriber, char *position);
 
 // Stores whether all messages that existed when the subscriber first connected have been returned.
 enum quorate_status quorate_subscriber_is_caught_up(const struct quorate_subscriber *subscriber,

@@ -73,8 +73,16 @@ final class Driver {
         return "ok";
       case "resume":
         subscriber.close();
-        subscriber = Subscriber.open(config, "commands", Start.after(words[1]));
+        subscriber = Subscriber.open(config, words[1].split(":")[0], Start.after(words[1]));
         return "ok";
+      case "all":
+        subscriber.close();
+        subscriber = Subscriber.open(config, Subscriber.ALL_STREAMS, Start.at(1));
+        return "ok";
+      case "entry":
+        return entry();
+      case "progress":
+        return "progress " + subscriber.progress();
       case "ticket":
         return "ticket " + client.ticket().get();
       case "take-over":
@@ -168,6 +176,16 @@ final class Driver {
     } catch (DeniedException denied) {
       return "denied";
     }
+  }
+
+  private String entry() throws InterruptedException {
+    StringBuilder words = new StringBuilder();
+    Message message;
+    do {
+      message = subscriber.poll(PATIENCE);
+      words.append(message.stream() + ":" + message.number() + ":" + message.sequence() + " ");
+    } while (!message.endsEntry());
+    return words + message.position();
   }
 
   private static void interruptWhileAlive(Thread thread) {

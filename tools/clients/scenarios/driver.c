@@ -65,6 +65,18 @@ static void print_message(void) {
     }
 }
 
+static void print_entry(void) {
+    quorate_message message;
+    quorate_message_info info;
+    quorate_message_origin origin;
+    do {
+        check(quorate_subscriber_next_with_info(subscriber, PATIENCE_NS, &message, &info));
+        check(quorate_subscriber_origin(subscriber, &origin));
+        printf("%s:%" PRIu64 ":%" PRIu64 " ", origin.stream, message.number, info.sequence);
+    } while (!origin.ends_entry);
+    puts(info.position);
+}
+
 static void print_ticket(void) {
     quorate_pending *asked;
     quorate_reply reply;
@@ -166,6 +178,15 @@ int main(int count, char **arguments) {
         } else if (strcmp(instruction, "resume") == 0) {
             quorate_subscriber_free(subscriber);
             print_status(quorate_subscriber_resume(config, argument, &subscriber));
+        } else if (strcmp(instruction, "all") == 0) {
+            quorate_subscriber_free(subscriber);
+            print_status(quorate_subscriber_new(config, "*", 1, NULL, &subscriber));
+        } else if (strcmp(instruction, "entry") == 0) {
+            print_entry();
+        } else if (strcmp(instruction, "progress") == 0) {
+            char position[QUORATE_POSITION_BYTES];
+            check(quorate_subscriber_progress(subscriber, position));
+            printf("progress %s\n", position);
         } else if (strcmp(instruction, "ticket") == 0) {
             print_ticket();
         } else if (strcmp(instruction, "take-over") == 0) {

@@ -49,8 +49,22 @@ class Driver:
 
     def resume(self, position: str) -> str:
         self.subscription.close()
-        self.subscription = quorate.Subscription(self.config, "commands", after=position)
+        self.subscription = quorate.Subscription(self.config, position.partition(":")[0], after=position)
         return "ok"
+
+    def all(self) -> str:
+        self.subscription.close()
+        self.subscription = quorate.Subscription(self.config, quorate.ALL_STREAMS, start=1)
+        return "ok"
+
+    def entry(self) -> str:
+        messages = [next(self.subscription)]
+        while not messages[-1].ends_entry:
+            messages.append(next(self.subscription))
+        return "".join(f"{one.stream}:{one.number}:{one.sequence} " for one in messages) + messages[-1].position
+
+    def progress(self) -> str:
+        return f"progress {self.subscription.progress}"
 
     def ticket(self) -> str:
         return f"ticket {self.client.ticket()}"

@@ -71,6 +71,18 @@ fn read(subscriber: &mut AsyncSubscriber, limit: Duration) -> Result<String> {
     })
 }
 
+fn entry(subscriber: &mut AsyncSubscriber, limit: Duration) -> Result<String> {
+    let mut words = Vec::new();
+    loop {
+        let message = within(limit, subscriber.recv()).ok_or("no message")??;
+        let sequence = message.sequence.ok_or("the message has no sequence")?.0;
+        words.push(format!("{}:{}:{sequence}", message.stream, message.number));
+        if message.ends_entry {
+            return Ok(format!("{} {}", words.join(" "), message.position));
+        }
+    }
+}
+
 fn event(client: &quorate_host::client::shared::Client, limit: Duration) -> Result<&'static str> {
     Ok(match within(limit, client.events().next()).flatten() {
         Some(ClientEvent::Connected(_)) => "connected",
@@ -116,6 +128,14 @@ fn main() -> Result<()> {
             ("read", _) => answer = read(&mut subscriber, limit)?,
             ("resume", position) => {
                 subscriber = Subscriber::resume(&config, &position.parse()?)?.into_async()?;
+            }
+            ("all", _) => {
+                subscriber =
+                    Subscriber::new(&config, StreamName::ALL, Start::At(1))?.into_async()?;
+            }
+            ("entry", _) => answer = entry(&mut subscriber, limit)?,
+            ("progress", _) => {
+                answer = format!("progress {}", subscriber.progress().ok_or("no position")?);
             }
             ("ticket", _) => answer = format!("ticket {}", client.ticket().wait()?),
             ("take-over", ticket) => {

@@ -8,6 +8,9 @@ result           Wait for the oldest command: `applied SEQUENCE`, `not-sent`, `u
                  `interrupted`
 read             Wait for a message: `message NUMBER SEQUENCE TEXT POSITION`, `cut NUMBER`, `denied` or `interrupted`
 resume POSITION  Replace the subscription: `ok`
+all              Replace it with one of all streams, from the start: `ok`
+entry            Read a log entry from that: `STREAM:NUMBER:SEQUENCE` of each message, and the last one's position
+progress         Take its position, while no message is waiting: `progress POSITION`
 interrupt        From now on, interrupt the waits every millisecond, in the language's own way: `ok`
 ticket           Take the client's ticket: `ticket TEXT`
 take-over TICKET Take over a session with a spare client: `took LAST_APPLIED`, and `NUMBER:SEQUENCE` of each stored reply

@@ -1,6 +1,8 @@
 """The same faults for the Rust, C, Python and Java clients. Run them with .ci/java-test."""
 
+import json
 import re
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -10,7 +12,7 @@ from drivers import LANGUAGES, running
 from faults import FaultyCluster, eventually
 from slow_link import slow_link
 
-from cluster import NODES
+from cluster import NODES, PATIENCE_S
 
 
 def test_leader_crash(tmp_path: Path) -> None:
@@ -162,6 +164,46 @@ def test_revoked_credential(tmp_path: Path) -> None:
             drivers.collect("applied")
             for driver in drivers:
                 driver.resume_after(len(driver.messages))
+
+
+def test_all_streams_survive_a_leader_crash(tmp_path: Path) -> None:
+    def trade(number: int) -> None:
+        for offset, (trader, side) in enumerate([("ann", "sell"), ("bob", "buy")]):
+            command = [str(cluster.program), "send", f"--credential={trader}.credential", "--config", str(cluster.config(0))]
+            order = f"new {side} 5 @ 10.00 id {2 * number + offset}"
+            subprocess.run(
+                command, input=order, text=True, cwd=tmp_path, check=True, capture_output=True, timeout=PATIENCE_S
+            )
+
+    def entries(language: str) -> list[str]:
+        flags = ["--all", "--no-follow", "--json", f"--credential={language}.credential"]
+        text = ""
+        for line in map(json.loads, cluster.run("subscribe", *flags, node=cluster.leader()).splitlines()):
+            text += "{stream}:{number}:{sequence} ".format(**line) + (line["after"] + "\n" if line["ends_entry"] else "")
+        return text.splitlines()
+
+    with FaultyCluster(tmp_path, service="book") as cluster:
+        cluster.administer("identity", "issue", "ann", "bob", *LANGUAGES)
+        for language in LANGUAGES:
+            cluster.administer("identity", "grant", language, "ann")
+        leader = cluster.leader()
+        cluster.subscribe_first_at(leader)
+        with running(cluster, 'credential_file = "{language}.credential"\n') as drivers:
+            trade(1)
+            before = entries("c")
+            for driver in drivers:
+                driver.expect("all")
+                assert [driver.ask("entry") for _ in before] == before
+                driver.expect("progress", f"progress {before[-1].split()[-1]}")
+            cluster.kill(leader)
+            cluster.leader()
+            trade(2)
+            after = entries("c")[len(before) :]
+            assert "@ann:2:" in after[-1] and not any("@bob" in entry for entry in before + after)
+            for driver in drivers:
+                assert [driver.ask("entry") for _ in after] == after
+                driver.expect(f"resume {before[-1].split()[-1]}")
+                driver.expect("entry", after[0])
 
 
 def test_site_switch(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ mod config;
 mod events;
 mod gateway;
 mod log;
+mod message_batch;
 mod notifier;
 mod pending;
 mod polled;

@@ -1,6 +1,7 @@
 //! Converting between JSON and a typed service's messages.
 
 use std::ffi::{c_char, c_void};
+use std::fmt::Write;
 use std::mem::MaybeUninit;
 
 use quorate_base::text::escape;
@@ -9,6 +10,7 @@ use quorate_machine::typed::schema::Shape;
 
 use crate::boundary::{self, call, create, free, required, Bytes};
 use crate::config::Config;
+use crate::message_batch::MessageBatch;
 use crate::pending::Pending;
 use crate::status::{Failure, Result, Status};
 
@@ -52,15 +54,21 @@ unsafe fn convert(
         // SAFETY: the caller guarantees it.
         let input = unsafe { boundary::bytes(input.data.cast(), input.length) }?;
         let converted = conversion(schema, shape, input)?;
-        *length = converted.len();
-        if *length > capacity {
-            let message = format!("the result has {length} bytes, but `capacity` is {capacity}");
-            return Err(Failure::new(Status::QUORATE_TOO_LONG, message));
-        }
         // SAFETY: the caller guarantees it, and `input` is no longer used.
-        boundary::copy(&converted, unsafe { boundary::output(buffer.cast(), capacity, "buffer") }?);
-        Ok(())
+        unsafe { store(&converted, buffer, capacity, length) }
     })
+}
+
+/// `buffer` must be NULL, or point to `capacity` bytes that nothing else uses.
+unsafe fn store(result: &[u8], buffer: *mut c_void, capacity: usize, length: &mut usize) -> Result {
+    *length = result.len();
+    if *length > capacity {
+        let message = format!("the result has {length} bytes, but `capacity` is {capacity}");
+        return Err(Failure::new(Status::QUORATE_TOO_LONG, message));
+    }
+    // SAFETY: the caller guarantees it.
+    boundary::copy(result, unsafe { boundary::output(buffer.cast(), capacity, "buffer") }?);
+    Ok(())
 }
 
 /// Asks any node for its schema, which needs neither a session nor a quorum. Without a client key,
@@ -135,6 +143,33 @@ pub unsafe extern "C" fn quorate_schema_decode(
     };
     // SAFETY: the header requires valid pointers or NULL.
     unsafe { convert((schema, part, message), (buffer, capacity, length), decode) }
+}
+
+/// Converts each message of a batch to one line of JSON. The line is empty if the schema does not
+/// declare the message's stream, or does not match its bytes. QUORATE_TOO_LONG is as for _encode.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_schema_decode_batch(
+    schema: Option<&Schema>,
+    batch: Option<&MessageBatch>,
+    buffer: *mut c_void,
+    capacity: usize,
+    length: Option<&mut MaybeUninit<usize>>,
+) -> Status {
+    call(|| {
+        let (length, schema) = (required(length, "length")?.write(0), required(schema, "schema")?);
+        let (batch, mut lines) = (required(batch, "batch")?, String::new());
+        // SAFETY: the header requires valid pointers or NULL.
+        for part in unsafe { batch.parts() }? {
+            let (stream, bytes) = part.ok_or_else(|| Failure::invalid("`batch` was changed"))?;
+            let shape = schema.0.stream(stream);
+            if let Some(value) = shape.and_then(|shape| schema.0.decode(shape, bytes).ok()) {
+                write!(lines, "{value}").map_err(Failure::invalid)?;
+            }
+            lines.push('\n');
+        }
+        // SAFETY: the header requires it, and the batch is no longer used.
+        unsafe { store(lines.as_bytes(), buffer, capacity, length) }
+    })
 }
 
 /// Frees the schema.

@@ -15,6 +15,7 @@ use quorate_subscription::position::StreamPosition;
 
 use crate::boundary::{self, call, create, exclusive, required, Bytes};
 use crate::config::Config;
+use crate::message_batch::Collected;
 use crate::notifier::{Listener, Notifier};
 use crate::process::{free_own, interruptible, Owner};
 use crate::status::{Failure, Result, Status};
@@ -25,11 +26,40 @@ pub const QUORATE_START_NEW: u64 = 0;
 pub const QUORATE_START_OLDEST: u64 = u64::MAX;
 /// The size of the longest position, with its NUL.
 pub const QUORATE_POSITION_BYTES: usize = 128;
+/// Room for the longest name of a stream, with its NUL.
+pub const QUORATE_STREAM_BYTES: usize = 40;
 
 /// Reads one stream in order, without gaps or repeats, and moves to another node when its node
 /// fails. quorate_subscriber_next does the work on the caller's thread. When it has not been called
 /// for 100 ms, the library's thread keeps the connection up.
-pub struct Subscriber(Mutex<subscribe::Subscriber>, Owner);
+///
+/// The stream "*" stands for every stream that the credential permits, in the order of the log.
+/// The start, the positions and the numbers in errors then count the messages of all streams.
+pub struct Subscriber(Mutex<Reader>, Owner);
+
+pub(crate) struct Reader {
+    pub(crate) inner: subscribe::Subscriber,
+    /// The stream of the last single message, and whether it ended an entry.
+    origin: Option<(StreamName, bool)>,
+    pub(crate) batch: Collected,
+}
+
+impl Subscriber {
+    fn new(inner: subscribe::Subscriber) -> Self {
+        let reader = Reader { inner, origin: None, batch: Collected::default() };
+        Self(Mutex::new(reader), Owner::default())
+    }
+}
+
+/// What a subscriber of "*" needs to know of a message besides its quorate_message_info.
+#[repr(C)]
+pub struct MessageOrigin {
+    /// The stream on which it was published.
+    pub stream: [c_char; QUORATE_STREAM_BYTES],
+    /// Whether it is the last message of its log entry that the subscriber gets. If not, the next one
+    /// has already arrived. Always false for a subscriber of one stream.
+    pub ends_entry: bool,
+}
 
 /// One message of a stream.
 #[repr(C)]
@@ -76,7 +106,22 @@ fn failure(error: SubscribeError) -> Failure {
     Failure::new(status, error)
 }
 
-fn reader(subscriber: Option<&Subscriber>) -> Result<MutexGuard<'_, subscribe::Subscriber>> {
+/// Also stores where a subscription can start after a gap or a cut.
+pub(crate) fn read_failure(
+    error: SubscribeError,
+    (start, in_generation): (&mut u64, &mut u64),
+) -> Failure {
+    match error {
+        SubscribeError::TooOld { oldest, .. } => *start = oldest,
+        SubscribeError::Cut { last, generation, .. } => {
+            (*start, *in_generation) = (last + 1, generation.to_u64());
+        }
+        _ => {}
+    }
+    failure(error)
+}
+
+pub(crate) fn reader(subscriber: Option<&Subscriber>) -> Result<MutexGuard<'_, Reader>> {
     let subscriber = required(subscriber, "subscriber")?;
     subscriber.1.check()?;
     exclusive(&subscriber.0)
@@ -88,7 +133,7 @@ fn begin(
     start: u64,
     generation: Option<&u64>,
 ) -> Result<Subscriber> {
-    let stream = StreamName::parse(name).map_err(|error| {
+    let stream = StreamName::parse_subscribed(name).map_err(|error| {
         Failure::invalid(format_args!("stream {}: {error}", escape::quoted(name)))
     })?;
     let start = match start {
@@ -101,18 +146,18 @@ fn begin(
     if let Some(&generation) = generation {
         inner = inner.in_generation(Generation::from_u64(generation));
     }
-    Ok(Subscriber(Mutex::new(inner), Owner::default()))
+    Ok(Subscriber::new(inner))
 }
 
 fn wait_for_start(subscriber: Option<&Subscriber>, timeout_ns: u64) -> Result {
-    let mut inner = reader(subscriber)?;
+    let mut reader = reader(subscriber)?;
     interruptible(timeout_ns, "no node has accepted the subscription yet", |wait| {
-        Ok(inner.wait_for_start(wait).then_some(()))
+        Ok(reader.inner.wait_for_start(wait).then_some(()))
     })
 }
 
-/// Creates a subscriber to a stream such as "trades" or "@alice". For QUORATE_START_NEW it waits until
-/// a node has fixed the start; if that fails, the first read returns the error. For other starts it
+/// Creates a subscriber to a stream such as "trades", "@alice" or "*". For QUORATE_START_NEW it waits
+/// until a node has fixed the start; if that fails, the first read returns the error. For other starts it
 /// connects at the first read.
 ///
 /// `start` is a message number, QUORATE_START_NEW or QUORATE_START_OLDEST. To resume, point
@@ -170,7 +215,7 @@ pub extern "C" fn quorate_subscriber_notify(
     call(|| {
         let tokens = Arc::clone(&required(notifier, "notifier")?.0);
         let waker = Waker::from(Arc::new(Listener(tokens, token)));
-        if reader(subscriber)?.poll_ready(&mut Context::from_waker(&waker)).is_ready() {
+        if reader(subscriber)?.inner.poll_ready(&mut Context::from_waker(&waker)).is_ready() {
             waker.wake();
         }
         Ok(())
@@ -192,7 +237,7 @@ pub unsafe extern "C" fn quorate_subscriber_resume(
             Failure::invalid(format_args!("position {}: {error}", escape::quoted(text)))
         })?;
         let inner = subscribe::Subscriber::resume(&required(config, "config")?.0, &after);
-        Ok(Subscriber(Mutex::new(inner.map_err(failure)?), Owner::default()))
+        inner.map(Subscriber::new).map_err(failure)
     })
 }
 
@@ -221,19 +266,12 @@ pub extern "C" fn quorate_subscriber_next_with_info(
     call(|| {
         let mut info = info.map(|info| info.write(MessageInfo::EMPTY));
         let out = required(message, "message")?.write(Message::default());
-        let mut inner = reader(subscriber)?;
+        let mut reader = reader(subscriber)?;
+        let Reader { inner, origin, .. } = &mut *reader;
         interruptible(timeout_ns, "no message has arrived", |wait| {
-            let received = inner.recv(wait).map_err(|error| {
-                match error {
-                    SubscribeError::TooOld { oldest, .. } => out.number = oldest,
-                    SubscribeError::Cut { last, generation, .. } => {
-                        (out.number, out.generation) = (last + 1, generation.to_u64());
-                    }
-                    _ => {}
-                }
-                failure(error)
-            })?;
-            let Some(next) = received else { return Ok(None) };
+            let failed = |error| read_failure(error, (&mut out.number, &mut out.generation));
+            let Some(next) = inner.recv(wait).map_err(failed)? else { return Ok(None) };
+            *origin = Some((next.stream, next.ends_entry));
             let (number, generation) = (next.number, next.generation.to_u64());
             *out = Message { number, generation, bytes: next.bytes.into() };
             if let Some(info) = &mut info {
@@ -244,6 +282,42 @@ pub extern "C" fn quorate_subscriber_next_with_info(
     })
 }
 
+/// Describes the last message that quorate_subscriber_next or _next_with_info has returned.
+#[no_mangle]
+pub extern "C" fn quorate_subscriber_origin(
+    subscriber: Option<&Subscriber>,
+    origin: Option<&mut MaybeUninit<MessageOrigin>>,
+) -> Status {
+    call(|| {
+        let last = reader(subscriber)?.origin;
+        let (stream, ends_entry) =
+            last.ok_or_else(|| Failure::invalid("no message was read yet"))?;
+        let stream = boundary::text_array(stream.as_str());
+        required(origin, "origin")?.write(MessageOrigin { stream, ends_entry });
+        Ok(())
+    })
+}
+
+/// Stores the position after everything that was returned, in QUORATE_POSITION_BYTES at `position`.
+/// Returns QUORATE_AGAIN while a message is waiting to be read, and before the first login.
+///
+/// For "*" it also passes the messages that the subscriber may not read. Save it whenever a read
+/// returns nothing, so that retention does not overtake a quiet subscriber.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_subscriber_progress(
+    subscriber: Option<&Subscriber>,
+    position: *mut c_char,
+) -> Status {
+    call(|| {
+        // SAFETY: the header requires that many bytes or NULL.
+        let out = unsafe { boundary::output(position.cast(), QUORATE_POSITION_BYTES, "position") }?;
+        let progress = reader(subscriber)?.inner.progress();
+        let progress = progress.ok_or_else(|| Failure::again("read the subscriber first"))?;
+        boundary::copy(format!("{progress}\0").as_bytes(), out);
+        Ok(())
+    })
+}
+
 /// Stores whether all messages that existed when the subscriber first connected have been returned.
 #[no_mangle]
 pub extern "C" fn quorate_subscriber_is_caught_up(
@@ -251,8 +325,8 @@ pub extern "C" fn quorate_subscriber_is_caught_up(
     caught_up: Option<&mut MaybeUninit<bool>>,
 ) -> Status {
     call(|| {
-        let inner = reader(subscriber)?;
-        required(caught_up, "caught_up")?.write(inner.is_caught_up());
+        let reader = reader(subscriber)?;
+        required(caught_up, "caught_up")?.write(reader.inner.is_caught_up());
         Ok(())
     })
 }

@@ -97,3 +97,22 @@ with quorate.Client("client.toml") as client:
 print(reply.model_dump()["Resting"]["quantity"])
 """
     assert run([sys.executable, "-c", example], orders.directory) == "5\n"
+
+
+def test_batches_of_all_streams_equal_the_single_messages_and_their_values(orders):
+    with quorate.Client(patient(orders)) as client:
+        for _ in range(5):
+            client.execute({"Place": order()})
+    with quorate.Subscription(patient(orders), quorate.ALL_STREAMS, start=1, follow=False) as subscription:
+        messages = list(subscription)
+    rows, position = [], None
+    while len(rows) < len(messages):
+        start = {"after": position} if position else {"start": 1}
+        with quorate.Subscription(patient(orders), quorate.ALL_STREAMS, **start) as subscription:
+            batch = subscription.receive_batch(limit=2)
+        columns = batch.streams, batch.numbers, batch.overall_numbers, batch.sequences, batch.timestamps_ns, batch.data
+        rows += zip(*columns, map(json.loads, batch.json()), strict=True)
+        position = batch.position
+        assert len(batch) <= 2 and position == messages[len(rows) - 1].position
+    assert len(rows) >= 5
+    assert rows == [(m.stream, m.number, m.overall_number, m.sequence, m.timestamp_ns, m.data, m.value) for m in messages]

@@ -306,3 +306,16 @@ def test_stopped_log_is_read_and_damage_is_reported(tmp_path):
 def test_wheel_contains_the_licences():
     for name in ["LICENSE-APACHE", "LICENSE-MIT"]:
         assert importlib.metadata.distribution("quorate").read_text(f"licenses/{name}") == (ROOT / name).read_text()
+
+
+def test_batch_of_all_streams_ends_between_entries_and_an_empty_one_has_a_position(sequencer):
+    with quorate.Subscription(patient(sequencer), quorate.ALL_STREAMS) as subscription:
+        empty = subscription.receive_batch(0)
+        assert (len(empty), empty.json(), empty.position) == (0, [], subscription.progress)
+    with quorate.Client(patient(sequencer)) as client:
+        # The sequencer divides it into three messages.
+        sequence = number(client.execute(b"x" * 70_000))
+    with quorate.Subscription(patient(sequencer), quorate.ALL_STREAMS, after=empty.position) as subscription:
+        batch = subscription.receive_batch(limit=1)
+        assert (batch.streams, batch.sequences, b"".join(batch.data)) == (["commands"] * 3, [sequence] * 3, b"x" * 70_000)
+        assert batch.json() == [None] * 3, "the service has no schema"

@@ -12,6 +12,8 @@ pub(crate) struct Delivery {
     pub(crate) fields: Fields,
     data: *mut u8,
     capacity: usize,
+    /// Only messages have these.
+    pub(crate) more_fields: [u64; 3],
 }
 
 /// Holds bytes that did not fit, until Java has grown its buffer and polls again.

@@ -1,5 +1,6 @@
 //! The methods behind Java's `Subscriber`.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use quorate_base::frame::output::StreamName;
@@ -17,6 +18,9 @@ use crate::jvm::{Array, Class, Env};
 struct Subscription {
     subscriber: Subscriber,
     last: Option<StreamPosition>,
+    /// The stream of the last message, and the index under which Java keeps each stream's name.
+    stream: StreamName,
+    indices: HashMap<StreamName, u64>,
     overflow: Overflow,
 }
 
@@ -44,7 +48,7 @@ extern "system" fn Java_io_quorate_Native_subscriberNew(
         let name = env.bytes(stream);
         let invalid =
             |error| Failure::argument(&format!("stream {}", escape::quoted(&name)), error);
-        let stream = StreamName::parse(&name).map_err(invalid)?;
+        let stream = StreamName::parse_subscribed(&name).map_err(invalid)?;
         let last = env.text(after).map(|text| position_in(stream, &text)).transpose()?;
         let mut subscriber = match (&last, number) {
             (Some(position), _) => Subscriber::resume(config, position),
@@ -55,7 +59,8 @@ extern "system" fn Java_io_quorate_Native_subscriberNew(
         if has_generation {
             subscriber = subscriber.in_generation(Generation::from_u64(generation));
         }
-        Ok(Some(Box::new(Subscription { subscriber, last, overflow: Overflow::default() })))
+        let (indices, overflow) = (HashMap::from([(stream, 0)]), Overflow::default());
+        Ok(Some(Box::new(Subscription { subscriber, last, stream, indices, overflow })))
     })
 }
 
@@ -73,7 +78,7 @@ extern "system" fn Java_io_quorate_Native_subscriberAwaitStart(
 extern "system" fn Java_io_quorate_Native_subscriberPoll(
     env: Env<'_>,
     class: Class,
-    Subscription { subscriber, last, overflow }: &mut Subscription,
+    Subscription { subscriber, last, stream, indices, overflow }: &mut Subscription,
     delivery: &mut Delivery,
     wait_ns: u64,
 ) -> isize {
@@ -93,6 +98,12 @@ extern "system" fn Java_io_quorate_Native_subscriberPoll(
             message.sequence.map_or(0, |entry| entry.0),
             message.time.map_or(0, |time| time.0),
         ];
+        let [index, overall_number, ends_entry] = &mut delivery.more_fields;
+        if std::mem::replace(stream, message.stream) != message.stream {
+            let new = indices.len() as u64;
+            *index = *indices.entry(message.stream).or_insert(new);
+        }
+        (*overall_number, *ends_entry) = (message.position.number(), message.ends_entry.into());
         Ok(delivery.put(message.bytes, overflow))
     })
 }
@@ -104,6 +115,24 @@ extern "system" fn Java_io_quorate_Native_subscriberPosition(
     subscription: &mut Subscription,
 ) -> Array {
     env.call(class, || Ok(env.optional_text(subscription.last)))
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_subscriberStream(
+    env: Env<'_>,
+    class: Class,
+    subscription: &mut Subscription,
+) -> Array {
+    env.call(class, || Ok(env.optional_text(Some(subscription.stream))))
+}
+
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_subscriberProgress(
+    env: Env<'_>,
+    class: Class,
+    subscription: &mut Subscription,
+) -> Array {
+    env.call(class, || Ok(env.optional_text(subscription.subscriber.progress())))
 }
 
 #[unsafe(no_mangle)]

@@ -5,6 +5,7 @@ with quorate.Client("client.toml") as client:
 """
 
 from ._async_client import AsyncClient
+from ._batch import Batch
 from ._client import Client
 from ._config import Config
 from ._errors import (
@@ -36,14 +37,16 @@ from ._native import finish
 from ._pending import AsyncPending, Pending
 from ._requests import LocalRead
 from ._schema import Schema
-from ._subscription import AsyncSubscription, Message, Subscription
+from ._subscription import ALL_STREAMS, AsyncSubscription, Message, Subscription
 from ._takeover import StoredReply, Takeover
 
 __all__ = [
+    "ALL_STREAMS",
     "AsyncClient",
     "AsyncEvents",
     "AsyncPending",
     "AsyncSubscription",
+    "Batch",
     "Client",
     "Config",
     "CorruptError",

@@ -23,6 +23,8 @@ UINT64_MAX = 2**64 - 1
 START_NEW = 0
 START_OLDEST = UINT64_MAX
 SERVICE_ERROR = 1
+POSITION_BYTES = 128
+STREAM_BYTES = 40
 # Python handles signals, such as Ctrl-C, only between native calls.
 WAIT_NS_MAX = 100_000_000
 
@@ -126,7 +128,34 @@ class Message(ctypes.Structure):
 
 
 class MessageInfo(ctypes.Structure):
-    _fields_ = (("sequence", c_uint64), ("timestamp_ns", c_uint64), ("position", ctypes.c_char * 128))
+    _fields_ = (("sequence", c_uint64), ("timestamp_ns", c_uint64), ("position", ctypes.c_char * POSITION_BYTES))
+
+
+class MessageOrigin(ctypes.Structure):
+    _fields_ = (("stream", ctypes.c_char * STREAM_BYTES), ("ends_entry", c_bool))
+
+
+class BatchMessage(ctypes.Structure):
+    _fields_ = (
+        ("stream", ctypes.c_char * STREAM_BYTES),
+        ("number", c_uint64),
+        ("overall_number", c_uint64),
+        ("sequence", c_uint64),
+        ("timestamp_ns", c_uint64),
+        ("offset", c_uint64),
+        ("length", c_uint64),
+    )
+
+
+class MessageBatch(ctypes.Structure):
+    _fields_ = (
+        ("messages", c_void_p),
+        ("count", c_size_t),
+        ("data", Bytes),
+        ("generation", c_uint64),
+        ("start", c_uint64),
+        ("position", ctypes.c_char * POSITION_BYTES),
+    )
 
 
 class Entry(ctypes.Structure):
@@ -184,6 +213,7 @@ SIGNATURES: dict[str, list[Any]] = {
     "schema_new": [Bytes, _NEW],
     "schema_encode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
     "schema_decode": [c_void_p, c_char_p, Bytes, c_void_p, c_size_t, POINTER(c_size_t)],
+    "schema_decode_batch": [c_void_p, POINTER(MessageBatch), c_void_p, c_size_t, POINTER(c_size_t)],
     "notifier_new": [_NEW],
     "notifier_descriptor": [c_void_p, POINTER(c_int)],
     "notifier_next": [c_void_p, POINTER(c_uint64)],
@@ -192,6 +222,9 @@ SIGNATURES: dict[str, list[Any]] = {
     "subscriber_notify": [c_void_p, c_void_p, c_uint64],
     "subscriber_resume": [c_void_p, c_char_p, _NEW],
     "subscriber_next_with_info": [c_void_p, c_uint64, POINTER(Message), POINTER(MessageInfo)],
+    "subscriber_next_batch": [c_void_p, c_uint64, c_size_t, POINTER(MessageBatch)],
+    "subscriber_origin": [c_void_p, POINTER(MessageOrigin)],
+    "subscriber_progress": [c_void_p, c_char_p],
     "subscriber_is_caught_up": [c_void_p, POINTER(c_bool)],
     "log_open": [c_char_p, c_uint64, _NEW],
     "log_next": [c_void_p, POINTER(Entry)],

@@ -2,6 +2,7 @@
 
 import ctypes
 import json
+import time
 from typing import Any
 
 from . import _native
@@ -12,6 +13,10 @@ from ._native import Data, FilePath, Handle, Status, check, lib
 from ._pending import BYTES
 from ._requests import encode
 from ._values import Layouts
+
+# How long a stream whose messages a fresh schema did not describe causes no further fetch.
+_UNTYPED_S = 10
+_FIRST_BUFFER_BYTES_MAX = 64 << 20
 
 
 class Schema:
@@ -25,6 +30,10 @@ class Schema:
         self._config = for_later(config)
         self._handle: Handle | None = None
         self._layouts = Layouts()
+        self._untyped: set[str] = set()
+        self._untyped_until = 0.0
+        # The last batch's bytes of JSON for each message, which sizes the next buffer.
+        self._line_bytes = 256
 
     def encode(self, part: str, value: object) -> bytes:
         """Returns the bytes of a message. Raises InvalidError, with the path of a wrong field."""
@@ -56,6 +65,36 @@ class Schema:
                     check(status)
                 # The service may have been upgraded.
                 handle, is_fresh = self._fetch(), True
+
+    def _decode_batch(self, batch: _native.MessageBatch, streams: list[str]) -> list[bytes | None]:
+        lines = self._lines(batch)
+        if all(lines):
+            return lines
+        if time.monotonic() > self._untyped_until:
+            self._untyped = set()
+        if self._untyped.issuperset(stream for stream, line in zip(streams, lines, strict=True) if not line):
+            return lines
+        # The service may have been upgraded.
+        reply, handle = self._request(), Handle("schema")
+        if (status := lib.quorate_schema_new(_native.Bytes.of(reply), handle._as_parameter_)) != Status.UNTYPED:
+            check(status)
+            self._handle = handle
+        lines = self._lines(batch)
+        if not self._untyped:
+            self._untyped_until = time.monotonic() + _UNTYPED_S
+        self._untyped.update(stream for stream, line in zip(streams, lines, strict=True) if not line)
+        return lines
+
+    def _lines(self, batch: _native.MessageBatch) -> list[bytes | None]:
+        if (handle := self._handle) is None:
+            return [None] * int(batch.count)
+        length = ctypes.c_size_t(min(2 * self._line_bytes * batch.count, _FIRST_BUFFER_BYTES_MAX))
+        while True:
+            buffer = (ctypes.c_char * length.value)()
+            if (status := lib.quorate_schema_decode_batch(handle, batch, buffer, len(buffer), length)) != Status.TOO_LONG:
+                check(status)
+                self._line_bytes = length.value // batch.count
+                return [line or None for line in ctypes.string_at(buffer, length.value - 1).split(b"\n")]
 
     def _request(self) -> bytes:
         try:

@@ -8,11 +8,12 @@ import asyncio
 import threading
 import time
 from collections.abc import AsyncIterator, Iterator
-from ctypes import c_bool, c_int, c_uint64
+from ctypes import c_bool, c_int, c_uint64, create_string_buffer
 from operator import length_hint
 from typing import Any, Literal, NamedTuple
 
 from . import _native
+from ._batch import Batch
 from ._config import Config, load
 from ._errors import CutError, Error, InvalidError, TooOldError, UnavailableError
 from ._native import FilePath, Handle, Status, check, lib, usable
@@ -22,6 +23,9 @@ from ._schema import Schema
 _BLOCKING_START_S = 2
 _START_POLL_S = 0.002
 _LOCK_POLL_S = 0.001
+
+ALL_STREAMS = "*"
+"""In place of a stream's name: every stream that the credential permits, in the order of the log."""
 
 Start = int | Literal["new", "oldest"]
 
@@ -41,20 +45,43 @@ class Message(_MessageTuple):
     """The log entry that published the message; None if that was below feature level 4."""
     timestamp_ns: int | None = None
     """That entry's cluster time, since 1970."""
+    stream: str = ""
+    """The stream on which it was published."""
+    ends_entry: bool = False
+    """For ALL_STREAMS, whether it is the last message of its log entry. If not, the next one has already arrived."""
     _schema: Schema
+
+    @property
+    def overall_number(self) -> int:
+        """The number that `start`, CutError and TooOldError refer to. It differs from `number` for ALL_STREAMS."""
+        return int(self.position.split(":")[1])
 
     @property
     def value(self) -> Any:
         """`data`, decoded by a typed service's schema. A subscription's first use blocks to fetch that."""
-        return self._schema.decode("stream:" + self.position.partition(":")[0], self.data)
+        return self._schema.decode("stream:" + self.stream, self.data)
 
 
-def _message(native: _native.Message, info: _native.MessageInfo, schema: Schema) -> Message:
+def _message(handle: Handle, native: _native.Message, info: _native.MessageInfo, schema: Schema) -> Message:
     message = Message(native.number, native.generation, native.bytes.copy())
     message.position, message._schema = info.position.decode(), schema
+    message.stream = message.position.partition(":")[0]
+    if message.stream == ALL_STREAMS:
+        origin = _native.MessageOrigin()
+        check(_native.quick.quorate_subscriber_origin(handle, origin))
+        message.stream, message.ends_entry = origin.stream.decode(), origin.ends_entry
     if info.sequence:
         message.sequence, message.timestamp_ns = info.sequence, info.timestamp_ns
     return message
+
+
+def _error(status: int, start: int, generation: int) -> Error:
+    error = _native.error(status)
+    if isinstance(error, TooOldError):
+        error.oldest = start
+    elif isinstance(error, CutError):
+        error.start, error.generation = start, generation
+    return error
 
 
 def _open(config: Config | FilePath, stream: str, start: Start, generation: int | None, after: str | None) -> Handle:
@@ -85,12 +112,13 @@ class Subscription(Iterator[Message]):
     With `start="new"`, the constructor waits until a node has fixed the start; if that fails, the first read
     raises the error. Other starts connect at the first read. With `follow=False`, iteration ends after the
     messages that existed on connecting.
-    To resume, pass a saved `Message.position` as `after`.
+    To resume, pass a saved `Message.position` as `after`. `stream` may be ALL_STREAMS.
     Reading can raise UnavailableError, DeniedError, TooOldError or CutError. An error skips no message, and
     the next read tries again.
     """
 
     _handle: Handle | None
+    _ready_batch: Iterator[Batch]
 
     def __init__(
         self,
@@ -115,6 +143,55 @@ class Subscription(Iterator[Message]):
             if left_ns == 0:
                 return None
 
+    def receive_batch(self, timeout: float | None = None, limit: int = 10_000) -> Batch:
+        """Waits for a message, and returns it with those that have already arrived, up to `limit`.
+
+        For ALL_STREAMS, the batch continues to the end of its last log entry. After `timeout` seconds it is empty,
+        but its position may have advanced.
+        """
+        limit = _native.number(limit, "limit", least=1)
+        for wait_ns in _native.waits(timeout):
+            handle = usable(self._handle, "subscription")
+            with self._lock:
+                if self._holds_message():
+                    raise InvalidError("an interrupted read has left a message; call receive() first")
+                if not self._holds_batch():
+                    status = lib.quorate_subscriber_next_batch(handle, wait_ns, limit, self._batch)
+                    if status not in (Status.OK, Status.AGAIN):
+                        raise _error(status, self._batch.start, self._batch.generation)
+                batch = Batch(self._batch, self._schema)
+                if batch:
+                    self._ready_batch, self._batch.count = iter([batch]), 0
+            for ready in self._ready_batch:
+                return ready
+        # Another thread may have taken a batch that was not empty.
+        return Batch(_native.MessageBatch(), self._schema) if batch else batch
+
+    @property
+    def progress(self) -> str | None:
+        """The position after everything that was returned; None while a message is waiting, and before the first login.
+
+        For ALL_STREAMS it also passes the messages that the subscription may not read. Save it whenever a read returns
+        nothing, so that retention does not overtake a quiet subscriber.
+        """
+        handle, position = usable(self._handle, "subscription"), create_string_buffer(_native.POSITION_BYTES)
+        with self._lock:
+            if self._holds_message() or self._holds_batch():
+                return None
+            if (status := lib.quorate_subscriber_progress(handle, position)) == Status.AGAIN:
+                return None
+        check(status)
+        return position.value.decode()
+
+    @property
+    def is_caught_up(self) -> bool:
+        """Whether every message that existed on connecting was returned."""
+        handle, caught_up = usable(self._handle, "subscription"), c_bool()
+        with self._lock:
+            if not self._holds_message() and not self._holds_batch():
+                check(lib.quorate_subscriber_is_caught_up(handle, caught_up))
+        return caught_up.value
+
     def close(self) -> None:
         """Disconnects, and ends an iteration in another thread."""
         self._handle = None
@@ -138,7 +215,16 @@ class Subscription(Iterator[Message]):
         # They hold a message while `_info.position` is set.
         self._message, self._info = _native.Message(), _native.MessageInfo()
         self._ready: Iterator[Message] = iter(())
+        # It holds messages while `_batch.count` is set.
+        self._batch = _native.MessageBatch()
+        self._ready_batch = iter(())
         return self
+
+    def _holds_message(self) -> bool:
+        return bool(self._info.position or length_hint(self._ready))
+
+    def _holds_batch(self) -> bool:
+        return bool(self._batch.count or length_hint(self._ready_batch))
 
     def _wait_for_start(self, timeout: float | None) -> bool:
         for wait_ns in _native.waits(timeout):
@@ -153,7 +239,7 @@ class Subscription(Iterator[Message]):
         if handle is not None and not self._follow:
             usable(handle, "subscription")
             with self._lock:
-                if not self._info.position and not length_hint(self._ready):
+                if not self._holds_message() and not self._holds_batch():
                     check(lib.quorate_subscriber_is_caught_up(handle, caught_up))
         return None if caught_up else handle
 
@@ -166,21 +252,15 @@ class Subscription(Iterator[Message]):
         with self._lock:
             if length_hint(self._ready):
                 return
+            if self._holds_batch():
+                raise InvalidError("an interrupted read has left a batch; call receive_batch() first")
             if not self._info.position:
                 status = lib.quorate_subscriber_next_with_info(handle, wait_ns, self._message, self._info)
                 if status == Status.AGAIN:
                     return
                 if status != Status.OK:
-                    raise self._error(status)
-            self._ready, self._info.position = iter([_message(self._message, self._info, self._schema)]), b""
-
-    def _error(self, status: int) -> Error:
-        error = _native.error(status)
-        if isinstance(error, TooOldError):
-            error.oldest = self._message.number
-        elif isinstance(error, CutError):
-            error.start, error.generation = self._message.number, self._message.generation
-        return error
+                    raise _error(status, self._message.number, self._message.generation)
+            self._ready, self._info.position = iter([_message(handle, self._message, self._info, self._schema)]), b""
 
 
 class AsyncSubscription(AsyncIterator[Message]):
@@ -220,6 +300,11 @@ class AsyncSubscription(AsyncIterator[Message]):
         subscription = cls.__new__(cls)
         subscription._begin(config, _open(config, stream, start, generation, after), follow)
         return await subscription.__aenter__()
+
+    @property
+    def progress(self) -> str | None:
+        """As `Subscription.progress`."""
+        return self._subscription.progress
 
     def close(self) -> None:
         """Disconnects, and ends an iteration in another task."""

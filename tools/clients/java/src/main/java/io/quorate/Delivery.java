@@ -11,9 +11,10 @@ import java.nio.ByteOrder;
 final class Delivery {
   private static final int DATA_AT = 32;
   private static final int CAPACITY_AT = 40;
+  private static final int MORE_FIELDS_AT = 48;
 
   private final ByteBuffer header =
-      ByteBuffer.allocateDirect(56).alignedSlice(Long.BYTES).order(ByteOrder.nativeOrder());
+      ByteBuffer.allocateDirect(80).alignedSlice(Long.BYTES).order(ByteOrder.nativeOrder());
   final long address = Native.address(header);
   private ByteBuffer data;
   private int length;
@@ -54,6 +55,10 @@ final class Delivery {
 
   long field(int index) {
     return header.getLong(index * Long.BYTES);
+  }
+
+  long moreField(int index) {
+    return header.getLong(MORE_FIELDS_AT + index * Long.BYTES);
   }
 
   ByteBuffer buffer() {

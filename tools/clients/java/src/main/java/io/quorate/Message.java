@@ -1,24 +1,51 @@
 package io.quorate;
 
 import java.nio.ByteBuffer;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
 
 /** One message of a {@link Subscriber}. The next poll overwrites it. */
 public final class Message {
   private final Handle subscriber;
   private final Delivery delivery;
-  private final String stream;
+  private final List<String> streams = new ArrayList<>();
   private final CompletableFuture<byte[]> lastPosition = new CompletableFuture<>();
 
   Message(Handle subscriber, Delivery delivery, String stream) {
     this.subscriber = subscriber;
     this.delivery = delivery;
-    this.stream = stream;
+    streams.add(stream);
   }
 
-  /** Returns the name of the stream. */
+  /** Polls once. The native library numbers the streams in the order in which they first occur. */
+  boolean receive(long address, long waitNanos) {
+    boolean hasArrived = delivery.receive(Native::subscriberPoll, address, waitNanos);
+    if (delivery.moreField(0) == streams.size()) {
+      streams.add(Bytes.text(Native.subscriberStream(address)));
+    }
+    return hasArrived;
+  }
+
+  /** Returns the name of the stream on which the message was published. */
   public String stream() {
-    return stream;
+    return streams.get((int) delivery.moreField(0));
+  }
+
+  /**
+   * Returns the number that {@link Start} and the exceptions refer to. It differs from {@link
+   * #number} for {@link Subscriber#ALL_STREAMS}, where it counts the messages of all streams.
+   */
+  public long overallNumber() {
+    return delivery.moreField(1);
+  }
+
+  /**
+   * For {@link Subscriber#ALL_STREAMS}, returns whether this is the last message of its log entry.
+   * If not, the next one has already arrived. Always false for a subscriber of one stream.
+   */
+  public boolean endsEntry() {
+    return delivery.moreField(2) != 0;
   }
 
   /** Returns the number in the stream, from 1 without gaps. */

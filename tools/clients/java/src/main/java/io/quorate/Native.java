@@ -167,6 +167,10 @@ final class Native {
 
   static native byte[] subscriberPosition(long subscriber);
 
+  static native byte[] subscriberStream(long subscriber);
+
+  static native byte[] subscriberProgress(long subscriber);
+
   static native boolean subscriberIsCaughtUp(long subscriber);
 
   static native void subscriberFree(long subscriber);

@@ -12,15 +12,17 @@ import java.util.function.Function;
  * another, or finds the subscriber closed, throws {@link IllegalStateException}.
  */
 public final class Subscriber implements AutoCloseable {
+  /** In place of a stream's name: every stream that the credential permits, in log order. */
+  public static final String ALL_STREAMS = "*";
+
   private final Handle handle;
   private final Message message;
   private final Waits.Step receive;
 
   private Subscriber(long address, String stream) {
     handle = new Handle("subscriber", address, Native::subscriberFree);
-    Delivery delivery = new Delivery();
-    message = new Message(handle, delivery, stream);
-    receive = (subscriber, nanos) -> delivery.receive(Native::subscriberPoll, subscriber, nanos);
+    message = new Message(handle, new Delivery(), stream);
+    receive = message::receive;
   }
 
   /**
@@ -66,6 +68,17 @@ public final class Subscriber implements AutoCloseable {
   /** Like {@link #poll()}, but waits up to {@code timeout}. An interrupt loses no message. */
   public Message poll(Duration timeout) throws InterruptedException {
     return Waits.await(handle, receive, Waits.nanos(timeout)) ? message : null;
+  }
+
+  /**
+   * Returns the position after everything that has been returned, or null while a message is
+   * waiting and before the first login. For {@link #ALL_STREAMS} it also passes the messages that
+   * the subscriber may not read. Save it whenever a poll returns nothing, so that retention does
+   * not overtake a quiet subscriber.
+   */
+  public String progress() {
+    byte[] position = handle.call(Native::subscriberProgress);
+    return position == null ? null : Bytes.text(position);
   }
 
   /** Returns whether all messages that existed at the first connection have been returned. */
