@@ -60,7 +60,8 @@ impl MessageBatch {
         // SAFETY: the caller guarantees it.
         let data = unsafe { boundary::bytes(self.data.data.cast(), self.data.length) }?;
         Ok(records.chunks(size_of::<BatchMessage>()).map(move |record| {
-            let word = |at| usize::try_from(u64::from_ne_bytes(*record[at..].first_chunk()?)).ok();
+            let word =
+                |at: usize| usize::try_from(u64::from_ne_bytes(*record[at..].first_chunk()?)).ok();
             let offset = word(std::mem::offset_of!(BatchMessage, offset))?;
             let length = word(std::mem::offset_of!(BatchMessage, length))?;
             let stream = str::from_utf8(&record[..QUORATE_STREAM_BYTES]).ok()?;
