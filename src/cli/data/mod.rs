@@ -5,6 +5,7 @@ mod backup_series;
 pub(crate) mod codec;
 mod connection;
 mod dead_commands;
+mod dump;
 pub(crate) mod events;
 pub(crate) mod input;
 mod json_input;

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 use std::panic;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
@@ -22,6 +22,7 @@ use quorate_runtime::state_limits;
 use quorate_runtime::terminal::{complain, with_stdout};
 
 use super::codec::Codec;
+use super::dump::Dump;
 use super::send::reply_json;
 use crate::failure::{Failure, Outcome};
 use crate::flags::ConfigFlags;
@@ -30,7 +31,7 @@ use crate::program::Program;
 /// The largest answer to a query. No session has to carry it.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Rebuild the service's state at any entry, and print its hash or run reports on it
+/// Rebuild the service's state at any entry, and print its hash, reports or collections
 ///
 /// Reads the committed log on this node's disk, starting from the newest snapshot at or before the entry. The node may be
 /// running or stopped, and no file is changed. Exits with 1 if the log does not hold the entry or a query is rejected, and
@@ -51,6 +52,16 @@ pub(crate) struct Args {
     /// delays no node.
     #[arg(long, value_name = "QUERY")]
     query: Vec<String>,
+    /// Print a collection of a typed service as JSON lines (repeatable)
+    ///
+    /// Without a name, lists the collections and exits with 2. The program runs at the lowest priority. It prints the
+    /// entry, and the position from which a subscriber continues, on stderr.
+    #[arg(long, value_name = "COLLECTION", num_args = 0..=1, default_missing_value = "")]
+    #[arg(conflicts_with_all = ["query", "json"])]
+    dump: Vec<String>,
+    /// After a complete dump, write its entry and the positions of the streams to this file, as JSON
+    #[arg(long, value_name = "FILE", requires = "dump")]
+    position_file: Option<PathBuf>,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -78,7 +89,9 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         &history_of(directory, group.id).map_err(|error| Failure::file(directory, error))?;
     let codec = program.codec(group);
     let queries = parse_queries(args, codec)?;
-    if !queries.is_empty()
+    let prepare = || Dump::prepare(codec, &args.dump, args.position_file.as_deref());
+    let dump = (!args.dump.is_empty()).then(prepare).transpose()?;
+    if (dump.is_some() || !queries.is_empty())
         && let Err(refused) = background::stand_back(background::Work::Guest)
     {
         complain(&format_args!("warning: {refused}"));
@@ -108,6 +121,9 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let reached = log.apply(from, end, u64::MAX, &mut state).map_err(|failure| {
         Failure::file(directory, format_args!("cannot replay the log: {failure}"))
     })?;
+    if let Some(dump) = dump {
+        return dump.print(&state);
+    }
 
     let report = Report {
         answers: answer(&mut state, &queries).map_err(Failure::host("starting a thread"))?,
@@ -266,7 +282,15 @@ mod tests {
 
         let query = ["two", "zero", "none", "four"].map(String::from).into();
         let config = ConfigFlags::default();
-        let args = Args { config, to: None, from_start: false, query, json: true };
+        let args = Args {
+            config,
+            to: None,
+            from_start: false,
+            query,
+            dump: Vec::new(),
+            position_file: None,
+            json: true,
+        };
         let (sequence, position) = (Sequence(0), Position(0));
         let report = Report { sequence, position, state_hash: 0, from_snapshot: None, answers };
         let mut out = Vec::new();

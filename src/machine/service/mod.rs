@@ -193,6 +193,16 @@ pub trait Service: Send {
     fn faults_in_use(&self) -> Option<schema::TypeFaults> {
         None
     }
+    /// Of a typed service: writes the collection `name`, even if it is empty.
+    #[doc(hidden)]
+    #[allow(clippy::missing_errors_doc)]
+    fn snapshot_collection(
+        &self,
+        _name: &str,
+        _writer: &mut dyn std::io::Write,
+    ) -> std::io::Result<()> {
+        Err(std::io::Error::other("a raw `Service` holds it"))
+    }
     /// Of a typed service that accepts FIX sessions: the operators' access to them.
     #[doc(hidden)]
     fn as_fix_acceptor(&mut self) -> Option<&mut dyn fix_acceptor::FixAcceptor> {

@@ -72,6 +72,12 @@ pub fn read_encoded(reader: &mut dyn Read) -> io::Result<(Vec<u8>, u32)> {
     Ok((decoder.bytes, decoder.layout))
 }
 
+/// Splits the start of a value into its layout and its bytes, if the start is long enough.
+pub(super) fn split_header(mut start: &[u8]) -> Option<(u32, &[u8])> {
+    let layout = Decoder::of::<()>(&mut start).ok()?.layout;
+    Some((layout, start))
+}
+
 pub(crate) fn read_value<T: DeserializeOwned>(reader: &mut dyn Read) -> io::Result<T> {
     let mut decoder = Decoder::of::<T>(reader)?;
     decoder.fill(u64::MAX)?;

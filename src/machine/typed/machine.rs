@@ -348,6 +348,11 @@ impl<M: Machine> Service for M {
     fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         Replicated::snapshot(self, writer)
     }
+    fn snapshot_collection(&self, name: &str, writer: &mut dyn Write) -> io::Result<()> {
+        let found = name.split('.').try_fold(self as &dyn Replicated, Replicated::field_named);
+        let unnamed = || io::Error::new(ErrorKind::Unsupported, "it is not a field of `state!`");
+        found.ok_or_else(unnamed)?.snapshot(writer)
+    }
     fn restore(&mut self, reader: &mut dyn Read) -> io::Result<()> {
         Replicated::restore(self, Some(reader))
     }

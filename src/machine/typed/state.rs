@@ -68,6 +68,11 @@ pub trait Replicated: Send + 'static {
     {
         this
     }
+    /// Of a `state!` struct: the field with this name.
+    #[doc(hidden)]
+    fn field_named(&self, _name: &str) -> Option<&dyn Replicated> {
+        None
+    }
     #[doc(hidden)]
     fn field_shape(types: &mut Types, name: &str, used: Option<&Self>) -> Member
     where
@@ -163,6 +168,15 @@ macro_rules! state {
                     <$type as $crate::typed::Replicated>::as_field_mut(&mut self.$field),
                 )),+])
             }
+            fn field_named(
+                &self,
+                name: &str,
+            ) -> ::core::option::Option<&dyn $crate::typed::Replicated> {
+                $crate::typed::state::find_field(name, &[$((
+                    stringify!($field),
+                    <$type as $crate::typed::Replicated>::as_field(&self.$field),
+                )),+])
+            }
             fn state_shape(
                 types: &mut $crate::typed::Types,
                 used: ::core::option::Option<&Self>,
@@ -206,6 +220,14 @@ pub fn hash_fields(fields: &[(&str, &dyn Replicated)]) -> u64 {
     let used = fields.iter().filter(|(_, field)| !field.is_empty());
     used.map(|(name, field)| Fingerprint::new(field.state_hash()).bytes(name.as_bytes()).finish())
         .fold(0, u64::wrapping_add)
+}
+
+#[must_use]
+pub fn find_field<'a>(
+    name: &str,
+    fields: &[(&str, &'a dyn Replicated)],
+) -> Option<&'a dyn Replicated> {
+    fields.iter().find(|(known, _)| *known == name).map(|(_, field)| *field)
 }
 
 pub fn write_fields(writer: &mut dyn Write, fields: &[(&str, &dyn Replicated)]) -> io::Result<()> {

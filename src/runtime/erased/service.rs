@@ -51,6 +51,7 @@ impl Service for AnyService {
         fn query_with(context: &QueryContext<'_>, request: &[u8], reply: &mut Reply<'_>)
             -> Result<(), Rejection>;
         fn snapshot(writer: &mut dyn Write) -> io::Result<()>;
+        fn snapshot_collection(name: &str, writer: &mut dyn Write) -> io::Result<()>;
         fn state_hash() -> u64;
         fn capacity(index: usize) -> Option<Capacity>;
         fn faults_in_use() -> Option<TypeFaults>;

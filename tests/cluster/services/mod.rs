@@ -8,6 +8,7 @@ mod console;
 mod consumers;
 mod delta_control;
 mod drill;
+mod dump;
 mod encryption;
 #[allow(dead_code)]
 mod example;

@@ -29,7 +29,7 @@ impl Schema {
     /// The bytes do not match, contain a value of unknown layout, nest deeper than 128 levels, or
     /// would take more than 128 MiB. Neither the schema nor the bytes need to be trusted.
     pub fn decode(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
-        let mut decoder = Decoder { schema: self, rest: bytes, room: DECODED_BYTES_MAX };
+        let mut decoder = Decoder::new(self, u32::MAX, bytes);
         let reason = match decoder.value(shape, 0) {
             Ok(value) if decoder.rest.is_empty() => return Ok(value),
             Ok(_) => "the message is longer than its type".to_owned(),
@@ -37,15 +37,34 @@ impl Schema {
         };
         Err(DecodeError { offset: bytes.len() - decoder.rest.len(), reason })
     }
+
+    /// Decodes the stored value at the start of `bytes`, and advances past it. Snapshots leave out
+    /// the fields that a version above `layout` has added.
+    pub(super) fn decode_stored(
+        &self,
+        shape: &Shape,
+        layout: u32,
+        bytes: &mut &[u8],
+    ) -> Result<Value, String> {
+        let mut decoder = Decoder::new(self, layout, bytes);
+        let value = decoder.value(shape, 0).map_err(|reason| printable(&reason))?;
+        *bytes = &bytes[bytes.len() - decoder.rest.len()..];
+        Ok(value)
+    }
 }
 
 struct Decoder<'a> {
     schema: &'a Schema,
     rest: &'a [u8],
     room: usize,
+    layout: u32,
 }
 
 impl<'a> Decoder<'a> {
+    fn new(schema: &'a Schema, layout: u32, rest: &'a [u8]) -> Self {
+        Self { schema, rest, room: DECODED_BYTES_MAX, layout }
+    }
+
     fn take<T: Deserialize<'a>>(&mut self) -> Result<T, String> {
         let (value, rest) = postcard::take_from_bytes(self.rest).map_err(|e| e.to_string())?;
         self.rest = rest;
@@ -78,6 +97,7 @@ impl<'a> Decoder<'a> {
                 let undefined = || format!("the type {key} is not defined");
                 self.value(self.schema.types.get(key).ok_or_else(undefined)?, depth)
             }
+            Shape::Since(version, _) if *version > self.layout => Ok(Value::Null),
             Shape::Option(_) if !self.take::<bool>()? => Ok(Value::Null),
             Shape::Option(inner) | Shape::Since(_, inner) => self.value(inner, depth),
             Shape::List(item) => {

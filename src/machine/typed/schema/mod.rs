@@ -21,6 +21,7 @@ mod prefix;
 mod probe;
 #[doc(hidden)]
 pub mod registry;
+mod rows;
 mod search;
 mod shape;
 mod streams;
@@ -34,6 +35,8 @@ pub use decode::DecodeError;
 pub(super) use deserialize::from_json;
 pub use encode::EncodeError;
 pub(super) use json::{Form, named_form};
+#[doc(hidden)]
+pub use rows::Row;
 pub(super) use search::unordered_collection;
 pub use shape::{InvalidSchema, Member, Schema, Shape};
 pub(super) use streams::may_publish;
