@@ -444,6 +444,15 @@ extern "C" {
 // Reads a client file, as written by `quorate config client`.
 enum quorate_status quorate_config_load(const char *path, struct quorate_config **config);
 
+// Stores the cluster's id, which is the client file's `group`.
+enum quorate_status quorate_config_get_group(const struct quorate_config *config, uint64_t *group);
+
+// Reads the credential file, and stores the name of its identity as a string. Without a credential
+// the string is empty. A `capacity` of 32 bytes always suffices.
+enum quorate_status quorate_config_get_identity(const struct quorate_config *config,
+                                                char *name,
+                                                size_t capacity);
+
 // Sets the session's name in the log: up to 64 bytes of UTF-8.
 enum quorate_status quorate_config_set_name(struct quorate_config *config, const char *name);
 

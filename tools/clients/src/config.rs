@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use quorate_client::{ClientSettingsError, SessionTicket, CLIENT_NAME_BYTES_MAX};
 use quorate_host::client::file::ClientConfig;
+use quorate_host::security::credential::Credential;
 
 use crate::boundary::{self, call, create, free, required};
 use crate::status::{Failure, Result, Status};
@@ -33,6 +34,44 @@ pub unsafe extern "C" fn quorate_config_load(
         // SAFETY: the header requires a C string or NULL.
         let loaded = ClientConfig::load(unsafe { boundary::path(path) }?);
         loaded.map(Config).map_err(|error| Failure::new(Status::QUORATE_FILE, error))
+    })
+}
+
+/// Stores the cluster's id, which is the client file's `group`.
+#[no_mangle]
+pub extern "C" fn quorate_config_get_group(
+    config: Option<&Config>,
+    group: Option<&mut MaybeUninit<u64>>,
+) -> Status {
+    call(|| {
+        required(group, "group")?.write(required(config, "config")?.0.group.0);
+        Ok(())
+    })
+}
+
+/// Reads the credential file, and stores the name of its identity as a string. Without a credential
+/// the string is empty. A `capacity` of 32 bytes always suffices.
+#[no_mangle]
+pub unsafe extern "C" fn quorate_config_get_identity(
+    config: Option<&Config>,
+    name: *mut c_char,
+    capacity: usize,
+) -> Status {
+    call(|| {
+        let file = required(config, "config")?.0.credential_file.as_ref();
+        let credential = file.map(Credential::load).transpose();
+        let credential = credential.map_err(|error| Failure::new(Status::QUORATE_FILE, error))?;
+        let text = credential.map_or_else(String::new, |it| it.name().to_string()) + "\0";
+        if text.len() > capacity {
+            let message =
+                format!("the name needs {} bytes, but `capacity` is {capacity}", text.len());
+            return Err(Failure::new(Status::QUORATE_TOO_LONG, message));
+        }
+        // SAFETY: the header requires `capacity` writable bytes or NULL.
+        boundary::copy(text.as_bytes(), unsafe {
+            boundary::output(name.cast(), capacity, "name")
+        }?);
+        Ok(())
     })
 }
 

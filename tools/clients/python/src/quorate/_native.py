@@ -174,6 +174,8 @@ _NEW = POINTER(c_void_p)
 # The parameters of the functions that return a status.
 SIGNATURES: dict[str, list[Any]] = {
     "config_load": [c_char_p, _NEW],
+    "config_get_group": [c_void_p, POINTER(c_uint64)],
+    "config_get_identity": [c_void_p, c_void_p, c_size_t],
     "config_set_name": [c_void_p, c_char_p],
     "config_set_timeout": [c_void_p, c_uint64],
     "config_set_credential_file": [c_void_p, c_char_p],

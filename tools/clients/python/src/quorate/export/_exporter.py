@@ -1,0 +1,223 @@
+"""Copies the subscription to all streams into the tables.
+
+The database has the only record of the position. After any interruption, the exporter connects to both
+sides again and continues from that record, so it need not know whether its last commit succeeded.
+"""
+
+import ctypes
+import time
+from dataclasses import dataclass
+from typing import Any
+
+import psycopg
+
+from .._batch import Batch
+from .._config import Config, load
+from .._errors import CutError, Error, TooOldError, UnavailableError
+from .._native import check, lib
+from .._subscription import ALL_STREAMS, Subscription
+from ._report import RefusedError, report
+from ._rows import pieces
+from ._tables import Progress, Repair, Source, Tables, connection_string
+
+_BATCH_MESSAGES = 10_000
+# Without messages, the position is written this often. That is also how an idle exporter notices its successor.
+_IDLE_S = 1
+_RETRY_S = 0.5
+# After a failover, a name may still lead to a standby server.
+_TRANSIENT = (UnavailableError, psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
+
+
+@dataclass(frozen=True)
+class Options:
+    config: Config
+    database: str
+    schema: str
+    start: str | None
+    skip_gap: str | None
+    discard_from: int | None
+    follow: bool
+    patience_s: float
+
+
+class Exporter:
+    def __init__(self, options: Options) -> None:
+        self._options, self._source = options, _source(options.config)
+        self._database = connection_string(options.database)
+        self._has_connected = False
+        # This exporter's number, once it has fenced the earlier ones.
+        self._number: int | None = None
+        self._failing_since: float | None = None
+
+    def run(self) -> None:
+        """Returns only without `follow`."""
+        reported = None
+        while True:
+            try:
+                with self._connect() as connection:
+                    if self._export(Tables(connection, self._options.schema)):
+                        return
+            except _TRANSIENT as error:
+                if self._failing_since is None:
+                    self._failing_since, reported = time.monotonic(), None
+                problem = f"the {'cluster' if isinstance(error, Error) else 'database'} is unavailable: {error}"
+                if time.monotonic() - self._failing_since >= self._options.patience_s:
+                    raise Error(f"{problem}\ngiving up after {self._options.patience_s} s") from None
+                if problem != reported:
+                    report(f"{problem}\ntrying again")
+                reported = problem
+                time.sleep(_RETRY_S)
+
+    def _connect(self) -> psycopg.Connection[Any]:
+        # A server that is up and refuses the first login has a wrong name or password, which waiting does not cure.
+        was_up = not self._has_connected and psycopg.pq.PGconn.ping(self._database.encode()) == psycopg.pq.Ping.OK
+        try:
+            connection = psycopg.connect(self._database, autocommit=True)
+        except psycopg.OperationalError as error:
+            if was_up and psycopg.pq.PGconn.ping(self._database.encode()) == psycopg.pq.Ping.OK:
+                raise Error(f"the database refuses the login: {error}") from None
+            raise
+        self._has_connected = True
+        return connection
+
+    def _export(self, tables: Tables) -> bool:
+        """Returns whether the export is complete. Otherwise it must start again from the stored position."""
+        progress = tables.open()
+        self._check(tables, progress)
+        subscription, batch, repair = self._subscribe(tables, progress.position)
+        with subscription:
+            # Only an exporter that can read the cluster replaces one that works.
+            if progress.exporter != self._number:
+                if (claimed := tables.claim(self._source)) is None:
+                    return False
+                self._number = claimed.exporter
+                if claimed.position != progress.position:
+                    return False
+                progress = claimed
+            is_first = True
+            while True:
+                if batch.position is not None:
+                    if not tables.append(progress, batch.position, pieces(batch) if len(batch) else None, repair):
+                        return False
+                    if is_first:
+                        _report_start(tables, progress, repair)
+                    progress, repair, is_first = progress._replace(position=batch.position), Repair(), False
+                    self._failing_since = None
+                if not self._options.follow and subscription.is_caught_up:
+                    return True
+                try:
+                    batch = subscription.receive_batch(_IDLE_S, _BATCH_MESSAGES)
+                except (CutError, TooOldError):
+                    return False  # `_subscribe` meets the same error
+
+    def _check(self, tables: Tables, progress: Progress) -> None:
+        if self._number is not None and progress.exporter > self._number:
+            raise RefusedError(f"another exporter has taken over {tables.name}, so this one stops")
+        found, own = progress.source, self._source
+        if progress.position is None or found == own:
+            return
+        if found.cluster != own.cluster:
+            raise RefusedError(
+                f"cluster {found.cluster} has filled {tables.name}, but the client file is for cluster {own.cluster}\n"
+                "use that cluster's client file, or another --schema"
+            )
+        raise RefusedError(
+            f"{tables.name} was filled {_reader(found)}, and reading {_reader(own)} could skip streams\n"
+            "use the same credential, or another --schema\n"
+            f"to change it anyway, run: UPDATE {tables.name}.progress SET identity = '{own.identity}'"
+        )
+
+    def _subscribe(self, tables: Tables, stored: str | None) -> tuple[Subscription, Batch, Repair]:
+        """Returns a subscription that a node has accepted, its first batch, and what the operator has allowed."""
+        options = self._options
+        if stored is None:
+            try:
+                return *self._first_batch(**_arguments(options.start)), Repair()
+            except TooOldError as error:
+                raise RefusedError(
+                    f"cannot start: {error}\npass --start oldest, or --start with a new dump's position"
+                ) from None
+            except CutError as error:
+                raise _foreign("--start", error) from None
+        following, discard_from = _number(stored) + 1, None
+        try:
+            try:
+                return *self._first_batch(after=stored), Repair()
+            except CutError as cut:
+                if cut.start != options.discard_from:
+                    raise _cut(tables, cut) from None
+                following = discard_from = cut.start
+                return *self._first_batch(start=cut.start, generation=cut.generation), Repair(discard_from)
+        except TooOldError as gap:
+            target = options.skip_gap
+            if target is None or (target != "oldest" and _number(target) + 1 < max(following, gap.oldest or 0)):
+                raise _gap(following, gap, target) from None
+        try:
+            subscription, batch = self._first_batch(**_arguments(target))
+        except (CutError, TooOldError) as error:
+            raise _foreign("--skip-gap", error) from None
+        if target != "oldest":
+            end = _number(target) + 1
+        else:
+            end = batch.overall_numbers[0] if len(batch) else _number(batch.position or stored) + 1
+        return subscription, batch, Repair(discard_from, range(following, end))
+
+    def _first_batch(self, **start: Any) -> tuple[Subscription, Batch]:
+        subscription = Subscription(self._options.config, ALL_STREAMS, **start)
+        # The subscription raises UnavailableError after its timeout.
+        while True:
+            is_accepted = subscription.is_caught_up
+            batch = subscription.receive_batch(0 if is_accepted else 0.1, _BATCH_MESSAGES)
+            if batch.position is not None and (is_accepted or len(batch)):
+                return subscription, batch
+
+
+def _source(config: Config) -> Source:
+    handle, cluster, identity = load(config), ctypes.c_uint64(), ctypes.create_string_buffer(32)
+    check(lib.quorate_config_get_group(handle, cluster))
+    check(lib.quorate_config_get_identity(handle, identity, len(identity)))
+    return Source(f"{cluster.value:016x}", identity.value.decode())
+
+
+def _arguments(place: str | None) -> dict[str, Any]:
+    return {"after": place} if place and place.startswith(ALL_STREAMS) else {"start": place or 1}
+
+
+def _number(position: str) -> int:
+    """The overall number of the last message before a position."""
+    return int(position.split(":")[1])
+
+
+def _reader(source: Source) -> str:
+    return f"as {source.identity}" if source.identity else "without a credential"
+
+
+def _report_start(tables: Tables, before: Progress, repair: Repair) -> None:
+    if repair.discard_from is not None:
+        report(f"moved the rows from overall number {repair.discard_from} on to {tables.name}.discarded")
+    if gap := repair.gap:
+        report(f"skipped the overall numbers {gap[0]} to {gap[-1]}, and recorded that in {tables.name}.gaps")
+    report(f"copying to {tables.name}.messages as exporter {before.exporter}")
+
+
+def _cut(tables: Tables, cut: CutError) -> RefusedError:
+    return RefusedError(
+        f"stopped at a cut: the cluster may have lost the messages from overall number {cut.start} on\n"
+        f"rows of those messages in {tables.name}.messages: {tables.count_from(cut.start)}\n"
+        f"undo what was done with them, and then run again with --discard-from {cut.start}, "
+        f"which moves them to {tables.name}.discarded"
+    )
+
+
+def _gap(following: int, gap: TooOldError, target: str | None) -> RefusedError:
+    outdated = "" if target is None else "the position of --skip-gap is too old as well\n"
+    return RefusedError(
+        f"stopped at a gap: retention has deleted the messages from overall number {following} on, "
+        f"and the oldest one left is {gap.oldest}\n{outdated}"
+        "to go on without them, run again with --skip-gap oldest\n"
+        "or load the current state from `replay --dump`, and pass its position to --skip-gap"
+    )
+
+
+def _foreign(flag: str, error: Error) -> RefusedError:
+    return RefusedError(f"the cluster cannot continue from {flag}: {error}\ntake a new dump of this cluster")

@@ -1,0 +1,188 @@
+"""The exporter's tables, and every statement on them.
+
+The one row of `progress` has the position, and the number of the exporter that may write. A new exporter
+raises that number. Each transaction first updates the row, and only if both are as its exporter expects.
+"""
+
+import os
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+import psycopg
+from psycopg import sql
+from psycopg.conninfo import conninfo_to_dict, make_conninfo
+
+from .._errors import InvalidError
+from ._report import RefusedError, report
+from ._rows import COLUMNS, FORMAT
+
+_APPLICATION = "quorate-export"
+# Without these, a connection to a host that has vanished waits for hours.
+_TIMEOUTS = {"connect_timeout": "10", "keepalives_idle": "10", "keepalives_interval": "5", "tcp_user_timeout": "60000"}
+
+_CREATE = """
+CREATE TABLE {schema}.messages (
+    overall_number bigint PRIMARY KEY,
+    stream text COLLATE "C" NOT NULL,
+    number bigint NOT NULL,
+    entry bigint NOT NULL,
+    timestamp_ns bigint NOT NULL,
+    time timestamptz GENERATED ALWAYS AS (to_timestamp((timestamp_ns / 1000)::float8 / 1000000)) STORED,
+    value jsonb,
+    data bytea NOT NULL,
+    UNIQUE (stream, number)
+);
+CREATE TABLE {schema}.discarded (LIKE {schema}.messages, discarded_at timestamptz NOT NULL DEFAULT now());
+CREATE TABLE {schema}.gaps (
+    first_number bigint PRIMARY KEY,
+    last_number bigint NOT NULL,
+    skipped_at timestamptz NOT NULL DEFAULT now()
+);
+CREATE TABLE {schema}.progress (
+    only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+    cluster text,
+    identity text,
+    exporter bigint NOT NULL DEFAULT 0,
+    position text,
+    updated_at timestamptz
+);
+INSERT INTO {schema}.progress DEFAULT VALUES
+"""
+
+_END_OTHER_WRITERS = """
+SELECT pg_terminate_backend(pid) FROM pg_locks JOIN pg_stat_activity USING (pid)
+WHERE relation = to_regclass({progress}) AND datname = current_database() AND mode = 'RowExclusiveLock' AND granted
+    AND application_name = {application} AND pid <> pg_backend_pid()
+"""
+
+_DISCARD = """
+WITH lost AS (DELETE FROM {schema}.messages WHERE overall_number >= {first} RETURNING {columns}, time)
+INSERT INTO {schema}.discarded ({columns}, time) SELECT * FROM lost;
+DELETE FROM {schema}.gaps WHERE first_number >= {first};
+UPDATE {schema}.gaps SET last_number = {first} - 1 WHERE last_number >= {first}
+"""
+
+
+class Source(NamedTuple):
+    """Decides which messages a subscription gets. `identity` is empty without a credential."""
+
+    cluster: str
+    identity: str
+
+
+class Progress(NamedTuple):
+    source: Source
+    exporter: int
+    position: str | None
+
+
+class Repair(NamedTuple):
+    """What a batch changes besides its own rows, after a cut or a gap."""
+
+    discard_from: int | None = None
+    gap: range = range(0)
+
+
+def connection_string(database: str) -> str:
+    try:
+        given = conninfo_to_dict(database)
+    except psycopg.ProgrammingError:
+        # The error would repeat the text, which may have a password.
+        raise InvalidError("--database is neither a postgresql:// URL nor a list such as `host=db dbname=trades`") from None
+    defaults = {key: value for key, value in _TIMEOUTS.items() if f"PG{key.upper()}" not in os.environ}
+    return make_conninfo("", **{**defaults, **given, "application_name": _APPLICATION, "client_encoding": "UTF8"})
+
+
+class Tables:
+    def __init__(self, connection: psycopg.Connection[Any], schema: str) -> None:
+        self._connection, self._schema = connection, schema
+        self.name = sql.Identifier(schema).as_string(connection)
+        connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
+
+    def open(self) -> Progress:
+        """Creates the tables unless they exist, and reads the position."""
+        if (encoding := self._connection.info.parameter_status("server_encoding")) != "UTF8":
+            raise RefusedError(f"the database has the encoding {encoding}, which cannot hold every message; use UTF8")
+        if not self._exist():
+            try:
+                with self._connection.transaction():
+                    self._run("SET LOCAL lock_timeout = '5s'")
+                    # IF NOT EXISTS would need the right to create schemas.
+                    if self._one("SELECT to_regnamespace({name})", name=self.name) is None:
+                        self._run("CREATE SCHEMA {schema}")
+                    self._run(_CREATE)
+            except psycopg.DatabaseError:
+                # Another exporter may have been faster.
+                if self._connection.broken or not self._exist():
+                    raise
+        row = self._run("SELECT cluster, identity, exporter, position FROM {schema}.progress").fetchone()
+        if row is None:
+            raise RefusedError(f"{self.name}.progress has lost its row; export to another --schema")
+        return Progress(Source(row[0], row[1]), row[2], row[3])
+
+    def claim(self, source: Source) -> Progress | None:
+        """Fences every earlier exporter. Returns None if another source has filled the tables."""
+        statement = """
+            UPDATE {schema}.progress SET exporter = exporter + 1, cluster = {cluster}, identity = {identity}
+            WHERE position IS NULL OR cluster = {cluster} AND identity = {identity} RETURNING exporter, position"""
+        with self._connection.transaction():
+            row = self._lock(statement, cluster=source.cluster, identity=source.identity)
+        return None if row is None else Progress(source, row[0], row[1])
+
+    def append(self, before: Progress, position: str, rows: Iterable[bytes] | None, repair: Repair) -> bool:
+        """Writes a batch and its position. Returns False, and changes nothing, if `before` is outdated."""
+        statement = """
+            UPDATE {schema}.progress SET position = {position}, updated_at = now()
+            WHERE exporter = {exporter} AND position IS NOT DISTINCT FROM {before} RETURNING 1"""
+        with self._connection.transaction():
+            if self._lock(statement, position=position, exporter=before.exporter, before=before.position) is None:
+                return False
+            if repair.discard_from is not None:
+                self._run(_DISCARD, first=repair.discard_from)
+            if gap := repair.gap:
+                self._run("INSERT INTO {schema}.gaps VALUES ({first}, {last})", first=gap[0], last=gap[-1])
+            if rows is not None:
+                self.copy(rows)
+        return True
+
+    def copy(self, rows: Iterable[bytes]) -> None:
+        with self._connection.cursor().copy(
+            self._compose("COPY {schema}.messages ({columns}) FROM STDIN " + FORMAT)
+        ) as copy:
+            for piece in rows:
+                copy.write(piece)
+
+    def count_from(self, first: int) -> int:
+        return int(self._one("SELECT count(*) FROM {schema}.messages WHERE overall_number >= {first}", first=first))
+
+    def _exist(self) -> bool:
+        query = "SELECT count(*) FROM pg_tables WHERE schemaname = {name} AND tablename = 'progress'"
+        return bool(self._one(query, name=self._schema))
+
+    def _lock(self, update: str, **values: object) -> Any:
+        """Runs an update of `progress`, and returns its row.
+
+        An exporter that was paused or cut off in a transaction still holds the lock, and so may this one's
+        previous connection. No timeout of the server ends a COPY that waits for input, so this does.
+        """
+        try:
+            cursor = self._run("SET LOCAL lock_timeout = '2s'; SAVEPOINT locking;" + update + ";RELEASE locking", **values)
+        except psycopg.errors.LockNotAvailable:
+            self._run("ROLLBACK TO locking; RELEASE locking")
+            if self._run(_END_OTHER_WRITERS, progress=f"{self.name}.progress", application=_APPLICATION).rowcount:
+                report("ended an exporter's connection that had stalled in a transaction")
+            return self._run(update, **values).fetchone()
+        while cursor.description is None and cursor.nextset():
+            pass
+        return cursor.fetchone()
+
+    def _compose(self, statement: str, **values: object) -> sql.Composed:
+        # Literals and not parameters, whose placeholders a % in the schema's name would disturb.
+        literals = {name: sql.Literal(value) for name, value in values.items()}
+        return sql.SQL(statement).format(schema=sql.Identifier(self._schema), columns=sql.SQL(COLUMNS), **literals)
+
+    def _run(self, statement: str, **values: object) -> psycopg.Cursor[Any]:
+        return self._connection.execute(self._compose(statement, **values), prepare=False)
+
+    def _one(self, query: str, **values: object) -> Any:
+        return self._run(query, **values).fetchall()[0][0]
