@@ -54,7 +54,8 @@ pub mod environment {
 
 /// Events that a node reports, and events that a service emits.
 pub mod events {
-    pub use crate::link::{EventReceiver, ServiceEvent};
+    pub use crate::link::{EventKey, EventReceiver, ServiceEvent};
+    pub use crate::runtime::calls::{Call, Calls};
     pub use crate::runtime::events::{EventCode, EventInfo, NodeEvent, Severity};
 
     #[doc(hidden)]

@@ -171,6 +171,10 @@ pub const EVENTS_MAX: usize = 4096;
 pub const RAISED_EVENTS_MAX: usize = 64 * 1024;
 /// Largest event of a service, in bytes.
 pub const EVENT_BYTES_MAX: usize = 256;
+/// Largest command with which a call to another system reports its outcome, in bytes.
+pub const CALL_RESULT_BYTES_MAX: usize = 1024;
+/// Calls to other systems that may be under way at once.
+pub const CALLS_MAX: usize = 256;
 /// Largest message of an output stream, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 32 * 1024;
 /// Bytes that one log entry may publish, counting [`MESSAGE_OVERHEAD_BYTES`] for each message.

@@ -34,7 +34,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 pub use self::durability::{Durability, DurabilityLevel};
 pub use self::members::{ListInForce, ListRequest, MemberProgress};
-pub use self::outlet::{EventReceiver, EventSender, ServiceEvent, outlet};
+pub use self::outlet::{EventKey, EventReceiver, EventSender, ServiceEvent, outlet};
 pub use counters::{
     Cell, Column, EventWords, FollowerWords, Layout, OldClientWords, Shared, SharedPage,
     SharedWords, StageWords, Table, ThreadOf, ThreadWords,
@@ -445,6 +445,16 @@ pub enum CoreToControl {
         /// `None` if the target has the whole log and commands are paused. Otherwise its lag in bytes;
         /// the leader still accepts commands.
         behind: Option<u64>,
+    },
+    /// A leadership transfer or a cluster stop waits for the service events that are under way.
+    AwaitsEvents {
+        /// The longest that it waits from here on, ns. With 0, the wait is over.
+        wait_ns: u64,
+    },
+    /// That wait has ended with events still under way.
+    EventsInterrupted {
+        /// How long it took, ns.
+        waited_ns: u64,
     },
     /// An applied entry has changed a cluster setting.
     Control {

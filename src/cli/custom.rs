@@ -4,14 +4,15 @@ use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use super::cluster::service_events::{Handler, NewHandler};
+use super::cluster::service_events::NewHandler;
 use super::data::codec::Codec;
-use quorate_base::link::ServiceEvent;
+use quorate_base::link::{EventReceiver, ServiceEvent};
 use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
 use quorate_machine::typed::{Machine, Message};
 use quorate_runtime::Client;
 use quorate_runtime::ClientConfig;
+use quorate_runtime::calls::{Calls, handle_in_order};
 
 /// Like [`main`](crate::main), with a handler for the service's events. `tools/examples/credit.rs` is
 /// a complete program.
@@ -38,8 +39,9 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     /// its own thread, and gets each event's number, the event, and a client of the cluster.
     ///
     /// An event is acknowledged after `Ok`. After an error or a panic it is retried, with a delay of
-    /// up to 5 seconds, and later events wait. After a restart or a change of leader an event may be
-    /// handled again, even on two nodes at once, so make its effect idempotent.
+    /// up to 5 seconds, and later events wait. After a crash or a partition an event may be handled
+    /// again, even on two nodes at once, so make its effect idempotent. To call another system, prefer
+    /// [`Program::calls`].
     pub fn on_event<T, E: Display>(
         self,
         mut handler: impl FnMut(u64, S::Event, &Client<S>) -> Result<T, E> + Send + 'static,
@@ -61,6 +63,20 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
         self.with_handler(handler)
     }
 
+    /// Makes a call to another system for each event, and gives the service its outcome as a command.
+    /// It replaces an event handler. `tools/examples/payouts.rs` is a complete program.
+    pub fn calls(self, calls: Calls<S::Event, S::Command>) -> Self
+    where
+        S: Machine,
+    {
+        Self { handler: Some(Box::new(move |_, events| calls.start(events))), ..self }
+    }
+
+    /// Like [`Program::calls`], for the result of [`Calls::raw`].
+    pub fn raw_calls(self, calls: Calls<Box<[u8]>, Vec<u8>>) -> Self {
+        Self { handler: Some(Box::new(move |_, events| calls.start(events))), ..self }
+    }
+
     /// Gives the handler's client an identity. It is anonymous otherwise.
     pub fn credential_file(self, path: impl Into<PathBuf>) -> Self {
         Self { credential_file: Some(path.into()), ..self }
@@ -71,9 +87,9 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     pub fn main(self) -> ExitCode {
         let Self { factory, handler, credential_file } = self;
         let handler = handler.map(|new| -> NewHandler {
-            Box::new(move |mut config: ClientConfig| {
+            Box::new(move |mut config: ClientConfig, events| {
                 (config.name, config.credential_file) = ("events".to_owned(), credential_file);
-                new(config)
+                new(config, events)
             })
         });
         super::program::set_custom();
@@ -84,12 +100,13 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
         self,
         mut handler: impl FnMut(u64, &[u8], &Client<M>) -> Result<T, E> + Send + 'static,
     ) -> Self {
-        let new = move |config| -> std::io::Result<Handler> {
+        let new = move |config: ClientConfig, events: EventReceiver| {
             let client = Client::unconnected(config)?;
-            Ok(Box::new(move |event: &ServiceEvent| {
+            let handle = move |event: &ServiceEvent| {
                 let result = handler(event.number(), event.bytes(), &client);
                 result.map(drop).map_err(|error| error.to_string())
-            }))
+            };
+            handle_in_order(handle, events)
         };
         Self { handler: Some(Box::new(new)), ..self }
     }

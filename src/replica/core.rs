@@ -178,6 +178,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         core.counters.replayed_timer_failures = core.state.timer_failures().total;
         core.counters.replayed_hook_failures =
             core.state.effects().outbox.dropped.map_or(0, |(count, _)| count);
+        core.counters.replayed_rejected_results =
+            core.state.effects().outbox.rejected_results().map_or(0, |(count, ..)| count);
         core.share_positions();
         core.share_applied();
         core.share_durability();
@@ -394,7 +396,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::MayAckMemory(may) => self.may_ack_memory = may,
             ControlToCore::Locate { node, address } => self.locate(node, address),
             ControlToCore::Admitted => self.provisional = false,
-            ControlToCore::HandOver { to } => self.start_leadership_transfer(to),
+            ControlToCore::HandOver { to } => self.start_leadership_transfer(to, now),
             ControlToCore::KeepLead => self.resume_leading(),
             ControlToCore::StopGroup(by) => self.stop_group(by, now),
             ControlToCore::StopWithout(node) => self.stop_without(node),

@@ -47,6 +47,7 @@ pub(super) struct Counters {
     /// Timer and hook failures of the start-up replay, which are not reported again.
     pub(super) replayed_timer_failures: u64,
     pub(super) replayed_hook_failures: u64,
+    pub(super) replayed_rejected_results: u64,
 }
 
 impl Counters {
@@ -166,8 +167,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         words.events_emitted.store(effects.outbox.last(), Relaxed);
         words.events_acknowledged.store(effects.outbox.cursor(), Relaxed);
+        words.events_waiting.store(effects.outbox.waiting(), Relaxed);
+        if let Some((count, number, why)) = effects.outbox.rejected_results() {
+            words.rejected_result.store(number, Relaxed);
+            words.rejected_result_code.store(why.0.into(), Relaxed);
+            words.results_rejected.store(count - self.counters.replayed_rejected_results, Release);
+        }
         if let Some(outlet) = self.outlet() {
             outlet.set_cursor(effects.outbox.cursor());
+            let (failures, given_up) = outlet.failures();
+            words.event_failures.store(failures, Relaxed);
+            words.calls_given_up.store(given_up, Relaxed);
         }
     }
 
@@ -182,6 +192,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) if leading.over => CoreRole::Idle,
             Work::Leader(_) => CoreRole::Leader,
         };
+        if role != CoreRole::Leader
+            && let Some(outlet) = self.outlet()
+        {
+            outlet.end_term();
+        }
         words.set_role(role, self.leader());
         self.list_followers(role == CoreRole::Leader);
     }

@@ -84,6 +84,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 | CoreToControl::Entered { .. }
                 | CoreToControl::Opened(_)
                 | CoreToControl::HandOver { .. }
+                | CoreToControl::AwaitsEvents { .. }
                 | CoreToControl::Readmit { .. }
                 | CoreToControl::Weighed(_)
                 | CoreToControl::Control { .. }

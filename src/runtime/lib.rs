@@ -5,6 +5,7 @@
 #![allow(missing_docs, clippy::missing_errors_doc)] // most items are public only for other crates
 
 pub mod admin;
+pub mod calls;
 mod catch_up_rate;
 pub mod doctor;
 mod edge;

@@ -13,6 +13,7 @@ const ORDER: &[&[&str]] = &[
     &["catch_up_rate"],
     &["config"],
     &["terminal"],
+    &["calls"],
     &["telemetry"],
     &["security"],
     // A transport opens a client's network from the client's options.

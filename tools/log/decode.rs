@@ -15,7 +15,7 @@ use quorate::frame::order::strict_order_in;
 use quorate::frame::output::SETTING_FEATURE_LEVEL;
 use quorate::frame::payload::{
     CommandPrefix, EventCursor, GroupSetting, SETTING_GROUP_STOPS, SessionClose, SessionOpen,
-    TermStart, TimerFired, batch_items,
+    TermStart, TimerFired, batch_items, call_result,
 };
 use quorate::frame::schema::SchemaPart;
 use quorate::frame::skip::Resolution;
@@ -200,7 +200,11 @@ fn timer(payload: &[u8]) -> Option<Fields> {
 
 fn event_cursor(payload: &[u8]) -> Option<Fields> {
     let (cursor, _) = EventCursor::read_from_prefix(payload).ok()?;
-    Some(vec![("events_through", json!(cursor.through.get()))])
+    let mut fields = vec![("events_through", json!(cursor.through.get()))];
+    if let Some((number, command)) = call_result(payload) {
+        fields.extend([("result_of_event", json!(number)), ("result_bytes", json!(command.len()))]);
+    }
+    Some(fields)
 }
 
 fn prefix(payload: &[u8]) -> Option<(Fields, &[u8])> {

@@ -85,6 +85,15 @@ pub struct EventCursor {
     pub through: U64,
 }
 
+/// The event number and the command that follow an [`EventCursor`], if the entry has the result of a
+/// call. That needs feature level 6.
+#[doc(hidden)]
+#[must_use]
+pub fn call_result(payload: &[u8]) -> Option<(u64, &[u8])> {
+    let (number, command) = payload.get(size_of::<EventCursor>()..)?.split_first_chunk()?;
+    Some((u64::from_le_bytes(*number), command))
+}
+
 /// [`super::Kind::GroupSetting`]: a key, and a value whose meaning the key gives. The name (UTF-8) of who wanted it follows, if
 /// anybody did.
 #[derive(

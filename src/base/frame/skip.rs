@@ -88,6 +88,7 @@ pub fn is_skippable(kind: Kind, payload: &[u8]) -> bool {
         kind,
         Kind::Command | Kind::CommandBatch | Kind::Timer | Kind::SessionOpen | Kind::SessionClose
     ) || kind == Kind::GroupSetting && Operation::read(payload).is_some()
+        || kind == Kind::EventCursor && super::payload::call_result(payload).is_some()
 }
 
 /// The entries that committed skip records name. Only its creation allocates.

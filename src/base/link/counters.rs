@@ -433,6 +433,18 @@ shared_words! {
     longest_cycle_first,
     /// The last of them (core).
     longest_cycle_last,
+    /// Service events that are not finished (core).
+    events_waiting,
+    /// Failed attempts of this process to handle a service event (core).
+    event_failures,
+    /// Calls that this process has given up (core).
+    calls_given_up,
+    /// Results of calls that were rejected, reported as Q-1510 (core); acquire/release.
+    results_rejected,
+    /// The event number of the last such result (core).
+    rejected_result,
+    /// Its rejection code (core).
+    rejected_result_code,
     ;
     /// A leader's record of each peer; empty on other nodes (core).
     followers: FollowerWords * NODES_MAX,

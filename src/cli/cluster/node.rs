@@ -76,11 +76,9 @@ pub(crate) fn run(
     let is_custom = handler.is_some() || service.name().parse::<ServiceKind>().is_err();
     let consume_events = || {
         let _background = Placement::enter(&settings.threads);
-        let handler = match &drill {
-            Some(drill) => Some(service_events::recorder(service.clone(), drill.event_file()?)),
-            None => handler.map(|new| new(ClientConfig::of(&settings))).transpose()?,
-        };
-        service_events::start(service.clone(), handler)
+        let drill_file = drill.as_ref().map(drill::Membership::event_file).transpose()?;
+        let handler = handler.map(|start| (start, ClientConfig::of(&settings)));
+        service_events::start(service.clone(), handler, drill_file)
     };
     let outlet = is_custom.then(consume_events).transpose();
     let outlet = outlet.map_err(Failure::host("starting the thread for service events"))?;

@@ -4,43 +4,53 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::RecvTimeoutError;
 
 use quorate_base::link::{EventReceiver, EventSender, ServiceEvent, outlet};
 use quorate_base::text::escape;
-use quorate_io::process::panic_shield::Shield;
-use quorate_io::process::unread::unread_bytes;
+use quorate_io::process::unread::{check_reader, unread_bytes};
 use quorate_machine::service::{MessageKind, Service};
 use quorate_runtime::ClientConfig;
+use quorate_runtime::calls::handle_in_order;
 use quorate_runtime::terminal::complain;
 
 const IDLE: Duration = Duration::from_secs(60);
 /// How often the reader's progress is checked while it has lines to read.
 const READ_CHECK: Duration = Duration::from_millis(5);
+/// The same while no more lines may be written.
+const FULL_CHECK: Duration = Duration::from_millis(1);
 /// The most lines that are written between two such checks.
 const LINES_MAX: usize = 256;
-/// The delay before a failed handler is called again doubles between these bounds.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The bounds on the number of unread lines. Lines in a pipe cannot be withdrawn when the node stops
+/// leading, so their number follows the reader's pace.
+const WINDOW: (usize, usize) = (2, 64 * 1024);
+/// A line that stays unread for longer than this shrinks the window.
+const READ_DELAY: Duration = Duration::from_millis(200);
 
-pub(crate) type Handler = Box<dyn FnMut(&ServiceEvent) -> Result<(), String> + Send>;
-/// Creates the handler, given the configuration for its client.
-pub(crate) type NewHandler = Box<dyn FnOnce(ClientConfig) -> io::Result<Handler>>;
+/// Starts the program's threads that consume the events, given the configuration for a client.
+pub(crate) type NewHandler = Box<dyn FnOnce(ClientConfig, EventReceiver) -> io::Result<()>>;
 
-/// Starts the thread that consumes the events. `service` only supplies the text form.
+/// Starts the consumer of the events. In a drill, it only appends them to `drill_file`. `service`
+/// supplies the text form.
 pub(super) fn start(
     service: impl Service + 'static,
-    handler: Option<Handler>,
+    handler: Option<(NewHandler, ClientConfig)>,
+    drill_file: Option<File>,
 ) -> io::Result<EventSender> {
     let (outlet, event_receiver) = outlet();
-    let thread = std::thread::Builder::new().name("service-events".to_owned());
-    if let Some(handler) = handler {
-        let shield = Shield::new()?;
-        thread.spawn(move || handle(handler, shield, &event_receiver))?;
+    if let Some(mut file) = drill_file {
+        let record = move |event: &ServiceEvent| {
+            file.write_all(line_of(&service, event).as_bytes()).map_err(|error| error.to_string())
+        };
+        handle_in_order(record, event_receiver)?;
+    } else if let Some((start, config)) = handler {
+        start(config, event_receiver)?;
     } else {
-        thread.spawn(move || {
+        std::thread::Builder::new().name("service-events".to_owned()).spawn(move || {
             if let Err(error) = print(&service, &event_receiver) {
+                event_receiver.finish_within(Duration::ZERO);
                 complain(&format!(
                     "cannot write service events to stdout: {error}; they stay queued"
                 ));
@@ -48,38 +58,6 @@ pub(super) fn start(
         })?;
     }
     Ok(outlet)
-}
-
-/// Calls the handler for each event until it succeeds, here or on a later leader.
-fn handle(mut handler: Handler, mut shield: Shield, event_receiver: &EventReceiver) {
-    loop {
-        let (delivery, event) = match event_receiver.receive(IDLE) {
-            Ok(received) => received,
-            Err(RecvTimeoutError::Timeout) => continue,
-            Err(RecvTimeoutError::Disconnected) => return,
-        };
-        let mut delay = RETRY.0;
-        while event_receiver.is_open(delivery) {
-            let mut result = Ok(());
-            let ran = shield.run(&mut || result = handler(&event));
-            match ran.map_err(|cause| format!("panicked: {cause}")).and(result) {
-                Ok(()) => event_receiver.acknowledge(delivery),
-                Err(why) => {
-                    let (number, why) = (event.number(), escape::text(&why));
-                    complain(&format!("cannot handle service event {number}: {why}; retrying"));
-                    std::thread::sleep(delay);
-                    delay = (2 * delay).min(RETRY.1);
-                }
-            }
-        }
-    }
-}
-
-/// A handler that only appends each event to `file`. `service` supplies the text form.
-pub(super) fn recorder(service: impl Service + 'static, mut file: File) -> Handler {
-    Box::new(move |event: &ServiceEvent| {
-        file.write_all(line_of(&service, event).as_bytes()).map_err(|error| error.to_string())
-    })
 }
 
 /// An event as `NUMBER TEXT`, with a line end.
@@ -93,12 +71,16 @@ fn line_of(service: &dyn Service, event: &ServiceEvent) -> String {
 /// Prints each event, and acknowledges it once the whole line has been read.
 fn print(service: &dyn Service, event_receiver: &EventReceiver) -> io::Result<()> {
     let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
-    // The end of each unread line. The capacity of the pipe bounds their number.
-    let (mut written, mut unread) = (0_u64, VecDeque::new());
+    // The end of each unread line, and when it was written.
+    let (mut written, mut unread, mut window) = (0_u64, VecDeque::new(), WINDOW.0);
     loop {
         let mut timeout = if unread.is_empty() { IDLE } else { READ_CHECK };
-        for _ in 0..LINES_MAX {
-            let (delivery, event) = match event_receiver.receive(std::mem::take(&mut timeout)) {
+        let room = window.saturating_sub(unread.len());
+        if room == 0 {
+            std::thread::sleep(FULL_CHECK);
+        }
+        for _ in 0..room.min(LINES_MAX) {
+            let (delivery, event) = match event_receiver.take(std::mem::take(&mut timeout)) {
                 Ok(received) => received,
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -106,14 +88,21 @@ fn print(service: &dyn Service, event_receiver: &EventReceiver) -> io::Result<()
             let line = line_of(service, &event);
             io::stdout().write_all(line.as_bytes())?;
             written += line.len() as u64;
-            unread.push_back((written, delivery));
+            unread.push_back((written, delivery, Instant::now()));
         }
-        if unread.is_empty() {
-            continue;
-        }
+        let Some(&(.., oldest)) = unread.front() else { continue };
         io::stdout().flush()?;
+        let is_late = oldest.elapsed() > READ_DELAY;
         let read = written.saturating_sub(unread_bytes(&out)?);
-        let lines = unread.partition_point(|(end, _)| *end <= read);
-        unread.drain(..lines).for_each(|(_, delivery)| event_receiver.acknowledge(delivery));
+        let lines = unread.partition_point(|(end, ..)| *end <= read);
+        if is_late && lines == 0 {
+            check_reader(&out)?;
+        }
+        if is_late {
+            window = window.saturating_sub(lines).min(unread.len()).max(WINDOW.0);
+        } else if unread.len() >= window {
+            window = (window + lines).min(WINDOW.1);
+        }
+        unread.drain(..lines).for_each(|(_, delivery, _)| event_receiver.acknowledge(delivery));
     }
 }

@@ -56,6 +56,11 @@ impl Closing {
         *self = Self { until: Some(now.plus(TIMEOUT_NS)), last: None };
     }
 
+    /// The core appends the stop entry only after up to `wait_ns`, so the timeout starts then.
+    pub(crate) fn postpone(&mut self, now: Nanos, wait_ns: u64) {
+        self.until = self.until.map(|_| now.plus(wait_ns + TIMEOUT_NS));
+    }
+
     /// Whether this leader is waiting for the other nodes.
     #[must_use]
     pub const fn is_under_way(&self) -> bool {

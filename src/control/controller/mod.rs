@@ -344,6 +344,7 @@ impl Controller {
                 }
             }
             CoreToControl::LimitRaised { id, to, .. } => self.limits.raised(id, to),
+            CoreToControl::AwaitsEvents { wait_ns } => self.cluster_stop.postpone(now, wait_ns),
             CoreToControl::Succeeded(succession) => self.ancestry.add(succession),
             CoreToControl::ApplyStopped(_) => self.request_stop(Stop::CannotApply),
             _ => {}

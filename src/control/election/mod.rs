@@ -554,9 +554,11 @@ impl Election {
                 self.on_control(control, before, now);
             }
             CoreToControl::HandOver { to, behind } => self.on_transfer_progress(now, to, behind),
+            CoreToControl::AwaitsEvents { wait_ns } => self.postpone_transfer(now, wait_ns),
             CoreToControl::GroupStops { position, .. } => self.group_stops_at = Some(position),
             CoreToControl::Lane(_)
             | CoreToControl::Opened(_)
+            | CoreToControl::EventsInterrupted { .. }
             | CoreToControl::Weighed(_)
             | CoreToControl::ServiceVersion { .. }
             | CoreToControl::LimitRaised { .. }

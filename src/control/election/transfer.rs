@@ -167,6 +167,15 @@ impl Election {
         }
     }
 
+    /// The core pauses commands only after up to `wait_ns`, so the transfer's timeout starts then.
+    pub(super) fn postpone_transfer(&mut self, now: Nanos, wait_ns: u64) {
+        if let Phase::Leading(leader_state) = &mut self.phase
+            && let Some(hand_over) = &mut leader_state.hand_over
+        {
+            hand_over.until = now.plus(wait_ns + self.settings.leader_timeout_ns);
+        }
+    }
+
     /// Requests the reservations. The peers come first, because this node's own write blocks its thread.
     fn request_reservations(&mut self, leadership: Leadership, hand_over: Transfer) {
         let Transfer { next, .. } = hand_over;

@@ -523,6 +523,12 @@ catalogue! {
     1506 SLOW_REQUEST Warning
         "A command or a query kept the node from all other work for 100 ms or more, or has run for 5 s. Reported at most once a second."
         "Divide the command's work, or run the query as a report.",
+    1510 CALL_RESULT_REJECTED Error
+        "The command with a call's outcome was rejected. After the service's own error it is dropped, and otherwise retried. Reported at most once a second."
+        "Fix the service, or remove the named cause.",
+    1511 EVENTS_INTERRUPTED Warning
+        "A leader handed over or stopped while service events were under way. The next leader delivers them again."
+        "Shorten the handler's timeouts, or raise `finish_within`.",
     1540 FIX_LOGGED_ON Info
         "A counterparty logged on. FIX events appear only on a gateway's stderr."
         "",

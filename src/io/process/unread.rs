@@ -25,12 +25,15 @@ pub fn unread_bytes(out: &File) -> io::Result<u64> {
     }
     // Unlike a pipe, a socket drops its unread bytes when the reader closes it.
     if kind.is_socket() {
-        let mut state = libc::pollfd { fd: out.as_raw_fd(), events: 0, revents: 0 };
-        // SAFETY: the pointer is to one live structure.
-        unsafe { libc::poll(&raw mut state, 1, 0) };
-        if state.revents & libc::POLLERR != 0 {
-            return Err(ErrorKind::BrokenPipe.into());
-        }
+        check_reader(out)?;
     }
     Ok(bytes.into())
+}
+
+/// Fails with `BrokenPipe` if the reader has closed the pipe or socket.
+pub fn check_reader(out: &File) -> io::Result<()> {
+    let mut state = libc::pollfd { fd: out.as_raw_fd(), events: 0, revents: 0 };
+    // SAFETY: the pointer is to one live structure.
+    unsafe { libc::poll(&raw mut state, 1, 0) };
+    if state.revents & libc::POLLERR == 0 { Ok(()) } else { Err(ErrorKind::BrokenPipe.into()) }
 }

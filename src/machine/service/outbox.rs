@@ -1,6 +1,8 @@
-//! Events of a service for the outside, as replicated state: those since the cursor, numbered from 1, in a bounded ring.
+//! The unfinished events of a service, as replicated state: numbered from 1, in a bounded queue.
 //!
-//! They are kept until an entry of the log says that they were delivered, so whoever leads next goes on there.
+//! An event is kept until a log entry finishes it, so the next leader continues with the rest. An
+//! acknowledgement finishes all events up to a number. From feature level 6, the result of a call
+//! finishes one event, in any order.
 
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
@@ -10,17 +12,29 @@ use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
 use super::schema::TypeRules;
 use quorate_base::limits::{EVENT_BYTES_MAX, EVENTS_MAX, RAISED_EVENTS_MAX};
+use quorate_base::link::EventKey;
+use quorate_base::types::GroupId;
 
 /// One event.
 #[derive(Clone, Copy, Debug)]
-struct Slot {
+pub(crate) struct Slot {
+    number: u64,
+    /// The id of the term in which it was emitted; 0 below feature level 6.
+    origin: u64,
     length: u16,
     bytes: [u8; EVENT_BYTES_MAX],
 }
 
 impl Slot {
-    fn zeroed(length: usize) -> Self {
-        Self { length: length as u16, bytes: [0; EVENT_BYTES_MAX] }
+    fn zeroed(number: u64, origin: u64, length: usize) -> Self {
+        Self { number, origin, length: length as u16, bytes: [0; EVENT_BYTES_MAX] }
+    }
+    fn bytes(&self) -> &[u8] {
+        &self.bytes[..usize::from(self.length)]
+    }
+    /// Changes [`Outbox::finished`] when a result finishes this event.
+    fn mark(&self) -> u64 {
+        Fingerprint::new(0xCA11).word(self.number).finish()
     }
 }
 
@@ -28,14 +42,18 @@ impl Slot {
 /// reserved at once, but touched only when used.
 #[derive(Debug)]
 pub struct Outbox {
-    /// The events after the cursor.
+    /// The unfinished events, by rising number.
     slots: VecDeque<Slot>,
     /// The limit that was given to [`Outbox::new`].
     base_max: usize,
     /// The limit in force.
     limit: usize,
-    /// Everything through this number was delivered.
-    cursor: u64,
+    /// Feature level 6 is in force.
+    takes_results: bool,
+    /// The [`Slot::origin`] of new events.
+    origin: u64,
+    /// Identifies the set of all events that a result has finished.
+    finished: u64,
     /// Number of the last one.
     last: u64,
     /// Of all there ever were, in their order.
@@ -46,6 +64,8 @@ pub struct Outbox {
     burst: u64,
     /// How many hooks have overlooked a refused call, and the last cause. Not replicated.
     pub dropped: Option<(u64, Rejection)>,
+    /// How many results were rejected, and the last one's event and cause. Not replicated.
+    rejected: Option<(u64, u64, Rejection)>,
     /// Kept here because a `Context` reaches it without growing, and `Effects` cannot gain a field.
     pub(crate) type_rules: TypeRules,
 }
@@ -79,7 +99,10 @@ impl Outbox {
             slots: VecDeque::with_capacity(limit(events_max, true)),
             base_max: events_max,
             limit: events_max,
-            cursor: 0,
+            takes_results: false,
+            origin: 0,
+            finished: 0,
+            rejected: None,
             last: 0,
             hash: 0,
             before: (0, 0),
@@ -92,10 +115,71 @@ impl Outbox {
     pub(crate) fn use_raised_limit(&mut self, raised: bool) {
         self.limit = limit(self.base_max, raised);
     }
-    /// Everything through this number was delivered.
+    /// Selects the image of feature level 6, or the one below it. Unset it only before a restore.
+    pub(crate) fn use_results(&mut self, takes_results: bool) {
+        self.takes_results = takes_results;
+    }
+    pub(crate) fn set_origin(&mut self, origin: u64) {
+        self.origin = origin;
+    }
+    /// Everything through this number is finished.
     #[must_use]
     pub fn cursor(&self) -> u64 {
-        self.cursor
+        self.slots.front().map_or(self.last, |slot| slot.number - 1)
+    }
+    /// The number of unfinished events.
+    #[must_use]
+    pub fn waiting(&self) -> u64 {
+        self.slots.len() as u64
+    }
+    /// The index of the first event after `number`.
+    fn index_after(&self, number: u64) -> usize {
+        // The newest events have no gaps, and a consumer that keeps up asks for those.
+        let from_end = self.last.saturating_sub(number) as usize;
+        let index = self.slots.len().saturating_sub(from_end);
+        if self.slots.get(index).is_none_or(|slot| slot.number > number) {
+            return index;
+        }
+        self.slots.partition_point(|slot| slot.number <= number)
+    }
+    fn index_of(&self, number: u64) -> Option<usize> {
+        let index = self.index_after(number.checked_sub(1)?);
+        (self.slots.get(index)?.number == number).then_some(index)
+    }
+    /// The first unfinished event after `number`: its number, key and bytes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn event_after(&self, number: u64, group: GroupId) -> Option<(u64, EventKey, &[u8])> {
+        let slot = self.slots.get(self.index_after(number))?;
+        let origin = match slot.origin {
+            // Older images have no origins, and every node must find the same key.
+            0 => Fingerprint::new(group.0).bytes(slot.bytes()).finish(),
+            origin => origin,
+        };
+        Some((slot.number, EventKey::new(origin, slot.number), slot.bytes()))
+    }
+    /// Removes one event, and returns it unless it was finished before.
+    pub(crate) fn finish(&mut self, number: u64) -> Option<Slot> {
+        let slot = self.slots.remove(self.index_of(number)?)?;
+        self.finished ^= slot.mark();
+        if self.slots.is_empty() {
+            self.slots.clear(); // returns to the start of the memory
+        }
+        Some(slot)
+    }
+    /// Undoes [`Outbox::finish`].
+    pub(crate) fn reopen(&mut self, slot: &Slot) {
+        self.slots.insert(self.index_after(slot.number), *slot);
+        self.finished ^= slot.mark();
+    }
+    pub(crate) fn count_rejected(&mut self, number: u64, why: Rejection) {
+        self.rejected = Some((self.rejected.map_or(1, |(count, ..)| count + 1), number, why));
+    }
+    /// How many results this copy of the state has rejected, and the last one's event and cause.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rejected_results(&self) -> Option<(u64, u64, Rejection)> {
+        self.rejected
     }
     /// Number of the last event; 0 before the first.
     #[must_use]
@@ -105,8 +189,7 @@ impl Outbox {
     /// The event of this number, if it is kept.
     #[must_use]
     pub fn event(&self, number: u64) -> Option<&[u8]> {
-        let slot = self.slots.get(number.checked_sub(self.cursor)?.checked_sub(1)? as usize)?;
-        Some(&slot.bytes[..usize::from(slot.length)])
+        self.slots.get(self.index_of(number)?).map(Slot::bytes)
     }
     /// Puts an event at the end; returns its number.
     ///
@@ -121,7 +204,7 @@ impl Outbox {
         }
         self.last += 1;
         self.burst = self.burst.max(self.last - self.before.0);
-        let mut slot = Slot::zeroed(bytes.len());
+        let mut slot = Slot::zeroed(self.last, self.origin, bytes.len());
         slot.bytes[..bytes.len()].copy_from_slice(bytes);
         self.slots.push_back(slot);
         self.hash = Fingerprint::new(self.hash).word(self.last).bytes(bytes).finish();
@@ -137,14 +220,13 @@ impl Outbox {
     }
     /// Everything through `number` was delivered; never more than there is, never back.
     pub fn delivered(&mut self, number: u64) {
-        let cursor = number.clamp(self.cursor, self.last);
-        if cursor == self.last {
+        let count = self.index_after(number);
+        if count == self.slots.len() {
             // This also returns to the start of the memory, so that little of it is ever touched.
             self.slots.clear();
         } else {
-            self.slots.drain(..(cursor - self.cursor) as usize);
+            self.slots.drain(..count);
         }
-        self.cursor = cursor;
     }
     /// A unit begins.
     #[inline]
@@ -153,26 +235,32 @@ impl Outbox {
     }
     /// The unit leaves no trace.
     pub fn roll_back(&mut self) {
+        self.slots.truncate(self.index_after(self.before.0));
         (self.last, self.hash) = self.before;
-        self.slots.truncate(self.last.saturating_sub(self.cursor) as usize);
     }
     /// Fingerprint of it.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        Fingerprint::new(self.hash).word(self.cursor).word(self.last).finish()
+        Fingerprint::new(self.hash ^ self.finished).word(self.cursor()).word(self.last).finish()
     }
     /// Writes `events_max u64 | event_bytes_max u64 | cursor u64 | last u64 | hash u64 | each since the cursor: length u64,
-    /// bytes`.
+    /// bytes`. From feature level 6, `origin u64 | finished u64 | count u64` follow the hash, and each unfinished event starts
+    /// with `number u64 | origin u64`.
     ///
     /// # Errors
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         write_words(writer, &[self.base_max as u64, EVENT_BYTES_MAX as u64])?;
-        write_words(writer, &[self.cursor, self.last, self.hash])?;
-        let events = (self.cursor + 1..=self.last).filter_map(|number| self.event(number));
-        for event in events {
-            write_words(writer, &[event.len() as u64])?;
-            writer.write_all(event)?;
+        write_words(writer, &[self.cursor(), self.last, self.hash])?;
+        if self.takes_results {
+            write_words(writer, &[self.origin, self.finished, self.waiting()])?;
+        }
+        for slot in &self.slots {
+            if self.takes_results {
+                write_words(writer, &[slot.number, slot.origin])?;
+            }
+            write_words(writer, &[slot.length.into()])?;
+            writer.write_all(slot.bytes())?;
         }
         Ok(())
     }
@@ -184,17 +272,25 @@ impl Outbox {
         read_limit(reader, "events_max", self.base_max as u64)?;
         read_limit(reader, "event_bytes_max", EVENT_BYTES_MAX as u64)?;
         let [cursor, last, hash] = read_words(reader)?;
-        let kept = last.checked_sub(cursor).filter(|&kept| kept <= self.capacity());
-        require(kept.is_some(), "event cursor", cursor)?;
-        (self.cursor, self.last, self.hash) = (cursor, last, hash);
+        require(cursor <= last, "event cursor", cursor)?;
+        let [origin, finished, count] =
+            if self.takes_results { read_words(reader)? } else { [0, 0, last - cursor] };
+        require(count <= self.capacity().min(last - cursor), "event cursor", cursor)?;
+        (self.last, self.hash, self.origin, self.finished) = (last, hash, origin, finished);
         self.slots.clear();
-        for _ in cursor..last {
+        let mut previous = cursor;
+        for _ in 0..count {
+            let [number, origin] =
+                if self.takes_results { read_words(reader)? } else { [previous + 1, 0] };
+            require(previous < number && number <= last, "event number", number)?;
+            previous = number;
             let [length] = read_words(reader)?;
             require(length <= EVENT_BYTES_MAX as u64, "event length", length)?;
-            let mut slot = Slot::zeroed(length as usize);
+            let mut slot = Slot::zeroed(number, origin, length as usize);
             reader.read_exact(&mut slot.bytes[..length as usize])?;
             self.slots.push_back(slot);
         }
+        require(self.cursor() == cursor, "event cursor", cursor)?;
         self.begin();
         Ok(())
     }

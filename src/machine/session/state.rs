@@ -6,6 +6,7 @@
 mod commands;
 mod fix_operations;
 mod limits;
+mod results;
 
 use core::cell::{Ref, RefCell};
 use std::io::{self, Read, Write};
@@ -50,7 +51,7 @@ use quorate_base::frame::members::{LIST_IMAGE, ListImage, MemberList};
 use quorate_base::frame::order::strict_order_in;
 use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
 use quorate_base::frame::payload::{
-    EventCursor, GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
+    GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
 };
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::frame::skip::Skipped;
@@ -382,6 +383,7 @@ impl<S: Service> State<S> {
         let effects = self.effects.get_mut();
         effects.timers.use_raised_limits(self.feature_level >= LEVEL_4);
         effects.outbox.use_raised_limit(self.feature_level >= LEVEL_5);
+        effects.outbox.use_results(self.feature_level >= LEVEL_6);
     }
     /// See `Outbox::take_burst`.
     pub fn take_event_burst(&mut self) -> u64 {
@@ -647,7 +649,7 @@ impl<S: Service> State<S> {
                 Outcome::None
             }
             Kind::Timer => self.fire(payload, skip),
-            Kind::EventCursor => self.move_cursor(payload),
+            Kind::EventCursor => self.finish_events(payload, skip),
             Kind::Membership => {
                 self.members = (self.sequence, MemberList::read(payload));
                 Outcome::None
@@ -963,6 +965,7 @@ impl<S: Service> State<S> {
         if before < LEVEL_5 && self.feature_level >= LEVEL_5 {
             self.sessions.start_digests();
         }
+        self.update_event_origin();
         self.update_allows_runs();
         self.update_type_rules();
     }
@@ -1085,13 +1088,6 @@ impl<S: Service> State<S> {
         let again = Timestamp(self.time.0.saturating_add(TIMER_RETRY_NS));
         effects.timers.schedule(id, again).expect("it is pending, so it only moves");
         self.stop_if_undecided();
-        Outcome::None
-    }
-    fn move_cursor(&mut self, payload: &[u8]) -> Outcome {
-        let Ok((cursor, _)) = EventCursor::ref_from_prefix(payload) else {
-            return Outcome::Malformed;
-        };
-        self.effects.get_mut().outbox.delivered(cursor.through.get());
         Outcome::None
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Closing {
     reported: bool,
 }
 
-/// A stop that waits for the term to open.
+/// A stop that waits for the term to open, or for the service events that are under way.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EarlyStop {
     by: Who,
@@ -43,8 +43,9 @@ pub(crate) fn stops_group(payload: &[u8]) -> bool {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Appends the stop entry once the term is open. If that is not possible, control reports a timeout.
     pub(crate) fn stop_group(&mut self, by: Who, now: Now) {
+        let is_drained = self.drain_events(now);
         let ready = match &mut self.work {
-            Work::Leader(leading) if !leading.opened => {
+            Work::Leader(leading) if !leading.opened || !is_drained => {
                 leading.early_stop = Some(EarlyStop { by, skipped: [false; NODES_MAX] });
                 false
             }
@@ -77,6 +78,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     #[cold]
     fn start_early_stop(&mut self, now: Now) {
+        if !self.drain_events(now) {
+            return;
+        }
         let Work::Leader(leading) = &mut self.work else { return };
         let Some(EarlyStop { by, skipped }) = leading.early_stop.take() else { return };
         self.stop_group(by, now);

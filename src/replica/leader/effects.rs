@@ -1,18 +1,25 @@
 //! The leader's work for service timers and service events.
 //!
 //! It appends an entry for each due timer, delivers events to the consumer, and records the consumer's
-//! acknowledgement (the *cursor*) in the log.
+//! acknowledgement (the *cursor*) and results in the log. Before a leadership transfer or a cluster stop,
+//! it *drains*: it delivers no more events, and serves clients until those under way are finished.
 
+use std::collections::VecDeque;
+
+use crossbeam_channel::Sender;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
 use super::event_pacer::{EventLoad, EventPacer};
 use crate::core::{Core, Deadlines, Now, Work};
 use quorate_base::frame::Kind;
+use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::frame::payload::{EventCursor, TimerFired};
-use quorate_base::link::EventSender;
+use quorate_base::limits::CALLS_MAX;
+use quorate_base::link::outlet::Receipt;
+use quorate_base::link::{CoreToControl, EventSender};
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{Nanos, Position, Timestamp};
+use quorate_base::types::{Nanos, NodeId, Position, Timestamp};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_machine::service::timers::{DUE_MAX, Timer};
@@ -28,13 +35,29 @@ const NO_ROOM_NS: u64 = Nanos::MILLISECOND;
 const EVENTS_OUT_MAX: usize = 1024;
 /// While intake waits for the consumer, the leader checks its acknowledgement this often, ns.
 const HELD_CHECK_NS: u64 = 200 * Nanos::MICROSECOND;
+/// How often an idle leader checks for results, and for the end of a drain, ns.
+const RESULT_CHECK_NS: u64 = Nanos::MILLISECOND;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+enum Drain {
+    #[default]
+    None,
+    Since(Nanos),
+    Over,
+}
 
 /// The leader's state for timers and events. Each term resets all but the outlet and the pacing.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     outlet: Option<EventSender>,
-    /// Number of the last event delivered.
+    /// The round of delivery, and the number of the last event delivered in it.
+    round: Option<u64>,
     delivered: u64,
+    /// The result entries that are not applied yet: the end, the event, and where the receipt goes.
+    results: VecDeque<(Position, u64, Sender<Receipt>)>,
+    drain: Drain,
+    /// The target of a leadership transfer that waits for the drain.
+    pub(super) successor: Option<NodeId>,
     /// Ends of the last timer entry and the last cursor entry. No further entry of the same kind is
     /// appended until that one is applied.
     timers_end: Position,
@@ -52,6 +75,7 @@ pub(crate) struct Outgoing {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Sets the channel for service events. Without one, events stay queued for another leader.
     pub fn set_outlet(&mut self, outlet: Option<EventSender>) {
+        self.as_leader.outgoing.results.reserve(if outlet.is_some() { CALLS_MAX } else { 0 });
         self.as_leader.outgoing.outlet = outlet;
     }
 
@@ -61,14 +85,54 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Resumes timers and event delivery from the replicated state when the term opens.
     pub(crate) fn open_outgoing(&mut self) {
-        let delivered = self.state.effects().outbox.cursor();
+        let mut results = core::mem::take(&mut self.as_leader.outgoing.results);
+        results.clear();
         let outlet = self.as_leader.outgoing.outlet.take();
         let (pacer, intake_end) = (
             core::mem::take(&mut self.as_leader.outgoing.pacer),
             self.as_leader.outgoing.intake_end,
         );
         self.as_leader.outgoing =
-            Outgoing { outlet, delivered, pacer, intake_end, ..Outgoing::default() };
+            Outgoing { outlet, results, pacer, intake_end, ..Outgoing::default() };
+    }
+
+    /// Starts or continues a drain. Returns whether it is over.
+    #[cold]
+    pub(super) fn drain_events(&mut self, now: Now) -> bool {
+        let is_open = matches!(&self.work, Work::Leader(leading) if leading.opened);
+        let Outgoing { outlet: Some(outlet), drain, .. } = &mut self.as_leader.outgoing else {
+            return true;
+        };
+        if !is_open || *drain == Drain::Over {
+            return true;
+        }
+        if *drain == Drain::None {
+            outlet.end_round();
+        }
+        let (grace_ns, is_idle) = (outlet.grace_ns(), outlet.is_idle());
+        let Drain::Since(since) = *drain else {
+            let is_over = is_idle || grace_ns == 0;
+            *drain = if is_over { Drain::Over } else { Drain::Since(now.at) };
+            if !is_over {
+                self.notify_control(CoreToControl::AwaitsEvents { wait_ns: grace_ns });
+            }
+            return is_over;
+        };
+        let waited_ns = now.at.since(since);
+        if !is_idle && waited_ns < grace_ns {
+            return false;
+        }
+        *drain = Drain::Over;
+        self.notify_control(CoreToControl::AwaitsEvents { wait_ns: 0 });
+        if !is_idle {
+            self.notify_control(CoreToControl::EventsInterrupted { waited_ns });
+        }
+        true
+    }
+
+    /// Delivers events again after a drain.
+    pub(super) fn cancel_drain(&mut self) {
+        (self.as_leader.outgoing.drain, self.as_leader.outgoing.successor) = (Drain::None, None);
     }
 
     /// How many requests may enter the log before the event queue could overflow.
@@ -88,9 +152,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let (was_held, burst) = (self.event_room() == 0, self.state.take_event_burst());
         let effects = self.state.effects();
+        // Results finish events in any order. For the queue's room, only their number matters.
+        let finished = effects.outbox.last() - effects.outbox.waiting();
+        let taken = taken.max(finished);
         // A cursor entry of an earlier term may have been truncated.
-        let cursor =
-            effects.outbox.cursor().max(if opened { self.as_leader.outgoing.cursor } else { 0 });
+        let cursor = finished.max(if opened { self.as_leader.outgoing.cursor } else { 0 });
         let (capacity, last) = (effects.outbox.capacity(), effects.outbox.last());
         let (applied, appended) = (self.state.sequence().0, self.log.tail().sequence.0);
         let has_consumer =
@@ -117,7 +183,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut work = if opened { self.fire_timers(now) } else { 0 };
         if self.as_leader.outgoing.outlet.is_some() {
             if opened {
-                work += self.deliver_events() + self.record_cursor(now);
+                work += self.deliver_events() + self.record_cursor(now) + self.serve_calls(now);
             }
             work += self.pace_intake(now, opened);
         }
@@ -166,20 +232,79 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     fn deliver_events(&mut self) -> usize {
-        let Some(outlet) = &self.as_leader.outgoing.outlet else { return 0 };
+        let Outgoing { outlet: Some(outlet), round, delivered, drain: Drain::None, .. } =
+            &mut self.as_leader.outgoing
+        else {
+            return 0;
+        };
         let effects = self.state.effects();
-        let outbox = &effects.outbox;
-        // The replicated cursor may have passed what this node has delivered.
-        let mut delivered = self.as_leader.outgoing.delivered.max(outbox.cursor());
+        if effects.outbox.waiting() == 0 {
+            return 0;
+        }
+        outlet.set_takes_results(self.state.feature_level() >= LEVEL_6);
+        let current = outlet.round();
+        if round.replace(current) != Some(current) {
+            *delivered = outlet.taken().min(effects.outbox.last());
+        }
         let mut count = 0;
         while count < EVENTS_OUT_MAX
-            && let Some(event) = outbox.event(delivered + 1)
-            && outlet.hand_out(delivered + 1, event)
+            && let Some((number, key, event)) =
+                effects.outbox.event_after(*delivered, self.settings.group)
+            && outlet.hand_out(current, key, event)
         {
-            delivered += 1;
+            *delivered = number;
             count += 1;
         }
-        self.as_leader.outgoing.delivered = delivered;
+        count
+    }
+
+    /// Records results, and continues a leadership transfer that waits for the drain.
+    fn serve_calls(&mut self, now: Now) -> usize {
+        let Outgoing { outlet: Some(outlet), drain, successor, due, .. } =
+            &mut self.as_leader.outgoing
+        else {
+            return 0;
+        };
+        let (expects_results, successor) = (outlet.expects_results(), *successor);
+        if *drain != Drain::None || (expects_results && self.state.effects().outbox.waiting() > 0) {
+            due.soft = Some(now.at.plus(RESULT_CHECK_NS));
+        }
+        let mut work = if expects_results { self.record_results(now) } else { 0 };
+        if let Some(to) = successor
+            && self.drain_events(now)
+        {
+            self.start_leadership_transfer(to, now);
+            work += 1;
+        }
+        work
+    }
+
+    /// Answers the results that have been applied, and appends new ones.
+    #[inline(never)]
+    fn record_results(&mut self, now: Now) -> usize {
+        let results = &mut self.as_leader.outgoing.results;
+        while results.front().is_some_and(|(end, ..)| *end <= self.applied.0)
+            && let Some((_, number, receipts)) = results.pop_front()
+        {
+            let is_finished = self.state.effects().outbox.event(number).is_none();
+            let _ = receipts.try_send(Receipt { number, is_finished });
+        }
+        let mut count = 0;
+        while self.as_leader.outgoing.results.len() < CALLS_MAX
+            && self.state.feature_level() >= LEVEL_6
+            && let Some(result) = self.outlet().and_then(EventSender::next_result)
+        {
+            let cursor = EventCursor { through: self.state.effects().outbox.cursor().into() };
+            let number = result.number();
+            let parts = [cursor.as_bytes(), &number.to_le_bytes(), result.command()];
+            if !self.append_entry(now, Kind::EventCursor, &parts) {
+                let _ = result.receipts.try_send(Receipt { number, is_finished: false });
+                break;
+            }
+            let end = self.log.tail().position;
+            self.as_leader.outgoing.results.push_back((end, number, result.receipts));
+            count += 1;
+        }
         count
     }
 
@@ -189,6 +314,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let effects = self.state.effects();
             (effects.outbox.cursor(), effects.outbox.last(), effects.outbox.capacity())
         };
+        outlet.set_cursor(cursor);
         if cursor == last {
             return 0;
         }

@@ -652,7 +652,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Starts a leadership transfer (Raft thesis §3.10): pauses commands until `to` has the whole log.
     /// If `to` is more than one stream window behind, reports its lag instead and does not pause.
-    pub(super) fn start_leadership_transfer(&mut self, to: NodeId) {
+    /// The pause begins only after the service events that are under way have finished.
+    pub(super) fn start_leadership_transfer(&mut self, to: NodeId, now: Now) {
+        self.as_leader.outgoing.successor = None;
         let tail = self.log.tail().position;
         let window = self.settings.window_bytes;
         let peer = self.settings.index_of(to);
@@ -660,13 +662,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let Some(peer) = peer.filter(|_| !leading.over) else { return };
         let bytes = tail.0.saturating_sub(leading.others[peer].verified.0);
         if bytes > window {
+            self.cancel_drain();
             return self.notify_control(CoreToControl::HandOver { to, behind: Some(bytes) });
         }
-        (leading.transfer_target, leading.transfer_reported) = (Some(peer), false);
+        if !self.drain_events(now) {
+            self.as_leader.outgoing.successor = Some(to);
+        } else if let Work::Leader(leading) = &mut self.work {
+            (leading.transfer_target, leading.transfer_reported) = (Some(peer), false);
+        }
     }
 
     /// Cancels a leadership transfer or a cluster stop, and accepts commands again.
     pub(super) fn resume_leading(&mut self) {
+        self.cancel_drain();
         if let Work::Leader(leading) = &mut self.work {
             (leading.transfer_target, leading.closing, leading.early_stop) = (None, None, None);
         }

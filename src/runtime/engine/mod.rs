@@ -473,6 +473,11 @@ impl<E: Environment> Engine<E> {
     /// [`EventReceiver::taken_through`]; the next leader delivers unacknowledged events again. The leader
     /// takes commands only as fast as events are acknowledged. If none is for a second, it continues,
     /// and rejects a command that would exceed 65,536 unacknowledged events.
+    ///
+    /// The receiver yields events only while this node leads. A leader that hands over or stops first
+    /// [waits](EventReceiver::finish_within) for the acknowledgement of the events that you have
+    /// received, so take one only when you can work on it. To make calls side by side, pass the
+    /// receiver to [`Calls::start`](crate::calls::Calls::start).
     #[must_use]
     pub fn service_events(&self) -> EventReceiver {
         self.service_events.clone()

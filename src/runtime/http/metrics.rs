@@ -193,9 +193,14 @@ fn service(page: &mut Page, status: &Status) {
     page.metric("timers_pending", "Pending timers.").value(status.counter("timers_pending"));
     page.metric("timer_failures_total", "Timers that were rolled back.")
         .value(status.counter("timer_failures"));
-    let emitted = status.counter("events_emitted");
     page.metric("service_events_waiting", "Unacknowledged service events.")
-        .value(emitted.saturating_sub(status.counter("events_acknowledged")));
+        .value(status.counter("events_waiting"));
+    page.metric("service_event_failures_total", "Failed attempts to handle a service event.")
+        .value(status.counter("event_failures"));
+    page.metric("calls_given_up_total", "Calls that were reported to the service as failed.")
+        .value(status.counter("calls_given_up"));
+    page.metric("call_results_rejected_total", "Outcomes of calls whose command was rejected.")
+        .value(status.counter("results_rejected"));
 }
 
 fn members(page: &mut Page, sample: &Sample) {

@@ -20,7 +20,7 @@ pub use self::CountersError as Trouble;
 /// The refresh interval of a watched display.
 const WATCH: Duration = Duration::from_secs(1);
 /// Gauges and other values that are not running totals, and so have no rate.
-const STATES: [&str; 30] = [
+const STATES: [&str; 33] = [
     "cut_epoch",
     "generation",
     "term",
@@ -51,6 +51,9 @@ const STATES: [&str; 30] = [
     "packs_runs",
     "run_found",
     "old_client_count",
+    "events_waiting",
+    "rejected_result",
+    "rejected_result_code",
 ];
 /// The log positions and sequence numbers, which are printed first.
 const POSITIONS: [&str; 6] =

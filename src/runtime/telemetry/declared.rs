@@ -281,6 +281,11 @@ events! {
          value, {failures} times so far; it was {why}";
     consumer_stalled(event: u64, waiting: u64) => CONSUMER_STALLED
         "no consumer acknowledges service event {event}; {waiting} waiting";
+    call_result_rejected(event: u64, rejected: u64; why: Rejection)
+        => CALL_RESULT_REJECTED { rejection: why.0 }
+        "the result of service event {event} was {why}; {rejected} rejected so far";
+    events_interrupted(waited_ms: u64) => EVENTS_INTERRUPTED
+        "service events are still under way after {waited_ms} ms; the next leader delivers them again";
     state_disputed(entry: Sequence, peer: NodeId) => STATE_DISPUTED
         "the state has diverged from that of node {peer} by entry {entry}; start the absent \
          voters, so that a majority decides which is right";

@@ -163,6 +163,7 @@ fn service_events_stay_in_order_across_failovers() {
     }
     let coverage = script.play().outcome.coverage;
     assert!(coverage.of("event-after-failover") >= 4 && coverage.of("timer-fired") > 0);
+    assert!(coverage.of("call-result") > 0);
 }
 
 #[test]

@@ -4,7 +4,7 @@
 //! returns the list's length and last command.
 
 use core::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
@@ -37,6 +37,9 @@ pub(crate) struct Ledger {
     /// The number of fired timers. `wrong` is the first that fired when not pending or not due.
     fired: u64,
     wrong: Option<(u64, Timestamp)>,
+    /// The events whose result has arrived, and the first that had two.
+    results: BTreeSet<u64>,
+    answered_twice: Option<u64>,
     /// Whether the service uses timers and events.
     effects: bool,
     /// Whether it publishes each command on [`Ledger::ALL`] and on a private stream.
@@ -104,6 +107,15 @@ impl Ledger {
     /// The number of fired timers.
     pub(crate) fn fired(&self) -> u64 {
         self.fired
+    }
+
+    /// The number of results of calls.
+    pub(crate) fn results(&self) -> u64 {
+        self.results.len() as u64
+    }
+
+    pub(crate) const fn answered_twice(&self) -> Option<u64> {
+        self.answered_twice
     }
 
     /// Depending on the command's number: schedules a timer, moves or cancels one, or emits an event.
@@ -179,6 +191,14 @@ impl Service for Ledger {
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
         let number = Self::number(command).ok_or(REFUSED)?;
+        // The result of a call has no session, and is the number of its event.
+        if self.effects && context.session.0 == 0 {
+            if !self.results.insert(number) {
+                self.answered_twice.get_or_insert(number);
+            }
+            self.hash = Fingerprint::new(self.hash).word(number).finish();
+            return Ok(());
+        }
         if self.poison.is(self.entries.len(), number) {
             self.met_poison = current_entry::get();
         }
@@ -218,6 +238,10 @@ impl Service for Ledger {
         }
         write_words(writer, &[self.entries.len() as u64, self.hash])?;
         write_words(writer, &self.entries)?;
+        if self.effects {
+            write_words(writer, &[self.results()])?;
+            self.results.iter().try_for_each(|number| write_words(writer, &[*number]))?;
+        }
         write_words(writer, &[self.fired, self.pending.len() as u64])?;
         self.pending.iter().try_for_each(|(id, due)| write_words(writer, &[*id, due.0]))
     }
@@ -230,6 +254,9 @@ impl Service for Ledger {
             let [number] = read_words(reader)?;
             entries.push(number);
         }
+        let [result_count] = if self.effects { read_words(reader)? } else { [0] };
+        let results = (0..result_count).map(|_| read_words(reader).map(|[number]| number));
+        let results = results.collect::<io::Result<_>>()?;
         let [fired, pending_count] = read_words(reader)?;
         let mut pending = BTreeMap::new();
         for _ in 0..pending_count {
@@ -237,7 +264,7 @@ impl Service for Ledger {
             pending.insert(id, Timestamp(due));
         }
         let (wrong, before) = (None, core::mem::take(self));
-        *self = Self { entries, hash, pending, fired, wrong, inherited, ..before };
+        *self = Self { entries, hash, pending, fired, wrong, results, inherited, ..before };
         self.begin();
         Ok(())
     }

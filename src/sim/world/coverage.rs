@@ -72,6 +72,7 @@ pub const STATES: &[&str] = &[
     "timer-fired",
     "event-out",
     "event-after-failover",
+    "call-result",
     "message-received",
     "subscriber-resumed",
     "output-purged",

@@ -13,6 +13,7 @@ use crate::group::ports::Ports;
 use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
 use quorate::client::Outcome;
+use quorate::events::{Call, Calls};
 use quorate::link::EventReceiver;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
 use quorate::runtime::{ConnectOptions, EngineBuilder, ExecuteError, UdpClient};
@@ -94,6 +95,7 @@ fn events_that_were_not_taken_and_a_timer_survive_a_restart() {
     let numbers: Vec<_> = (0..3).map(|_| next(&events).0).collect();
     assert_eq!(numbers, [1, 2, 3]);
     events.taken_through(1);
+    events.finish_within(Duration::ZERO);
     // The timer is scheduled afterwards, so that its entry is not taken for the cursor's.
     wait("the cursor is recorded", || engine.status().applied_sequence > last);
     engine.execute(&remind(7, 500), PATIENCE).unwrap();
@@ -105,6 +107,57 @@ fn events_that_were_not_taken_and_a_timer_survive_a_restart() {
     let expected = [(2, "two"), (3, "three"), (4, "fired 7")];
     assert_eq!(told, expected.map(|(number, text)| (number, text.to_owned())));
     assert_eq!(fired(&engine), 1);
+}
+
+#[test]
+fn stop_waits_for_the_event_under_way_and_delivers_no_other() {
+    let folder = Folder::new();
+    let engine = folder.open();
+    let events = engine.service_events();
+    events.finish_within(PATIENCE);
+    for text in ["one", "two", "three"] {
+        engine.execute(&say(text), PATIENCE).unwrap();
+    }
+    let first = events.next(PATIENCE).unwrap();
+    engine.request_stop();
+    std::thread::sleep(Duration::from_millis(300));
+    assert!(!engine.is_ended());
+    events.taken_through(1);
+    let _ = engine.stop();
+    assert_eq!(events.try_next(), None);
+    let engine = folder.open();
+    let events = engine.service_events();
+    assert_eq!(next(&events), (2, "two".to_owned()));
+    events.finish_within(Duration::ZERO);
+
+    let folder = Folder::new();
+    let other = folder.open();
+    other.execute(&say("one"), PATIENCE).unwrap();
+    let alike = other.service_events().next(PATIENCE).unwrap();
+    other.service_events().taken_through(1);
+    assert_eq!((alike.number(), alike.bytes()), (first.number(), first.bytes()));
+    assert_ne!(alike.key(), first.key());
+}
+
+#[test]
+fn embedded_calls_give_the_service_their_results() {
+    let folder = Folder::new();
+    let engine = folder.open();
+    let (told, heard) = std::sync::mpsc::channel();
+    let call = move |_: &Call, event: &[u8]| {
+        told.send(event.to_vec()).unwrap();
+        match event {
+            b"panic" => panic!("on purpose"),
+            b"long" => Ok(vec![0; 1025]),
+            _ => Ok::<_, String>(cancel(9)),
+        }
+    };
+    let calls = Calls::raw(|_| (), call, |_, why| say(why.split(' ').next().unwrap()));
+    calls.attempts(2).start(engine.service_events()).unwrap();
+    engine.execute_batch(&[&say("panic"), &say("long")], PATIENCE).unwrap();
+    for expected in ["panic", "panic", "long", "panicked:", "its"] {
+        assert_eq!(heard.recv_timeout(PATIENCE).unwrap(), expected.as_bytes());
+    }
 }
 
 #[test]

@@ -42,14 +42,19 @@ impl Example {
         quorate_at(&self.path())
     }
 
-    /// Creates a group, starts its nodes with this program, and waits for a leader.
-    pub(crate) fn start(self, nodes: u16, set: &[&str]) -> Group {
-        let mut group = Group::found_with(nodes, "", set, |init, folder| {
+    /// Creates a group for this program, and starts nothing.
+    pub(crate) fn found(self, nodes: u16, set: &[&str]) -> Group {
+        Group::found_with(nodes, "", set, |init, folder| {
             *init = self.command();
             init.args(["init", "--nodes", &nodes.to_string(), "--dir"]);
             init.arg(folder.path().join("group"));
             Vec::new()
-        });
+        })
+    }
+
+    /// Creates a group, starts its nodes with this program, and waits for a leader.
+    pub(crate) fn start(self, nodes: u16, set: &[&str]) -> Group {
+        let mut group = self.found(nodes, set);
         (0..nodes.into()).for_each(|node| self.start_node(&mut group, node));
         group.wait_until("the group has a leader", |statuses| {
             statuses.iter().all(|status| status["role"] != "none")

@@ -2,6 +2,7 @@
 
 mod aca;
 mod backlog;
+mod calls;
 mod client_file;
 mod clients;
 mod console;

@@ -69,6 +69,7 @@ impl ControlThread {
                 break ended;
             }
         };
+        self.departure.event_gate.set_leads(false);
         self.cluster.levels.follow_gate(now, &mut self.controller);
         self.controller.handle(now, Input::Stopped);
         self.carry_out(&mut sources.network);
@@ -218,9 +219,11 @@ impl ControlThread {
             self.departure.set_transfer(false);
             self.stop.store(true, Ordering::Release);
         }
+        self.departure.event_gate.set_leads(self.controller.election().leads());
         let leaves = (self.stop.load(Ordering::Acquire) || self.departure.restarts())
             && (stop.is_some()
-                || self.departure.may_stop(now, &mut self.controller, self.shared.words()));
+                || (self.departure.event_gate.close(now, &mut self.events)
+                    && self.departure.may_stop(now, &mut self.controller, self.shared.words())));
         match stop {
             Some(Stop::Halt) => {
                 self.storage.report_failures(&mut self.events);
@@ -303,6 +306,9 @@ impl ControlThread {
             self.catch_up.repairs.truncations.on_core(&notification);
             self.storage.divergence.on_core(&notification, &self.storage.disk, &mut self.events);
             self.monitor.view.on_core(&notification);
+            if let CoreToControl::EventsInterrupted { waited_ns } = notification {
+                self.events.events_interrupted(waited_ns / Nanos::MILLISECOND);
+            }
             if let CoreToControl::Opened(leadership) = notification {
                 let (link, start) =
                     (&self.core.channels, self.controller.election().edge_waits_start(now));

@@ -119,7 +119,7 @@ pub(crate) fn wire(
         skips,
         output,
     } = ready;
-    let departure = Departure::new(opened.process.clone());
+    let departure = Departure::new(opened.process.clone(), options.outlet.clone());
     let Opened { lock, disk, hot, store, recovered, shared, forced, monitoring, .. } = opened;
     let Front { sources, control_waker: waker, network, catch_up, keys, mut events } = front;
     let (fix, fix_link) = FixHandler::new(&mut replayed.state).unzip();

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::{self, JoinHandle};
 
+use super::event_gate::EventGate;
 use crate::admin::protocol::response::RestartCheck;
 use crate::admin::protocol::{Answer, Hex, Refusal, Response};
 use crate::admin::status::Restart;
 use crate::node::process::{OwnProcess, Running, Verdict};
-use quorate_base::link::SharedWords;
+use quorate_base::link::{EventSender, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::controller::Controller;
 
@@ -46,16 +47,18 @@ pub(crate) struct Departure {
     transfers_leadership: bool,
     leaving: Option<Leaving>,
     claimed_at: Option<Nanos>,
+    pub(crate) event_gate: EventGate,
 }
 
 impl Departure {
-    pub(crate) fn new(process: Option<Arc<OwnProcess>>) -> Self {
+    pub(crate) fn new(process: Option<Arc<OwnProcess>>, outlet: Option<EventSender>) -> Self {
         Self {
             transfers_leadership: process.is_some(),
             process,
             check: None,
             leaving: None,
             claimed_at: None,
+            event_gate: EventGate::new(outlet),
         }
     }
 
@@ -71,7 +74,7 @@ impl Departure {
     pub(crate) fn status(&self, now: Nanos) -> Restart {
         Restart {
             instance: self.process.as_ref().map(|process| format!("{:016x}", process.instance)),
-            under_way: self.restarts() || self.leaving.is_some(),
+            under_way: self.restarts() || self.leaving.is_some() || self.event_gate.is_closed(),
             claimed: self.claimed_at.is_some_and(|at| now.since(at) < CLAIM_NS),
         }
     }

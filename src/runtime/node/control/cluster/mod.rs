@@ -5,6 +5,7 @@
 pub(crate) mod address_book;
 mod crash_watch;
 pub(crate) mod departure;
+mod event_gate;
 pub(crate) mod feature_level;
 pub(super) mod limits;
 pub(super) mod member_request;

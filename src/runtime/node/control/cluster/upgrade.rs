@@ -22,8 +22,7 @@ const ENABLES: &[&str] = &[
     "raising a limit of the running cluster",
     "FIX schedules, versions other than 4.4, operators' commands, and the new delivery rules",
 ];
-const ENABLES_AT_LEVEL_6: &str =
-    "strict order for the commands that are in flight when the engine rejects one";
+const ENABLES_AT_LEVEL_6: &str = "strict order for the commands that are in flight when the engine rejects one, and calls with recorded results";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =

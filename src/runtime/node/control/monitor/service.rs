@@ -20,6 +20,8 @@ pub(crate) struct ServiceMonitor {
     failing_timer: Lasting,
     hook_failures: u64,
     next_hook_at: Nanos,
+    results_rejected: u64,
+    next_result_at: Nanos,
     acknowledged: u64,
     stalled_consumer: Lasting,
     dispute: Lasting,
@@ -34,6 +36,8 @@ impl ServiceMonitor {
             failing_timer: Lasting::new(Nanos::SECOND, 10 * Nanos::SECOND),
             hook_failures: 0,
             next_hook_at: Nanos(0),
+            results_rejected: 0,
+            next_result_at: Nanos(0),
             acknowledged: 0,
             stalled_consumer: Lasting::new(5 * Nanos::SECOND, 0),
             dispute: Lasting::new(2 * Nanos::SECOND, Nanos::SECOND),
@@ -55,6 +59,7 @@ impl ServiceMonitor {
         self.check_queries(now, events);
         self.check_timers(now, words, events);
         self.check_hooks(now, words, events);
+        self.check_results(now, words, events);
         self.check_consumer(now, words, election.leads(), events);
         self.check_hashes(now, election, events);
     }
@@ -87,6 +92,15 @@ impl ServiceMonitor {
         }
     }
 
+    fn check_results(&mut self, now: Nanos, words: &SharedWords, events: &mut EventSink) {
+        let rejected = words.results_rejected.load(Acquire);
+        if now >= self.next_result_at && replace(&mut self.results_rejected, rejected) != rejected {
+            self.next_result_at = now.plus(Nanos::SECOND);
+            let why = Rejection(words.rejected_result_code.load(Relaxed) as u16);
+            events.call_result_rejected(words.rejected_result.load(Relaxed), rejected, why);
+        }
+    }
+
     fn check_consumer(
         &mut self,
         now: Nanos,
@@ -95,7 +109,7 @@ impl ServiceMonitor {
         events: &mut EventSink,
     ) {
         let acknowledged = words.events_acknowledged.load(Relaxed);
-        let waiting = words.events_emitted.load(Relaxed).saturating_sub(acknowledged);
+        let waiting = words.events_waiting.load(Relaxed);
         let is_unchanged = replace(&mut self.acknowledged, acknowledged) == acknowledged;
         if self.stalled_consumer.observe(now, leads && waiting > 0 && is_unchanged) {
             events.consumer_stalled(acknowledged + 1, waiting);

@@ -1,0 +1,61 @@
+//! Applies the entries that finish service events: acknowledgements, and the results of calls.
+
+use zerocopy::FromBytes;
+
+use super::{Outcome, State};
+use crate::service::{Reply, Service};
+use quorate_base::frame::Kind;
+use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::frame::payload::{EventCursor, call_result};
+use quorate_base::types::{ClientSequence, SessionId};
+
+impl<S: Service> State<S> {
+    pub(super) fn finish_events(&mut self, payload: &[u8], skip: bool) -> Outcome {
+        let Ok((cursor, _)) = EventCursor::ref_from_prefix(payload) else {
+            return Outcome::Malformed;
+        };
+        self.effects.get_mut().outbox.delivered(cursor.through.get());
+        if let Some((number, command)) = call_result(payload)
+            && self.feature_level >= LEVEL_6
+        {
+            self.apply_result(number, command, skip);
+        }
+        Outcome::None
+    }
+
+    /// Only the first result for an event reaches the service. If the engine refuses the command, for
+    /// example at a limit, the event stays unfinished and the leader offers the result again.
+    fn apply_result(&mut self, number: u64, command: &[u8], skip: bool) {
+        let effects = self.effects.get_mut();
+        // The event leaves first, so that the command can emit another one into a full queue.
+        let Some(event) = effects.outbox.finish(number).filter(|_| !skip) else { return };
+        effects.begin();
+        let context = self.context(SessionId(0), ClientSequence(0));
+        let context = context.with(&self.effects).publishing(&self.output);
+        self.service.begin();
+        let result = self.service.apply(&context, command, &mut Reply::new(&mut self.scratch));
+        let effects = self.effects.get_mut();
+        let Err(why) = result else {
+            self.service.keep();
+            return effects.keep();
+        };
+        self.service.roll_back();
+        effects.roll_back();
+        effects.keep();
+        self.output.get_mut().roll_back();
+        effects.outbox.count_rejected(number, why);
+        if self.schema.is_refusal(why) {
+            effects.outbox.reopen(&event);
+        }
+        if self.schema.lacks(Kind::Command, command, self.version, why) {
+            self.stopped = self.schema.blame_command(self.sequence);
+        }
+    }
+
+    /// Gives later events the keys of the current term. Call it when the term or the level changes.
+    pub(super) fn update_event_origin(&mut self) {
+        if self.feature_level >= LEVEL_6 {
+            self.effects.get_mut().outbox.set_origin(self.output.get_mut().lineage().term_id());
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! The results of calls, and the keys of events.
+
+use super::*;
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
+use quorate_base::frame::payload::TermStart;
+use quorate_base::link::EventKey;
+use quorate_base::types::GroupId;
+
+/// Emits `emit`, and fails at `no` and `full`. It counts all other commands.
+#[derive(Default)]
+struct Caller(u64);
+
+impl Service for Caller {
+    fn name(&self) -> &'static str {
+        "caller"
+    }
+    fn apply(
+        &mut self,
+        cx: &Context<'_>,
+        bytes: &[u8],
+        _: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        match bytes {
+            b"emit" => return cx.emit(bytes).map(drop),
+            b"no" => return cx.emit(bytes).and(Err(Rejection(7))),
+            b"full" => return cx.emit(bytes).and(Err(Rejection::TIMERS_FULL)),
+            _ => self.0 += 1,
+        }
+        Ok(())
+    }
+    fn begin(&mut self) {}
+    fn keep(&mut self) {}
+    fn roll_back(&mut self) {}
+    fn query(&self, _: &[u8], _: &mut Reply<'_>) -> Result<(), Rejection> {
+        Ok(())
+    }
+    fn snapshot(&self, writer: &mut dyn std::io::Write) -> std::io::Result<()> {
+        writer.write_all(&self.0.to_le_bytes())
+    }
+    fn restore(&mut self, reader: &mut dyn std::io::Read) -> std::io::Result<()> {
+        [self.0] = crate::service::image::read_words(reader)?;
+        Ok(())
+    }
+    fn state_hash(&self) -> u64 {
+        self.0
+    }
+}
+
+impl Log<Caller> {
+    fn with_events(level: u64, count: u64) -> Self {
+        let mut log = Self::new(Caller::default(), SessionLimits::default());
+        log.term(1, level);
+        log.emit(count);
+        log
+    }
+    fn term(&mut self, generation: u64, level: u64) {
+        let start = TermStart {
+            generation: generation.into(),
+            base: 0.into(),
+            service_version: 1.into(),
+            leader: 0.into(),
+            reserved: (level as u16).into(),
+        };
+        self.entry(Kind::TermStart, start.as_bytes());
+    }
+    fn emit(&mut self, count: u64) {
+        let who = opened(self.open(self.state.sequence().0));
+        (1..=count).for_each(|number| _ = self.command(who, number, number - 1, b"emit"));
+    }
+    fn result(&mut self, number: u64, command: &[u8]) {
+        self.entry(Kind::EventCursor, &[&[0; 8], &number.to_le_bytes(), command].concat());
+    }
+    fn waiting(&self) -> BTreeMap<u64, EventKey> {
+        let (effects, mut after) = (self.state.effects(), 0);
+        let events = std::iter::from_fn(|| {
+            let (number, key, _) = effects.outbox.event_after(after, GroupId(1))?;
+            after = number;
+            Some((number, key))
+        });
+        events.collect()
+    }
+    fn restored(&self) -> Self {
+        let mut other = Self::new(Caller::default(), SessionLimits::default());
+        other.state.restore(&mut &self.snapshot()[..]).unwrap();
+        other
+    }
+}
+
+#[test]
+fn service_gets_one_result_for_an_event_in_any_order_and_across_a_snapshot() {
+    let mut log = Log::with_events(LEVEL_6, 5);
+    for number in [4, 2, 4, 0, 6] {
+        log.result(number, b"paid");
+    }
+    let mut log = log.restored();
+    assert_eq!(log.waiting().into_keys().collect::<Vec<_>>(), [1, 3, 5]);
+    log.result(2, b"paid");
+    log.result(1, b"paid");
+    assert_eq!((log.state.service().0, log.state.effects().outbox.cursor()), (3, 2));
+
+    let mut log = Log::with_events(LEVEL_5, 1);
+    log.result(1, b"paid");
+    assert_eq!((log.state.service().0, log.waiting().len()), (0, 1));
+}
+
+#[test]
+fn result_that_meets_a_limit_leaves_its_event_unfinished() {
+    let mut log = Log::with_events(LEVEL_6, 3);
+    let before = (log.waiting(), log.state.effects().outbox.state_hash());
+    log.result(2, b"full");
+    assert_eq!((log.waiting(), log.state.effects().outbox.state_hash()), before);
+    log.result(2, b"no");
+    log.result(3, b"emit");
+    assert_eq!(log.waiting().into_keys().collect::<Vec<_>>(), [1, 4]);
+    assert_eq!(log.state.effects().outbox.rejected_results(), Some((2, 2, Rejection(7))));
+}
+
+#[test]
+fn key_survives_an_upgrade_and_a_restore_and_a_reused_number_gets_another() {
+    let mut log = Log::with_events(LEVEL_5, 1);
+    let old = log.restored().waiting()[&1];
+    log.term(1, LEVEL_6);
+    log.emit(1);
+    let (mut same, mut recovered) = (log.restored(), log.restored());
+    recovered.term(2, LEVEL_6);
+    for log in [&mut log, &mut same, &mut recovered] {
+        log.emit(1);
+    }
+    let (keys, others) = (log.waiting(), recovered.waiting());
+    assert_eq!(keys, same.waiting());
+    assert_eq!([others[&1], others[&2]], [old, keys[&2]]);
+    assert_ne!(others[&3], keys[&3]);
+}
