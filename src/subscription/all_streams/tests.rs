@@ -82,6 +82,7 @@ impl Pair {
 
     fn publish(&mut self, messages: &[(u32, &[u8])]) {
         self.entries += 1;
+        self.rig.store.absorb();
         let (producer, position) = (&mut self.rig.producer, Position(32 * self.entries));
         producer.stamp(stamp(self.entries));
         for &(stream, bytes) in messages {

@@ -6,12 +6,12 @@ use std::net::Shutdown;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::example::{Example, LEDGER};
-use crate::group::{Group, PATIENCE, err, out};
+use crate::group::{Group, err, out};
 
 const PAYMENTS: Example = Example("payments");
 const ACCOUNTS: u64 = 20;
@@ -57,15 +57,16 @@ fn dump(group: &Group, flags: &[&str]) -> (Balances, Value) {
 
 /// Waits until the node's disk has the live state, and returns the entry of that dump.
 fn wait_for_disk(group: &Group) -> String {
-    let (expected, deadline) = (live(group), Instant::now() + PATIENCE);
-    loop {
+    let expected = live(group);
+    // Attempts and not a deadline, because a busy host gives a dump little CPU time.
+    for _ in 0..600 {
         let (balances, position) = dump(group, &[]);
         if balances == expected {
             return position["sequence"].to_string();
         }
-        assert!(Instant::now() < deadline, "{balances:?} instead of {expected:?}");
         std::thread::sleep(Duration::from_millis(50));
     }
+    panic!("no dump has the balances {expected:?}");
 }
 
 #[test]

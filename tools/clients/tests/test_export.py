@@ -208,11 +208,11 @@ def test_rows_equal_the_streams_after_the_leader_the_exporter_and_the_database_a
     assert "the database is unavailable" in exporter.said()
 
 
-def fix_message(version, sender, number, kind, fields):
+def fix_message(sender, number, kind, fields):
     now = time.strftime("%Y%m%d-%H:%M:%S", time.gmtime())
     fields = {35: kind, 34: number, 49: sender, 52: now, 56: "VENUE", **fields, **({60: now} if kind == "D" else {})}
     body = "".join(f"{tag}={value}\x01" for tag, value in fields.items())
-    start = f"8={version}\x019={len(body)}\x01{body}".encode()
+    start = f"8=FIX.4.4\x019={len(body)}\x01{body}".encode()
     return start + b"10=%03d\x01" % (sum(start) % 256)
 
 
@@ -220,8 +220,9 @@ def fix_message(version, sender, number, kind, fields):
 def fix_session(cluster, identity):
     """Yields a function that sends an order, and waits for a report with the given field."""
     (cluster.directory / "fix.toml").write_text(
-        f'client = "client.toml"\ncomp_id = "VENUE"\ndictionary = "{ROOT}/tools/examples/exchange/fix.xml"\n'
-        f'[[counterparty]]\ncomp_id = "{identity}"\ncredential = "{identity}.credential"\n'
+        f'client = "client.toml"\ncomp_id = "VENUE"\ncluster_timeout_s = {PATIENCE_S}\n'
+        f'dictionary = "{ROOT}/tools/examples/exchange/fix.xml"\n'
+        f'[[counterparty]]\ncomp_id = "{identity}"\ncredential = "{identity}.credential"\nno_password = true\n'
     )
     address, numbers = ("127.0.0.1", cluster.port + 20), itertools.count(1)
 
@@ -231,7 +232,7 @@ def fix_session(cluster, identity):
         return None
 
     def send(kind, fields, awaited):
-        connection.sendall(fix_message("FIX.4.4", identity, next(numbers), kind, fields))
+        connection.sendall(fix_message(identity, next(numbers), kind, fields))
         received = b""
         while f"\x01{awaited}\x01".encode() not in received:
             more = connection.recv(4096)
@@ -359,9 +360,14 @@ def test_gap_stops_the_export_until_it_is_skipped_to_a_dump_or_the_oldest_messag
         execute(cluster, *({"Place": order | {"id": list(uuid4().bytes)}} for _ in range(count)))
         applied_everywhere(cluster)
 
-    def dump():
-        rows = cluster.run("replay", "--dump=orders", "--position-file=position.json").splitlines()
-        return [json.loads(row)["key"] for row in rows], json.loads((tmp_path / "position.json").read_text())["after"]
+    def dump(count):
+        """Returns the position of a dump with that many orders. A busy host gives a dump little CPU time."""
+        for _ in range(600):
+            rows = cluster.run("replay", "--dump=orders", "--position-file=position.json", timeout_s=10 * PATIENCE_S)
+            if len(rows.splitlines()) == count:
+                return json.loads((tmp_path / "position.json").read_text())["after"]
+            time.sleep(0.1)
+        raise AssertionError("the orders do not reach the disk")
 
     def overtake(number):
         """Publishes until no node has that message. Returns the last number."""
@@ -379,14 +385,14 @@ def test_gap_stops_the_export_until_it_is_skipped_to_a_dump_or_the_oldest_messag
     with example("orders", tmp_path, "output.retention_bytes=262144") as cluster:
         place(2)
         export.run(cluster)
-        outdated = eventually(lambda: (it := dump()) and len(it[0]) == 2 and it[1])
+        outdated = dump(2)
         last = overtake(3)
         said = export.run(cluster, code=1)
         assert "stopped at a gap" in said and "from overall number 3 on" in said and "--skip-gap oldest" in said
         assert "too old as well" in export.run(cluster, f"--skip-gap={outdated}", code=1)
         assert export.count() == 2
 
-        after = eventually(lambda: (it := dump()) and len(it[0]) == last and it[1])
+        after = dump(last)
         place(2)
         for _ in range(2):
             export.run(cluster, f"--skip-gap={after}")
@@ -403,7 +409,7 @@ def test_gap_stops_the_export_until_it_is_skipped_to_a_dump_or_the_oldest_messag
 
         export.schema = "late"
         assert "--start oldest" in export.run(cluster, code=1)
-        after = eventually(lambda: (it := dump()) and len(it[0]) == end and it[1])
+        after = dump(end)
         place(1)
         export.run(cluster, f"--start={after}")
         assert export.query("SELECT number FROM messages") == [(end + 1,)]
