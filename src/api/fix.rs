@@ -1,8 +1,9 @@
-//! FIX acceptor sessions that are part of a service's replicated state.
+//! FIX sessions that are part of a service's replicated state.
 //!
 //! A typed service stores [`Sessions`], implements [`Application`], and calls [`apply`] and
 //! [`session_closed`]. Counterparties connect to any [`Gateway`]. The manual's page
-//! `docs/how-to/accept-fix.md` has a complete program.
+//! `docs/how-to/accept-fix.md` has a complete program. A gateway can also dial a counterparty, as
+//! `docs/how-to/connect-to-a-venue.md` shows.
 //!
 //! The gateway validates each message, and sends it with the verdict as an [`Input`]. Nodes
 //! therefore need no dictionary or time zone. The session layer answers on the counterparty's

@@ -2,8 +2,8 @@
 
 use super::history::{Claim, History, Start, session_name, split_session};
 use super::notice::{
-    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, Refusal, SCHEMA_NOTICE, fingerprint_notice,
-    parse_fingerprint,
+    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, Refusal, SCHEMA_NOTICE, TRUNK_NOTICE,
+    fingerprint_notice, parse_fingerprint,
 };
 use super::soup::{PAYLOAD_BYTES_MAX, Packet, append_sequenced};
 use quorate_base::frame::lineage::Fingerprint;
@@ -73,6 +73,7 @@ pub struct Connection {
     members: Option<String>,
     /// The login asks for the schema instead of a stream.
     wants_schema: bool,
+    wants_trunk: bool,
     request: Option<Request>,
     /// The login's session field, unless a notice has replaced it.
     session: Option<Vec<u8>>,
@@ -95,6 +96,7 @@ impl Connection {
             fingerprint: None,
             members: None,
             wants_schema: false,
+            wants_trunk: false,
             request: None,
             session: None,
             refusal: None,
@@ -168,6 +170,8 @@ impl Connection {
                     self.notice = notice;
                 } else if text == SCHEMA_NOTICE.as_bytes() {
                     self.wants_schema = true;
+                } else if text == TRUNK_NOTICE.as_bytes() {
+                    self.wants_trunk = true;
                 } else if text.starts_with(MEMBERS_NOTICE.as_bytes()) {
                     self.members = Some(String::new());
                 } else if text.starts_with(FINGERPRINT_NOTICE.as_bytes()) {
@@ -241,6 +245,12 @@ impl Connection {
     #[must_use]
     pub fn schema_request(&self) -> Option<&Request> {
         self.request.as_ref().filter(|_| self.wants_schema)
+    }
+
+    /// Whether the client has asked to use the socket as a trunk, once this connection is closed.
+    #[must_use]
+    pub fn wants_trunk(&self) -> bool {
+        self.wants_trunk && self.request.is_none() && self.refusal.is_none()
     }
 
     /// Sends the schema's JSON, and closes the connection.

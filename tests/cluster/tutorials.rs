@@ -60,8 +60,30 @@ fn fix_how_to_works() {
         text = text.replace(shown, &port.to_string());
     }
     let mut script = Script::default().follow(&text);
-    script.shell("venue --help | grep '^  fix-gateway  *Accept FIX sessions'\n");
+    script.shell("venue --help | grep '^  fix-gateway  *Accept or dial FIX sessions'\n");
     script.run();
+}
+
+#[test]
+fn router_how_to_works() {
+    // Below the ports of the other FIX page.
+    let free =
+        (32_000..32_700_u16).rev().filter(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok());
+    // The examples as the tests have built them.
+    let mut text = page("docs/how-to/connect-to-a-venue.md")
+        .replace(
+            "--release --features fix --example exchange --example router",
+            "--profile test --examples",
+        )
+        .replace("/release/", "/debug/");
+    let shown = ["7100", "7110", "7120", "7121", "7122", "7301"];
+    for (shown, port) in shown.into_iter().zip(free) {
+        text = text.replace(&format!(":{shown}"), &format!(":{port}"));
+    }
+    let mut script = Script::default();
+    // After an election, a dead gateway's session lasts ten leader timeouts longer.
+    script.shell("export QUORATE_TIMING_LEADER_TIMEOUT_MS=800\n");
+    script.follow(&text).run();
 }
 
 #[test]

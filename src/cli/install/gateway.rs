@@ -20,7 +20,7 @@ const ENTRIES_MAX: usize = 4096;
 const FILE_BYTES_MAX: usize = 16 << 20;
 const BYTES_MAX: usize = 256 << 20;
 /// The keys that name a file, in the gateway's file and in its client file.
-const PATH_KEYS: [&str; 10] = [
+const PATH_KEYS: [&str; 12] = [
     "client",
     "dictionary",
     "transport_dictionary",
@@ -28,6 +28,8 @@ const PATH_KEYS: [&str; 10] = [
     "credential",
     "client_certificate",
     "client_authority",
+    "server_authority",
+    "own_certificate",
     "key_file",
     "trust_file",
     "credential_file",

@@ -562,4 +562,16 @@ catalogue! {
     1563 FIX_THROTTLED Warning
         "A counterparty has exceeded its throttle."
         "Ask the counterparty to slow down, or raise its throttle.",
+    1570 FIX_DOUBTFUL_SETTING Warning
+        "A schedule in a gateway's file is valid, but looks like a mistake."
+        "Correct it. `fix-gateway check` prints the times that it means.",
+    1571 FIX_DIAL_FAILED Warning
+        "A gateway could not log on to a counterparty that it dials, and will try again. A repeated cause is reported once a minute."
+        "Check the named cause.",
+    1572 FIX_NOT_DIALLING Info
+        "A gateway does not dial a counterparty, because another gateway has the session, or the session is closed or suspended."
+        "",
+    1573 FIX_ORDER_WITHHELD Warning
+        "An order was older than `order_age_max_ms` when it reached the gateway, and was not transmitted."
+        "If no outage explains it, compare the gateway's clock with the cluster's.",
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
+use super::file::ClientConfig;
 use super::session::{
     ConnectError, ConnectOptions, UdpClient, check_credential, diagnose, follow_names,
 };
@@ -46,6 +47,16 @@ pub struct UdpGateway<N = UdpNetwork> {
     named: Option<MemberAddresses>,
     idler: Idler,
     alarm: Arc<Alarm>,
+}
+
+/// Returns a text that changes whenever a channel made from `config` would differ, as after the
+/// replacement of its key file.
+#[doc(hidden)]
+#[must_use]
+pub fn channel_settings(config: &ClientConfig) -> String {
+    let key_file = config.key_file.as_deref();
+    let written = key_file.and_then(|path| path.metadata().ok()?.modified().ok());
+    format!("{}{key_file:?} {written:?} {}", config.to_toml(None), config.in_flight_max)
 }
 
 /// Remembers a wake-up that precedes the wait.

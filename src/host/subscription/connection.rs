@@ -130,7 +130,7 @@ impl Connection {
 
     fn exchange(&mut self, now: Nanos) -> io::Result<bool> {
         if let Some(list) = self.follower.take_members() {
-            self.learn(&list);
+            learn(&self.config, &mut self.known, &list);
         }
         if !self.follower.is_connected() && now >= self.follower.deadline() {
             if self.has_tried {
@@ -177,20 +177,6 @@ impl Connection {
         self.addresses.is_resolving() && waited_ns < limit_ns
     }
 
-    /// Takes a node's list of output addresses. A member whose output the client file leaves out
-    /// stays unused, as long as one that it names remains.
-    fn learn(&mut self, list: &str) {
-        let words = list.split(' ').take(NODES_MAX);
-        let mut reported: Vec<_> = words.filter_map(|word| parse_member(word).ok()).collect();
-        let (members, outputs) = (ids(&self.config.members), ids(&self.config.outputs));
-        if reported.iter().any(|(node, _)| outputs.contains(node)) {
-            reported.retain(|(node, _)| outputs.contains(node) || !members.contains(node));
-        }
-        if !reported.is_empty() {
-            self.known.learn(reported);
-        }
-    }
-
     /// Reads the files again. One that is unusable may be half written, so its last content stays.
     fn reload(&mut self) {
         if let Some(file) = self.config.reread() {
@@ -224,7 +210,21 @@ impl Connection {
     }
 }
 
-fn ids(endpoints: &[(NodeId, Endpoint)]) -> Vec<NodeId> {
+/// Takes a node's list of output addresses. A member whose output the client file leaves out
+/// stays unused, as long as one that it names remains.
+pub(super) fn learn(config: &ClientConfig, known: &mut KnownMembers, list: &str) {
+    let words = list.split(' ').take(NODES_MAX);
+    let mut reported: Vec<_> = words.filter_map(|word| parse_member(word).ok()).collect();
+    let (members, outputs) = (ids(&config.members), ids(&config.outputs));
+    if reported.iter().any(|(node, _)| outputs.contains(node)) {
+        reported.retain(|(node, _)| outputs.contains(node) || !members.contains(node));
+    }
+    if !reported.is_empty() {
+        known.learn(reported);
+    }
+}
+
+pub(super) fn ids(endpoints: &[(NodeId, Endpoint)]) -> Vec<NodeId> {
     endpoints.iter().map(|&(node, _)| node).collect()
 }
 

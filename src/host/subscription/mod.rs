@@ -4,5 +4,7 @@ pub mod async_subscriber;
 pub mod capacity;
 mod connection;
 mod feed;
+pub mod hub;
 pub mod log_source;
 pub mod subscriber;
+pub mod trunk;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::dictionary::Dictionary;
 use super::message::{Fields, Message};
 use super::schedule::Schedule;
-use super::terms::Terms;
+use super::terms::{DialTerms, Options, Terms};
 use super::{Version, tag};
 use quorate_base::types::{Nanos, Timestamp};
 
@@ -46,7 +46,7 @@ impl Input {
     }
 
     /// Makes a Logon of [`Input::from_body`] start a connection under the rules of feature level 5,
-    /// as a gateway does in a new or finalized cluster. Those rules carry unconfirmed messages across
+    /// as a gateway of release 0.1.3 does. Those rules carry unconfirmed messages across
     /// a reset, and wait for the answer to a Logout. Other messages stay as they are.
     #[must_use]
     pub fn at_level_5(self) -> Self {
@@ -54,6 +54,20 @@ impl Input {
             Request::Logon(logon, policy) => {
                 Request::Open(logon, Terms { policy, ..Terms::default() })
             }
+            other => other,
+        };
+        Self { request, ..self }
+    }
+
+    /// Like [`Input::at_level_5`], for the rules of feature level 6, which a new or finalized cluster
+    /// uses. The counterparty does not recognise repeats, and silence never ends its connection.
+    #[must_use]
+    pub fn at_level_6(self) -> Self {
+        let request = match self.request {
+            Request::Logon(logon, policy) => {
+                Request::Start(logon, Terms { policy, ..Terms::default() }, Options::default())
+            }
+            Request::Open(logon, terms) => Request::Start(logon, terms, Options::default()),
             other => other,
         };
         Self { request, ..self }
@@ -91,6 +105,40 @@ pub enum Request {
     Amend(Policy, Schedule),
     /// Publish a record, whose arrival shows that the output of all earlier commands has arrived.
     Mark,
+    /// The first message of a connection, under the rules of feature level 6.
+    Start(Received, Terms, Options),
+    /// Like `Abort`, because of the throttle. The orders that have not arrived will be rejected.
+    Flood,
+    /// A resend has met messages that the stream no longer has.
+    Purged(Purge),
+    /// Asks for the right to dial the counterparty. This and the next two need feature level 6.
+    Dial(DialTerms),
+    /// The gateway that has that right is connected, and needs a Logon.
+    Connected(DialTerms),
+    /// The order with this number is stale. The gateway has written nothing from its stream record on.
+    Withheld {
+        record: u64,
+        number: u64,
+    },
+}
+
+impl Request {
+    /// Whether it starts a connection that the counterparty has made.
+    pub(super) fn is_logon(&self) -> bool {
+        matches!(self, Self::Logon(..) | Self::Open(..) | Self::Start(..))
+    }
+}
+
+/// The rest of a resend.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Purge {
+    /// That of the instruction.
+    pub(super) base: u64,
+    /// The first message that was not resent, and the last one that is missing.
+    pub(super) first: u64,
+    pub(super) last: u64,
+    /// The last one that was requested.
+    pub(super) through: u64,
 }
 
 /// The settings of a counterparty that the session layer needs.

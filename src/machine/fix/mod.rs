@@ -15,6 +15,8 @@ pub mod liveness;
 pub(crate) mod message;
 pub(crate) mod outgoing;
 #[doc(hidden)]
+pub mod outlet;
+#[doc(hidden)]
 pub mod record;
 #[doc(hidden)]
 pub mod resend;
@@ -42,7 +44,7 @@ pub use outgoing::Outgoing;
 pub use record::message_text;
 #[doc(hidden)]
 pub use session::PlantedBug;
-pub use session::{Application, BusinessReject, Sessions, apply, session_closed};
+pub use session::{Application, BusinessReject, Notice, Sessions, apply, session_closed};
 pub use value::{Decimal, FieldValue};
 pub use version::Version;
 pub use wire::{BODY_BYTES_MAX, Frame};

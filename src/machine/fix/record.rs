@@ -9,6 +9,12 @@ use super::value::{Buffer, FieldValue, number, split_once, time_text, to_buffer}
 use super::wire::{Frame, SOH};
 use quorate_base::types::{SessionId, Timestamp};
 
+/// The first field of a message that is stored a second time, to be transmitted as a resend.
+pub(super) const RESTORED: &[u8] = b"43=R\x01";
+
+/// The reason of the `Close` that answers a dialling gateway's `Disconnect`.
+pub const DISCONNECTED: &str = "The connection has ended";
+
 /// Returns a record of a counterparty's stream as printable text, for
 /// [`Machine::message_text`](crate::typed::Machine::message_text).
 #[must_use]
@@ -43,6 +49,21 @@ pub enum Instruction<'a> {
     Close(&'a [u8]),
     /// The answer to `Request::Mark`. Only its place in the stream matters.
     Mark,
+    /// Send the Logon again after this time. The current connection is being probed.
+    Retry {
+        after_ms: u64,
+    },
+    /// Send `CheckSchedule` once after this time, also if the connection is ending.
+    Wake {
+        after_ms: u64,
+    },
+    /// This gateway alone may dial the counterparty, until `Close`.
+    Dial,
+    /// The dialled counterparty has logged on, or a withheld order is dealt with. Write the messages
+    /// that follow.
+    Transmit,
+    /// Send `CheckSchedule`, because more notices wait for the service.
+    Continue,
 }
 
 impl<'a> Instruction<'a> {
@@ -59,6 +80,11 @@ impl<'a> Instruction<'a> {
             Self::Ending(text) => line("#ending ", &text),
             Self::Close(text) => line("#close ", &text),
             Self::Mark => line("#mark ", &""),
+            Self::Retry { after_ms } => line("#retry ", &after_ms),
+            Self::Wake { after_ms } => line("#wake ", &after_ms),
+            Self::Dial => line("#dial ", &""),
+            Self::Transmit => line("#transmit ", &""),
+            Self::Continue => line("#continue ", &""),
         }
     }
 
@@ -81,6 +107,11 @@ impl<'a> Instruction<'a> {
             b"ending" => Self::Ending(rest),
             b"close" => Self::Close(rest),
             b"mark" => Self::Mark,
+            b"retry" => Self::Retry { after_ms: next()? },
+            b"wake" => Self::Wake { after_ms: next()? },
+            b"dial" => Self::Dial,
+            b"transmit" => Self::Transmit,
+            b"continue" => Self::Continue,
             _ => return None,
         };
         Some((SessionId(str::from_utf8(session).ok()?.parse().ok()?), instruction))
@@ -128,13 +159,15 @@ impl<'a> Stored<'a> {
     #[doc(hidden)]
     pub fn write(self, route: Route<'_>, now: Timestamp, is_resent: bool, out: &mut Vec<u8>) {
         let time = &time_text(now)[..];
+        let restored = self.fields.strip_prefix(RESTORED);
+        let (fields, is_resent) = restored.map_or((self.fields, is_resent), |rest| (rest, true));
         let start = (("35=", self.kind), ("\x0134=", self.number));
         let sender = (is_resent.then_some("\x0143=Y"), ("\x0149=", route.sender));
         let target = (("\x0152=", time), ("\x0156=", route.target));
         // Cluster time may be ahead of the gateway's, and a resend must not precede its original.
         let original = is_resent.then(|| ("\x01122=", self.time.min(time)));
         let header = to_buffer(((start, sender), (target, (original, "\x01"))));
-        Frame::write_as(route.version, &[&header, self.fields], out);
+        Frame::write_as(route.version, &[&header, fields], out);
     }
 }
 

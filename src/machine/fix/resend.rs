@@ -2,31 +2,46 @@
 
 use core::ops::RangeInclusive;
 
-use super::input::is_session_message;
-use super::record::{Route, Stored};
+use super::Version;
+use super::input::{Purge, is_session_message};
+use super::record::{RESTORED, Route, Stored};
 use super::value::to_buffer;
 use quorate_base::types::Timestamp;
 
 /// A gap fill covers only numbers that were read back and found to be session messages.
-pub struct Resend<'a> {
-    route: Route<'a>,
+pub struct Resend {
+    version: Version,
+    sender: String,
+    target: String,
     /// The first number that was neither resent nor covered.
     unsent: u64,
     next: u64,
     last: u64,
 }
 
-impl<'a> Resend<'a> {
+impl Resend {
     #[doc(hidden)]
     #[must_use]
-    pub fn new(route: Route<'a>, first: u64, last: u64) -> Self {
-        Self { route, unsent: first, next: first, last }
+    pub fn new(route: Route<'_>, first: u64, last: u64) -> Self {
+        let (sender, target) = (route.sender.to_owned(), route.target.to_owned());
+        Self { version: route.version, sender, target, unsent: first, next: first, last }
+    }
+
+    fn route(&self) -> Route<'_> {
+        Route { version: self.version, sender: &self.sender, target: &self.target }
     }
 
     #[doc(hidden)]
     #[must_use]
     pub fn remaining(&self) -> RangeInclusive<u64> {
         self.next..=self.last
+    }
+
+    /// Returns the request to finish this resend, whose messages are missing up to `last`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn purge(&self, base: u64, last: u64) -> Purge {
+        Purge { base, first: self.unsent, last: last.min(self.last), through: self.last }
     }
 
     /// Takes the stream's next message. Fails with the numbers that are missing before it.
@@ -37,7 +52,7 @@ impl<'a> Resend<'a> {
         now: Timestamp,
         out: &mut Vec<u8>,
     ) -> Result<(), RangeInclusive<u64>> {
-        if message.number < self.next {
+        if message.number < self.next || message.fields.starts_with(RESTORED) {
             return Ok(());
         }
         if message.number > self.next {
@@ -46,7 +61,7 @@ impl<'a> Resend<'a> {
         // A Reject may be the only answer to an order.
         if !is_session_message(message.kind) || message.kind == b"3" {
             self.fill_gap(now, out);
-            message.write(self.route, now, true, out);
+            message.write(self.route(), now, true, out);
             self.unsent = self.next + 1;
         }
         self.next += 1;
@@ -60,7 +75,7 @@ impl<'a> Resend<'a> {
         if self.unsent < self.next {
             let (time, fields) = (to_buffer(now), to_buffer((("36=", self.next), "\x01123=Y\x01")));
             let fill = Stored { kind: b"4", number: self.unsent, time: &time, fields: &fields };
-            fill.write(self.route, now, true, out);
+            fill.write(self.route(), now, true, out);
         }
     }
 }

@@ -16,3 +16,24 @@ pub struct Terms {
     #[doc(hidden)]
     pub version: Version,
 }
+
+/// The further settings of a Logon from feature level 6.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct Options {
+    /// The counterparty ignores a message that it already has, also under a new number.
+    pub recognises_repeats: bool,
+    /// The gateway closes the connection when the cluster has not served it for this long. While
+    /// it has a connection that cancels orders, it must send some command much more often.
+    pub cluster_timeout_ms: Option<u64>,
+}
+
+/// The settings of a counterparty that a gateway dials. They contain no secret.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct DialTerms {
+    pub terms: Terms,
+    pub heartbeat_s: u64,
+    /// An order that is older than this is not transmitted.
+    pub order_age_max_ns: u64,
+    /// The Logon has `NextExpectedMsgSeqNum`.
+    pub states_next_expected: bool,
+}

@@ -5,6 +5,8 @@ use quorate_base::types::{Nanos, Timestamp};
 
 /// The largest rate and the largest burst.
 pub const MESSAGES_MAX: u32 = 1_000_000;
+/// The text of the Logout after a flood.
+pub const FLOOD: &str = "Too many messages exceeded the throttle";
 /// The longest stall of the gateway for which a counterparty's rate is credited afterwards.
 const CREDIT_S_MAX: i64 = 30;
 /// The excess that is tolerated lasts this long at the counterparty's rate.
@@ -15,6 +17,12 @@ const EXCESS_RATE_MIN: u32 = 10;
 const RESEND_REQUESTS: Limit = Limit { rate: 5, burst: 50 };
 /// Each Logon brings a new burst of rejections, and may send all unconfirmed reports again.
 const LOGON_PAUSE_NS: u64 = Nanos::SECOND;
+/// The burst of cancels, and of resent orders that are rejected. Both come in bulk for good reasons.
+const BULK: u32 = 20_000;
+/// A flood is read until it has paused for this long, so that the cancels behind it are applied,
+const FLOOD_PAUSE_NS: u64 = 100 * Nanos::MILLISECOND;
+/// but no longer than this.
+const FLOOD_NS_MAX: u64 = 2 * Nanos::SECOND;
 /// One message, in the unit of which a rate of 1 earns one in each nanosecond.
 const MESSAGE: i64 = 1_000_000_000;
 
@@ -30,7 +38,9 @@ pub struct Limit {
 pub enum Class {
     /// Any application message that is not `Protected`.
     Order,
-    /// Cancels, resent messages and business rejects. Refusing them would do more harm than a delay.
+    /// Such a message with `PossDupFlag`.
+    ResentOrder,
+    /// Cancels, gap fills and business rejects, which are neither rejected nor delayed.
     Protected,
     ResendRequest,
     Session,
@@ -46,9 +56,12 @@ impl Class {
             "2" => Self::ResendRequest,
             // The cancel requests for an order, a list, quotes, all orders and a cross.
             "F" | "K" | "Z" | "q" | "u" | "j" => Self::Protected,
-            _ if is_resent => Self::Protected,
-            _ if is_session_message(kind.as_bytes()) => Self::Session,
-            _ => Self::Order,
+            _ => match (is_session_message(kind.as_bytes()), is_resent) {
+                (true, true) => Self::Protected,
+                (true, false) => Self::Session,
+                (false, true) => Self::ResentOrder,
+                (false, false) => Self::Order,
+            },
         }
     }
 }
@@ -87,6 +100,15 @@ impl Bucket {
     }
 }
 
+/// An allowance is used up, and a Logout will follow.
+#[derive(Clone, Copy)]
+struct Flood {
+    since: Nanos,
+    last_at: Nanos,
+    /// No message has been waiting at some time since the last one.
+    is_drained: bool,
+}
+
 /// The allowances of one counterparty. They outlast its connections.
 #[derive(Default)]
 pub struct Throttle {
@@ -94,7 +116,10 @@ pub struct Throttle {
     protected: Bucket,
     /// Rejected orders and session messages.
     excess: Bucket,
+    /// Rejected orders that were resent.
+    resent: Bucket,
     resend_requests: Bucket,
+    flood: Option<Flood>,
     /// A Logon waits until then.
     paused_until: Nanos,
 }
@@ -106,9 +131,15 @@ impl Throttle {
     /// waits, for example for a new leader, arrive together through no fault of their sender.
     #[doc(hidden)]
     pub fn idle(&mut self, limit: Limit, now: Nanos) {
+        self.flood = self.flood.map(|flood| Flood { is_drained: true, ..flood });
+        self.drop_credit(limit, now);
+    }
+
+    fn drop_credit(&mut self, limit: Limit, now: Nanos) {
         for (bucket, limit) in [
             (&mut self.orders, limit),
-            (&mut self.protected, limit),
+            (&mut self.protected, bulk(limit)),
+            (&mut self.resent, bulk(limit)),
             (&mut self.excess, excess(limit)),
             (&mut self.resend_requests, RESEND_REQUESTS),
         ] {
@@ -124,25 +155,58 @@ impl Throttle {
         self.paused_until.since(now)
     }
 
-    /// Without `can_reject`, an order that exceeds the limit waits.
+    /// Without `can_reject`, an order that exceeds the limit waits. Nothing else ever does.
     #[doc(hidden)]
     pub fn admit(&mut self, class: Class, limit: Limit, can_reject: bool, now: Nanos) -> Verdict {
-        match class {
-            Class::Logout => Verdict::Pass,
-            Class::Order if self.orders.take(limit, now) => Verdict::Pass,
-            Class::Protected if self.protected.take(limit, now) => Verdict::Pass,
-            Class::Session if self.excess.take(excess(limit), now) => Verdict::Pass,
+        let (verdict, is_tolerated) = match class {
+            Class::Order | Class::ResentOrder
+                if self.flood.is_none() && self.orders.take(limit, now) =>
+            {
+                return Verdict::Pass;
+            }
+            Class::Order | Class::ResentOrder if !can_reject => {
+                self.drop_credit(limit, now);
+                return Verdict::Wait;
+            }
+            Class::Order => (Verdict::Reject, self.excess.take(excess(limit), now)),
+            Class::ResentOrder => (Verdict::Reject, self.resent.take(bulk(limit), now)),
+            Class::Protected => (Verdict::Pass, self.protected.take(bulk(limit), now)),
+            Class::Session => (Verdict::Pass, self.excess.take(excess(limit), now)),
+            Class::Logout => (Verdict::Pass, true),
             Class::ResendRequest if self.resend_requests.take(RESEND_REQUESTS, now) => {
-                Verdict::Pass
+                (Verdict::Pass, true)
             }
-            Class::Order if !can_reject => Verdict::Wait,
-            Class::Order if self.excess.take(excess(limit), now) => Verdict::Reject,
-            Class::Protected => Verdict::Wait,
-            Class::Order | Class::Session | Class::ResendRequest => {
-                self.paused_until = now.plus(LOGON_PAUSE_NS);
-                Verdict::Flood
+            Class::ResendRequest => {
+                self.end_flood(now);
+                return Verdict::Flood;
             }
+        };
+        let since = self.flood.map(|flood| flood.since).or((!is_tolerated).then_some(now));
+        self.flood = since.map(|since| Flood { since, last_at: now, is_drained: false });
+        verdict
+    }
+
+    /// Returns whether it is time to log the counterparty out for a flood, as for [`Verdict::Flood`].
+    #[doc(hidden)]
+    pub fn take_flood(&mut self, now: Nanos) -> bool {
+        let is_due = self.flood.is_some_and(|flood| {
+            flood.is_drained && now.since(flood.last_at) >= FLOOD_PAUSE_NS
+                || now.since(flood.since) >= FLOOD_NS_MAX
+        });
+        if is_due {
+            self.end_flood(now);
         }
+        is_due
+    }
+
+    /// A Logon has been accepted, so a flood of the previous connection needs no Logout.
+    #[doc(hidden)]
+    pub fn forget_flood(&mut self) {
+        self.flood = None;
+    }
+
+    fn end_flood(&mut self, now: Nanos) {
+        (self.flood, self.paused_until) = (None, now.plus(LOGON_PAUSE_NS));
     }
 }
 
@@ -156,6 +220,11 @@ pub fn arrival(sent: Timestamp, held_since: Timestamp, now: Timestamp) -> Timest
 fn excess(limit: Limit) -> Limit {
     let rate = limit.rate.max(EXCESS_RATE_MIN);
     Limit { rate, burst: limit.burst.max(EXCESS_S * rate) }
+}
+
+fn bulk(limit: Limit) -> Limit {
+    let Limit { rate, burst } = excess(limit);
+    Limit { rate, burst: burst.max(BULK) }
 }
 
 #[cfg(test)]
@@ -190,20 +259,37 @@ mod tests {
 
     #[test]
     fn orders_beyond_the_burst_are_rejected_and_then_end_the_session() {
+        for (count, is_flood) in [(205, false), (206, true)] {
+            let mut throttle = rested();
+            assert_eq!(
+                send(&mut throttle, Class::Order, count, 0),
+                [(Pass, 5), (Reject, count - 5)]
+            );
+            throttle.idle(LIMIT, at(1));
+            assert_eq!([99, 100].map(|ms| throttle.take_flood(at(ms))), [false, is_flood]);
+        }
+    }
+
+    #[test]
+    fn cancel_behind_a_flood_passes_before_the_logout() {
         let mut throttle = rested();
-        let verdicts = send(&mut throttle, Class::Order, 206, 0);
-        assert_eq!(verdicts, [(Pass, 5), (Reject, 200), (Flood, 1)]);
-        assert_eq!(send(&mut throttle, Class::Logout, 1, 0), [(Pass, 1)]);
+        assert_eq!(send(&mut throttle, Class::Order, 5000, 0), [(Pass, 5), (Reject, 4995)]);
+        assert!(!throttle.take_flood(at(1000)));
+        assert_eq!(send(&mut throttle, Class::Order, 1, 1000), [(Reject, 1)]);
+        for class in [Class::Session, Class::Protected, Class::Logout] {
+            assert_eq!(send(&mut throttle, class, 500, 1000), [(Pass, 500)]);
+        }
+        assert!(throttle.take_flood(at(2000)));
     }
 
     #[test]
     fn logon_waits_for_a_second_after_a_flood() {
         let mut throttle = rested();
-        send(&mut throttle, Class::Order, 205, 0);
+        send(&mut throttle, Class::Order, 206, 0);
         assert_eq!(throttle.logon_pause_ns(at(0)), 0);
-        send(&mut throttle, Class::Order, 1, 0);
-        let pauses = [0, 400, 1500].map(|ms| throttle.logon_pause_ns(at(ms)) / Nanos::MILLISECOND);
-        assert_eq!(pauses, [1000, 600, 0]);
+        assert!(throttle.take_flood(at(2000)));
+        let pauses = [2000, 2400, 3500].map(|ms| throttle.logon_pause_ns(at(ms)));
+        assert_eq!(pauses.map(|ns| ns / Nanos::MILLISECOND), [1000, 600, 0]);
     }
 
     #[test]
@@ -219,10 +305,16 @@ mod tests {
     }
 
     #[test]
-    fn steady_flood_gets_exactly_the_rate_until_its_logout() {
-        let mut throttle = rested();
-        let verdicts = (0..).map(|tick| throttle.admit(Class::Order, LIMIT, true, at(tick * 10)));
-        let verdicts: Vec<_> = verdicts.take(1000).take_while(|it| *it != Flood).collect();
+    fn steady_flood_gets_exactly_the_rate_until_its_excess_is_used_up() {
+        let (mut throttle, mut verdicts) = (rested(), Vec::new());
+        while throttle.flood.is_none() {
+            verdicts.push(throttle.admit(
+                Class::Order,
+                LIMIT,
+                true,
+                at(verdicts.len() as u64 * 10),
+            ));
+        }
         assert!((330..350).contains(&verdicts.len()), "{}", verdicts.len());
         let passed = verdicts.iter().filter(|it| **it == Pass).count();
         assert_eq!(passed, 5 + (verdicts.len() - 1) / 5);
@@ -235,24 +327,36 @@ mod tests {
     }
 
     #[test]
-    fn cancels_and_resent_messages_have_their_own_allowance_and_only_wait() {
+    fn cancels_never_wait_and_resent_orders_are_rejected_without_a_logout() {
         let mut throttle = rested();
-        send(&mut throttle, Class::Order, 300, 0);
-        assert_eq!(send(&mut throttle, Class::Protected, 1000, 0), [(Pass, 5), (Wait, 995)]);
-        assert_eq!(send(&mut throttle, Class::Protected, 2, 50), [(Pass, 1), (Wait, 1)]);
-        for (kind, is_resent) in [("F", false), ("q", false), ("D", true), ("4", true)] {
+        assert_eq!(send(&mut throttle, Class::ResentOrder, 2000, 0), [(Pass, 5), (Reject, 1995)]);
+        assert_eq!(send(&mut throttle, Class::Protected, 20_000, 0), [(Pass, 20_000)]);
+        assert!(throttle.flood.is_none());
+        assert_eq!(send(&mut throttle, Class::Protected, 1, 0), [(Pass, 1)]);
+        assert!(throttle.take_flood(at(2000)));
+        for (kind, is_resent) in [("F", false), ("q", false), ("F", true), ("4", true)] {
             assert_eq!(Class::of(kind, is_resent), Class::Protected, "{kind}");
         }
-        assert_eq!(Class::of("G", false), Class::Order);
+        assert_eq!([false, true].map(|it| Class::of("G", it)), [Class::Order, Class::ResentOrder]);
         assert_eq!(Class::of("2", true), Class::ResendRequest);
     }
 
     #[test]
     fn floods_of_session_messages_end_the_session_and_leave_orders_alone() {
         let mut throttle = rested();
-        assert_eq!(send(&mut throttle, Class::Session, 201, 0), [(Pass, 200), (Flood, 1)]);
         assert_eq!(send(&mut throttle, Class::ResendRequest, 51, 0), [(Pass, 50), (Flood, 1)]);
+        send(&mut throttle, Class::Session, 201, 0);
+        assert!(throttle.take_flood(at(2000)));
         assert_eq!(send(&mut throttle, Class::Order, 5, 0), [(Pass, 5)]);
+    }
+
+    #[test]
+    fn waiting_earns_no_credit() {
+        let mut throttle = rested();
+        for tick in 0..3000 {
+            while throttle.admit(Class::Order, LIMIT, false, at(tick * 10)) == Pass {}
+        }
+        assert_eq!(send(&mut throttle, Class::ResendRequest, 51, 29_990), [(Pass, 50), (Flood, 1)]);
     }
 
     #[test]

@@ -232,6 +232,13 @@ impl<'a> Context<'a> {
     pub(crate) fn earlier_stream_generation(&self) -> Option<u64> {
         self.output?.borrow().cuts().next().map(|cut| cut.generation.to_u64())
     }
+    /// Returns whether the cluster may ever have lost committed entries, in a restore, a forced
+    /// recovery or a power loss. A counter in the state may then repeat values that clients have seen,
+    /// so derive further ids from [`Context::time`].
+    #[must_use]
+    pub fn follows_recovery(&self) -> bool {
+        self.output.is_some_and(|output| output.borrow().cuts().next().is_some())
+    }
     /// False if publishing to `stream` would fail with [`Rejection::STREAMS_FULL`].
     pub(super) fn has_room_for(&self, stream: StreamName) -> bool {
         self.output.is_none_or(|output| output.borrow().has_room_for(stream))

@@ -17,6 +17,8 @@ const SESSIONS_PER_STEP: usize = 256;
 pub trait FixAcceptor {
     /// Applies an operator's entry, and commits the changes.
     fn operate(&mut self, context: &Context<'_>, operation: &Operation);
+    /// Applies the start of a term, which may follow an outage or a recovery, and commits the changes.
+    fn start_term(&mut self, _context: &Context<'_>) {}
     /// Whether the service takes FIX messages under this version of its rules.
     fn accepts_fix(&self, version: u32) -> bool;
     /// Passes each session to `add`, in no particular order. It neither allocates nor changes the state.

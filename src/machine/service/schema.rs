@@ -28,6 +28,13 @@ pub const ADMISSION_QUERY: &[u8] =
 /// The answer if so. Otherwise the answer is empty.
 pub const ADMISSION_ANSWER: &[u8] = b"quorate admits 1\n";
 
+/// Like [`ADMISSION_QUERY`], for feature level 6. Release 0.1.3 takes it for that query, so its service
+/// never sees it.
+pub const LEVEL_6_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?\xFF\xFF\xFF\xFF\xFF\xFFlevel 6?";
+/// The answer if so.
+pub const LEVEL_6_ANSWER: &[u8] = b"quorate level 6\n";
+
 /// The schema of this build.
 pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     /// The form in which it is recorded.

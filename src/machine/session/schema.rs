@@ -173,6 +173,11 @@ impl RecordedSchema {
         }
     }
 
+    /// Whether the recorded schema binds every build, and has the variants of `command`.
+    pub(super) fn admits(&self, version: u32, command: &[u8]) -> bool {
+        self.is_binding && self.limits.as_ref().is_none_or(|limits| limits.admits(version, command))
+    }
+
     /// Answers the query for the schema with that of this build, which decodes the requests here.
     /// Also answers [`ADMISSION_QUERY`], under the service version `version`.
     pub(super) fn answer(
@@ -182,8 +187,7 @@ impl RecordedSchema {
         reply: &mut Reply<'_>,
     ) -> Option<Result<(), Rejection>> {
         if let Some(command) = query.strip_prefix(ADMISSION_QUERY) {
-            let admits = self.is_binding
-                && self.limits.as_ref().is_none_or(|limits| limits.admits(version, command));
+            let admits = self.admits(version, command);
             return Some(if admits { reply.write(ADMISSION_ANSWER) } else { Ok(()) });
         }
         if query != SCHEMA_QUERY {

@@ -30,7 +30,7 @@ use crate::service::output::Output;
 use crate::service::schema::{
     BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
 };
-use crate::service::schema::{SERVICE_ANSWER, SERVICE_QUERY};
+use crate::service::schema::{LEVEL_6_ANSWER, LEVEL_6_QUERY, SERVICE_ANSWER, SERVICE_QUERY};
 use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
@@ -563,6 +563,10 @@ impl<S: Service> State<S> {
                 .write(SERVICE_ANSWER)
                 .and_then(|()| reply.write(self.service().name().as_bytes()));
         }
+        if let Some(command) = request.strip_prefix(LEVEL_6_QUERY) {
+            let admits = self.feature_level >= LEVEL_6 && self.schema.admits(self.version, command);
+            return if admits { reply.write(LEVEL_6_ANSWER) } else { Ok(()) };
+        }
         if let Some(answered) = self.schema.answer(request, self.version, reply) {
             return answered;
         }
@@ -645,6 +649,9 @@ impl<S: Service> State<S> {
                 self.term_started = self.time;
                 if let Ok((start, rest)) = TermStart::ref_from_prefix(payload) {
                     self.start_term(term, start, rest);
+                    if !skip && self.stopped.is_none() {
+                        self.start_term_of_fix_sessions();
+                    }
                 }
                 Outcome::None
             }

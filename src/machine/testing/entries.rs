@@ -29,6 +29,11 @@ pub(super) fn bootstrap(version: u32) -> Draft {
     (Kind::TermStart, start.as_bytes().to_vec())
 }
 
+pub(super) fn start_term(generation: u64) -> Draft {
+    let start = TermStart { generation: generation.into(), ..TermStart::new_zeroed() };
+    (Kind::TermStart, start.as_bytes().to_vec())
+}
+
 pub(super) fn issue(name: IdentityName) -> Draft {
     let change = Change { name, id: CREDENTIAL, action: Action::Issue { key: 1, replaces: 0 } };
     (Kind::GroupSetting, change.record().as_bytes().to_vec())

@@ -294,6 +294,14 @@ impl<S: Service + Clone + 'static> Harness<S> {
         self.append(&entries::raise_limit(id, value));
     }
 
+    /// Starts a term. That of a recovery also starts a generation, but loses no entry.
+    #[doc(hidden)]
+    pub fn start_term(&mut self, is_recovery: bool) {
+        let generation = self.instance.state.output().generation().to_u64();
+        self.append(&entries::start_term(generation + u64::from(is_recovery)));
+        self.instance.state.record_schema_in_place();
+    }
+
     /// Applies an operator's entry for a FIX session, and returns that session afterwards.
     #[doc(hidden)]
     pub fn operate_fix_session(&mut self, operation: &Operation) -> Option<Row> {

@@ -130,7 +130,11 @@ impl<'a, M: Machine> Cx<'a, M> {
     }
 
     /// Runs a hook, which cannot be rolled back.
-    fn hook(machine: &mut M, context: &'a Context<'a>, hook: impl FnOnce(&mut M, &mut Self)) {
+    pub(crate) fn hook(
+        machine: &mut M,
+        context: &'a Context<'a>,
+        hook: impl FnOnce(&mut M, &mut Self),
+    ) {
         let mut cx = Self::new(context);
         hook(machine, &mut cx);
         let unstorable = machine.review_changes(Review::of::<M>(context)).err();

@@ -1,13 +1,14 @@
 //! A gateway's settings, and their file.
 
 use core::fmt::Display;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use serde::Deserialize;
 
+use super::defaults::Defaults;
 use super::timetable::{Timetable, TimetableError};
 use super::wall_time;
 use quorate_base::text::escape;
@@ -18,7 +19,7 @@ use quorate_host::security::credential::Credential;
 use quorate_machine::fix::file::{GatewayError, read};
 use quorate_machine::fix::input::Policy;
 use quorate_machine::fix::schedule::Schedule;
-use quorate_machine::fix::terms::Terms;
+use quorate_machine::fix::terms::{Options, Terms};
 use quorate_machine::fix::throttle::{Limit, MESSAGES_MAX};
 use quorate_machine::fix::window::IN_FLIGHT_MAX;
 use quorate_machine::fix::{Dictionary, Version};
@@ -59,12 +60,14 @@ pub struct GatewayConfig {
 #[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
+#[allow(clippy::struct_excessive_bools)] // each is a key of the file
 pub struct Counterparty {
     /// The `SenderCompID` of its messages.
     pub comp_id: String,
     /// The credential file of its identity, which is read at each Logon.
     pub credential: PathBuf,
-    /// The `Password` of its Logon. The default is the credential's `soup_password`.
+    /// The `Password` of its Logon. The default is the credential's `soup_password`. With `connect`,
+    /// it is the `Password` of the gateway's Logon, and has no default.
     pub password: Option<String>,
     /// Accepts its Logon from anybody who can connect.
     #[serde(default)]
@@ -90,6 +93,10 @@ pub struct Counterparty {
     /// Starts both sequences at 1 for each connection, so that no earlier message can be requested.
     #[serde(default)]
     pub reset_on_logon: bool,
+    /// Its application ignores a report whose `ExecID` it already has, so that unconfirmed reports can
+    /// be repeated after a reset. Otherwise a notice names them.
+    #[serde(default, alias = "recognizes_repeats")]
+    pub recognises_repeats: bool,
     /// When both sequences start again at 1: `17:00` in `time_zone`, or `17:00 Europe/Paris`.
     pub daily_reset: Option<String>,
     /// Like `daily_reset`, but once a week: `Sat 12:00`.
@@ -108,6 +115,44 @@ pub struct Counterparty {
     /// How many of its messages may be on their way through the cluster, from 1 to 256. The default
     /// is 16, or 128 while it is the gateway's only active counterparty.
     pub in_flight_max: Option<u32>,
+    /// Takes nothing from the file's `[defaults]`.
+    #[serde(default)]
+    ignore_defaults: bool,
+    /// Addresses of the form `HOST:PORT`, in order of preference. With any, a gateway dials this
+    /// counterparty instead of accepting its connections. The remaining fields need one.
+    #[serde(default, deserialize_with = "super::destination::addresses")]
+    pub connect: Vec<String>,
+    /// The `SenderCompID` of outbound messages. The default is the gateway's `comp_id`.
+    pub sender_comp_id: Option<String>,
+    /// The `TargetCompID` of outbound messages. The default is `comp_id`.
+    pub target_comp_id: Option<String>,
+    /// An order that is older than this is never transmitted. The default is 5,000.
+    pub order_age_max_ms: Option<u32>,
+    /// The `HeartBtInt`. The default is 30.
+    pub heartbeat_s: Option<u32>,
+    /// The longest pause between two attempts to connect. The default is 30.
+    pub reconnect_max_s: Option<u32>,
+    /// The `Username` of the gateway's Logon.
+    pub username: Option<String>,
+    /// Puts `NextExpectedMsgSeqNum` into the gateway's Logon.
+    #[serde(default)]
+    pub send_next_expected: bool,
+    /// Further fields of the gateway's Logon, by tag. They never enter the log.
+    #[serde(default)]
+    pub logon_fields: BTreeMap<String, String>,
+    /// Routing fields for each outbound message, such as `SenderSubID`, by tag.
+    #[serde(default)]
+    pub header_fields: BTreeMap<String, String>,
+    /// Connects over TLS.
+    #[serde(default)]
+    pub tls: bool,
+    /// A PEM file with the authorities of its server certificate, or with that certificate itself.
+    /// The default is the host's file of authorities.
+    pub server_authority: Option<PathBuf>,
+    /// The name that its server certificate must have. The default is the host in `connect`.
+    pub server_name: Option<String>,
+    /// A PEM file with the client certificate chain that the gateway presents, and its key.
+    pub own_certificate: Option<PathBuf>,
 }
 
 #[derive(Deserialize)]
@@ -124,6 +169,8 @@ struct Fields {
     #[serde(default)]
     allow_tls12: bool,
     cluster_timeout_s: Option<u64>,
+    #[serde(default)]
+    defaults: Defaults,
     #[serde(default)]
     counterparty: Vec<Counterparty>,
 }
@@ -161,9 +208,14 @@ impl GatewayConfig {
         let wrong = |reason: String| GatewayError::new(escape::path(path), reason);
         let mut fields: Fields = toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-            let message: String = escape::text(error.message()).chars().take(300).collect();
+            let message: String =
+                escape::text(&without_secret(error.message())).chars().take(300).collect();
             wrong(format!("line {}: {message}", before.matches('\n').count() + 1))
         })?;
+        fields.defaults.check().map_err(|error| wrong(format!("defaults: {error}")))?;
+        for party in fields.counterparty.iter_mut().filter(|party| !party.ignore_defaults) {
+            fields.defaults.apply(party);
+        }
         let absolute = std::path::absolute(path).map_err(|error| wrong(error.to_string()))?;
         let files = [&mut fields.client, &mut fields.dictionary].into_iter();
         let files = files.chain(&mut fields.transport_dictionary).chain(&mut fields.certificate);
@@ -204,6 +256,7 @@ impl GatewayConfig {
         }
         self.client.polled_client().map_err(|error| GatewayError::new("client", error))?;
         let (mut ids, mut identities) = (BTreeSet::new(), BTreeSet::new());
+        let mut routes = BTreeSet::new();
         for party in &self.counterparties {
             check_comp_id(&party.comp_id)?;
             let place = format!("counterparty {}", party.comp_id);
@@ -217,8 +270,43 @@ impl GatewayConfig {
             }
             Timetable::of(party).map_err(|error| wrong(&error))?;
             party.check_limits().map_err(|error| wrong(&error))?;
+            for id in party.sender_comp_id.iter().chain(&party.target_comp_id) {
+                check_comp_id(id).map_err(|error| wrong(&error))?;
+            }
+            super::destination::check(self, party).map_err(|error| wrong(&error))?;
+            if party.is_dialled() && !routes.insert(party.comp_ids(self)) {
+                return Err(wrong(&"an earlier counterparty is dialled with the same CompIDs"));
+            }
         }
         Ok(())
+    }
+
+    pub(super) fn check_port(&self, has_port: bool) -> Result<(), GatewayError> {
+        match self.counterparties.iter().find(|party| !has_port && !party.is_dialled()) {
+            Some(party) => {
+                let reason = "it has no connect address, so start the gateway with --listen";
+                Err(GatewayError::new(
+                    format!("counterparty {}", escape::text(&party.comp_id)),
+                    reason,
+                ))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the settings that are valid, but probably not what was meant. Each is named once.
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let mut found = BTreeMap::<String, Vec<&str>>::new();
+        for party in &self.counterparties {
+            for doubt in super::timetable::doubts(party) {
+                found.entry(doubt).or_default().push(&party.comp_id);
+            }
+        }
+        let describe = |(doubt, ids): (String, Vec<&str>)| match ids.len() {
+            1 => format!("counterparty {}: {doubt}", ids[0]),
+            count => format!("counterparty {} and {} more: {doubt}", ids[0], count - 1),
+        };
+        found.into_iter().map(describe).collect()
     }
 }
 
@@ -234,14 +322,31 @@ impl Counterparty {
             &mut self.client_certificate,
             &mut self.client_authority,
             &mut self.transport_dictionary,
+            &mut self.server_authority,
+            &mut self.own_certificate,
         ];
         let listed = core::iter::once(&mut self.credential).chain(&mut self.dictionary);
         listed.chain(optional.into_iter().flatten())
     }
 
+    pub(super) fn is_dialled(&self) -> bool {
+        !self.connect.is_empty()
+    }
+
+    /// Returns the `SenderCompID` and the `TargetCompID` of outbound messages.
+    pub(super) fn comp_ids<'a>(&'a self, config: &'a GatewayConfig) -> (&'a str, &'a str) {
+        let sender = self.sender_comp_id.as_ref().unwrap_or(&config.comp_id);
+        (sender, self.target_comp_id.as_ref().unwrap_or(&self.comp_id))
+    }
+
     pub(super) fn terms(&self) -> Result<Terms, TimetableError> {
         let (policy, schedule) = self.rules()?;
         Ok(Terms { policy, schedule, ..Terms::default() })
+    }
+
+    pub(super) fn options(&self, cluster_timeout: Duration) -> Options {
+        let cluster_timeout_ms = u64::try_from(cluster_timeout.as_millis()).ok();
+        Options { recognises_repeats: self.recognises_repeats, cluster_timeout_ms }
     }
 
     /// Returns the terms that can change during a connection, with times around the present.
@@ -274,7 +379,7 @@ impl Counterparty {
         self.throttle_rate.map(|rate| Limit { rate, burst: self.throttle_burst.unwrap_or(rate) })
     }
 
-    fn check_limits(&self) -> Result<(), LimitError> {
+    pub(super) fn check_limits(&self) -> Result<(), LimitError> {
         for (key, value, max) in [
             ("throttle_rate", self.throttle_rate, MESSAGES_MAX),
             ("throttle_burst", self.throttle_burst, MESSAGES_MAX),
@@ -293,11 +398,21 @@ impl Counterparty {
 
 /// What is wrong with a counterparty's limits.
 #[derive(Debug, thiserror::Error)]
-enum LimitError {
+pub(super) enum LimitError {
     #[error("{key} is {value}; expected 1 to {max}")]
     Range { key: &'static str, value: u32, max: u32 },
     #[error("throttle_burst needs a throttle_rate")]
     BurstWithoutRate,
+}
+
+/// The parser quotes a value of the wrong type, which may be a password without its quotation marks.
+fn without_secret(message: &str) -> String {
+    match message.rsplit_once(", expected ").filter(|_| message.starts_with("invalid type")) {
+        Some((_, expected @ ("a string" | "a map"))) => {
+            format!("invalid type, expected {expected}")
+        }
+        _ => message.to_owned(),
+    }
 }
 
 fn check_comp_id(id: &str) -> Result<(), GatewayError> {

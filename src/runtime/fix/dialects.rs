@@ -56,6 +56,11 @@ impl Dialects {
         self.0.get(&party.comp_id)?.iter().find(|dialect| dialect.version == version)
     }
 
+    /// Returns all that the counterparty may use, from the oldest version. A dialled one has one.
+    pub(super) fn all(&self, party: &Counterparty) -> &[Dialect] {
+        self.0.get(&party.comp_id).map_or(&[], Vec::as_slice)
+    }
+
     /// Finds the dialect for a Logon with this `BeginString` and `DefaultApplVerID`.
     pub(super) fn select(
         &self,
@@ -63,7 +68,7 @@ impl Dialects {
         begin_string: &[u8],
         application_id: Option<&[u8]>,
     ) -> Result<&Dialect, WrongVersion> {
-        let all = self.0.get(&party.comp_id).map_or(&[][..], Vec::as_slice);
+        let all = self.all(party);
         let fits = |dialect: &&Dialect| {
             let id = dialect.version.application_id().map(str::as_bytes);
             dialect.begins(begin_string) && (id.is_none() || id == application_id)
@@ -95,6 +100,8 @@ enum DictionaryError {
     TransportMissing(Version),
     #[error("version is {wanted}, but the dictionary is for {}", names(.found.iter().copied()))]
     OtherVersion { wanted: Version, found: Vec<Version> },
+    #[error("a counterparty with connect needs one version; set version to {}", names(.0.iter().copied()))]
+    Ambiguous(Vec<Version>),
     #[error("a transport dictionary needs a dictionary for FIX 5.0")]
     TransportUnused,
     #[error("transport_dictionary {}: {NO_TRANSPORT}", escape::path(.0))]
@@ -145,6 +152,9 @@ impl<'a> Library<'a> {
         }
         if own_transport.is_some() && dialects.iter().all(|it| it.version < Version::Fix50) {
             return Err(DictionaryError::TransportUnused);
+        }
+        if party.is_dialled() && dialects.len() > 1 {
+            return Err(DictionaryError::Ambiguous(dialects.iter().map(|it| it.version).collect()));
         }
         Ok(dialects)
     }
@@ -198,23 +208,25 @@ fn names(versions: impl Iterator<Item = Version>) -> String {
 
 /// Reads a key whose value is one path or a list of paths.
 pub(super) fn paths<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<PathBuf>, D::Error> {
-    struct Paths;
+    let texts = deserializer.deserialize_any(OneOrMore("a path or a list of paths"))?;
+    Ok(texts.into_iter().map(PathBuf::from).collect())
+}
 
-    impl<'de> Visitor<'de> for Paths {
-        type Value = Vec<PathBuf>;
+/// Reads one text or a list of texts. It holds the words for that in an error.
+pub(super) struct OneOrMore(pub(super) &'static str);
 
-        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a path or a list of paths")
-        }
+impl<'de> Visitor<'de> for OneOrMore {
+    type Value = Vec<String>;
 
-        fn visit_str<E>(self, path: &str) -> Result<Self::Value, E> {
-            Ok(vec![path.into()])
-        }
-
-        fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Self::Value, A::Error> {
-            Vec::deserialize(serde::de::value::SeqAccessDeserializer::new(list))
-        }
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.0)
     }
 
-    deserializer.deserialize_any(Paths)
+    fn visit_str<E>(self, text: &str) -> Result<Self::Value, E> {
+        Ok(vec![text.into()])
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Self::Value, A::Error> {
+        Vec::deserialize(serde::de::value::SeqAccessDeserializer::new(list))
+    }
 }

@@ -1,9 +1,10 @@
 //! Runs a counterparty's throttle for one connection, and reports what it does.
 
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard, PoisonError};
 
 use super::changes::NEEDS_LEVEL_5;
-use super::connection::Link;
+use super::link::Link;
+use super::roster::Account;
 use super::wall_time;
 use crate::telemetry::event_sink::EventCode;
 use quorate_base::types::{Nanos, Timestamp};
@@ -11,12 +12,11 @@ use quorate_io::clock::SystemClock;
 use quorate_machine::fix::throttle::{Class, Limit, Throttle, Verdict, arrival};
 use quorate_machine::fix::{Message, tag};
 
-pub(super) const FLOOD: &str = "Too many messages exceeded the throttle";
 /// Between two events of one connection.
 const EVENT_INTERVAL_NS: u64 = 10 * Nanos::SECOND;
 
-pub(super) struct Gate<'a> {
-    link: &'a Link<'a>,
+pub(super) struct Gate {
+    account: Arc<Account>,
     /// The last verdict was to wait, so the next one is for the same message.
     is_waiting: bool,
     /// When a message first had to wait, unless the socket has been empty since.
@@ -24,15 +24,20 @@ pub(super) struct Gate<'a> {
     reported_at: Option<Nanos>,
 }
 
-impl<'a> Gate<'a> {
-    pub(super) fn new(link: &'a Link<'a>) -> Self {
-        let gate = Self { link, is_waiting: false, held_since: None, reported_at: None };
+impl Gate {
+    pub(super) fn new(link: &Link) -> Self {
+        let account = Arc::clone(&link.account);
+        let gate = Self { account, is_waiting: false, held_since: None, reported_at: None };
         gate.idle(link.party.limit());
         gate
     }
 
-    fn throttle(&self) -> MutexGuard<'a, Throttle> {
-        self.link.throttle.lock().unwrap_or_else(PoisonError::into_inner)
+    fn throttle(&self) -> MutexGuard<'_, Throttle> {
+        self.account.throttle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn logon_pause_ns(&self, now: Nanos) -> u64 {
+        self.throttle().logon_pause_ns(now)
     }
 
     /// Notes that the socket was empty.
@@ -55,14 +60,29 @@ impl<'a> Gate<'a> {
         }
     }
 
+    pub(super) fn logged_on(&self) {
+        self.throttle().forget_flood();
+    }
+
+    /// Returns whether it is time to log the counterparty out for a flood.
+    pub(super) fn take_flood(&self, link: &Link) -> bool {
+        let is_due = self.throttle().take_flood(SystemClock.now());
+        if is_due {
+            link.counters().floods.increment();
+            link.event(EventCode::FIX_THROTTLED, "a flood is answered with a Logout");
+        }
+        is_due
+    }
+
     pub(super) fn admit(
         &mut self,
+        link: &Link,
         message: Message<'_>,
         limit: Limit,
         can_reject: bool,
     ) -> Verdict {
         let class = Class::of(message.kind(), message.flag(tag::POSS_DUP_FLAG));
-        let (now, counters) = (SystemClock.now(), self.link.counters);
+        let (now, counters) = (SystemClock.now(), link.counters());
         let verdict = self.throttle().admit(class, limit, can_reject, now);
         let was_waiting = core::mem::replace(&mut self.is_waiting, verdict == Verdict::Wait);
         if self.is_waiting {
@@ -71,10 +91,7 @@ impl<'a> Gate<'a> {
         let (counter, effect, cause) = match verdict {
             Verdict::Pass => return verdict,
             Verdict::Wait if was_waiting => return verdict,
-            Verdict::Wait if class == Class::Order => {
-                (&counters.delayed, "delayed, because rejecting it ", NEEDS_LEVEL_5)
-            }
-            Verdict::Wait => (&counters.delayed, "delayed", ""),
+            Verdict::Wait => (&counters.delayed, "delayed, because rejecting it ", NEEDS_LEVEL_5),
             Verdict::Reject => (&counters.throttled, "rejected", ""),
             Verdict::Flood => (&counters.floods, "answered with a Logout", ""),
         };
@@ -84,7 +101,7 @@ impl<'a> Gate<'a> {
             let number = message.number(tag::MSG_SEQ_NUM).unwrap_or(0);
             let text =
                 format!("inbound message {number} exceeds the throttle and is {effect}{cause}");
-            self.link.event(EventCode::FIX_THROTTLED, text);
+            link.event(EventCode::FIX_THROTTLED, text);
         }
         verdict
     }

@@ -1,36 +1,31 @@
 //! Sends a connection's messages to the leader, and watches the counterparty and the cluster.
 
-use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use mio::Token;
 
 use super::changes::{Changes, NEEDS_LEVEL_5};
-use super::connection::{Link, oversize, wrong_version};
-use super::gate::{FLOOD, Gate};
-use super::reader::Reader;
-use super::{Result, TICK, wall_time};
+use super::commands::Commands;
+use super::gate::Gate;
+use super::link::Link;
+use super::reader::{Reader, oversize, wrong_version};
+use super::socket::Socket;
+use super::turn::{Next, Turn};
+use super::{Result, TICK_NS, wall_time};
 use crate::telemetry::event_sink::EventCode;
 use quorate_base::text::escape::quoted;
-use quorate_base::types::{Nanos, Sequence, SessionId};
-use quorate_client::{Answer, ClientState, Outcome, Refusal};
-use quorate_host::client::session::UdpClient;
+use quorate_base::types::{Nanos, Sequence};
 use quorate_machine::fix::deadlines::Deadlines;
-use quorate_machine::fix::input::{Input, Received, Request, is_session_message};
+use quorate_machine::fix::input::{Received, Request, is_session_message};
 use quorate_machine::fix::liveness::{Due, Liveness};
 use quorate_machine::fix::terms::Terms;
-use quorate_machine::fix::throttle::Verdict;
-use quorate_machine::fix::window::Window;
+use quorate_machine::fix::throttle::{FLOOD, Verdict};
 use quorate_machine::fix::{Frame, Version, tag};
-use quorate_machine::service::Rejection;
-use quorate_machine::service::schema::{ADMISSION_ANSWER, ADMISSION_QUERY};
-use quorate_machine::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
 
-/// While commands are unanswered, the client is polled this often, so that it can resend them.
-const POLL: Duration = Duration::from_millis(1);
-/// How often deadlines and settings are checked: between two reads, and otherwise.
-const CHECK_INTERVAL_NS: u64 = TICK.as_nanos() as u64 / 2;
-const BUSY_CHECK_INTERVAL_NS: u64 = 5 * TICK.as_nanos() as u64;
+/// The frames and reads of one turn.
+const STEPS_PER_TURN: usize = 32;
+/// The shortest time between two checks of the deadlines and settings.
+const CHECK_INTERVAL_NS: u64 = TICK_NS / 2;
 /// While the output is stalled, the window opens this often. An engine that reads only after it has
 /// finished writing would otherwise wait for the gateway, and the gateway for it.
 const STALLED_INTERVAL: Duration = Duration::from_millis(10);
@@ -42,438 +37,443 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const GARBLED_BYTES_MAX: usize = 64 * 1024;
 /// Per connection. Further rejects are only counted.
 const REJECT_EVENTS_MAX: u32 = 100;
+/// A connection that cancels orders sends at least this many commands within the cluster timeout.
+const PULSES_PER_TIMEOUT: u32 = 5;
 
-pub(super) struct Inbound<'a> {
-    link: &'a Link<'a>,
-    host: UdpClient,
-    session: SessionId,
-    encoded: Vec<u8>,
-    /// For each unanswered command, its application message if it has one.
-    in_flight: VecDeque<Option<Received>>,
-    /// Application messages whose commands were rolled back, with the cause.
-    failed: VecDeque<(Received, String)>,
-    /// When the cluster last answered, or was connected with no answer due.
-    served_at: Instant,
-    reject_events: u32,
-    /// The cluster takes `Open` and the other requests of feature level 5.
-    has_terms: bool,
-    deadlines: Deadlines,
-    /// When this gateway asked for a Logout. It relays until the counterparty has answered that.
-    left_at: Option<Instant>,
-    changes: Changes<'a>,
-    gate: Gate<'a>,
-    window: Window,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// A flood has ended an earlier connection, so the Logon waits until this time.
+    Paused(Nanos),
+    /// The session or the subscription is not ready.
+    Opening,
+    /// The link's attempt has no socket yet.
+    Dialling,
+    /// The Logon was sent at this time.
+    LoggingOn(Nanos),
+    Forwarding,
+    /// The last request was sent at this time. The stream ends the connection, after the answers to
+    /// all earlier messages.
+    Finishing(Nanos),
 }
 
-impl<'a> Inbound<'a> {
-    pub(super) fn connect(link: &'a Link<'a>) -> Result<(Self, SessionId)> {
-        let mut host = link.client.polled_client()?;
-        if let Err(error) = host.connect(link.client.timeout.as_nanos() as u64) {
-            return Err(host.diagnosis().unwrap_or_else(|| error.to_string()).into());
-        }
-        let session = host.client.session().ok_or("the cluster opened no session")?;
-        let has_terms = takes_terms(link, &mut host).inspect_err(|_| host.close(Nanos::SECOND))?;
-        let inbound = Self {
-            link,
-            host,
-            session,
-            encoded: Vec::new(),
-            in_flight: VecDeque::new(),
-            failed: VecDeque::new(),
-            served_at: Instant::now(),
+/// A message that has been read. Nothing more is read until it has been sent.
+enum Held {
+    ByThrottle(Received),
+    /// With the time since which it has waited.
+    ByWindow(Received, Nanos),
+}
+
+/// How a step of forwarding ends.
+#[allow(clippy::large_enum_variant)] // it is only returned, never stored
+enum Step {
+    Continue,
+    Wait(Next),
+    /// This request ends the connection.
+    Last(Request),
+}
+
+pub(super) struct Inbound {
+    pub(super) commands: Commands,
+    token: Token,
+    stage: Stage,
+    /// The counterparty's, unless the gateway dials.
+    logon: Option<Received>,
+    reader: Reader,
+    held: Option<Held>,
+    /// The last read found nothing, although the gateway could have taken a message.
+    was_drained: bool,
+    garbled: usize,
+    /// When the reader last had no partial message, or could not be blamed for it.
+    complete_at: Nanos,
+    checked_at: Nanos,
+    reject_events: u32,
+    liveness: Liveness,
+    deadlines: Deadlines,
+    /// When this gateway asked for a Logout. It relays until the counterparty has answered that.
+    left_at: Option<Nanos>,
+    changes: Changes,
+    gate: Gate,
+}
+
+impl Inbound {
+    pub(super) fn new(
+        link: &Link,
+        reader: Reader,
+        logon: Option<Received>,
+        token: Token,
+        now: Nanos,
+    ) -> Self {
+        let gate = Gate::new(link);
+        Self {
+            commands: Commands::new(token),
+            stage: Stage::Paused(now.plus(gate.logon_pause_ns(now))),
+            token,
+            liveness: liveness(link, logon.as_ref(), now),
+            logon,
+            reader,
+            held: None,
+            was_drained: false,
+            garbled: 0,
+            complete_at: now,
+            checked_at: now,
             reject_events: 0,
-            has_terms,
             deadlines: Deadlines::default(),
             left_at: None,
             changes: Changes::new(link),
-            gate: Gate::new(link),
-            window: Window::default(),
-        };
-        Ok((inbound, session))
+            gate,
+        }
     }
 
-    pub(super) fn run(
+    pub(super) fn is_opening(&self) -> bool {
+        matches!(self.stage, Stage::Paused(_) | Stage::Opening)
+    }
+
+    /// Fails with the reason for ending the connection at once.
+    pub(super) fn turn(
         &mut self,
-        reader: &mut Reader<'_>,
-        logon: &Received,
-        stop: &AtomicBool,
-    ) -> Result {
-        let state = &self.link.state;
-        let terms = Terms { version: self.link.dialect.version, ..self.link.party.terms()? };
-        let request = if self.has_terms {
-            Request::Open(logon.clone(), terms)
-        } else if terms.version != Version::Fix44 {
-            return Err(format!("{} {NEEDS_LEVEL_5}", terms.version).into());
-        } else if self.link.party.has_hours() {
-            return Err(format!("a schedule with open or closed periods {NEEDS_LEVEL_5}").into());
-        } else {
-            Request::Logon(logon.clone(), terms.policy)
-        };
-        self.link.counters.received.increment();
-        while state.accepted.get().is_none() {
-            self.send(request.clone())?;
-            self.wait(|| {
-                state.accepted.get().is_some() || state.retries_logon.swap(false, Relaxed)
-            })?;
-        }
-        let last = self.forward(reader, logon, stop)?;
-        self.send(last)?;
-        // The outbound thread ends the connection, after the answers to all earlier messages.
-        self.wait(|| false)
-    }
-
-    pub(super) fn close(&mut self) {
-        if self.link.state.accepted.get().is_some() {
-            // This reports the last transmissions. Without it, a reset only causes a needless notice.
-            let _ = self.send(Request::Disconnect);
-        }
-        self.host.close(Nanos::SECOND);
-    }
-
-    fn wait(&mut self, is_done: impl Fn() -> bool) -> Result {
-        let (began, timeout) = (Instant::now(), 2 * self.link.client.timeout);
-        while !is_done() {
-            self.poll(POLL)?;
-            if began.elapsed() > timeout {
+        link: &mut Link,
+        socket: &mut Socket,
+        is_subscribed: bool,
+        turn: &mut Turn<'_>,
+    ) -> Result<Next> {
+        self.commands.check(link, turn)?;
+        let (now, timeout) = (turn.now, 2 * link.timeout());
+        let mut next = Next::Later;
+        match self.stage {
+            Stage::Paused(until) if now >= until => {
+                self.commands.open(link, turn)?;
+                self.stage = Stage::Opening;
+            }
+            Stage::Opening if is_subscribed && self.commands.is_ready() && self.logon.is_none() => {
+                self.stage = Stage::Dialling;
+            }
+            Stage::Dialling if link.attempt.as_ref().is_some_and(|it| it.has_socket()) => {
+                (self.liveness, self.complete_at) = (liveness(link, None, now), now);
+                (self.stage, next) = (Stage::Forwarding, Next::Now);
+            }
+            Stage::Opening if is_subscribed && self.commands.is_ready() => {
+                link.state.has_level_6 = self.commands.has_level_6();
+                self.log_on(link, now)?;
+                link.counters().received.increment();
+            }
+            Stage::LoggingOn(_) if link.state.is_accepted => {
+                self.gate.logged_on();
+                self.gate.idle(self.changes.limit());
+                (self.liveness, self.complete_at) = (liveness(link, self.logon.as_ref(), now), now);
+                (self.stage, next) = (Stage::Forwarding, Next::Now);
+            }
+            Stage::LoggingOn(_) if link.state.retry_logon_at.is_some_and(|at| at <= now) => {
+                link.state.retry_logon_at = None;
+                self.log_on(link, now)?;
+            }
+            Stage::LoggingOn(since) | Stage::Finishing(since) if turn.elapsed(since) > timeout => {
                 return Err(format!("no answer from the session layer within {timeout:?}").into());
             }
+            Stage::Forwarding => match self.forward(link, socket, turn)? {
+                Step::Continue => next = Next::Now,
+                Step::Wait(until) => next = until,
+                Step::Last(request) => {
+                    self.commands.push(link, request)?;
+                    self.stage = Stage::Finishing(now);
+                }
+            },
+            Stage::Paused(_)
+            | Stage::Opening
+            | Stage::Dialling
+            | Stage::LoggingOn(_)
+            | Stage::Finishing(_) => {}
         }
-        Ok(())
+        if matches!(self.stage, Stage::Dialling | Stage::Forwarding) {
+            let (commands, socket) = (&mut self.commands, (socket, self.token));
+            let advanced = link.with_attempt(|it, link| it.advance(link, commands, socket, turn));
+            next = next.min(advanced.unwrap_or(Ok(Next::Later))?);
+        }
+        Ok(next.min(self.commands.submit(turn.uplink)?))
     }
 
-    /// Returns the request that ends the connection.
-    fn forward(
-        &mut self,
-        reader: &mut Reader<'_>,
-        logon: &Received,
-        stop: &AtomicBool,
-    ) -> Result<Request> {
-        let Link { state, dialect, counters, .. } = self.link;
-        let mut liveness = self.liveness(logon);
-        let (mut garbled, mut complete_at, mut checked_at) = (0, Instant::now(), self.host.now());
-        let mut has_heard = false;
-        let logout = loop {
-            #[deny(clippy::wildcard_enum_match_arm)]
-            let (valid, bytes) = match reader.frame() {
-                Frame::Message { version, body, bytes } if dialect.begins(version) => {
-                    (self.changes.dialect.validate(body), bytes)
-                }
-                Frame::Message { version, .. } => break wrong_version(version, dialect.version),
-                Frame::Oversize(length) => break oversize(length),
-                Frame::Garbled(bytes) => (None, bytes),
-                Frame::Incomplete => {
-                    self.poll(Duration::ZERO)?;
-                    let now = self.host.now();
-                    if core::mem::take(&mut has_heard) {
-                        liveness.heard(now);
-                        complete_at = Instant::now();
-                    }
-                    if now.since(checked_at) >= CHECK_INTERVAL_NS || !self.failed.is_empty() {
-                        checked_at = now;
-                        if let Some(last) = self.check(&mut liveness, stop)? {
-                            return Ok(last);
-                        }
-                    }
-                    if reader.is_empty() {
-                        complete_at = Instant::now();
-                    } else if complete_at.elapsed() > MESSAGE_TIMEOUT {
-                        break format!("A message was incomplete for {MESSAGE_TIMEOUT:?}");
-                    }
-                    let read = reader.fill(if self.in_flight.is_empty() { TICK } else { POLL });
-                    if read.is_err() {
-                        state.record(read);
-                        return Ok(Request::Disconnect);
-                    }
-                    if reader.has_waited {
-                        self.gate.drained(self.changes.limit());
-                    }
-                    continue;
-                }
-                _ => unreachable!("the lint above rejects a missing variant"),
+    fn log_on(&mut self, link: &Link, now: Nanos) -> Result {
+        self.stage = Stage::LoggingOn(now);
+        self.commands.push(link, self.first_request(link)?)
+    }
+
+    fn first_request(&self, link: &Link) -> Result<Request> {
+        let logon = self.logon.clone().ok_or("the counterparty has sent no Logon")?;
+        let terms = Terms { version: link.dialect.version, ..link.party.terms()? };
+        if self.commands.has_level_6() {
+            Ok(Request::Start(logon, terms, link.party.options(link.timeout())))
+        } else if self.commands.has_terms() {
+            Ok(Request::Open(logon, terms))
+        } else if terms.version != Version::Fix44 {
+            Err(format!("{} {NEEDS_LEVEL_5}", terms.version).into())
+        } else if link.party.has_hours() {
+            Err(format!("a schedule with open or closed periods {NEEDS_LEVEL_5}").into())
+        } else {
+            Ok(Request::Logon(logon, terms.policy))
+        }
+    }
+
+    fn forward(&mut self, link: &mut Link, socket: &mut Socket, turn: &Turn<'_>) -> Result<Step> {
+        // Below feature level 5 there are no marks, so the answers alone must open the window.
+        let read =
+            if self.commands.has_terms() { link.state.read_entry } else { Sequence(u64::MAX) };
+        self.commands.window.release_through(read);
+        let is_urgent = !self.commands.failed.is_empty()
+            || link.state.logout.is_some()
+            || !link.state.purges.is_empty();
+        let mut step = Step::Continue;
+        for _ in 0..STEPS_PER_TURN {
+            if self.held.is_some() {
+                // The counterparty is not to blame for a socket that the gateway does not read.
+                self.liveness.heard(turn.now);
+                self.complete_at = turn.now;
+            }
+            step = match self.held.take() {
+                None => self.read(link, socket, turn),
+                Some(Held::ByThrottle(received)) => self.admit(link, received, turn.now),
+                Some(Held::ByWindow(received, since)) => self.send(link, received, since, turn)?,
             };
-            if let Some((mut received, _)) = valid {
-                if let Some(last) = self.throttle(&mut received, &mut liveness, stop)? {
-                    return Ok(last);
+            match step {
+                Step::Continue => {}
+                Step::Wait(_) => break,
+                Step::Last(_) => return Ok(step),
+            }
+        }
+        if is_urgent || turn.now.since(self.checked_at) >= CHECK_INTERVAL_NS {
+            self.checked_at = turn.now;
+            if let Some(last) = self.check(link, turn)? {
+                return Ok(Step::Last(last));
+            }
+        }
+        Ok(step)
+    }
+
+    /// Takes the next frame, or else reads the socket once.
+    fn read(&mut self, link: &mut Link, socket: &mut Socket, turn: &Turn<'_>) -> Step {
+        #[deny(clippy::wildcard_enum_match_arm)]
+        let (valid, bytes) = match self.reader.frame() {
+            Frame::Message { version, body, bytes } if link.dialect.begins(version) => {
+                let masked = link.attempt.as_ref().and_then(|it| it.outlet.additions.mask(body));
+                let body = masked.as_deref().unwrap_or(body);
+                (self.changes.dialect.validate(body).map(|(received, _)| received), bytes)
+            }
+            Frame::Message { version, .. } => {
+                let text = wrong_version(version, link.dialect.version);
+                return Step::Last(self.abort(text));
+            }
+            Frame::Oversize(length) => return Step::Last(self.abort(oversize(length))),
+            Frame::Garbled(bytes) => (None, bytes),
+            Frame::Incomplete => return self.fill(link, socket, turn),
+            _ => unreachable!("the lint above rejects a missing variant"),
+        };
+        if let Some(received) = valid {
+            self.liveness.heard(turn.now);
+            (self.garbled, self.complete_at) = (0, turn.now);
+            return self.admit(link, received, turn.now);
+        }
+        if self.garbled == 0 {
+            link.counters().garbled.increment();
+        }
+        self.garbled += bytes;
+        if self.garbled > GARBLED_BYTES_MAX {
+            return Step::Last(
+                self.abort(format!("More than {GARBLED_BYTES_MAX} bytes were garbled")),
+            );
+        }
+        Step::Continue
+    }
+
+    fn fill(&mut self, link: &mut Link, socket: &mut Socket, turn: &Turn<'_>) -> Step {
+        if self.reader.is_empty() {
+            self.complete_at = turn.now;
+        } else if turn.elapsed(self.complete_at) > MESSAGE_TIMEOUT {
+            return Step::Last(
+                self.abort(format!("A message was incomplete for {MESSAGE_TIMEOUT:?}")),
+            );
+        }
+        match self.reader.fill(socket) {
+            Ok(has_read) => {
+                if core::mem::replace(&mut self.was_drained, !has_read) || !has_read {
+                    self.gate.drained(self.changes.limit());
                 }
-                if received.message().kind() == "A" {
-                    liveness = self.liveness(&received);
-                }
-                let now = self.host.now();
-                self.submit(received, now)?;
-                (garbled, has_heard) = (0, true);
-                // With a small window, the messages of one read can take many seconds.
-                if now.since(checked_at) >= BUSY_CHECK_INTERVAL_NS {
-                    checked_at = self.host.now();
-                    liveness.heard(checked_at);
-                    if let Some(last) = self.check(&mut liveness, stop)? {
-                        return Ok(last);
-                    }
-                }
-            } else {
-                if garbled == 0 {
-                    counters.garbled.increment();
-                }
-                garbled += bytes;
-                if garbled > GARBLED_BYTES_MAX {
-                    break format!("More than {GARBLED_BYTES_MAX} bytes were garbled");
+                if has_read { Step::Continue } else { Step::Wait(Next::Later) }
+            }
+            Err(reason) => {
+                link.state.record(reason);
+                Step::Last(Request::Disconnect)
+            }
+        }
+    }
+
+    /// Runs the throttle, and checks the header of a message that it does not delay.
+    fn admit(&mut self, link: &Link, mut received: Received, now: Nanos) -> Step {
+        if let Some(limit) = self.changes.limit() {
+            match self.gate.admit(link, received.message(), limit, self.commands.has_terms()) {
+                Verdict::Pass => {}
+                Verdict::Reject => received.mark_throttled(),
+                Verdict::Flood => return Step::Last(self.flood()),
+                Verdict::Wait => {
+                    self.held = Some(Held::ByThrottle(received));
+                    return Step::Wait(Next::Soon);
                 }
             }
+        }
+        link.counters().received.increment();
+        let arrival = self.gate.arrival(received.message());
+        let route = link.route();
+        received.check_header(route.target, route.sender, arrival);
+        let (message, activity) = (received.message(), &link.shared.activity);
+        let (kind, session) = (message.kind(), self.commands.session().unwrap_or_default());
+        if kind == "A" {
+            self.liveness = liveness(link, Some(&received), now);
+        } else if matches!(kind, "3" | "j") {
+            link.counters().rejects_received.increment();
+            let number = message.number(tag::REF_SEQ_NUM).unwrap_or(0);
+            let text = quoted(message.get(tag::TEXT).unwrap_or_default());
+            self.report_reject(
+                link,
+                &format!("the counterparty rejected message {number}: {text}"),
+            );
+        }
+        if !is_session_message(kind.as_bytes()) {
+            activity.note(session, now);
+        }
+        let size = self.changes.in_flight_max();
+        self.commands.window.size = size.unwrap_or_else(|| activity.window(session, now));
+        self.held = Some(Held::ByWindow(received, now));
+        Step::Continue
+    }
+
+    /// Sends a message of the counterparty if the window takes it. The gateway's own requests count
+    /// against the window, but do not wait for it.
+    fn send(
+        &mut self,
+        link: &Link,
+        received: Received,
+        since: Nanos,
+        turn: &Turn<'_>,
+    ) -> Result<Step> {
+        let (window, waited) = (&mut self.commands.window, turn.elapsed(since));
+        if link.state.is_output_stalled && waited >= STALLED_INTERVAL {
+            window.release_through(Sequence(u64::MAX));
+        }
+        let timeout = link.timeout() + OUTPUT_TIMEOUT;
+        let step = if window.has_room() {
+            self.commands.push(link, Request::Message(received))?;
+            Step::Continue
+        } else if window.awaits_output() && waited > timeout {
+            return Err(format!("no node has served the reports for {timeout:?}").into());
+        } else {
+            self.held = Some(Held::ByWindow(received, since));
+            Step::Wait(if link.state.is_output_stalled { Next::Soon } else { Next::Later })
         };
-        Ok(self.abort(logout))
+        if self.commands.has_terms() && self.commands.window.needs_mark() {
+            self.commands.push(link, Request::Mark)?;
+        }
+        Ok(step)
     }
 
     /// Starts a Logout whose confirmation is awaited. Below feature level 5 it is not, so this
     /// returns the request that ends the connection.
-    fn leave(&mut self, text: String) -> Result<Option<Request>> {
-        if !self.has_terms {
+    fn leave(&mut self, link: &Link, text: String, now: Nanos) -> Result<Option<Request>> {
+        if !self.commands.has_terms() {
             return Ok(Some(Request::Logout(text)));
         }
-        self.left_at = Some(Instant::now());
-        self.send(Request::Logout(text)).map(|()| None)
+        self.left_at = Some(now);
+        self.commands.push(link, Request::Logout(text)).map(|()| None)
     }
 
     /// Returns the request for a Logout whose confirmation is not awaited.
     fn abort(&self, text: String) -> Request {
-        if self.has_terms { Request::Abort(text) } else { Request::Logout(text) }
+        if self.commands.has_terms() { Request::Abort(text) } else { Request::Logout(text) }
     }
 
-    fn liveness(&self, logon: &Received) -> Liveness {
-        Liveness::new(logon.message().number(tag::HEART_BT_INT).unwrap_or(0), self.host.now())
+    fn flood(&self) -> Request {
+        if self.commands.has_level_6() { Request::Flood } else { self.abort(FLOOD.to_owned()) }
     }
 
-    /// Delays or marks a message that exceeds the throttle. Returns a request if the connection must end.
-    fn throttle(
-        &mut self,
-        received: &mut Received,
-        liveness: &mut Liveness,
-        stop: &AtomicBool,
-    ) -> Result<Option<Request>> {
-        while let Some(limit) = self.changes.limit() {
-            match self.gate.admit(received.message(), limit, self.has_terms) {
-                Verdict::Pass => break,
-                Verdict::Reject => {
-                    received.mark_throttled();
-                    break;
-                }
-                Verdict::Flood => return Ok(Some(self.abort(FLOOD.to_owned()))),
-                Verdict::Wait => self.poll(POLL)?,
-            }
-            liveness.heard(self.host.now());
-            if let Some(last) = self.check(liveness, stop)? {
-                return Ok(Some(last));
-            }
-        }
-        Ok(None)
-    }
-
-    fn submit(&mut self, mut received: Received, now: Nanos) -> Result {
-        let Link { shared, config, party, counters, .. } = self.link;
-        counters.received.increment();
-        let arrival = self.gate.arrival(received.message());
-        received.check_header(&party.comp_id, &config.comp_id, arrival);
-        let message = received.message();
-        let kind = message.kind();
-        if matches!(kind, "3" | "j") {
-            counters.rejects_received.increment();
-            let number = message.number(tag::REF_SEQ_NUM).unwrap_or(0);
-            let text = quoted(message.get(tag::TEXT).unwrap_or_default());
-            self.report_reject(&format!("the counterparty rejected message {number}: {text}"));
-        }
-        if !is_session_message(kind.as_bytes()) {
-            shared.activity.note(self.session, now);
-        }
-        let size = self.changes.in_flight_max();
-        self.window.size = size.unwrap_or_else(|| shared.activity.window(self.session, now));
-        self.wait_for_room()?;
-        self.send(Request::Message(received))?;
-        self.mark().map(drop)
-    }
-
-    /// Waits until the window takes another message of the counterparty. The gateway's own requests
-    /// count against the window, but do not wait for it.
-    fn wait_for_room(&mut self) -> Result {
-        if self.window.has_room() {
-            return Ok(());
-        }
-        let (began, timeout) = (Instant::now(), self.link.client.timeout + OUTPUT_TIMEOUT);
-        loop {
-            self.poll(Duration::ZERO)?;
-            if self.window.has_room() {
-                return Ok(());
-            }
-            if self.mark()? || !self.window.awaits_output() {
-                self.poll(POLL)?;
-            } else if self.link.state.is_output_stalled.load(Relaxed)
-                && began.elapsed() >= STALLED_INTERVAL
-            {
-                self.window.release_through(Sequence(u64::MAX));
-            } else if began.elapsed() > timeout {
-                return Err(format!("no node has served the reports for {timeout:?}").into());
-            } else {
-                thread::park_timeout(POLL);
-            }
-        }
-    }
-
-    /// Sends a mark if the window needs one, and returns whether it did.
-    fn mark(&mut self) -> Result<bool> {
-        let is_due = self.has_terms && self.window.needs_mark();
-        if is_due {
-            self.send(Request::Mark)?;
-        }
-        Ok(is_due)
-    }
-
-    fn report_reject(&mut self, text: &str) {
+    fn report_reject(&mut self, link: &Link, text: &str) {
         if self.reject_events < REJECT_EVENTS_MAX {
             self.reject_events += 1;
-            self.link.event(EventCode::FIX_MESSAGE_REJECTED, text);
+            link.event(EventCode::FIX_MESSAGE_REJECTED, text);
         }
     }
 
     /// Sends what is due. Returns a request if the connection must end.
-    fn check(&mut self, liveness: &mut Liveness, stop: &AtomicBool) -> Result<Option<Request>> {
-        let (state, now) = (&self.link.state, self.host.now());
-        if let Some(text) = state.logout.get() {
+    fn check(&mut self, link: &mut Link, turn: &Turn<'_>) -> Result<Option<Request>> {
+        let (now, has_terms) = (turn.now, self.commands.has_terms());
+        if let Some(text) = &link.state.logout {
             return Ok(Some(self.abort(text.clone())));
         }
-        while let Some((received, cause)) = self.failed.pop_front() {
+        while let Some((received, cause)) = self.commands.failed.pop_front() {
             let number = received.message().number(tag::MSG_SEQ_NUM).unwrap_or(0);
-            self.report_reject(&format!("inbound message {number} was rolled back: {cause}"));
-            self.send(Request::Failed(received))?;
+            self.report_reject(link, &format!("inbound message {number} was rolled back: {cause}"));
+            self.commands.push(link, Request::Failed(received))?;
         }
-        if state.is_ending.load(Relaxed) {
+        if self.gate.take_flood(link) {
+            return Ok(Some(self.flood()));
+        }
+        for purge in core::mem::take(&mut link.state.purges) {
+            self.commands.push(link, Request::Purged(purge))?;
+        }
+        // The cluster recognises an outage by the absence of commands.
+        let needs_pulse = self.commands.has_level_6()
+            && self.changes.cancels_orders()
+            && self.commands.is_empty()
+            && turn.elapsed(self.commands.answered_at()) >= link.timeout() / PULSES_PER_TIMEOUT;
+        if link.state.wake_at.take_if(|at| *at <= now).is_some() || needs_pulse {
+            self.commands.push(link, Request::CheckSchedule)?;
+        }
+        if link.state.is_ending {
             return Ok(self.deadlines.is_logout_overdue(now).then_some(Request::Disconnect));
         }
         if let Some(left_at) = self.left_at {
             // The Logout has not come back on the stream yet.
-            let is_overdue = left_at.elapsed() > 2 * self.link.client.timeout;
-            return Ok(is_overdue.then_some(Request::Disconnect));
+            return Ok((turn.elapsed(left_at) > 2 * link.timeout()).then_some(Request::Disconnect));
         }
-        if stop.load(Relaxed) {
-            return self.leave("The gateway is stopping".to_owned());
+        if turn.is_stopping {
+            return self.leave(link, "The gateway is stopping".to_owned(), now);
         }
-        let (limit, change) = (self.changes.limit(), self.changes.next(self.has_terms)?);
+        let limit = self.changes.limit();
+        let change = self.changes.next(link, turn.roster, has_terms)?;
         if limit != self.changes.limit() {
             // A flood that is under way gets no credit for the time before its new throttle.
             self.gate.idle(self.changes.limit());
         }
         match change {
-            Some(Request::Logout(text)) => return self.leave(text),
-            Some(amendment) => self.send(amendment)?,
+            Some(Request::Logout(text)) => return self.leave(link, text, now),
+            Some(amendment) => self.commands.push(link, amendment)?,
             None => {}
         }
-        let has_sent = state.has_sent.swap(false, Relaxed) && liveness.has_heartbeats();
-        if self.has_terms && self.deadlines.is_confirmation_due(has_sent, now) {
-            self.send(Request::Confirm)?;
+        if !self.commands.is_empty() {
+            self.liveness.delayed(now);
         }
-        if !self.in_flight.is_empty() {
-            liveness.delayed(now);
+        // The requests below recur, so they must not pile up while the cluster takes none.
+        if self.commands.is_clogged() {
+            return Ok(None);
         }
-        if (1..=wall_time().0).contains(&state.due_at_ns.load(Relaxed)) {
-            self.send(Request::CheckSchedule)?;
+        let has_sent = core::mem::take(&mut link.state.has_sent) && self.liveness.has_heartbeats();
+        if has_terms && self.deadlines.is_confirmation_due(has_sent, now) {
+            self.commands.push(link, Request::Confirm)?;
         }
-        match liveness.due(Nanos(state.written_at_ns.load(Relaxed)), now) {
-            Some(Due::Heartbeat) => self.send(Request::Heartbeat)?,
-            Some(Due::TestRequest) => self.send(Request::TestRequest)?,
+        if link.state.due_at.is_some_and(|due| due <= wall_time()) {
+            self.commands.push(link, Request::CheckSchedule)?;
+        }
+        match self.liveness.due(link.state.written_at, now) {
+            Some(Due::Heartbeat) => self.commands.push(link, Request::Heartbeat)?,
+            Some(Due::TestRequest) => self.commands.push(link, Request::TestRequest)?,
             Some(Due::Disconnect) => {
-                state.record(Err("the counterparty did not answer a TestRequest".into()));
+                link.state.record("the counterparty did not answer a TestRequest");
                 return Ok(Some(Request::Disconnect));
             }
             None => {}
         }
         Ok(None)
     }
-
-    /// Queues a command, and waits while the client is full or the cluster has no leader.
-    fn send(&mut self, request: Request) -> Result {
-        let application = match &request {
-            Request::Message(it) if !is_session_message(it.message().kind().as_bytes()) => {
-                Some(it.clone())
-            }
-            _ => None,
-        };
-        let is_mark = matches!(request, Request::Mark);
-        self.encoded.clear();
-        let transmitted = self.link.state.transmitted.load(Relaxed);
-        (self.link.shared.encode)(Input { request, transmitted }, &mut self.encoded)?;
-        while let Err(refusal) = self.host.client.send(&self.encoded) {
-            if matches!(refusal, Refusal::TooLong { .. }) {
-                return Err(refusal.into());
-            }
-            self.poll(POLL)?;
-        }
-        self.in_flight.push_back(application);
-        self.window.sent(self.encoded.len(), is_mark);
-        Ok(())
-    }
-
-    /// Transmits, and takes the replies. Fails if the connection has ended or the cluster is gone.
-    pub(super) fn poll(&mut self, wait: Duration) -> Result {
-        let Self { link, host, in_flight, failed, window, has_terms, .. } = self;
-        let (unanswered, mut failure) = (in_flight.len(), None);
-        let handler = |answer: Answer<'_>| {
-            window.answer(answer.sequence);
-            match (in_flight.pop_front().flatten(), answer.outcome) {
-                (_, Outcome::Applied) => {}
-                (Some(message), Outcome::Rejected { .. }) => {
-                    failed.push_back((message, cause(link, &answer)));
-                }
-                _ => failure = Some(cause(link, &answer)),
-            }
-        };
-        match wait.as_nanos() as u64 {
-            0 => host.poll(handler),
-            wait_ns => host.turn_within(wait_ns, handler),
-        };
-        // Below feature level 5 there are no marks, so the answers alone must open the window.
-        let read_entry = if *has_terms { link.state.read_entry.load(Relaxed) } else { u64::MAX };
-        window.release_through(Sequence(read_entry));
-        let (state, timeout) = (host.client.state(), link.client.timeout);
-        if in_flight.len() < unanswered || unanswered == 0 && state == ClientState::Open {
-            self.served_at = Instant::now();
-        }
-        Err(match state {
-            _ if link.state.has_ended.load(Relaxed) => "the connection has ended".into(),
-            ClientState::Closed(_) => "the cluster has closed the gateway's session".into(),
-            _ if self.served_at.elapsed() <= timeout => {
-                return failure.map_or(Ok(()), |cause| Err(cause.into()));
-            }
-            ClientState::NoSpace => Refusal::NoSpace.into(),
-            _ => format!("no leader with a quorum has answered for {timeout:?}").into(),
-        })
-    }
 }
 
-/// Asks whether the cluster takes the requests of feature level 5. A query leaves the log alone, so
-/// it cannot stop a node of an earlier release.
-fn takes_terms(link: &Link<'_>, host: &mut UdpClient) -> Result<bool> {
-    let (mut query, timeout) = (ADMISSION_QUERY.to_vec(), link.client.timeout);
-    (link.shared.encode)(Input { request: Request::Confirm, transmitted: 0 }, &mut query)?;
-    let deadline = host.now().plus(timeout.as_nanos() as u64);
-    while host.now() < deadline {
-        match host.call(deadline, |client| client.query(&query))? {
-            Some((Outcome::Applied, answer)) => return Ok(answer.reply == ADMISSION_ANSWER),
-            Some((Outcome::Rejected { code }, _)) if code != Rejection::DIVERGED.0 => {
-                return Ok(false);
-            }
-            // The leader has changed, or is about to.
-            _ => thread::sleep(TICK),
-        }
-    }
-    Err(format!("no leader with a quorum has answered for {timeout:?}").into())
-}
-
-fn cause(link: &Link<'_>, answer: &Answer<'_>) -> String {
-    match answer.outcome {
-        Outcome::Rejected { code } if code == MACHINE_ERROR.0 => {
-            let error = (link.shared.describe_error)(answer.reply).unwrap_or_default();
-            format!("the service returned the error {error}")
-        }
-        Outcome::Rejected { code } if code == UNKNOWN_MESSAGE.0 => {
-            "the cluster's service does not accept FIX; check its build and service-version".into()
-        }
-        Outcome::Rejected { code } => Rejection(code).to_string(),
-        outcome => format!("the command's outcome is: {outcome}"),
-    }
+/// The side that connects chooses the interval.
+fn liveness(link: &Link, logon: Option<&Received>, now: Nanos) -> Liveness {
+    let theirs = || logon?.message().number(tag::HEART_BT_INT);
+    let own = link.party.is_dialled().then(|| link.party.heartbeat_s());
+    Liveness::new(own.or_else(theirs).unwrap_or(0), now)
 }

@@ -1,190 +1,199 @@
-//! Accepts connections, and limits those that have not authenticated.
+//! The thread that accepts connections, and passes those that authenticate to the event loop.
+//!
+//! Handshakes, the files that a Logon needs and floods of strangers thus delay no order.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
-use std::net::{IpAddr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::os::fd::AsFd;
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, RwLock, Weak};
-use std::thread;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use rustls::ServerConfig;
+use mio::event::Event;
+use mio::unix::SourceFd;
+use mio::{Events, Interest, Poll, Token};
+use rustls::{ServerConfig, ServerConnection};
 
-use super::config::GatewayConfig;
-use super::connection::{self, Shared, Stranger};
-use super::detour::Detour;
-use super::reach::{self, Reach};
-use super::reload::GatewayHandle;
-use super::report::Report;
+use super::connection::Arrival;
+use super::event_loop::{Inbox, Mail};
 use super::roster::Roster;
+use super::shared::Shared;
+use super::socket::Socket;
+use super::stranger::{Progress, Stranger};
 use super::tls::read_certificate;
-use super::{TICK, metrics};
+use super::{Result, TICK};
 use crate::telemetry::event_sink::EventCode;
-use quorate_io::process::open_files;
-use quorate_io::wake::parking;
-use quorate_machine::fix::Application;
 use quorate_machine::fix::file::GatewayError;
-use quorate_machine::fix::window::Activity;
-use quorate_machine::typed::Message;
 
 const STRANGERS_MAX: usize = 256;
 const BACKLOG: i32 = 1024;
+/// Counterparties that connect together then finish their handshakes before they can be evicted.
+const ACCEPTS_PER_TURN: usize = 8;
+/// For the TLS handshake and the whole Logon together.
+const LOGON_TIMEOUT: Duration = Duration::from_secs(5);
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
+const PORT: Token = Token(0);
 
-/// Connects FIX counterparties to a cluster. Run several, with the same settings.
-pub struct Gateway {
-    shared: Arc<Shared>,
-    listener: TcpListener,
+pub(super) struct Listener<'a> {
+    shared: &'a Arc<Shared>,
+    inbox: &'a Inbox,
+    poll: Poll,
     address: SocketAddr,
-    metrics: Option<(TcpListener, SocketAddr)>,
+    /// It is closed while the gateway is cut off from the cluster.
+    port: Option<TcpListener>,
     tls: Option<Arc<ServerConfig>>,
+    /// Tokens rise, so the first is the oldest.
+    strangers: BTreeMap<Token, Stranger>,
+    last_token: Token,
 }
 
-impl Gateway {
-    /// Opens the ports of a gateway for the service `A`. The cluster need not be running.
-    ///
-    /// # Errors
-    /// A setting, credential or certificate is invalid, or a port cannot be opened.
-    pub fn bind<A: Application>(
-        address: SocketAddr,
-        config: GatewayConfig,
-    ) -> Result<Self, GatewayError> {
-        let roster = Roster::new(config, None)?;
-        let config = &roster.config;
-        open_files::raise_limit();
-        let tls = read_certificate(config).map_err(|why| GatewayError::new("TLS", why))?;
-        let ((listener, address), metrics) =
-            (listen(address)?, config.metrics.map(listen).transpose()?);
-        let report = Report::new().map_err(cannot_start)?;
-        let shared = Shared {
-            roster: RwLock::new(Arc::new(roster)),
-            reloading: Mutex::default(),
-            report,
-            reach: Reach::default(),
-            detour: Detour::default(),
-            activity: Activity::default(),
-            encode: |input, bytes| A::command(input).encode(bytes),
-            describe_error: |bytes| A::Error::decode(bytes)?.to_text(),
-        };
-        Ok(Self { shared: Arc::new(shared), listener, address, metrics, tls })
+impl<'a> Listener<'a> {
+    pub(super) fn new(
+        shared: &'a Arc<Shared>,
+        inbox: &'a Inbox,
+        port: TcpListener,
+        tls: Option<Arc<ServerConfig>>,
+    ) -> io::Result<Self> {
+        let (poll, address, strangers) = (Poll::new()?, port.local_addr()?, BTreeMap::new());
+        let mut listener =
+            Self { shared, inbox, poll, address, port: None, tls, strangers, last_token: PORT };
+        listener.open(port).map(|()| listener)
     }
 
-    /// Returns the address for counterparties.
-    #[must_use]
-    pub fn address(&self) -> SocketAddr {
-        self.address
+    fn open(&mut self, port: TcpListener) -> io::Result<()> {
+        self.poll.registry().register(
+            &mut SourceFd(&port.as_raw_fd()),
+            PORT,
+            Interest::READABLE,
+        )?;
+        self.port = Some(port);
+        Ok(())
     }
 
-    /// Returns the address that serves `/metrics`, if there is one.
-    #[must_use]
-    pub fn metrics_address(&self) -> Option<SocketAddr> {
-        self.metrics.as_ref().map(|(_, address)| *address)
-    }
-
-    /// Returns a handle with which another thread can change the settings while the gateway runs.
-    #[must_use]
-    pub fn handle(&self) -> GatewayHandle {
-        GatewayHandle(Arc::clone(&self.shared))
-    }
-
-    /// Serves until `stop` is set, and then logs the counterparties out. Events go to stderr.
-    ///
-    /// # Errors
-    /// The process lacks the threads or file descriptors to start.
-    pub fn run(self, stop: &AtomicBool) -> Result<(), GatewayError> {
-        let Self { shared, listener, address, metrics, mut tls } = self;
-        let (shared, (parker, _)) = (&shared, parking().map_err(cannot_start)?);
-        let (mut strangers, mut read_at, mut problem) = (Vec::new(), Instant::now(), None);
-        let mut read_for = Weak::<Roster>::new();
-        let served = thread::scope(move |scope| {
-            if let Some((listener, _)) = metrics {
-                let server = metrics::Server::new(listener)?;
-                let thread = thread::Builder::new().name("fix-metrics".to_owned());
-                thread.spawn_scoped(scope, move || server.run(shared, stop))?;
+    pub(super) fn run(mut self, stop: &AtomicBool) {
+        let (shared, mut events) = (self.shared, Events::with_capacity(STRANGERS_MAX));
+        let (mut read_at, mut read_for, mut problem) =
+            (Instant::now(), Weak::<Roster>::new(), None);
+        while !stop.load(Relaxed) {
+            let roster = shared.roster();
+            let is_reloaded = !read_for.ptr_eq(&Arc::downgrade(&roster));
+            if is_reloaded || read_at.elapsed() >= CERTIFICATE_INTERVAL {
+                (read_at, read_for) = (Instant::now(), Arc::downgrade(&roster));
+                let found = read_certificate(&roster.config).map(|new| self.tls = new).err();
+                let found = found.map(|error| error.to_string());
+                if let Some(why) = found.as_ref().filter(|_| found != problem) {
+                    let subject = "the previous certificate stays in use";
+                    shared.report.event(EventCode::CERTIFICATE_PROBLEM, subject, why);
+                }
+                problem = found;
             }
-            let thread = thread::Builder::new().name("fix-reach".to_owned());
-            thread.spawn_scoped(scope, move || reach::watch(shared, stop))?;
-            let mut port = Some(listener);
-            while !stop.load(Relaxed) {
-                let roster = shared.roster();
-                let is_reloaded = !read_for.ptr_eq(&Arc::downgrade(&roster));
-                if is_reloaded || read_at.elapsed() >= CERTIFICATE_INTERVAL {
-                    (read_at, read_for) = (Instant::now(), Arc::downgrade(&roster));
-                    let found = read_certificate(&roster.config).map(|new| tls = new).err();
-                    let found = found.map(|error| error.to_string());
-                    if let Some(why) = found.as_ref().filter(|_| found != problem) {
-                        let subject = "the previous certificate stays in use";
-                        shared.report.event(EventCode::CERTIFICATE_PROBLEM, subject, why);
-                    }
-                    problem = found;
-                }
-                if shared.reach.is_cut_off() {
-                    port = None;
-                } else if port.is_none() {
-                    let opened = listen(address).map_err(|why| shared.report.refusal(address, why));
-                    port = opened.ok().map(|(listener, _)| listener);
-                }
-                let Some(listener) = &port else {
-                    thread::sleep(TICK);
-                    continue;
-                };
-                let started = listener.accept().and_then(|(tcp, peer)| {
-                    let (stranger, tls) = (admit(&mut strangers, tcp, peer), tls.clone());
-                    let thread = thread::Builder::new().name("fix-inbound".to_owned());
-                    thread
-                        .spawn_scoped(scope, move || connection::serve(shared, stranger, tls, stop))
-                });
-                match started {
-                    Ok(_) => {}
-                    Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                        let listener = core::iter::once(listener.as_fd());
-                        parker.park(listener, Some(TICK.as_nanos() as u64), || false);
-                    }
-                    Err(error) => {
-                        shared.report.refusal(address, format_args!("cannot accept: {error}"));
-                        thread::sleep(TICK);
-                    }
-                }
+            if shared.reach.is_cut_off() {
+                self.port = None;
+            } else if self.port.is_none()
+                && let Err(why) = self.reopen()
+            {
+                shared.report.refusal(self.address, why);
             }
-            Ok(())
-        });
-        served.map_err(cannot_start)
-    }
-}
-
-/// At the limit, the address with the most unauthenticated connections loses its oldest.
-fn admit(
-    strangers: &mut Vec<(IpAddr, Weak<Stranger>)>,
-    tcp: TcpStream,
-    peer: SocketAddr,
-) -> Arc<Stranger> {
-    strangers.retain(|(_, stranger)| stranger.strong_count() > 0);
-    if strangers.len() >= STRANGERS_MAX {
-        let mut counts = BTreeMap::<_, usize>::new();
-        for (host, _) in &*strangers {
-            *counts.entry(*host).or_default() += 1;
+            let timeout = if self.accept() { Duration::ZERO } else { TICK };
+            // Only a signal can make it fail, and that leaves `events` empty.
+            let _ = self.poll.poll(&mut events, Some(timeout));
+            for event in &events {
+                self.serve(event);
+            }
+            while let Some(oldest) = self.strangers.first_entry()
+                && oldest.get().since.elapsed() > LOGON_TIMEOUT
+            {
+                let reason = format_args!("no Logon within {LOGON_TIMEOUT:?}");
+                shared.report.refusal(oldest.remove().peer, reason);
+            }
         }
-        let oldest = (0..strangers.len()).rev().max_by_key(|&at| counts[&strangers[at].0]);
-        if let Some(stranger) = oldest.and_then(|at| strangers.remove(at).1.upgrade()) {
-            stranger.is_evicted.store(true, Relaxed);
-            let _ = stranger.tcp.shutdown(Shutdown::Both);
+        for stranger in self.strangers.values() {
+            shared.report.refusal(stranger.peer, "the gateway is stopping");
         }
     }
-    let stranger = Arc::new(Stranger { tcp: Arc::new(tcp), peer, is_evicted: false.into() });
-    strangers.push((peer.ip(), Arc::downgrade(&stranger)));
-    stranger
+
+    fn reopen(&mut self) -> Result {
+        Ok(self.open(listen(self.address)?.0)?)
+    }
+
+    /// Returns whether more connections may be waiting.
+    fn accept(&mut self) -> bool {
+        for _ in 0..ACCEPTS_PER_TURN {
+            let Some(port) = &self.port else { return false };
+            match port.accept() {
+                Ok((tcp, peer)) => {
+                    if let Err(why) = self.admit(tcp, peer) {
+                        self.shared.report.refusal(peer, why);
+                    }
+                }
+                Err(error) if error.kind() == ErrorKind::ConnectionAborted => {}
+                Err(error) if error.kind() == ErrorKind::WouldBlock => return false,
+                Err(error) => {
+                    self.shared
+                        .report
+                        .refusal(self.address, format_args!("cannot accept: {error}"));
+                    return false;
+                }
+            }
+        }
+        true
+    }
+
+    /// At the limit, the address with the most unauthenticated connections loses its oldest.
+    fn admit(&mut self, tcp: TcpStream, peer: SocketAddr) -> Result {
+        if self.strangers.len() >= STRANGERS_MAX {
+            let mut counts = BTreeMap::<_, usize>::new();
+            for stranger in self.strangers.values() {
+                *counts.entry(stranger.peer.ip()).or_default() += 1;
+            }
+            let oldest = self.strangers.iter().rev().max_by_key(|(_, it)| counts[&it.peer.ip()]);
+            if let Some(evicted) =
+                oldest.map(|(at, _)| *at).and_then(|at| self.strangers.remove(&at))
+            {
+                self.shared.report.refusal(evicted.peer, "too many connections have not logged on");
+            }
+        }
+        let tls = self.tls.clone().map(ServerConnection::new).transpose()?;
+        let socket = Socket::new(tcp, tls.map(Into::into))?;
+        self.last_token.0 += 1;
+        socket.register(self.poll.registry(), self.last_token)?;
+        self.strangers.insert(self.last_token, Stranger::new(socket, peer));
+        Ok(())
+    }
+
+    fn serve(&mut self, event: &Event) {
+        let Some(mut stranger) = self.strangers.remove(&event.token()) else { return };
+        stranger.socket.wake(event);
+        match stranger.advance(self.shared) {
+            Ok(Progress::Waiting) => drop(self.strangers.insert(event.token(), stranger)),
+            Ok(Progress::Probe) => {}
+            Ok(Progress::Authenticated(found)) => {
+                let (Stranger { socket, reader, peer, .. }, (link, logon)) = (stranger, *found);
+                match socket.deregister(self.poll.registry()) {
+                    Ok(()) => {
+                        self.inbox.send(Mail::Arrival(Box::new(Arrival {
+                            link,
+                            socket,
+                            reader,
+                            logon: Some(logon),
+                        })));
+                    }
+                    Err(why) => self.shared.report.refusal(peer, why),
+                }
+            }
+            Err(why) => self.shared.report.refusal(stranger.peer, why),
+        }
+    }
 }
 
-fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), GatewayError> {
+pub(super) fn listen(
+    address: SocketAddr,
+) -> core::result::Result<(TcpListener, SocketAddr), GatewayError> {
     let bound = TcpListener::bind(address).and_then(|listener| {
         socket2::SockRef::from(&listener).listen(BACKLOG)?;
         listener.set_nonblocking(true)?;
         listener.local_addr().map(|address| (listener, address))
     });
     bound.map_err(|error| GatewayError::new(format!("cannot listen on {address}"), error))
-}
-
-pub(super) fn cannot_start(error: io::Error) -> GatewayError {
-    GatewayError::new("cannot start the gateway", error)
 }

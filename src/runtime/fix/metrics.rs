@@ -1,4 +1,4 @@
-//! Serves a gateway's counters to Prometheus.
+//! Serves a gateway's counters to Prometheus, and its health to a load balancer.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -17,8 +17,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-use super::connection::Shared;
 use super::report::{Counter, Counters};
+use super::shared::Shared;
 use super::{TICK, wall_time};
 use crate::http::exposition::Page;
 
@@ -64,12 +64,16 @@ impl Server {
 }
 
 fn answer(shared: &Shared, path: &str) -> Response<String> {
-    let mut response = Response::new("only /metrics exists\n".to_owned());
-    if path == "/metrics" {
-        *response.body_mut() = page(shared);
-    } else {
-        *response.status_mut() = StatusCode::NOT_FOUND;
-    }
+    let (status, text) = match path {
+        "/metrics" => (StatusCode::OK, page(shared)),
+        "/health" => match shared.reach.problem(shared.roster().config.client.timeout) {
+            None => (StatusCode::OK, "ok\n".to_owned()),
+            Some(problem) => (StatusCode::SERVICE_UNAVAILABLE, problem + "\n"),
+        },
+        _ => (StatusCode::NOT_FOUND, "only /metrics and /health exist\n".to_owned()),
+    };
+    let mut response = Response::new(text);
+    *response.status_mut() = status;
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
     response.headers_mut().insert(CONTENT_TYPE, kind);
     response

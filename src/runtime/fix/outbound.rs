@@ -2,230 +2,333 @@
 
 use core::fmt::Display;
 use core::ops::{Range, RangeInclusive};
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
-use super::connection::Link;
-use super::socket::Socket;
-use super::{Result, TICK, wall_time};
-use crate::telemetry::event_sink::EventCode;
-use quorate_base::types::{Generation, NodeId, SessionId};
-use quorate_host::subscription::subscriber::Subscriber;
-use quorate_io::clock::SystemClock;
-use quorate_machine::fix::record::{Instruction, Route, Stored};
-use quorate_machine::fix::resend::Resend;
-use quorate_subscription::client::SubscribeError;
-use quorate_subscription::history::Start;
+use mio::Token;
 
+use super::link::Link;
+use super::socket::Socket;
+use super::turn::{Next, Turn};
+use super::{Result, TICK_NS, wall_time};
+use crate::telemetry::event_sink::EventCode;
+use quorate_base::types::{Generation, Nanos, NodeId, Sequence, SessionId, Timestamp};
+use quorate_host::subscription::hub::Tap;
+use quorate_machine::fix::record::{Instruction, Stored};
+use quorate_machine::fix::resend::Resend;
+use quorate_machine::fix::wire::restamp;
+use quorate_subscription::client::SubscribeError;
+use quorate_subscription::history::{Claim, Start};
+
+/// A turn ends when it has this many bytes to write, or has read this many records.
 const BATCH_BYTES: usize = 32 * 1024;
+const RECORDS_PER_TURN: usize = 256;
+/// How long a counterparty may take to accept one batch of messages.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The end of the previous connection may still be on its way to the cluster, so a Logon that it
 /// keeps out is repeated this often, once per tick.
 const LOGON_RETRIES: u32 = 10;
 
-pub(super) struct Outbound<'a> {
-    link: &'a Link<'a>,
-    socket: &'a Socket,
-    session: SessionId,
-    route: Route<'a>,
-    /// The last stream record whose messages are written or wait for the next flush.
-    taken: AtomicU64,
-    /// It may be waiting for the stream to reach its commands.
-    inbound: Thread,
+/// A resend that is under way. The live stream waits for it.
+struct Replay {
+    resend: Resend,
+    base: u64,
+    /// Where its messages are in the stream. The instruction is the record after them.
+    records: Range<u64>,
+    generation: Generation,
+    history: Tap,
 }
 
-impl<'a> Outbound<'a> {
-    /// Call it on the inbound thread.
-    pub(super) fn new(link: &'a Link<'a>, socket: &'a Socket, session: SessionId) -> Self {
-        let (sender, target) = (&link.config.comp_id, &link.party.comp_id);
-        let route = Route { version: link.dialect.version, sender, target };
-        Self { link, socket, session, route, taken: 0.into(), inbound: thread::current() }
-    }
+pub(super) struct Outbound {
+    token: Token,
+    live: Tap,
+    /// When the search for a node began, until one has fixed the subscription's start.
+    searches_since: Option<Instant>,
+    replay: Option<Replay>,
+    /// The generation in which the cluster opened the connection.
+    opened: Option<Generation>,
+    retries: u32,
+    /// The connection ends once the batch is written.
+    is_closed: bool,
+    /// Whole messages, of which the socket has taken `sent` bytes.
+    batch: Vec<u8>,
+    sent: usize,
+    blocked_since: Option<Nanos>,
+    /// The last stream record whose messages are written or in the batch.
+    taken: u64,
+}
 
-    /// Returns once the subscription's start is fixed, so that it cannot miss the Logon's answer.
-    pub(super) fn subscribe(&self, mut keep_alive: impl FnMut() -> Result) -> Result<Subscriber> {
-        let began = Instant::now();
-        let mut subscriber = self.subscriber(Start::New, None)?;
-        while subscriber.position().is_none() {
-            subscriber.recv(Duration::from_millis(1))?;
-            keep_alive()?;
+impl Outbound {
+    pub(super) fn new(link: &Link, token: Token, turn: &Turn<'_>) -> Self {
+        Self {
+            token,
+            live: tap(link, Start::New, None, token, turn),
+            searches_since: Some(Instant::now()),
+            replay: None,
+            opened: None,
+            retries: 0,
+            is_closed: false,
+            batch: Vec::new(),
+            sent: 0,
+            blocked_since: None,
+            taken: 0,
         }
-        self.link.shared.detour.found(subscriber.node(), began, Instant::now());
-        Ok(subscriber)
     }
 
-    /// `node` is known to answer. Trying a silent node first would take seconds.
-    fn subscriber(&self, start: Start, node: Option<NodeId>) -> Result<Subscriber> {
-        let Link { client, stream, shared, config, .. } = self.link;
-        let node = node.or_else(|| shared.detour.node(Instant::now())).or(config.node);
-        Ok(node.into_iter().fold(Subscriber::begin(client, *stream, start)?, Subscriber::prefer))
+    /// Whether the subscription's start is fixed, so that it cannot miss the Logon's answer.
+    pub(super) fn has_started(&self) -> bool {
+        self.searches_since.is_none()
     }
 
-    pub(super) fn run(&self, mut subscriber: Subscriber) -> Result {
-        let Link { state, counters, .. } = self.link;
-        let (mut out, mut opened, mut retries) = (Vec::new(), None, 0);
-        let mut batch_time = wall_time();
-        while !state.has_ended.load(Relaxed) {
-            state.is_output_stalled.store(false, Relaxed);
-            let next = if out.is_empty() {
-                self.inbound.unpark();
-                subscriber.recv(TICK)
+    pub(super) fn wake(&mut self) {
+        self.live.wake();
+        if let Some(replay) = &mut self.replay {
+            replay.history.wake();
+        }
+    }
+
+    /// Writes at most one new batch. `session` is the one that the instructions must name.
+    pub(super) fn turn(
+        &mut self,
+        link: &mut Link,
+        socket: &mut Socket,
+        session: Option<SessionId>,
+        turn: &mut Turn<'_>,
+    ) -> Result<Next> {
+        self.live.keep_alive(turn.now);
+        if let Some(replay) = &mut self.replay {
+            replay.history.keep_alive(turn.now);
+        }
+        let mut next = Next::Later;
+        if self.flush(link, socket, turn)? {
+            let filled = self.fill(link, session, turn)?;
+            link.state.transmitted = self.taken;
+            if self.flush(link, socket, turn)? {
+                next = filled;
+            }
+        }
+        if self.is_closed && self.batch.is_empty() {
+            return Err("closed".into());
+        }
+        link.state.is_output_stalled = !self.batch.is_empty() || self.replay.is_some();
+        if let Some(node) = self.live.follower.node()
+            && let Some(began) = self.searches_since.take()
+        {
+            link.shared.detour.found(Some(node), began, Instant::now());
+        }
+        Ok(next)
+    }
+
+    /// Returns whether the socket has taken the whole batch.
+    fn flush(&mut self, link: &mut Link, socket: &mut Socket, turn: &Turn<'_>) -> Result<bool> {
+        if self.batch.is_empty() {
+            return Ok(true);
+        }
+        if let Some(attempt) = &link.attempt {
+            attempt.check_batch(self.blocked_since.is_some())?;
+        }
+        if self.blocked_since.is_some() && socket.is_writable() {
+            // A message's `SendingTime` is the time at which the socket takes it.
+            restamp(&mut self.batch, self.sent, wall_time());
+        }
+        if socket.write(&self.batch, &mut self.sent)? {
+            self.batch.clear();
+            link.with_attempt(|attempt, _| attempt.batch_expires_at = None);
+            (self.sent, self.blocked_since, link.state.written_at) = (0, None, turn.now);
+        } else if turn.elapsed(*self.blocked_since.get_or_insert(turn.now)) > WRITE_TIMEOUT {
+            return Err(format!("the counterparty has not read for {WRITE_TIMEOUT:?}").into());
+        }
+        Ok(self.batch.is_empty())
+    }
+
+    fn fill(
+        &mut self,
+        link: &mut Link,
+        session: Option<SessionId>,
+        turn: &mut Turn<'_>,
+    ) -> Result<Next> {
+        let time = wall_time();
+        for _ in 0..RECORDS_PER_TURN {
+            if self.is_closed || self.batch.len() >= BATCH_BYTES {
+                break;
+            }
+            if self.replay.is_some() {
+                if let Some(next) = self.resend(link, time, turn) {
+                    return Ok(next);
+                }
+            } else if self.live.advance(turn.hub, turn.now)? {
+                self.take_record(link, session, time, turn)?;
             } else {
-                subscriber.poll()
-            };
-            let Some(record) = next? else {
-                self.flush(&mut out)?;
-                continue;
-            };
-            let number = record.number;
-            state.read_entry.store(record.sequence.map_or(u64::MAX, |entry| entry.0), Relaxed);
-            if let Some(generation) = opened {
-                if generation != record.generation {
-                    // The next Logon is told of the loss.
-                    return Err("a recovery of the cluster has started a new generation".into());
-                }
-                if let Some(message) = Stored::read(record.bytes) {
-                    self.count(message);
-                    if out.is_empty() {
-                        batch_time = wall_time();
-                    }
-                    message.write(self.route, batch_time, false, &mut out);
-                    if out.len() >= BATCH_BYTES {
-                        self.flush(&mut out)?;
-                    }
+                return Ok(patience(&self.live));
+            }
+        }
+        Ok(Next::Now)
+    }
+
+    fn take_record(
+        &mut self,
+        link: &mut Link,
+        session: Option<SessionId>,
+        time: Timestamp,
+        turn: &Turn<'_>,
+    ) -> Result {
+        let (position, (number, record)) =
+            (self.live.follower.position(), self.live.follower.message());
+        let (stamp, generation) = (position.fingerprint.stamp, position.generation);
+        link.state.read_entry = if stamp.is_known() { stamp.sequence } else { Sequence(u64::MAX) };
+        if self.opened.is_some_and(|opened| opened != generation) {
+            // The next Logon is told of the loss.
+            return Err("a recovery of the cluster has started a new generation".into());
+        }
+        if let Some(message) = Stored::read(record) {
+            let batch = &mut self.batch;
+            let dialled =
+                link.with_attempt(|it, link| it.write(link, (number, message), time, batch));
+            if dialled.unwrap_or(self.opened.is_some()) {
+                count(link, message);
+                if dialled.is_none() {
+                    message.write(link.route(), time, false, batch);
                 }
             }
-            let own = Instruction::read(record.bytes).filter(|(to, _)| *to == self.session);
-            match own.map(|(_, instruction)| instruction) {
-                None | Some(Instruction::Mark) => {}
-                Some(Instruction::Open { reset_at }) => {
-                    opened = Some(record.generation);
-                    state.due_at_ns.store(reset_at.map_or(0, |time| time.0), Relaxed);
-                }
-                Some(Instruction::Busy(reason)) if retries == LOGON_RETRIES => {
-                    let reason = String::from_utf8_lossy(reason);
-                    return Err(format!("already logged on by another connection. {reason}").into());
-                }
-                Some(Instruction::Busy(_)) => {
-                    retries += 1;
-                    thread::sleep(TICK);
-                    state.retries_logon.store(true, Relaxed);
-                }
-                Some(Instruction::Resend { base, first, last, deficit }) => {
-                    counters.resends.increment();
-                    state.has_sent.store(true, Relaxed);
-                    self.flush(&mut out)?;
-                    state.is_output_stalled.store(true, Relaxed);
-                    let resend = Resend::new(self.route, first, last);
-                    let (records, generation) =
-                        ((base + first).saturating_sub(deficit)..number, record.generation);
-                    let node = subscriber.node();
-                    if let Some(lost) = self.resend(resend, records, generation, node, &mut out)? {
-                        self.log_out_for(lost);
-                    }
-                    batch_time = wall_time();
-                }
-                Some(Instruction::Lost(text)) => self.report_loss(String::from_utf8_lossy(text)),
-                Some(Instruction::Ending(reason)) => {
-                    state.record(Err(String::from_utf8_lossy(reason).into()));
-                    state.is_ending.store(true, Relaxed);
-                }
-                Some(Instruction::Close(reason)) => {
-                    state.record(Err(String::from_utf8_lossy(reason).into()));
-                    return self.flush(&mut out);
-                }
+        }
+        let after = |ms: u64| turn.now.plus(ms.saturating_mul(Nanos::MILLISECOND));
+        let own = Instruction::read(record).filter(|&(to, instruction)| {
+            let is_own = Some(to) == session;
+            let is_done = link.with_attempt(|it, link| it.follow(link, instruction, is_own));
+            is_own && is_done != Some(true)
+        });
+        match own.map(|(_, instruction)| instruction) {
+            None
+            | Some(
+                Instruction::Mark
+                | Instruction::Dial
+                | Instruction::Transmit
+                | Instruction::Continue,
+            ) => {}
+            Some(Instruction::Open { reset_at }) => {
+                (self.opened, link.state.due_at) = (Some(generation), reset_at);
             }
-            if state.accepted.get().is_some() {
-                self.taken.store(number, Relaxed);
+            Some(Instruction::Busy(reason)) if self.retries == LOGON_RETRIES => {
+                let reason = String::from_utf8_lossy(reason);
+                return Err(format!("already logged on by another connection. {reason}").into());
             }
+            Some(Instruction::Busy(_)) => {
+                self.retries += 1;
+                link.state.retry_logon_at = Some(turn.now.plus(TICK_NS));
+            }
+            Some(Instruction::Retry { after_ms }) => {
+                link.state.retry_logon_at = Some(after(after_ms));
+            }
+            Some(Instruction::Wake { after_ms }) => link.state.wake_at = Some(after(after_ms)),
+            Some(Instruction::Resend { base, first, last, deficit }) => {
+                link.counters().resends.increment();
+                link.state.has_sent = true;
+                let start = (base + first).saturating_sub(deficit).min(number);
+                let history = self.history(link, start, generation, turn);
+                let resend = Resend::new(link.route(), first, last);
+                self.replay =
+                    Some(Replay { resend, base, records: start..number, generation, history });
+                return Ok(());
+            }
+            Some(Instruction::Lost(text)) => report_loss(link, String::from_utf8_lossy(text)),
+            Some(Instruction::Ending(reason)) => {
+                link.state.record(String::from_utf8_lossy(reason));
+                link.state.is_ending = true;
+            }
+            Some(Instruction::Close(reason)) => {
+                link.state.record(String::from_utf8_lossy(reason));
+                self.is_closed = true;
+                return Ok(());
+            }
+        }
+        if link.state.is_accepted {
+            self.taken = number;
         }
         Ok(())
     }
 
-    fn count(&self, message: Stored<'_>) {
-        let Link { state, counters, .. } = self.link;
-        counters.sent.increment();
-        if !matches!(message.kind, b"0" | b"1") {
-            state.has_sent.store(true, Relaxed);
-        }
-        if matches!(message.kind, b"3" | b"j") {
-            counters.rejects_sent.increment();
-        } else if message.kind == b"A" && state.accepted.set(()).is_ok() {
-            counters.logons.increment();
-            counters.logged_on.increment();
-            let text = format!("logged on at outbound message {}", message.number);
-            self.link.event(EventCode::FIX_LOGGED_ON, text);
-        }
+    /// The live stream's node is known to answer. Trying a silent node first would take seconds.
+    fn history(&self, link: &Link, start: u64, generation: Generation, turn: &Turn<'_>) -> Tap {
+        let mut history = tap(link, Start::At(start), self.live.follower.node(), self.token, turn);
+        history.follower.set_claim(Claim::Generation(generation));
+        history
     }
 
-    /// Resends from `records` of the stream. Returns the first messages that no node has any more.
-    fn resend(
-        &self,
-        mut resend: Resend<'_>,
-        records: Range<u64>,
-        generation: Generation,
-        node: Option<NodeId>,
-        out: &mut Vec<u8>,
-    ) -> Result<Option<RangeInclusive<u64>>> {
-        let from = |number: u64| -> Result<_> {
-            Ok(self.subscriber(Start::At(number.min(records.end)), node)?.in_generation(generation))
-        };
-        let mut history = from(records.start)?;
-        while !resend.remaining().is_empty() && !self.link.state.has_ended.load(Relaxed) {
-            match history.recv(TICK) {
-                Ok(None) => self.flush(out)?,
-                Ok(Some(record)) if record.number < records.end => {
-                    let Some(message) = Stored::read(record.bytes) else { continue };
-                    if let Err(lost) = resend.take(message, wall_time(), out) {
-                        return Ok(Some(lost));
-                    }
+    /// Takes one step of the resend. Returns when to go on if no record has arrived.
+    fn resend(&mut self, link: &mut Link, time: Timestamp, turn: &mut Turn<'_>) -> Option<Next> {
+        let Replay { resend, base, records, generation, history } = self.replay.as_mut()?;
+        let (end, generation) = (records.end, *generation);
+        if !resend.remaining().is_empty() {
+            match history.advance(turn.hub, turn.now) {
+                Ok(false) => return Some(patience(history)),
+                Ok(true) if history.follower.message().0 < end => {
+                    let message = Stored::read(history.follower.message().1)?;
+                    let missing = resend.take(message, time, &mut self.batch).err()?;
+                    hand_over(link, resend, *base, missing);
                 }
                 // The missing records may be only instructions or earlier messages.
-                Err(SubscribeError::TooOld { oldest, .. }) if oldest < records.end => {
-                    history = from(oldest)?;
+                Err(SubscribeError::TooOld { oldest, .. }) if oldest < end => {
+                    let history = self.history(link, oldest, generation, turn);
+                    self.replay.as_mut()?.history = history;
+                    return None;
                 }
-                Ok(Some(_)) | Err(SubscribeError::TooOld { .. }) => {
-                    return Ok(Some(resend.remaining()));
+                Ok(true) | Err(SubscribeError::TooOld { .. }) => {
+                    hand_over(link, resend, *base, resend.remaining());
                 }
                 Err(error) => {
                     let text = "The requested messages are unavailable now; log on again later";
-                    self.link.state.record(Err(format!("cannot resend: {error}").into()));
-                    self.link.state.logout.get_or_init(|| text.to_owned());
-                    break;
+                    link.state.record(format_args!("cannot resend: {error}"));
+                    link.state.logout.get_or_insert_with(|| text.to_owned());
                 }
             }
-            if out.len() >= BATCH_BYTES {
-                self.flush(out)?;
-            }
         }
-        Ok(None)
-    }
-
-    fn log_out_for(&self, missing: RangeInclusive<u64>) {
-        let (first, last) = missing.into_inner();
-        let text = format!(
-            "Messages {first} to {last} are no longer stored and cannot be resent. Reconcile your \
-             orders, then expect message {} or log on with ResetSeqNumFlag=Y",
-            last + 1
-        );
-        self.report_loss(&text);
-        self.link.state.logout.get_or_init(|| text);
-    }
-
-    fn report_loss(&self, text: impl Display) {
-        self.link.counters.losses.increment();
-        self.link.event(EventCode::FIX_MESSAGES_LOST, text);
-    }
-
-    fn flush(&self, out: &mut Vec<u8>) -> Result {
-        // Before the write, because the counterparty may answer before that returns.
-        self.link.state.transmitted.store(self.taken.load(Relaxed), Relaxed);
-        if !out.is_empty() {
-            self.inbound.unpark();
-            self.socket.write(out, || self.link.state.is_output_stalled.store(true, Relaxed))?;
-            self.link.state.written_at_ns.store(SystemClock.now().0, Relaxed);
-            out.clear();
+        self.replay = None;
+        if link.state.is_accepted {
+            self.taken = end;
         }
-        Ok(())
+        None
     }
+}
+
+fn tap(link: &Link, start: Start, node: Option<NodeId>, token: Token, turn: &Turn<'_>) -> Tap {
+    let mut tap = Tap::new(turn.hub, &link.credential, start, link.timeout(), token);
+    let detour = || link.shared.detour.node(Instant::now());
+    if let Some(node) = node.or_else(detour).or(link.roster.config.node) {
+        tap.follower.prefer(node);
+    }
+    tap
+}
+
+fn patience(tap: &Tap) -> Next {
+    if tap.is_dialing() { Next::Soon } else { Next::Later }
+}
+
+fn count(link: &mut Link, message: Stored<'_>) {
+    let (state, counters) = (&mut link.state, &link.account.counters);
+    counters.sent.increment();
+    state.has_sent |= !matches!(message.kind, b"0" | b"1");
+    if matches!(message.kind, b"3" | b"j") {
+        counters.rejects_sent.increment();
+    } else if message.kind == b"A" && !state.is_accepted && !link.party.is_dialled() {
+        link.accept(format_args!("logged on at outbound message {}", message.number));
+    }
+}
+
+/// Leaves the rest of a resend to the cluster. Below feature level 6, it logs the counterparty out.
+fn hand_over(link: &mut Link, resend: &Resend, base: u64, missing: RangeInclusive<u64>) {
+    let (first, last) = missing.into_inner();
+    if link.state.has_level_6 {
+        return link.state.purges.push(resend.purge(base, last));
+    }
+    let text = format!(
+        "Messages {first} to {last} are no longer stored and cannot be resent. Reconcile your \
+         orders, then expect message {} or log on with ResetSeqNumFlag=Y",
+        last + 1
+    );
+    report_loss(link, &text);
+    link.state.logout.get_or_insert(text);
+}
+
+fn report_loss(link: &Link, text: impl Display) {
+    link.counters().losses.increment();
+    link.event(EventCode::FIX_MESSAGES_LOST, text);
 }

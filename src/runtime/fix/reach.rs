@@ -1,18 +1,18 @@
 //! Decides whether the gateway is cut off from the cluster. It then closes its port, because
 //! initiators and load balancers try another gateway only if they cannot connect.
 
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
+use std::time::Duration;
 
 use super::config::{Counterparty, GatewayConfig};
-use super::connection::Shared;
-use super::roster::Roster;
+use super::shared::Shared;
 use super::{Result, TICK};
 use crate::telemetry::event_sink::EventCode;
 use quorate_base::types::Nanos;
 use quorate_host::security::credential::Credential;
 use quorate_host::subscription::subscriber::Subscriber;
+use quorate_io::clock::SystemClock;
 use quorate_machine::service::StreamName;
 use quorate_subscription::history::Start;
 
@@ -23,6 +23,8 @@ const FAILED_PROBES_MIN: usize = 2;
 pub(super) struct Reach {
     is_doubted: AtomicBool,
     is_cut_off: AtomicBool,
+    /// When the event loop last had a channel to a leader, or 0.
+    led_at_ns: AtomicU64,
 }
 
 impl Reach {
@@ -34,21 +36,32 @@ impl Reach {
     pub(super) fn is_cut_off(&self) -> bool {
         self.is_cut_off.load(Relaxed)
     }
+
+    pub(super) fn note_leader(&self, now: Nanos) {
+        self.led_at_ns.store(now.0, Relaxed);
+    }
+
+    /// Returns why a load balancer should avoid this gateway. An election within `timeout` is no reason.
+    pub(super) fn problem(&self, timeout: Duration) -> Option<String> {
+        let led_at = Nanos(self.led_at_ns.load(Relaxed));
+        if self.is_cut_off() {
+            Some("the port is closed until the cluster answers".to_owned())
+        } else if led_at.0 == 0 {
+            Some("no leader has answered yet".to_owned())
+        } else {
+            let is_late = Duration::from_nanos(SystemClock.now().since(led_at)) > timeout;
+            is_late.then(|| format!("no leader with a quorum has answered for {timeout:?}"))
+        }
+    }
 }
 
 /// While there is a doubt, probes the cluster with each counterparty's credential in turn.
 pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
     let Shared { report, reach, .. } = shared;
     let (mut next, mut failures) = (0, 0);
-    // A client without a session follows the members, which shows a rotation the key of an idle gateway.
-    let (mut idle_client, mut made_for) = (None, Weak::<Roster>::new());
     while !stop.load(Relaxed) {
         thread::sleep(4 * TICK);
         let roster = shared.roster();
-        if idle_client.is_none() || !made_for.ptr_eq(&Arc::downgrade(&roster)) {
-            idle_client = roster.config.client.polled_client().ok();
-            made_for = Arc::downgrade(&roster);
-        }
         if !reach.is_doubted.load(Relaxed) {
             continue;
         }
@@ -76,7 +89,7 @@ pub(super) fn watch(shared: &Shared, stop: &AtomicBool) {
     }
 }
 
-/// Opens a session and subscribes, as a connection does. Both fail after the cluster timeout.
+/// Opens a session and subscribes, with a counterparty's rights. Both fail after the cluster timeout.
 fn probe(config: &GatewayConfig, party: &Counterparty) -> Result {
     let mut client = config.client.clone();
     client.credential_file = Some(party.credential.clone());

@@ -1,27 +1,19 @@
 //! Buffers a connection's input, and splits it into frames.
 
 use core::ops::Range;
-use std::os::fd::AsFd;
-use std::time::Duration;
 
 use super::Result;
 use super::socket::Socket;
-use quorate_io::wake::Parker;
-use quorate_machine::fix::{BODY_BYTES_MAX, Frame};
+use quorate_machine::fix::{BODY_BYTES_MAX, Frame, Version};
 
-pub(super) struct Reader<'a> {
-    pub(super) socket: &'a Socket,
-    parker: Parker,
+pub(super) struct Reader {
     buffer: Box<[u8]>,
     unread: Range<usize>,
-    /// The last [`Reader::fill`] found the socket empty.
-    pub(super) has_waited: bool,
 }
 
-impl<'a> Reader<'a> {
-    pub(super) fn new(socket: &'a Socket, parker: Parker) -> Self {
-        let buffer = vec![0; 2 * BODY_BYTES_MAX].into();
-        Self { socket, parker, buffer, unread: 0..0, has_waited: false }
+impl Reader {
+    pub(super) fn new() -> Self {
+        Self { buffer: vec![0; 2 * BODY_BYTES_MAX].into(), unread: 0..0 }
     }
 
     pub(super) fn frame(&mut self) -> Frame<'_> {
@@ -36,19 +28,23 @@ impl<'a> Reader<'a> {
         self.unread.is_empty()
     }
 
-    /// Reads after [`Frame::Incomplete`], and waits up to `timeout` for bytes.
-    pub(super) fn fill(&mut self, timeout: Duration) -> Result {
+    /// Reads once, after [`Frame::Incomplete`]. Returns whether anything has arrived.
+    pub(super) fn fill(&mut self, socket: &mut Socket) -> Result<bool> {
+        if !socket.is_readable() {
+            return Ok(false);
+        }
         self.buffer.copy_within(self.unread.clone(), 0);
         self.unread = 0..self.unread.len();
-        let space = &mut self.buffer[self.unread.end..];
-        let mut count = self.socket.read(space)?;
-        self.has_waited = count == 0;
-        if self.has_waited {
-            let socket = core::iter::once(self.socket.tcp.as_fd());
-            self.parker.park(socket, Some(timeout.as_nanos() as u64), || false);
-            count = self.socket.read(space)?;
-        }
+        let count = socket.read(&mut self.buffer[self.unread.end..])?;
         self.unread.end += count;
-        Ok(())
+        Ok(count > 0)
     }
+}
+
+pub(super) fn wrong_version(found: &[u8], expected: Version) -> String {
+    format!("Incorrect BeginString {}; expected {}", found.escape_ascii(), expected.begin_string())
+}
+
+pub(super) fn oversize(length: u64) -> String {
+    format!("BodyLength is {length}; the limit is {BODY_BYTES_MAX}")
 }

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 
 use super::config::GatewayConfig;
-use super::connection::Shared;
 use super::roster::Roster;
+use super::shared::Shared;
 use super::tls::read_certificate;
 use crate::telemetry::event_sink::EventCode;
 use quorate_machine::fix::file::GatewayError;
@@ -43,8 +43,10 @@ impl GatewayHandle {
                 return Err(GatewayError::new(key, "a change needs a restart of the gateway"));
             }
         }
+        config.check_port(self.0.has_port)?;
         let new = Roster::new(config, Some(&old))?;
         read_certificate(&new.config).map_err(|why| GatewayError::new("TLS", why))?;
+        report.doubts(&new.config);
         let changes = changes(&old, &new);
         *roster.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(new);
         report.reloads.increment();

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
+use super::config::GatewayConfig;
 use super::wall_time;
 use crate::telemetry::event_sink::EventCode;
 use crate::terminal::{journal_prefix, stderr_writer};
@@ -77,6 +78,13 @@ impl Report {
         let (now, text) = (jiff::Timestamp::now(), format!("{subject}: {text}"));
         let priority = code.info().map_or("", |info| journal_prefix(info.severity));
         self.stderr.push(format!("{priority}{now:.6} fix {code} {}\n", escape::text(&text)));
+    }
+
+    /// Reports the settings that look like mistakes.
+    pub(super) fn doubts(&self, config: &GatewayConfig) {
+        for warning in config.warnings() {
+            self.event(EventCode::FIX_DOUBTFUL_SETTING, "check the gateway file", warning);
+        }
     }
 
     pub(super) fn refusal(&self, subject: impl Display, reason: impl Display) {

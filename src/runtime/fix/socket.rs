@@ -1,117 +1,157 @@
-//! A counterparty's socket, with or without TLS, which one thread reads while another writes.
+//! A counterparty's socket, with or without TLS. No call blocks.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::os::fd::AsRawFd;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 
+use mio::event::Event;
 use mio::unix::SourceFd;
-use mio::{Events, Interest, Poll, Token};
+use mio::{Interest, Registry, Token};
 use rustls::pki_types::CertificateDer;
-use rustls::{ServerConfig, ServerConnection};
+use socket2::SockRef;
 
-use super::{Result, TICK, wall_time};
+use super::Result;
 use quorate_host::environment::tls::{TlsFault, TlsStream};
-use quorate_machine::fix::wire::restamp;
 
-/// How long a counterparty may take to accept one batch of messages.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-const LINGER: Duration = Duration::from_secs(1);
+#[derive(Debug, thiserror::Error)]
+#[error("the counterparty closed the connection")]
+pub(super) struct HungUp;
 
-trait Stream: Read + Write {}
+enum Stream {
+    /// The gateway has yet to dial.
+    None,
+    Plain(TcpStream),
+    Tls(Box<TlsStream>),
+}
 
-impl<T: Read + Write> Stream for T {}
-
+/// It remembers what its edge-triggered events have said, and makes no call that would find nothing.
 pub(super) struct Socket {
-    pub(super) tcp: Arc<TcpStream>,
-    tls: Option<Mutex<TlsStream>>,
+    stream: Stream,
+    is_readable: bool,
+    is_writable: bool,
+    /// The end of the input has arrived, so no further event announces it.
+    is_input_complete: bool,
 }
 
 impl Socket {
-    pub(super) fn new(tcp: Arc<TcpStream>, tls: Option<Arc<ServerConfig>>) -> Result<Self> {
+    pub(super) fn new(tcp: TcpStream, tls: Option<rustls::Connection>) -> io::Result<Self> {
         tcp.set_nodelay(true)?;
         tcp.set_nonblocking(true)?;
-        let Some(config) = tls else { return Ok(Self { tcp, tls: None }) };
-        let tls = TlsStream::new(tcp.try_clone()?, ServerConnection::new(config)?.into(), None);
-        Ok(Self { tcp, tls: Some(Mutex::new(tls)) })
+        let stream = match tls {
+            Some(tls) => Stream::Tls(Box::new(TlsStream::new(tcp, tls, None))),
+            None => Stream::Plain(tcp),
+        };
+        Ok(Self { stream, is_readable: true, is_writable: true, is_input_complete: false })
     }
 
-    /// Returns `None` if the call would block.
-    fn attempt<T>(&self, call: impl FnOnce(&mut dyn Stream) -> io::Result<T>) -> Result<Option<T>> {
-        let result = match &self.tls {
-            Some(tls) => call(&mut *tls.lock().unwrap_or_else(PoisonError::into_inner)),
-            None => call(&mut &*self.tcp),
-        };
-        result.map(Some).or_else(|error| match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::Interrupted => Ok(None),
-            ErrorKind::InvalidData if is_old_tls(&error) => {
-                Err("the counterparty offers only an old TLS; allow_tls12 allows 1.2".into())
-            }
-            // The advice after the semicolon is for nodes.
-            ErrorKind::InvalidData => {
-                let text = error.to_string();
-                Err(format!("the counterparty {}", text.split(';').next().unwrap_or(&text)).into())
-            }
-            _ => Err(error.into()),
-        })
+    /// It reads and writes like a closed one.
+    pub(super) fn unconnected() -> Self {
+        Self {
+            stream: Stream::None,
+            is_readable: true,
+            is_writable: false,
+            is_input_complete: false,
+        }
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        match &self.stream {
+            Stream::None => None,
+            Stream::Plain(tcp) => Some(tcp.as_fd()),
+            Stream::Tls(tls) => Some(tls.as_fd()),
+        }
+    }
+
+    pub(super) fn register(&self, registry: &Registry, token: Token) -> io::Result<()> {
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        let Some(descriptor) = self.descriptor() else { return Ok(()) };
+        registry.register(&mut SourceFd(&descriptor.as_raw_fd()), token, interest)
+    }
+
+    pub(super) fn deregister(&self, registry: &Registry) -> io::Result<()> {
+        let Some(descriptor) = self.descriptor() else { return Ok(()) };
+        registry.deregister(&mut SourceFd(&descriptor.as_raw_fd()))
+    }
+
+    /// A TLS handshake may need to read when it can write again, so any event allows both.
+    pub(super) fn wake(&mut self, event: &Event) {
+        (self.is_readable, self.is_writable) = (true, true);
+        self.is_input_complete |= event.is_read_closed() || event.is_error();
+    }
+
+    pub(super) fn is_readable(&self) -> bool {
+        self.is_readable
     }
 
     /// Returns 0 if nothing has arrived.
-    pub(super) fn read(&self, buffer: &mut [u8]) -> Result<usize> {
-        match self.attempt(|stream| stream.read(buffer))? {
-            Some(0) => Err("the counterparty closed the connection".into()),
-            count => Ok(count.unwrap_or(0)),
+    pub(super) fn read(&mut self, buffer: &mut [u8]) -> Result<usize> {
+        if !self.is_readable {
+            return Ok(0);
+        }
+        let (read, is_plain) = match &mut self.stream {
+            Stream::None => return Err(HungUp.into()),
+            Stream::Plain(tcp) => (tcp.read(buffer), true),
+            Stream::Tls(tls) => (tls.read(buffer), false),
+        };
+        let count = match unless_blocked(read)? {
+            Some(0) => return Err(HungUp.into()),
+            count => count.unwrap_or(0),
+        };
+        // A short read has emptied the kernel's buffer. TLS has buffers of its own.
+        let is_emptied = is_plain && count < buffer.len() && !self.is_input_complete;
+        self.is_readable = count > 0 && !is_emptied;
+        Ok(count)
+    }
+
+    pub(super) fn is_writable(&self) -> bool {
+        self.is_writable
+    }
+
+    /// Writes `bytes` from the offset `sent`, which it advances. Returns whether the kernel has all.
+    pub(super) fn write(&mut self, bytes: &[u8], sent: &mut usize) -> Result<bool> {
+        let stream: &mut dyn Write = match &mut self.stream {
+            Stream::None => return Err(HungUp.into()),
+            Stream::Plain(tcp) => tcp,
+            Stream::Tls(tls) => tls,
+        };
+        while self.is_writable && *sent < bytes.len() {
+            let count = unless_blocked(stream.write(&bytes[*sent..]))?;
+            (*sent, self.is_writable) = (*sent + count.unwrap_or(0), count.is_some());
+        }
+        self.is_writable = self.is_writable && unless_blocked(stream.flush())?.is_some();
+        Ok(self.is_writable)
+    }
+
+    /// Ends the output.
+    pub(super) fn shut_down(&self) {
+        // It fails only if the connection is gone.
+        let _ = self.descriptor().map(|it| SockRef::from(&it).shutdown(Shutdown::Write));
+    }
+
+    /// Returns the chain that the peer has presented, which is empty without TLS.
+    pub(super) fn client_certificates(&self) -> &[CertificateDer<'static>] {
+        match &self.stream {
+            Stream::None | Stream::Plain(_) => &[],
+            Stream::Tls(tls) => tls.peer_certificates(),
         }
     }
+}
 
-    /// Returns the chain that the client has presented, which is empty without TLS.
-    pub(super) fn client_certificates(&self) -> Vec<CertificateDer<'static>> {
-        let tls = self.tls.as_ref().map(|tls| tls.lock().unwrap_or_else(PoisonError::into_inner));
-        tls.map(|tls| tls.peer_certificates().to_vec()).unwrap_or_default()
-    }
-
-    /// Writes whole messages, each with the time at which the socket takes it as its `SendingTime`.
-    /// It calls `before_waiting` when the socket is full.
-    pub(super) fn write(&self, batch: &mut [u8], before_waiting: impl Fn()) -> Result {
-        let (began, mut sent) = (Instant::now(), 0);
-        loop {
-            if sent == batch.len() {
-                if self.attempt(|stream| stream.flush())?.is_some() {
-                    return Ok(());
-                }
-            } else {
-                restamp(batch, sent, wall_time());
-                if let Some(count) = self.attempt(|stream| stream.write(&batch[sent..]))? {
-                    sent += count;
-                    continue;
-                }
-            }
-            if began.elapsed() > WRITE_TIMEOUT {
-                return Err(format!("the counterparty has not read for {WRITE_TIMEOUT:?}").into());
-            }
-            before_waiting();
-            self.wait(Interest::WRITABLE)?;
+/// Returns `None` if the call would block.
+fn unless_blocked<T>(result: io::Result<T>) -> Result<Option<T>> {
+    result.map(Some).or_else(|error| match error.kind() {
+        ErrorKind::WouldBlock => Ok(None),
+        ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => Err(HungUp.into()),
+        ErrorKind::InvalidData if is_old_tls(&error) => {
+            Err("the counterparty offers only an old TLS; allow_tls12 allows 1.2".into())
         }
-    }
-
-    fn wait(&self, interest: Interest) -> io::Result<()> {
-        let mut poll = Poll::new()?;
-        poll.registry().register(&mut SourceFd(&self.tcp.as_raw_fd()), Token(0), interest)?;
-        // Only a signal can make it fail.
-        let _ = poll.poll(&mut Events::with_capacity(1), Some(TICK));
-        Ok(())
-    }
-
-    /// Closing with unread input would reset the connection, which can discard the Logout.
-    pub(super) fn close(&self) {
-        let _ = self.tcp.shutdown(Shutdown::Write);
-        let (began, mut discarded) = (Instant::now(), [0; 16 * 1024]);
-        while began.elapsed() < LINGER
-            && self.read(&mut discarded).is_ok()
-            && self.wait(Interest::READABLE).is_ok()
-        {}
-    }
+        // The advice after the semicolon is for nodes.
+        ErrorKind::InvalidData => {
+            let text = error.to_string();
+            Err(format!("the counterparty {}", text.split(';').next().unwrap_or(&text)).into())
+        }
+        _ => Err(error.into()),
+    })
 }
 
 /// Whether rustls has refused a client because of its TLS versions.

@@ -108,6 +108,13 @@ impl Timetable {
         })
     }
 
+    /// Writes a time in the counterparty's zone.
+    #[cfg(feature = "main")]
+    pub(super) fn local(&self, time: Timestamp) -> String {
+        let time = jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or(jiff::Timestamp::MAX);
+        time.to_zoned(self.zone.clone()).strftime("%a %Y-%m-%d %H:%M:%S %Z").to_string()
+    }
+
     pub(super) fn schedule(&self, now: Timestamp) -> Schedule {
         let closes = self.open.is_some() || !self.closed.is_empty();
         let rule = self.reset.as_ref().map(|Reset { weekday, time, zone }| {
@@ -155,6 +162,46 @@ impl Timetable {
     }
 }
 
+/// Describes the values of a valid schedule that are easily written by mistake.
+pub(super) fn doubts(party: &Counterparty) -> Vec<String> {
+    let mut doubts = Vec::new();
+    for (key, texts) in
+        [("open", party.open.as_deref().unwrap_or_default()), ("closed", &party.closed[..])]
+    {
+        for text in texts {
+            if let Some(end) = Entry::parse(&plain(text)).and_then(|it| it.afternoon_end(text)) {
+                doubts.push(format!(
+                    "{key} has {}, which ends on the next morning; write {} for the afternoon, or \
+                     split the period at midnight",
+                    quoted(text),
+                    end.strftime("%H:%M")
+                ));
+            }
+        }
+    }
+    for (key, text) in [
+        ("time_zone", &party.time_zone),
+        ("daily_reset", &party.daily_reset),
+        ("weekly_reset", &party.weekly_reset),
+    ] {
+        let Some(text) = text else { continue };
+        let zone = text.split_whitespace().next_back().unwrap_or_default().to_ascii_uppercase();
+        let (flaw, city) = match zone.as_str() {
+            "EST" => ("has no daylight saving", "America/New_York"),
+            "MST" => ("has no daylight saving", "America/Denver"),
+            _ if zone.starts_with("ETC/GMT") && zone.ends_with(|it: char| it.is_ascii_digit()) => {
+                ("has no daylight saving, and its sign is reversed", "Europe/Paris")
+            }
+            _ => continue,
+        };
+        doubts.push(format!(
+            "{key} is {}, but that zone {flaw}; name a city, such as \"{city}\"",
+            quoted(text)
+        ));
+    }
+    doubts
+}
+
 /// Undoes the dashes and non-breaking spaces of a text that was copied from a document.
 fn plain(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('\u{2013}', "-")
@@ -191,6 +238,17 @@ impl Entry {
             }
         };
         Some(Self { days, start, end, nights })
+    }
+
+    /// Returns the end that is meant, if the period looks like one on a 12-hour clock.
+    fn afternoon_end(&self, text: &str) -> Option<Time> {
+        let names_last_day = text.rsplit(['-', '\u{2013}']).next()?.contains(char::is_alphabetic);
+        let afternoon = self.end.checked_add(12.hours()).ok()?;
+        // A pause of up to an hour is a daily break.
+        let has_long_pause = self.end.checked_add(1.hours()).ok()? < self.start;
+        (!names_last_day && self.end.hour() > 0 && has_long_pause && self.start < afternoon)
+            .then_some(afternoon)
+            .filter(|_| self.start.hour() <= 12)
     }
 
     /// Returns the period that starts `day` days after `today`, if there is one.
@@ -374,6 +432,30 @@ mod tests {
         assert_eq!(resets("daily_reset = '17:00:30'"), plain);
         let weekly = "02-28T17:00 03-07T17:00 03-14T16:00 03-21T16:00";
         assert_eq!(resets(&format!("{NEW_YORK}weekly_reset = 'Sat 12:00'")), weekly);
+    }
+
+    #[test]
+    fn twelve_hour_clock_and_zone_without_daylight_saving_are_doubted() {
+        let doubts = |keys: &str| {
+            let party = toml::from_str(&format!("comp_id = 'A'\ncredential = 'a'\n{keys}"));
+            doubts(&party.unwrap()).concat()
+        };
+        for (keys, advice) in [
+            ("open = ['9:30-4:00']", "write 16:00"),
+            ("open = ['Mon-Fri 08:00 \u{2013} 05:30']", "write 17:30"),
+            ("closed = ['12:00-1:00']", "write 13:00"),
+            ("daily_reset = '17:00 EST'", "America/New_York"),
+            ("weekly_reset = 'Sat 17:00 mst'", "America/Denver"),
+            ("time_zone = 'Etc/GMT+5'", "reversed"),
+        ] {
+            assert!(doubts(keys).contains(advice), "{keys}: {}", doubts(keys));
+        }
+        let periods =
+            "'22:00-6:00', '18:00-17:00', '07:00-06:55', 'Mon 9:00-Tue 4:00', '9:00-24:00'";
+        assert_eq!(
+            doubts(&format!("{NEW_YORK}daily_reset = '17:00'\nopen = [{periods}, 'Sat']")),
+            ""
+        );
     }
 
     #[test]

@@ -37,7 +37,8 @@ pub(super) fn read_certificate(
 
 /// Finds the settings that would have no effect, or would refuse every Logon.
 pub(super) fn check(config: &GatewayConfig) -> Result<(), GatewayError> {
-    if config.allow_tls12 && config.certificate.is_none() {
+    let dials_tls = config.counterparties.iter().any(|party| party.tls);
+    if config.allow_tls12 && config.certificate.is_none() && !dials_tls {
         return Err(GatewayError::new("allow_tls12", NO_TLS));
     }
     for party in &config.counterparties {
@@ -54,7 +55,7 @@ pub(super) fn authenticate(
     party: &Counterparty,
     socket: &Socket,
 ) -> Result<(), ClientCertificateError> {
-    let checked = expected(party)?.map_or(Ok(()), |it| it.check(&socket.client_certificates()));
+    let checked = expected(party)?.map_or(Ok(()), |it| it.check(socket.client_certificates()));
     checked
         .map_err(|error| ClientCertificateError::Rejected { comp_id: party.comp_id.clone(), error })
 }

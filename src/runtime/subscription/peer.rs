@@ -3,6 +3,8 @@
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 
+use mio::Token;
+
 use super::access::{Access, User};
 use quorate_base::types::Nanos;
 use quorate_host::environment::socket::Socket;
@@ -15,6 +17,8 @@ pub(super) struct Peer {
     pub(super) address: SocketAddr,
     pub(super) connection: Connection,
     pub(super) subscription: Option<Subscription<User>>,
+    /// The trunk of which the socket is a branch.
+    pub(super) trunk: Option<Token>,
     socket: Box<dyn Socket>,
     readable: bool,
     writable: bool,
@@ -26,7 +30,19 @@ impl Peer {
         socket: Box<dyn Socket>,
         connection: Connection,
     ) -> Self {
-        Self { address, connection, subscription: None, socket, readable: true, writable: true }
+        Self {
+            address,
+            connection,
+            subscription: None,
+            trunk: None,
+            socket,
+            readable: true,
+            writable: true,
+        }
+    }
+
+    pub(super) fn into_socket(self) -> Box<dyn Socket> {
+        self.socket
     }
 
     /// Notes an event of the socket. A TLS handshake may need to read when it can write again.

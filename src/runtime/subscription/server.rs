@@ -2,6 +2,8 @@
 //!
 //! Each subscriber reads the stored output at its own pace, so none can delay another or the core.
 
+mod trunks;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
@@ -17,6 +19,7 @@ use mio::{Events, Interest, Poll, Token};
 use rustls::{ServerConfig, ServerConnection};
 use socket2::SockRef;
 
+use self::trunks::Trunks;
 use super::access::{Access, User};
 use super::margins::Margins;
 use super::mold::Publisher;
@@ -99,6 +102,7 @@ pub(crate) struct Server {
     /// Tokens rise, so the first is the oldest.
     peers: BTreeMap<Token, Peer>,
     last_token: Token,
+    trunks: Trunks,
     anonymous: BTreeSet<Token>,
     subscribers: BTreeSet<(StreamName, Token)>,
     /// The peers to serve in this turn.
@@ -155,6 +159,7 @@ impl Server {
             mold,
             peers: BTreeMap::new(),
             last_token: WAKER,
+            trunks: Trunks::default(),
             anonymous: BTreeSet::new(),
             subscribers: BTreeSet::new(),
             runnable: BTreeSet::new(),
@@ -188,11 +193,16 @@ impl Server {
             let mold_busy = (self.mold.as_mut()).is_some_and(|mold| {
                 mold.turn(&mut self.output, &mut self.counters, &self.currency, now)
             });
+            self.read_trunks(now);
             for token in core::mem::take(&mut self.runnable) {
                 self.serve(token, now);
             }
+            self.write_trunks(now);
             self.accept(now);
-            let busy = mold_busy || self.can_accept || !self.runnable.is_empty();
+            let busy = mold_busy
+                || self.can_accept
+                || !self.runnable.is_empty()
+                || self.trunks.can_receive();
             let due = self
                 .mold
                 .as_ref()
@@ -220,6 +230,7 @@ impl Server {
         }
         for token in events.iter().map(mio::event::Event::token) {
             self.can_accept |= token == LISTENER;
+            self.trunks.wake(token);
             if let Some(mold) = self.mold.as_mut().filter(|_| token == MOLD) {
                 mold.wake();
             }
@@ -237,7 +248,7 @@ impl Server {
         if let Some(margins) = self.margins.tick(self.peers.values(), node, now) {
             self.state.lock().margins = margins;
         }
-        self.counters.subscribers = self.subscribers.len() as u64;
+        self.counters.subscribers = self.places() as u64;
         self.counters.stalled = self.peers.values().filter(|peer| peer.is_stalled()).count() as u64;
         let (keys, outputs) = {
             let mut state = self.state.lock();
@@ -299,7 +310,7 @@ impl Server {
 
     fn add(&mut self, tcp: TcpStream, address: SocketAddr, now: Nanos) -> io::Result<()> {
         // The oldest is closed, so that idle connections cannot lock out subscribers.
-        if self.peers.len() >= self.capacity.connections
+        if self.connections() >= self.capacity.connections
             && let Some(oldest) = self.anonymous.first().copied()
             && let Some(peer) = self.peers.remove(&oldest)
         {
@@ -353,11 +364,14 @@ impl Server {
         } else if let Some(peer) = self.peers.remove(&token) {
             self.margins.note(&peer, now);
             self.forget(token, &peer);
+            self.adopt(token, peer, now);
         }
     }
 
     fn answer_login(&mut self, token: Token, now: Nanos) {
         self.currency.update(self.state.lock().verdict, now);
+        let has_place = self.peers.get(&token).is_some_and(|peer| self.trunks.has_place(peer));
+        let places = if has_place { 0 } else { self.places() };
         let Self { access, capacity, subscribers, data_dir, output, currency, .. } = self;
         let Some(peer) = self.peers.get_mut(&token) else { return };
         if let Some(request) = peer.connection.schema_request() {
@@ -369,18 +383,20 @@ impl Server {
         let (applied, mutants) = (self.applied, Mutants::NONE);
         let generation = self.shared.words().generation.load(Ordering::Relaxed);
         let mut logins = Logins { output, currency, applied, generation, mutants };
-        let host = Admission { access, capacity, subscribers, data_dir };
+        let host = Admission { access, capacity, places, subscribers, data_dir };
         peer.subscription = logins.answer(&mut peer.connection, &host, now);
         if let Some(subscription) = &peer.subscription {
             self.anonymous.remove(&token);
             self.subscribers.insert((subscription.stream, token));
             self.counters.logins += 1;
+            self.trunks.subscribed(peer);
         }
     }
 
     fn forget(&mut self, token: Token, peer: &Peer) {
         self.anonymous.remove(&token);
         self.held.remove(&token);
+        self.trunks.forget(peer);
         if let Some(subscription) = &peer.subscription {
             self.subscribers.remove(&(subscription.stream, token));
         }
@@ -395,6 +411,8 @@ impl Server {
 struct Admission<'a> {
     access: &'a Access,
     capacity: &'a Capacity,
+    /// The places that are taken, or 0 if the login needs none.
+    places: usize,
     subscribers: &'a BTreeSet<(StreamName, Token)>,
     data_dir: &'a Path,
 }
@@ -422,7 +440,7 @@ impl Host for Admission<'_> {
             return Err(Refusal::unavailable(text));
         }
         let limit = self.capacity.subscribers;
-        if self.subscribers.len() >= limit {
+        if self.places >= limit {
             let cause = self.capacity.shortage();
             let cause = cause.as_deref().unwrap_or("output.subscribers_max");
             let text = format!("the node has {limit} subscribers ({cause})");

@@ -1,4 +1,4 @@
-// Connects a QuickFIX C++ initiator to stdin and stdout. It takes the path of a settings file with
+// Connects a QuickFIX C++ session to stdin and stdout. It takes the path of a settings file with
 // one session, and runs until stdin ends. The manual's page docs/internals/test-with-fix-engines.md
 // describes the lines.
 
@@ -6,6 +6,7 @@
 #include <quickfix/MessageStore.h>
 #include <quickfix/Session.h>
 #include <quickfix/SessionSettings.h>
+#include <quickfix/SocketAcceptor.h>
 #include <quickfix/SocketInitiator.h>
 
 #include <algorithm>
@@ -19,6 +20,8 @@ namespace {
 
 class Relay : public FIX::NullApplication {
  public:
+  explicit Relay(bool accepts) : accepts_(accepts) {}
+
   void send(const std::string& line) {
     FIX::Message message;
     std::istringstream fields(line);
@@ -43,7 +46,9 @@ class Relay : public FIX::NullApplication {
   }
 
   void onLogout(const FIX::SessionID&) override {
-    session_ = nullptr;
+    if (!accepts_) {
+      session_ = nullptr;
+    }
     print("logout");
   }
 
@@ -65,9 +70,23 @@ class Relay : public FIX::NullApplication {
     std::fflush(stdout);
   }
 
-  // The session while it is logged on.
+  // An acceptor stores messages for a resend while it is logged out.
+  const bool accepts_;
+  // The session while it takes messages.
   std::atomic<FIX::Session*> session_{nullptr};
 };
+
+template <typename Connector>
+void run(const FIX::SessionSettings& settings, bool accepts) {
+  Relay relay(accepts);
+  FIX::MemoryStoreFactory store;
+  Connector connector(relay, store, settings);
+  connector.start();
+  for (std::string line; std::getline(std::cin, line);) {
+    relay.send(line);
+  }
+  connector.stop();
+}
 
 }  // namespace
 
@@ -78,14 +97,15 @@ int main(int count, char** arguments) {
   }
   try {
     const FIX::SessionSettings settings(arguments[1]);
-    Relay relay;
-    FIX::MemoryStoreFactory store;
-    FIX::SocketInitiator initiator(relay, store, settings);
-    initiator.start();
-    for (std::string line; std::getline(std::cin, line);) {
-      relay.send(line);
+    const std::string role =
+        settings.size() == 1
+            ? settings.get(*settings.getSessions().begin()).getString("ConnectionType")
+            : throw FIX::ConfigError("expected one session");
+    if (role == "acceptor") {
+      run<FIX::SocketAcceptor>(settings, true);
+    } else {
+      run<FIX::SocketInitiator>(settings, false);
     }
-    initiator.stop();
   } catch (const std::exception& error) {
     std::cerr << "relay: " << error.what() << '\n';
     return 1;

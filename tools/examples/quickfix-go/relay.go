@@ -1,4 +1,4 @@
-// Relay connects a QuickFIX/Go initiator to stdin and stdout. It takes the path of a settings file
+// Relay connects a QuickFIX/Go session to stdin and stdout. It takes the path of a settings file
 // with one session, and runs until stdin ends. The manual's page
 // docs/internals/test-with-fix-engines.md describes the lines.
 package main
@@ -16,8 +16,10 @@ import (
 )
 
 type relay struct {
-	// The session while it is logged on.
+	// The session while it takes messages.
 	session atomic.Pointer[quickfix.SessionID]
+	// An acceptor stores messages for a resend while it is logged out.
+	accepts bool
 }
 
 func (r *relay) send(line string) error {
@@ -48,7 +50,9 @@ func (r *relay) OnLogon(id quickfix.SessionID) {
 }
 
 func (r *relay) OnLogout(quickfix.SessionID) {
-	r.session.Store(nil)
+	if !r.accepts {
+		r.session.Store(nil)
+	}
 	fmt.Println("logout")
 }
 
@@ -85,15 +89,27 @@ func run(path string) error {
 		return err
 	}
 	application := &relay{}
-	initiator, err := quickfix.NewInitiator(
-		application, quickfix.NewMemoryStoreFactory(), settings, quickfix.NewNullLogFactory())
+	for _, session := range settings.SessionSettings() {
+		role, _ := session.Setting("ConnectionType")
+		application.accepts = role == "acceptor"
+	}
+	var connector interface {
+		Start() error
+		Stop()
+	}
+	store, logs := quickfix.NewMemoryStoreFactory(), quickfix.NewNullLogFactory()
+	if application.accepts {
+		connector, err = quickfix.NewAcceptor(application, store, settings, logs)
+	} else {
+		connector, err = quickfix.NewInitiator(application, store, settings, logs)
+	}
 	if err != nil {
 		return err
 	}
-	if err := initiator.Start(); err != nil {
+	if err := connector.Start(); err != nil {
 		return err
 	}
-	defer initiator.Stop()
+	defer connector.Stop()
 	lines := bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
 		if err := application.send(lines.Text()); err != nil {

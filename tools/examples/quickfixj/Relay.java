@@ -4,6 +4,7 @@ import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import quickfix.ApplicationAdapter;
 import quickfix.ConfigError;
+import quickfix.Connector;
 import quickfix.DefaultMessageFactory;
 import quickfix.FileLogFactory;
 import quickfix.MemoryStoreFactory;
@@ -11,36 +12,43 @@ import quickfix.Message;
 import quickfix.Session;
 import quickfix.SessionID;
 import quickfix.SessionSettings;
+import quickfix.SocketAcceptor;
 import quickfix.SocketInitiator;
 import quickfix.field.MsgType;
 import quickfix.field.PossResend;
 
 /**
- * Connects a QuickFIX/J initiator to stdin and stdout. The manual's page {@code
+ * Connects a QuickFIX/J session to stdin and stdout. The manual's page {@code
  * docs/internals/test-with-fix-engines.md} describes the lines.
  */
 public final class Relay extends ApplicationAdapter {
-  /** The session while it is logged on, and otherwise null. */
+  /** The session while it takes messages, and otherwise null. */
   private volatile Session session;
+
+  /** An acceptor stores messages for a resend while it is logged out. */
+  private volatile boolean keepsSending;
 
   /** Takes the path of a settings file with one session, and runs until stdin ends. */
   public static void main(String[] args) throws ConfigError, IOException {
     SessionSettings settings = new SessionSettings(args[0]);
     Relay relay = new Relay();
-    SocketInitiator initiator =
-        new SocketInitiator(
-            relay,
-            new MemoryStoreFactory(),
-            settings,
-            new FileLogFactory(settings),
-            new DefaultMessageFactory());
-    initiator.start();
+    SessionID id = settings.sectionIterator().next();
+    boolean accepts = settings.getString(id, "ConnectionType").equals("acceptor");
+    MemoryStoreFactory store = new MemoryStoreFactory();
+    FileLogFactory log = new FileLogFactory(settings);
+    DefaultMessageFactory messages = new DefaultMessageFactory();
+    Connector connector =
+        accepts
+            ? new SocketAcceptor(relay, store, settings, log, messages)
+            : new SocketInitiator(relay, store, settings, log, messages);
+    relay.keepsSending = accepts;
+    connector.start();
     try {
       new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8))
           .lines()
           .forEach(relay::send);
     } finally {
-      initiator.stop();
+      connector.stop();
     }
   }
 
@@ -66,7 +74,9 @@ public final class Relay extends ApplicationAdapter {
 
   @Override
   public void onLogout(SessionID id) {
-    session = null;
+    if (!keepsSending) {
+      session = null;
+    }
     System.out.println("logout");
   }
 

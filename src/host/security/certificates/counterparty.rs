@@ -153,10 +153,10 @@ fn describe(error: &Error) -> String {
     }
 }
 
-fn read(
+pub(super) fn read<T>(
     path: &Path,
-    make: impl FnOnce(Vec<CertificateDer<'static>>) -> Result<Expected, ContentError>,
-) -> Result<Expected, SetupError> {
+    make: impl FnOnce(Vec<CertificateDer<'static>>) -> Result<T, ContentError>,
+) -> Result<T, SetupError> {
     let text = File::open(path).and_then(|file| text::read_to_string_lossy(file, TRUST_BYTES_MAX));
     let text = text.map_err(|error| SetupError::Unreadable { path: path.to_owned(), error })?;
     let all = parse_certificates(&text);

@@ -9,6 +9,8 @@ mod chain;
 mod company_tests;
 #[cfg(feature = "fix")]
 pub mod counterparty;
+#[cfg(feature = "fix")]
+pub mod dialled;
 mod issuers;
 pub mod members;
 mod names;

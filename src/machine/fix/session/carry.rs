@@ -28,6 +28,9 @@ impl Sessions {
         message: &Outgoing,
         keeps_copy: bool,
     ) {
+        if self.initiator.has(to) {
+            return self.send_to_dialled(cx, to, message, keeps_copy);
+        }
         let Some(ledger) = self.unconfirmed.ledger(to) else {
             return self.send_and_estimate(cx, to, message);
         };
@@ -55,7 +58,13 @@ impl Sessions {
     pub(super) fn reset(&mut self, cx: &Context<'_>, name: IdentityName) {
         let Some(&before) = self.parties.get(&name) else { return };
         self.parties.update(&name, |party| party.reset(cx, name));
-        self.unconfirmed.reset(name, &before, cx.time);
+        if self.initiator.has(name) {
+            self.initiator.void(name, false);
+            self.initiator.update(name, |dial| dial.is_interrupted |= before.received > 0);
+        } else {
+            self.unconfirmed.reset(name, &before, cx.time);
+        }
+        self.backlogs.remove(&name);
     }
 
     /// Gives the message the next number, and returns that.
@@ -87,22 +96,40 @@ impl Sessions {
         }
     }
 
-    /// Sends the copies whose numbers are void again, with `PossResend`.
+    /// Gives new numbers to the copies whose numbers are void.
     fn carry<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName) {
-        let Some(ledger) = self.unconfirmed.ledger(to).filter(|it| it.must_carry) else { return };
-        let (phase, totals) = (ledger.phase, self.unconfirmed.totals(to));
-        let bytes = totals.bytes + totals.count * RECORD_OVERHEAD_BYTES;
+        if self.unconfirmed.ledger(to).is_some_and(|ledger| ledger.must_carry) {
+            self.unconfirmed.update(to, |ledger| ledger.must_carry = false);
+            self.carry_before(cx, to, u64::MAX);
+        }
+    }
+
+    /// Sends the copies before `next` again, with `PossResend`. If the counterparty forbids repeats, it
+    /// sends only those that were never transmitted, and without that flag.
+    fn carry_before<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, next: u64) {
+        let Some(phase) = self.unconfirmed.ledger(to).map(|ledger| ledger.phase) else { return };
+        let repeats = !self.unconfirmed.forbids_repeats(to);
+        let copies = if repeats {
+            self.unconfirmed.take_copies(to)
+        } else {
+            self.unconfirmed.take_unsent(to, next, cx.time)
+        };
+        let bytes: u64 =
+            copies.iter().map(|(_, it)| it.0.len() as u64 + RECORD_OVERHEAD_BYTES).sum();
         let has_room = cx.published_bytes() as u64 + bytes <= OUTPUT_BYTES_MAX;
-        self.unconfirmed.update(to, |ledger| ledger.must_carry = false);
-        for (number, copy) in self.unconfirmed.take_copies(to) {
+        for (number, copy) in copies {
             if has_room {
-                self.append_and_copy(cx, to, phase, &as_possible_resend(&copy.0));
+                self.append_and_copy(cx, to, phase, &renumbered(&copy.0, repeats));
             } else {
                 self.unconfirmed.displace(to, number, &copy.0);
             }
         }
         if !has_room {
             self.unconfirmed.announce_displaced(to, cx.time);
+        }
+        if repeats {
+            // The setting may have changed by the next reset.
+            self.unconfirmed.exposures.update(&to, |exposure| exposure.unsent.clear());
         }
     }
 
@@ -113,9 +140,12 @@ impl Sessions {
         cx: &mut Cx<'_, M>,
         to: IdentityName,
     ) {
+        if self.initiator.has(to) {
+            return self.ask_dialled(cx, to, false);
+        }
         let Some(ledger) = self.unconfirmed.ledger(to) else { return };
         let has_question = ledger.may_have_missed_reset || !self.unconfirmed.is_settled(to);
-        if ledger.phase == Phase::Open && has_question {
+        if (ledger.phase == Phase::Open || ledger.phase.awaits_evidence()) && has_question {
             let id = ((REQUEST_PREFIX, ledger.round), ('-', self.next_outbound(to)));
             self.append(cx, to, Outgoing::new("1").field(tag::TEST_REQ_ID, id));
             self.unconfirmed.asked(to);
@@ -134,7 +164,9 @@ impl<A: Application> Turn<'_, '_, A> {
         // Only the number 1 shows a reset, unless a stalled gateway has delayed that Logon.
         let has_reset = logon.number(tag::MSG_SEQ_NUM) == Some(1) && logon_at >= ledger.logon_at;
         let is_in_doubt = ledger.may_have_missed_reset && !has_reset;
-        if is_in_doubt && !is_planted::<A>(PlantedBug::IgnoreMissedReset) {
+        let voids_numbers = is_in_doubt && !is_planted::<A>(PlantedBug::IgnoreMissedReset);
+        let forbids_repeats = unconfirmed.forbids_repeats(name);
+        if voids_numbers {
             // It may take our new numbers for old ones, and then requests none of those messages.
             unconfirmed.void_numbers(name, now);
         } else if let Some(next) = logon.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM) {
@@ -145,6 +177,11 @@ impl<A: Application> Turn<'_, '_, A> {
             ledger.may_have_missed_reset = is_in_doubt;
             ledger.logon_at = logon_at.max(ledger.logon_at);
         });
+        // Or it may request them, and must then not get them under both numbers.
+        if voids_numbers && forbids_repeats && !is_planted::<A>(PlantedBug::KeepVoidNumbers) {
+            let next = self.party().sent + 1;
+            self.jump_to(next);
+        }
     }
 
     /// Tells the operator of each loss that the counterparty has not confirmed. Each Logon repeats
@@ -159,8 +196,12 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Sends the unconfirmed messages and the News of losses that are due after a reset.
     pub(super) fn catch_up(&mut self) {
+        self.service.sessions().carry(self.cx, self.name);
+        // Under the earlier rules, the caller has done that before the copies were carried.
+        if self.has_level_6() {
+            self.report_losses();
+        }
         let (sessions, name) = (self.service.sessions(), self.name);
-        sessions.carry(self.cx, name);
         let mut notices = sessions.unconfirmed.notices(name);
         if notices.is_empty() {
             return;
@@ -190,10 +231,18 @@ impl<A: Application> Turn<'_, '_, A> {
         {
             sessions.unconfirmed.confirm(name, last + 1);
             sessions.unconfirmed.update(name, |ledger| ledger.may_have_missed_reset = false);
+            sessions.recoveries.remove(&name);
             // It has gone past messages that it never got, so it will not request them.
             if sessions.unconfirmed.has_any_before(name, last + 1) {
-                sessions.unconfirmed.void_numbers(name, self.cx.time);
-                self.report_losses();
+                if sessions.unconfirmed.forbids_repeats(name) {
+                    sessions.unconfirmed.void_numbers_before(name, last + 1, self.cx.time);
+                    sessions.carry_before(self.cx, name, last + 1);
+                } else {
+                    sessions.unconfirmed.void_numbers(name, self.cx.time);
+                }
+                if !self.has_level_6() {
+                    self.report_losses();
+                }
                 self.catch_up();
             }
         }
@@ -207,12 +256,13 @@ pub(super) fn news_of_loss(text: &[u8]) -> Outgoing {
     news
 }
 
-/// Sets `PossResend`. The `RefSeqNum` of a reject is removed, because it now names another message.
-fn as_possible_resend(copy: &[u8]) -> Outgoing {
+/// Sets `PossResend` in a repeat. The `RefSeqNum` of a reject is removed, because it now names another message.
+fn renumbered(copy: &[u8], is_repeat: bool) -> Outgoing {
     let (kind, fields) = split_once(copy, SOH).unwrap_or_default();
-    let mut message = Outgoing { bytes: value::to_buffer((kind, "\x0197=Y\x01")) };
+    let mut message =
+        Outgoing { bytes: value::to_buffer((kind, ("\x01", is_repeat.then_some("97=Y\x01")))) };
     for field in fields.split_inclusive(|&byte| byte == SOH) {
-        let is_flag = matches!(field, b"97=Y\x01" | b"97=N\x01");
+        let is_flag = is_repeat && matches!(field, b"97=Y\x01" | b"97=N\x01");
         let is_reference = kind == b"35=j" && field.starts_with(b"45=");
         if !is_flag && !is_reference {
             message.bytes.extend_from_slice(field);

@@ -4,7 +4,7 @@ use core::cmp::Ordering;
 use core::time::Duration;
 
 use super::turn::{Turn, too_low};
-use super::{Application, BusinessReject, Gap, Party, PlantedBug, is_planted};
+use super::{Application, BusinessReject, Gap, Notice, Party, PlantedBug, is_planted};
 use crate::fix::input::{Fault, Reason, Received, is_session_message};
 use crate::fix::{Message, Outgoing, tag};
 
@@ -20,6 +20,9 @@ impl<A: Application> Turn<'_, '_, A> {
         let Some(number) = message.number(tag::MSG_SEQ_NUM) else {
             return self.abort("MsgSeqNum is missing or invalid");
         };
+        if message.kind() == "0" {
+            self.take_sign_of_life(message);
+        }
         let predates = |reset| message.time(tag::ORIG_SENDING_TIME).is_some_and(|at| at < reset);
         match (message.kind(), received.fault, number.cmp(&expected)) {
             (_, Some(fault @ Fault { reason: Reason::CompId | Reason::SendingTime, .. }), _) => {
@@ -76,6 +79,7 @@ impl<A: Application> Turn<'_, '_, A> {
             self.consume(received + 1);
             let text = "The service could not apply the message, so it had no effect";
             self.reject_business(message, BusinessReject::new(0, text));
+            self.notify(Notice::InboundRejected { message });
             // A waiting message may fail too, so each needs a transaction of its own.
             self.forget_gap();
             if let Some(gap) = gap {
@@ -87,12 +91,21 @@ impl<A: Application> Turn<'_, '_, A> {
     fn handle(&mut self, number: u64, received: &Received) {
         let message = received.message();
         self.consume(number);
+        let is_dialled = self.is_dialled();
+        // Even an invalid reject shows that an order has failed.
+        if is_dialled && matches!(message.kind(), "3" | "j") {
+            return self.take_reject(message);
+        }
         if let Some(fault) = received.fault {
             return self.reject(message, fault);
         }
         match message.kind() {
             "A" if !message.flag(tag::POSS_DUP_FLAG) => self.abort("Already logged on"),
-            "0" => self.take_evidence(message),
+            "0" if is_dialled => self.take_echo(message),
+            "0" => {
+                self.take_evidence(message);
+                self.ask_again_before_logout(message);
+            }
             "3" | "A" => {}
             "1" => {
                 let id = message.get(tag::TEST_REQ_ID);
@@ -102,6 +115,9 @@ impl<A: Application> Turn<'_, '_, A> {
             "4" => self.skip(message),
             _ => {
                 let open = self.check_suspension(message).and_then(|()| self.check_hours(message));
+                let open = open.and_then(|()| self.check_backlog(message).and(self.check_logout()));
+                // A venue's fill counts whenever it comes.
+                let open = if is_dialled { Ok(()) } else { open };
                 let applied = open.and_then(|()| self.service.message(self.cx, self.name, message));
                 if let Err(reject) = applied {
                     self.reject_business(message, reject);

@@ -3,11 +3,11 @@
 use super::carry::news_of_loss;
 use super::logout::Phase;
 use super::turn::{Turn, too_low};
-use super::{Application, Connection, Gap, Party};
+use super::{Application, Connection, Gap, Party, PlantedBug, is_planted};
 use crate::fix::input::{Policy, Received};
 use crate::fix::liveness::INTERVAL_S_MAX;
 use crate::fix::record::Instruction;
-use crate::fix::terms::Terms;
+use crate::fix::terms::{Options, Terms};
 use crate::fix::value::{Buffer, to_buffer};
 use crate::fix::{Message, Outgoing, tag};
 
@@ -18,7 +18,13 @@ pub(super) const DISCARDED: &str =
 
 impl<A: Application> Turn<'_, '_, A> {
     /// Handles the first message of a connection.
-    pub(super) fn log_on(&mut self, received: &Received, policy: &Policy, terms: Option<&Terms>) {
+    pub(super) fn log_on(
+        &mut self,
+        received: &Received,
+        policy: &Policy,
+        terms: Option<&Terms>,
+        options: Option<Options>,
+    ) {
         let (logon, mut party, now) = (received.message(), self.party(), self.cx.time);
         if policy.reset_on_logon {
             // Such a counterparty expects no inbound message to be recovered after its connection.
@@ -38,18 +44,15 @@ impl<A: Application> Turn<'_, '_, A> {
         let closed = self.refusal_by_operator().or(self.refusal_by_schedule(terms));
         let (is_closed, refusal) = (closed.is_some(), closed.or(refusal));
         let is_recovered = party.generation != self.cx.stream_generation();
-        // A bad Logon, or one that a stalled gateway has delayed, must not disturb a working connection.
-        if let Some(current) = party.connection.filter(|_| !is_recovered)
-            && (refusal.is_some() || since < current.since)
-        {
-            let reason = refusal.as_deref().unwrap_or(b"The current connection's Logon is newer");
-            return self.instruct(Instruction::Busy(reason));
+        if self.keeps_out(logon, &party, refusal.as_deref(), options.is_some()) {
+            return;
         }
         let must_cancel = self.detach("A new Logon has replaced the connection");
 
         let starts_anew = logon.flag(tag::RESET_SEQ_NUM_FLAG)
             || party.received == 0 && logon.number(tag::MSG_SEQ_NUM) == Some(1);
-        let needs_reset = is_recovered && !starts_anew;
+        let needs_reset =
+            is_recovered && !starts_anew && (options.is_none() || self.shows_loss(logon, &party));
         let is_accepted = refusal.is_none() && !needs_reset;
         let (session, cancels_orders) =
             (self.cx.session, is_accepted && policy.cancel_on_disconnect);
@@ -67,6 +70,15 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         if is_accepted && terms.is_none() && has_ledger {
             unconfirmed.hand_back(self.name, &mut party, now);
+        }
+        if is_accepted {
+            let repeats = is_planted::<A>(PlantedBug::RepeatReports);
+            let options = options
+                .map(|it| Options { recognises_repeats: it.recognises_repeats || repeats, ..it });
+            unconfirmed.set_options(self.name, options, party.sent, now);
+        }
+        if resets {
+            self.service.sessions().backlogs.remove(&self.name);
         }
         self.service.sessions().parties.insert(self.name, party);
         self.service.sessions().owners.insert(session, self.name);
@@ -95,6 +107,38 @@ impl<A: Application> Turn<'_, '_, A> {
         }
     }
 
+    /// Returns whether the Logon must leave the session as it is, for now or for good. Its gateway then
+    /// has an instruction.
+    fn keeps_out(
+        &mut self,
+        logon: Message<'_>,
+        party: &Party,
+        refusal: Option<&[u8]>,
+        has_level_6: bool,
+    ) -> bool {
+        let (since, generation) = (logon.time(tag::SENDING_TIME), self.cx.stream_generation());
+        let current = party.connection.filter(|_| party.generation == generation);
+        let latest =
+            self.service.sessions().unconfirmed.ledger(self.name).and_then(|it| it.logon_at);
+        // A bad Logon, or one that a stalled gateway has delayed, must not disturb a working connection.
+        let reason: &[u8] = match (current, refusal) {
+            (Some(_), Some(reason)) => reason,
+            (Some(current), None) if since < current.since => {
+                b"The current connection's Logon is newer"
+            }
+            (Some(_), None) => return has_level_6 && !self.may_replace(),
+            // Its reset would have the counterparty resend the orders of the later connection.
+            (None, None)
+                if has_level_6 && logon.flag(tag::RESET_SEQ_NUM_FLAG) && since < latest =>
+            {
+                b"The previous connection's Logon is newer"
+            }
+            (None, _) => return false,
+        };
+        self.instruct(Instruction::Busy(reason));
+        true
+    }
+
     /// Handles a Logon with `ResetSeqNumFlag` on an established connection.
     pub(super) fn log_on_again(&mut self, received: &Received) {
         if matches!(self.phase(), Some(Phase::Ending(_))) {
@@ -120,9 +164,11 @@ impl<A: Application> Turn<'_, '_, A> {
         if resets {
             self.service.sessions().reset(self.cx, self.name);
         }
-        self.weigh_logon(logon);
-        let mut party = self.party();
         let number = logon.number(tag::MSG_SEQ_NUM).unwrap_or_default();
+        let is_intact = self.weigh_recovery(logon);
+        self.weigh_logon(logon);
+        self.bound_backlog(number);
+        let mut party = self.party();
         let wanted = logon.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM);
         if number == party.received + 1 {
             party.received = number;
@@ -151,10 +197,12 @@ impl<A: Application> Turn<'_, '_, A> {
                 .field(tag::DEFAULT_APPL_VER_ID, application_id),
         );
         let has_ledger = self.phase().is_some();
-        if has_ledger && party.generation != generation {
+        if has_ledger && party.generation != generation && !is_intact {
             self.service.sessions().unconfirmed.add_notice(self.name, RECOVERED);
         }
-        self.report_losses();
+        if !self.has_level_6() {
+            self.report_losses();
+        }
         if let Some(first) = wanted.filter(|&first| first <= party.sent) {
             self.instruct_resend(first, party.sent + 1);
         }

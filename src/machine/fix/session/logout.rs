@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::turn::Turn;
 use super::unconfirmed::never_arrived;
-use super::{Application, Party, PlantedBug, is_planted, publish};
+use super::{Application, BusinessReject, Party, PlantedBug, is_planted, publish};
 use crate::fix::record::Instruction;
 use crate::fix::value::to_buffer;
 use crate::fix::{FieldValue, Message, Outgoing, tag};
@@ -14,6 +14,11 @@ use quorate_base::types::Timestamp;
 
 /// A gateway gives up earlier. This deadline also holds for one that has stalled.
 const TIMEOUT: Duration = Duration::from_secs(15);
+/// How long the confirmation of a Logout waits for evidence of delivery. Engines wait 2 seconds for it.
+const EVIDENCE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The gateway measures that wait by its own clock.
+const DRIFT_MS: u64 = 20;
+const LOGGED_OUT: &str = "The counterparty logged out";
 
 #[derive(Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(super) enum Phase {
@@ -36,6 +41,11 @@ pub(super) struct Ending {
 impl Phase {
     pub(super) fn is_overdue(self, now: Timestamp) -> bool {
         matches!(self, Self::Ending(ending) if ending.since + TIMEOUT <= now)
+    }
+
+    /// The counterparty's Logout has been handled, and a TestRequest precedes its confirmation.
+    pub(super) fn awaits_evidence(self) -> bool {
+        matches!(self, Self::Ending(Ending { has_sent: false, theirs: None, .. }))
     }
 
     pub(super) fn has_sent_logout(self) -> bool {
@@ -102,6 +112,9 @@ impl<A: Application> Turn<'_, '_, A> {
         self.consume(number);
         self.update(|party| party.delivery.flushed());
         self.note_gap(number, false);
+        if self.logout_shows_loss(message) {
+            return self.log_out_after_recovery();
+        }
         if number == expected {
             self.take_evidence(message);
         }
@@ -109,7 +122,7 @@ impl<A: Application> Turn<'_, '_, A> {
             self.service.sessions().unconfirmed.confirm(self.name, party.sent + 1);
         }
         let text = message.get(tag::TEXT).map(|text| (": ", &text[..text.len().min(200)]));
-        let reason = ("The counterparty logged out", text);
+        let reason = (LOGGED_OUT, text);
         if let Some(phase) = phase.filter(|_| number > expected) {
             if party.connection.is_some_and(|connection| connection.resets_on_logon) {
                 // Such a counterparty expects its confirmation at once, and no recovery.
@@ -128,19 +141,82 @@ impl<A: Application> Turn<'_, '_, A> {
                 return self.hold(number, None);
             }
         }
+        if number == expected && self.await_evidence(reason) {
+            return;
+        }
         if !phase.is_some_and(Phase::has_sent_logout) {
             self.send_logout(None::<&str>);
         }
         self.close(reason);
     }
 
-    /// Completes the counterparty's Logout, if the gap before it has been filled.
-    pub(super) fn finish_logout(&mut self) {
-        if let Some(Phase::Ending(Ending { theirs: Some(number), .. })) = self.phase()
-            && self.party().received + 1 >= number
+    /// Asks for evidence before the counterparty's Logout is confirmed, from feature level 6. Returns
+    /// false if there is nothing to ask.
+    fn await_evidence(&mut self, reason: impl FieldValue) -> bool {
+        let is_late = self.phase().is_none_or(|it| it.has_sent_logout() || it.awaits_evidence());
+        if is_late
+            || !self.has_level_6()
+            || self.service.sessions().unconfirmed.is_settled(self.name)
         {
-            self.consume(number);
-            self.disconnect("The counterparty logged out");
+            return false;
+        }
+        self.begin_ending(Ending { since: self.cx.time, has_sent: false, theirs: None }, reason);
+        // The orders must not trade during the wait.
+        if self.party().connection.is_some_and(|connection| connection.cancels_orders) {
+            self.update(|party| {
+                party.connection.iter_mut().for_each(|it| it.cancels_orders = false);
+            });
+            self.service.cancel_orders(self.cx, self.name);
+        }
+        self.service.sessions().ask_for_confirmation(self.cx, self.name);
+        self.instruct(Instruction::Wake {
+            after_ms: EVIDENCE_TIMEOUT.as_millis() as u64 + DRIFT_MS,
+        });
+        true
+    }
+
+    /// An answer may have left later messages unconfirmed.
+    pub(super) fn ask_again_before_logout(&mut self, heartbeat: Message<'_>) {
+        if self.phase().is_some_and(Phase::awaits_evidence)
+            && heartbeat.get(tag::TEST_REQ_ID).is_some()
+        {
+            self.service.sessions().ask_for_confirmation(self.cx, self.name);
+        }
+    }
+
+    /// Refuses an application message that follows its sender's Logout.
+    pub(super) fn check_logout(&mut self) -> Result<(), BusinessReject> {
+        if self.phase().is_some_and(Phase::awaits_evidence) {
+            return Err(BusinessReject::new(4, "The message follows a Logout"));
+        }
+        Ok(())
+    }
+
+    /// Completes the counterparty's Logout, if the gap before it is filled and all messages are confirmed.
+    pub(super) fn finish_logout(&mut self) {
+        let is_done = match self.phase() {
+            Some(Phase::Ending(Ending { theirs: Some(number), .. }))
+                if self.party().received + 1 >= number =>
+            {
+                self.consume(number);
+                !self.await_evidence(LOGGED_OUT)
+            }
+            Some(phase) if phase.awaits_evidence() => {
+                self.service.sessions().unconfirmed.is_settled(self.name)
+            }
+            _ => false,
+        };
+        if is_done {
+            self.disconnect(LOGGED_OUT);
+        }
+    }
+
+    pub(super) fn finish_logout_without_evidence(&mut self) {
+        if let Some(phase @ Phase::Ending(ending)) = self.phase()
+            && phase.awaits_evidence()
+            && ending.since + EVIDENCE_TIMEOUT <= self.cx.time
+        {
+            self.disconnect(LOGGED_OUT);
         }
     }
 

@@ -3,14 +3,23 @@
 //! What this module publishes is part of the state hash, including its texts. A change of behaviour
 //! therefore needs a new variant of `Request`.
 
+mod backlog;
 mod carry;
 mod copies;
 mod delivery;
+mod dial;
+mod exposure;
 mod hours;
 mod inbound;
+mod initiator;
 mod logon;
 mod logout;
 mod operate;
+mod orders;
+mod outage;
+mod probe;
+mod purge;
+mod recovery;
 mod renumber;
 #[cfg(test)]
 mod tests;
@@ -19,22 +28,28 @@ mod unconfirmed;
 
 use serde::{Deserialize, Serialize};
 
+use self::backlog::{Backlog, Cause};
 use self::delivery::Delivery;
 use self::hours::Hours;
+use self::initiator::Initiator;
+pub use self::initiator::Notice;
 use self::logout::Phase;
 use self::operate::Control;
+use self::probe::Probe;
+use self::recovery::Recovery;
 use self::turn::Turn;
 use self::unconfirmed::Unconfirmed;
 use super::input::{Input, Received, Request, is_session_message};
 use super::record::{Instruction, Stored};
 use super::terms::Terms;
+use super::throttle::FLOOD;
 use super::value::Buffer;
 use super::{FieldValue, Message, Outgoing, Version, tag};
 use crate::service::{Context, IdentityName, StreamName};
-use crate::typed::{Cx, Machine, Map, OrderedMap};
+use crate::typed::{Cell, Cx, Machine, Map, OrderedMap};
 use quorate_base::types::{SessionId, Timestamp};
 
-/// A service that accepts FIX sessions. Each counterparty is a client identity.
+/// A service that accepts or initiates FIX sessions. Each counterparty is a client identity.
 pub trait Application: Machine {
     #[doc(hidden)]
     const PLANTED_BUG: Option<PlantedBug> = None;
@@ -60,8 +75,14 @@ pub trait Application: Machine {
     /// Called after the Logon of a new connection has been answered.
     fn logged_on(&mut self, _cx: &mut Cx<'_, Self>, _party: IdentityName) {}
 
+    /// Called for what happens in the session with a counterparty that a gateway dials, such as a
+    /// Logout, a Reject or an order that was too old to send. A BusinessMessageReject of such a
+    /// counterparty comes here instead of to [`Application::message`].
+    fn notice(&mut self, _cx: &mut Cx<'_, Self>, _party: IdentityName, _notice: Notice<'_>) {}
+
     /// Called when a connection of a counterparty with `cancel_on_disconnect` ends for any reason,
-    /// including a Logout and a newer Logon.
+    /// including a Logout and a newer Logon. After an outage of the cluster, the call comes before any
+    /// command, and may have no client session.
     ///
     /// The operator's commands `fix cancel` and `fix kill` call it too, for any identity and without
     /// a client session. They report a failure unless you implement this method.
@@ -83,6 +104,9 @@ pub enum PlantedBug {
     IgnoreEvidence,
     HideLoss,
     ForgetLogout,
+    RepeatReports,
+    KeepVoidNumbers,
+    GrantTwice,
 }
 
 fn is_planted<A: Application>(bug: PlantedBug) -> bool {
@@ -120,6 +144,12 @@ crate::state! {
         unconfirmed: Unconfirmed,
         hours: Map<IdentityName, Hours>,
         controls: Map<IdentityName, Control>,
+        probes: Map<IdentityName, Probe>,
+        recoveries: Map<IdentityName, Recovery>,
+        backlogs: Map<IdentityName, Backlog>,
+        /// About when a gateway's last command was applied. It is 0 below feature level 6.
+        heard_at_ns: Cell<u64>,
+        initiator: Initiator,
     }
 }
 
@@ -185,8 +215,12 @@ impl Sessions {
     /// Sends an application message as part of the current transaction. A counterparty that is not
     /// connected gets it by a resend after its next Logon. The limits of [`Cx::publish`] apply.
     ///
-    /// From feature level 5, a message that the counterparty has not confirmed when the sequence
-    /// numbers are reset is sent again, with a new number and `PossResend`.
+    /// If the sequence numbers are reset before the counterparty has confirmed the message, it gets a
+    /// new number, or a notice names it. The manual's page `docs/concepts/fix-delivery.md` has the rules.
+    ///
+    /// A message to a counterparty that a gateway dials either arrives, or comes back as
+    /// [`Notice::Undelivered`]. The transaction is rolled back if 65,536 messages or 32 MiB are
+    /// already waiting for that; see [`Sessions::unconfirmed`].
     pub fn send<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, message: &Outgoing) {
         self.send_with(cx, to, message, true);
     }
@@ -238,7 +272,7 @@ impl Sessions {
     /// them. It is 0 below feature level 5.
     #[must_use]
     pub fn unconfirmed(&self, party: IdentityName) -> u64 {
-        self.unconfirmed.totals(party).count
+        self.initiator.backlog(party).unwrap_or_else(|| self.unconfirmed.totals(party).count)
     }
 
     /// Returns whether the counterparty has a connection.
@@ -286,7 +320,11 @@ fn publish<M: Machine>(cx: &mut Cx<'_, M>, to: IdentityName, record: &[u8]) {
 /// BusinessMessageReject. For any other message, including a Logon, it closes the connection.
 pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input) {
     let Some(name) = cx.identity() else { return };
+    outage::hear(service, cx);
     let mut turn = Turn { service, cx, name };
+    if turn.serve_dialler(&input.request) {
+        return turn.announce();
+    }
     let mut party = turn.party();
     let is_current = party.connection.is_some_and(|current| current.session == turn.cx.session);
     let (phase, now) = (turn.phase(), turn.cx.time);
@@ -298,9 +336,19 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
         turn.update(|stored| stored.delivery = party.delivery);
     }
     match &input.request {
-        Request::Logon(received, policy) if !is_current => turn.log_on(received, policy, None),
+        Request::Logon(received, policy) if !is_current => {
+            turn.log_on(received, policy, None, None);
+        }
         Request::Open(received, terms) if !is_current => {
-            turn.log_on(received, &terms.policy, Some(terms));
+            turn.log_on(received, &terms.policy, Some(terms), None);
+        }
+        Request::Start(received, terms, options) if !is_current => {
+            turn.log_on(
+                received,
+                &terms.policy,
+                Some(terms),
+                Some(*options),
+            );
         }
         _ if !is_current && !is_planted::<A>(PlantedBug::IgnoreFence) => {}
         _ if party.generation != turn.cx.stream_generation() => turn.log_out_after_recovery(),
@@ -323,12 +371,16 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
     {
         turn.update(|party| party.delivery.trust_answers());
     }
+    turn.announce();
 }
 
 /// Handles a request of the current connection.
 fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &Party) {
     match request {
-        Request::Logon(received, _) | Request::Open(received, _) | Request::Message(received) => {
+        Request::Logon(received, _)
+        | Request::Open(received, _)
+        | Request::Start(received, ..)
+        | Request::Message(received) => {
             turn.receive(received, party);
         }
         Request::Failed(received) => turn.reject_failed(received.message()),
@@ -336,7 +388,7 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
             if turn.phase().is_some_and(Phase::has_sent_logout) => {}
         Request::Heartbeat => turn.send(&Outgoing::new("0")),
         Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),
-        Request::CheckSchedule => {}
+        Request::CheckSchedule => turn.finish_logout_without_evidence(),
         Request::Logout(text) => turn.log_out(text),
         Request::Disconnect => turn.disconnect("The connection has ended"),
         Request::Confirm => turn.service.sessions().ask_for_confirmation(turn.cx, turn.name),
@@ -345,6 +397,13 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
         Request::Amend(policy, schedule) => turn.amend(policy, schedule),
         Request::Abort(text) => turn.abort(text),
         Request::Mark => turn.instruct(Instruction::Mark),
+        Request::Flood => {
+            turn.refuse_backlog(Cause::Flood);
+            turn.abort(FLOOD);
+        }
+        Request::Purged(purge) => turn.restore(purge),
+        Request::Dial(_) | Request::Connected(_) => {}
+        Request::Withheld { record, number } => turn.take_withheld(*record, *number),
     }
 }
 

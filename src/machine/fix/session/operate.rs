@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::renumber::Jump;
 use super::turn::Turn;
-use super::{Application, BusinessReject, Party, Sessions};
+use super::{Application, BusinessReject, Party, Sessions, outage};
 use crate::fix;
 use crate::fix::input::{Input, Request};
 use crate::fix::tag;
@@ -72,6 +72,15 @@ impl<A: Application> FixAcceptor for A {
         });
     }
 
+    fn start_term(&mut self, context: &Context<'_>) {
+        if self.sessions().party_after(None).is_some() {
+            Cx::hook(self, context, |service, cx| {
+                service.sessions().note_recovery(cx);
+                outage::end_closed_connections(service, cx);
+            });
+        }
+    }
+
     fn accepts_fix(&self, version: u32) -> bool {
         let command = A::command(Input { request: Request::Heartbeat, transmitted: 0 });
         A::introduced_in(&command).max(command.first_service_version()) <= version
@@ -97,13 +106,14 @@ impl Sessions {
         let control = self.control(name);
         // The earlier rules know only whether there is a backlog.
         let estimate = party.delivery.is_in_doubt().into();
+        let backlog = self.initiator.backlog(name).or_else(|| self.unconfirmed.backlog(name));
         Row {
             party: name,
             is_logged_on: party.connection.is_some(),
             next_inbound: party.received + 1,
             next_outbound: party.sent + 1,
             reset_at: party.reset_at.filter(|_| party.connection.is_none()),
-            backlog: self.unconfirmed.backlog(name).unwrap_or(estimate),
+            backlog: backlog.unwrap_or(estimate),
             suspension: control.suspension.map(|(since, by)| (since, Who::of_words(by))),
             revision: control.revision,
             last: (control.id, control.ending),

@@ -1,4 +1,5 @@
-//! Sequence numbers that an operator sets, and resends across such a change.
+//! Sequence numbers that an operator sets, and resends across such a change. A doubt about a reset
+//! uses the same jump, to the next number.
 //!
 //! A new outbound number voids the earlier ones, as a reset does. Unconfirmed messages get new
 //! numbers, so a gap fill for the numbers below it hides nothing.
@@ -41,6 +42,7 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         let [inbound, outbound] = [inbound, outbound].map(|next| next.min(SEQUENCE_NUMBER_MAX));
         if (1..seen).contains(&inbound) {
+            self.service.sessions().backlogs.remove(&self.name);
             self.change_control(Control::allow_replay);
         }
         if inbound > 0 {
@@ -57,15 +59,16 @@ impl<A: Application> Turn<'_, '_, A> {
             self.jump_to(outbound);
         }
         if settles_recovery {
+            self.service.sessions().recoveries.remove(&self.name);
             self.update(|party| (party.generation, party.delivery.is_lost) = (generation, true));
-            if self.phase().is_some() {
+            if self.phase().is_some() && !self.is_dialled() {
                 self.service.sessions().unconfirmed.add_notice(self.name, RECOVERED);
             }
         }
         Ending::Done
     }
 
-    fn jump_to(&mut self, first: u64) {
+    pub(super) fn jump_to(&mut self, first: u64) {
         // Only in an empty stream would this base equal that of a later reset. Another stream may
         // carry a different protocol, so it gets no record.
         let stream = StreamName::private(self.name);
@@ -76,12 +79,18 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         let (record, time) = (self.cx.last_published(stream), self.cx.time);
         let is_lower = first <= self.party().sent;
-        self.change_control(|control| control.jump = Some(Jump { record, first, time }));
+        let sessions = self.service.sessions();
+        let mut control = sessions.control(self.name);
+        control.jump = Some(Jump { record, first, time });
+        sessions.controls.insert(self.name, control);
         self.update(|party| {
             (party.sent, party.base) = (first - 1, record.saturating_sub(first - 1));
             party.delivery.reset();
         });
-        if self.phase().is_some() {
+        if self.is_dialled() {
+            let has_lost_entries = self.party().generation != self.cx.stream_generation();
+            self.service.sessions().initiator.void(self.name, has_lost_entries);
+        } else if self.phase().is_some() {
             let unconfirmed = &mut self.service.sessions().unconfirmed;
             unconfirmed.void_numbers(self.name, time);
             // An engine that keeps its higher number takes the renumbered messages for old ones.

@@ -3,7 +3,7 @@
 use core::ops::RangeInclusive;
 
 use super::unconfirmed::Ledger;
-use super::{Application, BusinessReject, Party, publish};
+use super::{Application, BusinessReject, Notice, Party, publish};
 use crate::fix::input::{Fault, Reason, THROTTLED};
 use crate::fix::record::Instruction;
 use crate::fix::value::to_buffer;
@@ -41,6 +41,10 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().version(self.name)
     }
 
+    pub(super) fn has_level_6(&mut self) -> bool {
+        self.service.sessions().unconfirmed.has_level_6(self.name)
+    }
+
     pub(super) fn update(&mut self, change: impl FnOnce(&mut Party)) {
         self.service.sessions().parties.update(&self.name, change);
     }
@@ -55,6 +59,9 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Has the gateway resend the messages from `first` to `last`.
     pub(super) fn instruct_resend(&mut self, first: u64, last: u64) {
+        if self.is_dialled() {
+            return self.answer_resend(first, last);
+        }
         if let Some(instruction) = self.plan_resend(first, last) {
             self.instruct(instruction);
         }
@@ -75,6 +82,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 .field(tag::REF_MSG_TYPE, message.kind())
                 .field(tag::SESSION_REJECT_REASON, reason),
         );
+        self.notify(Notice::InboundRejected { message });
     }
 
     pub(super) fn reject_business(&mut self, message: Message<'_>, reject: BusinessReject) {
@@ -100,13 +108,24 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Ends the current connection, if any. Returns whether the orders must be canceled.
     pub(super) fn detach(&mut self, reason: impl FieldValue) -> bool {
+        let reason = to_buffer(reason);
+        self.end_grant(&reason[..]);
         let Some(connection) = self.party().connection else { return false };
-        let close = Instruction::Close(&to_buffer(reason)).encode(connection.session);
+        let close = Instruction::Close(&reason).encode(connection.session);
         publish(self.cx, self.name, &close);
         self.service.sessions().owners.remove(&connection.session);
-        self.update(|party| party.connection = None);
+        self.service.sessions().probes.remove(&self.name);
+        let (now, has_level_6) = (self.cx.time, self.has_level_6());
+        self.update(|party| {
+            party.connection = None;
+            // Orders have been applied under the old numbers until now, and must not be resent.
+            if has_level_6 && party.is_reset_due(now) {
+                party.reset_at = Some(now);
+            }
+        });
         self.service.sessions().unconfirmed.update(self.name, Ledger::end_connection);
         self.forget_gap();
+        self.notify(Notice::LoggedOut { reason: &String::from_utf8_lossy(&reason) });
         connection.cancels_orders
     }
 

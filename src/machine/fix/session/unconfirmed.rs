@@ -1,21 +1,23 @@
 //! The application messages that a counterparty has not confirmed, from feature level 5.
 //!
 //! A copy of each is kept until there is evidence that it arrived. When its number loses its meaning,
-//! the copy is sent again. Where the limits have displaced copies, a notice names their numbers.
+//! the copy is sent again, or `exposure` announces it. Where the limits have displaced copies, a notice names their numbers.
 
 use core::fmt;
+use core::ops::Range;
 
 use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::Party;
 use super::copies::{Copies, Totals};
+use super::exposure::Exposure;
 use super::logout::Phase;
 use crate::fix::value::to_buffer;
 use crate::fix::wire::SOH;
 use crate::fix::{BODY_BYTES_MAX, FieldValue};
 use crate::service::IdentityName;
-use crate::typed::Map;
+use crate::typed::{Map, OrderedMap};
 use quorate_base::types::Timestamp;
 
 /// The limits on one counterparty's copies. Unit tests reach the first one with few messages.
@@ -26,7 +28,7 @@ const COPY_BYTES_USUAL: usize = 256;
 const NOTICES_MAX: usize = 16;
 /// A longer `ExecID` is left out of a notice.
 const ID_BYTES_MAX: usize = 64;
-const RECONCILE: &str = ". Reconcile your orders";
+pub(super) const RECONCILE: &str = ". Reconcile your orders";
 
 crate::state! {
     pub(super) struct Unconfirmed {
@@ -36,6 +38,8 @@ crate::state! {
         copies: Copies,
         displaced: Map<IdentityName, Displaced>,
         notices: Map<IdentityName, Vec<Notice>>,
+        /// A counterparty has an entry while the rules of feature level 6 apply to it.
+        pub(super) exposures: OrderedMap<IdentityName, Exposure>,
     }
 }
 
@@ -155,6 +159,7 @@ impl Unconfirmed {
         let mut totals = self.copies.add(name, weight, fits.then_some((number, fields)));
         if phase == Phase::Closed {
             self.update(name, |ledger| ledger.miss(number, number));
+            self.note_unsent(name, number);
         }
         if !fits {
             self.displace(name, number, fields);
@@ -176,8 +181,7 @@ impl Unconfirmed {
 
     /// Records that message `number` is unconfirmed and has no copy.
     pub(super) fn displace(&mut self, name: IdentityName, number: u64, fields: &[u8]) {
-        let id = fields.split(|&byte| byte == SOH).find_map(|field| field.strip_prefix(b"17="));
-        let id = id.filter(|id| id.len() <= ID_BYTES_MAX).map(|id| Bytes(id.into()));
+        let id = exec_id(fields).map(|id| Bytes(id.into()));
         let widened = self.displaced.update(&name, |range| {
             if number < range.first {
                 (range.first, range.first_id) = (number, id.clone());
@@ -191,15 +195,44 @@ impl Unconfirmed {
         }
     }
 
-    fn next_copy(&self, name: IdentityName, from: u64) -> Option<u64> {
+    pub(super) fn copies_from(
+        &self,
+        name: IdentityName,
+        from: u64,
+    ) -> impl Iterator<Item = (u64, &[u8])> {
+        self.copies.starting_at(name, from)
+    }
+
+    /// Returns the last number from `first` to `last` that may be an application message without a copy.
+    pub(super) fn last_without_copy(
+        &self,
+        name: IdentityName,
+        first: u64,
+        last: u64,
+    ) -> Option<u64> {
+        let confirmed = self.exposures.get(&name).map_or(last, |exposure| exposure.confirmed);
+        let displaced = self.displaced.get(&name).filter(|range| range.first <= last);
+        let end = confirmed.max(displaced.map_or(0, |range| range.last));
+        (end >= first).then_some(end.min(last))
+    }
+
+    pub(super) fn next_copy(&self, name: IdentityName, from: u64) -> Option<u64> {
         self.copies.starting_at(name, from).next().map(|(number, _)| number)
     }
 
     /// Removes all copies, and returns them in order.
     pub(super) fn take_copies(&mut self, name: IdentityName) -> Vec<(u64, Bytes)> {
-        let copies = self.copies.starting_at(name, 0);
+        self.take_copies_before(name, u64::MAX)
+    }
+
+    pub(super) fn take_copies_before(
+        &mut self,
+        name: IdentityName,
+        next: u64,
+    ) -> Vec<(u64, Bytes)> {
+        let copies = self.copies.starting_at(name, 0).take_while(|&(number, _)| number < next);
         let all = copies.map(|(number, fields)| (number, Bytes(fields.into()))).collect();
-        self.copies.remove(name, 0..u64::MAX);
+        self.copies.remove(name, 0..next);
         all
     }
 
@@ -207,6 +240,7 @@ impl Unconfirmed {
     pub(super) fn confirm(&mut self, name: IdentityName, next: u64) {
         self.doubt_skipped(name, next);
         let Some(&Ledger { missed, must_carry: false, .. }) = self.ledger(name) else { return };
+        self.exposures.update(&name, |it| it.confirmed = it.confirmed.max(next.saturating_sub(1)));
         let (before, after) = missed.map_or((next, next), |(first, last)| (first, last + 1));
         self.copies.remove(name, 0..before.min(next));
         self.copies.remove(name, after..next);
@@ -235,7 +269,7 @@ impl Unconfirmed {
     }
 
     /// The first unconfirmed application message whose number is at least `from`.
-    fn oldest_from(&self, name: IdentityName, from: u64) -> Option<u64> {
+    pub(super) fn oldest_from(&self, name: IdentityName, from: u64) -> Option<u64> {
         let displaced = self.displaced.get(&name).filter(|range| range.last >= from);
         let notices = self.notices.get(&name).into_iter().flatten().filter_map(|it| it.number);
         let others = displaced.map(|range| range.first.max(from)).into_iter().chain(notices);
@@ -264,6 +298,10 @@ impl Unconfirmed {
     /// A gateway has been told to resend the messages from `first` to `last`.
     pub(super) fn resent(&mut self, name: IdentityName, first: u64, last: u64, round: u64) {
         self.doubt_skipped(name, first);
+        // Copies that wait for new numbers still have those from before a reset.
+        if self.ledger(name).is_some_and(|ledger| !ledger.must_carry) {
+            self.exposures.update(&name, |exposure| exposure.expose(first, last));
+        }
         self.update(name, |ledger| {
             ledger.round = round;
             if let Some((start, end)) = ledger.missed {
@@ -279,15 +317,32 @@ impl Unconfirmed {
     /// The counterparty can no longer be relied on to request a message by its number.
     pub(super) fn void_numbers(&mut self, name: IdentityName, now: Timestamp) {
         self.announce_displaced(name, now);
-        self.notices.update(&name, |all| {
-            for notice in all {
-                notice.number = None;
-            }
-        });
+        self.unnumber_notices(name, 0..u64::MAX);
+        self.exposures.update(&name, |exposure| exposure.confirmed = 0);
         self.update(name, |ledger| {
             (ledger.must_carry, ledger.missed, ledger.round) = (true, None, 0);
             (ledger.logout, ledger.past_logouts) = (None, (0, 0));
         });
+    }
+
+    /// Like [`Unconfirmed::void_numbers`], for the numbers before `next`, whose copies the caller takes.
+    pub(super) fn void_numbers_before(&mut self, name: IdentityName, next: u64, now: Timestamp) {
+        if self.displaced.get(&name).is_some_and(|range| range.first < next) {
+            self.announce_displaced(name, now);
+        }
+        self.unnumber_notices(name, 0..next);
+        self.update(name, |ledger| {
+            let rest = ledger.missed.filter(|&(_, last)| last >= next);
+            ledger.missed = rest.map(|(first, last)| (first.max(next), last));
+        });
+    }
+
+    /// Has the News with these numbers sent again. Returns whether there are any.
+    pub(super) fn unnumber_notices(&mut self, name: IdentityName, numbers: Range<u64>) -> bool {
+        let count = self.notices.update(&name, |all| {
+            all.iter_mut().filter_map(|it| it.number.take_if(|at| numbers.contains(at))).count()
+        });
+        count > Some(0)
     }
 
     /// Both sequences have been reset. `before` has the numbers that they had reached.
@@ -343,10 +398,15 @@ impl Ledger {
         }
     }
 
-    fn miss(&mut self, first: u64, last: u64) {
+    pub(super) fn miss(&mut self, first: u64, last: u64) {
         let (start, end) = self.missed.unwrap_or((first, last));
         self.missed = Some((start.min(first), end.max(last)));
     }
+}
+
+pub(super) fn exec_id(fields: &[u8]) -> Option<&[u8]> {
+    let id = fields.split(|&byte| byte == SOH).find_map(|field| field.strip_prefix(b"17="));
+    id.filter(|id| id.len() <= ID_BYTES_MAX)
 }
 
 pub(super) fn never_arrived(first: u64, last: u64) -> impl FieldValue {

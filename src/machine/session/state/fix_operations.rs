@@ -1,4 +1,4 @@
-//! Passes operators' entries for FIX sessions to the service, and copies its sessions.
+//! Passes operators' entries for FIX sessions and the starts of terms to the service, and copies its sessions.
 
 use super::State;
 use crate::service::Service;
@@ -19,6 +19,18 @@ impl<S: Service> State<S> {
         acceptor.operate(&context.with(&self.effects).publishing(&self.output), operation);
         self.effects.get_mut().keep();
         self.stop_if_undecided();
+    }
+
+    /// This has no effect before a gateway has used the requests of feature level 6.
+    #[cold]
+    pub(super) fn start_term_of_fix_sessions(&mut self) {
+        let context = self.context(SessionId(0), ClientSequence(0));
+        if let Some(acceptor) = self.service.as_fix_acceptor() {
+            self.effects.get_mut().begin();
+            acceptor.start_term(&context.with(&self.effects).publishing(&self.output));
+            self.effects.get_mut().keep();
+            self.stop_if_undecided();
+        }
     }
 
     /// Replaces the contents of `table`, if the service accepts FIX sessions.

@@ -15,6 +15,18 @@ const RESTING_PER_ACCOUNT_MAX: u32 = 10_000;
 /// meets counts as a trade.
 const TRADES_PER_ORDER_MAX: usize = 4096;
 
+/// The next order reference or trade id. Lost entries may have used the numbers after `last`, so from
+/// service version 4 they follow the cluster time after a recovery.
+fn next_number(cx: &Context<'_>, last: u64) -> u64 {
+    let lowest = if cx.version() >= 4 && cx.follows_recovery()
+    {
+        cx.time.0
+    } else {
+        0
+    };
+    lowest.max(last + 1)
+}
+
 impl Exchange {
     pub(super) fn handle(
         &mut self,
@@ -109,7 +121,7 @@ impl Exchange {
         conditions: Conditions,
         old: Option<&Order>,
     ) -> Result<(), Error> {
-        self.last_reference.update(|last| *last += 1);
+        self.last_reference.update(|last| *last = next_number(cx, *last));
         let reference = *self.last_reference.get();
         let place = Place::new(locate, &terms, reference);
         self.use_token(account, terms.token, place)?;
@@ -178,7 +190,7 @@ impl Exchange {
             self.book.reduce(&resting, shares, true);
             incoming.terms.shares -= shares;
             incoming.executed += shares;
-            self.last_trade.update(|last| *last += 1);
+            self.last_trade.update(|last| *last = next_number(cx, *last));
             let (time, price, trade) = (time(cx), resting.terms.price, *self.last_trade.get());
             for (order, liquidity) in [(&resting, code(b'A')), (&*incoming, code(b'R'))] {
                 let token = order.terms.token;

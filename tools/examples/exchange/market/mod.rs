@@ -147,7 +147,8 @@ type Context<'a> = Cx<'a, Exchange>;
 impl Machine for Exchange {
     const NAME: &'static str = "exchange";
     /// Version 2 adds FIX. Version 3 follows its order state matrices, and adds status requests, mass
-    /// cancels and drop copies. Version 4 spreads mass requests and the close over several transactions.
+    /// cancels and drop copies. Version 4 spreads mass requests and the close over several transactions,
+    /// and repeats no id after a recovery.
     #[cfg(feature = "fix")]
     const VERSIONS: RangeInclusive<u32> = 1..=4;
     const LIMITS: &'static [Limit<Self>] = &[ACCOUNTS_MAX];

@@ -1,6 +1,6 @@
 //! Compares what the venue has published with what the counterparty and the operator have learned.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::peer::{Peer, Text};
 
@@ -14,6 +14,9 @@ pub(super) struct Outcome<'a> {
     pub(super) is_diligent: bool,
     /// A message of the counterparty has not been handled.
     pub(super) has_lost_inbound: bool,
+    /// Its application does not recognise a repeat.
+    pub(super) is_stock: bool,
+    pub(super) has_recovered: bool,
 }
 
 impl Outcome<'_> {
@@ -22,9 +25,17 @@ impl Outcome<'_> {
         if let Some(id) = self.peer.unmarked_duplicates.first() {
             return Err(format!("report {id} came twice without a flag"));
         }
+        if let Some(id) = self.peer.duplicates.first().filter(|_| self.is_stock) {
+            return Err(format!("report {id} was booked twice"));
+        }
+        self.check_orders()?;
         for alarm in self.alarms.iter().chain(&self.peer.news) {
-            let is_inbound = alarm.starts_with("Inbound");
-            let is_false = if is_inbound { !self.has_lost_inbound } else { self.is_diligent };
+            let is_false = match alarm {
+                _ if alarm.starts_with("Inbound") => !self.has_lost_inbound,
+                _ if alarm.contains("recovery of the cluster") => !self.has_recovered,
+                _ if alarm.contains("not repeated") => !self.is_stock,
+                _ => self.is_diligent,
+            };
             if is_false {
                 return Err(format!("false alarm: {alarm}"));
             }
@@ -39,8 +50,27 @@ impl Outcome<'_> {
         }
     }
 
+    /// No order is applied twice, and each that the engine can still resend has an answer.
+    fn check_orders(&self) -> Result<(), String> {
+        let mut executions = BTreeMap::new();
+        for report in self.stream.iter().filter(|it| it.kind() == "8" && it.get("11").is_some()) {
+            let (order, id) = (report.number("11"), report.number("17"));
+            if *executions.entry(order).or_insert(id) != id {
+                return Err(format!("order {order} was applied twice"));
+            }
+        }
+        let is_rejected =
+            |id| self.stream.iter().any(|it| it.kind() == "j" && it.number("379") == id);
+        let mut orders = self.peer.orders.values().map(|&(id, _)| id);
+        let lost = orders.find(|&id| !executions.contains_key(&id) && !is_rejected(id));
+        lost.map_or(Ok(()), |id| Err(format!("order {id} was lost in silence")))
+    }
+
     /// Returns the reports that a notice names. Its last id tells which day's numbers it means.
     fn named_by(&self, notice: &str) -> Vec<u64> {
+        if let Some((_, ids)) = notice.split_once("In doubt: ExecID ") {
+            return ids.split([',', ' ', '.']).filter_map(|id| id.parse().ok()).collect();
+        }
         let number_after = |prefix: &str| -> Option<u64> {
             notice.split_once(prefix)?.1.split([' ', '.']).next()?.parse().ok()
         };
@@ -48,13 +78,17 @@ impl Outcome<'_> {
         else {
             return Vec::new();
         };
-        let id = number_after("The last has ExecID ").unwrap();
-        let messages: Vec<_> = self.stream.iter().filter(|it| !it.kind().is_empty()).collect();
-        let is_last =
-            |it: &Text| it.kind() == "8" && (it.number("34"), it.number("17")) == (last, id);
+        let id = number_after("The last has ExecID ");
+        let messages: Vec<_> = self.stream.iter().filter(|it| it.is_original()).collect();
+        // A reject has no id.
+        let is_last = |it: &Text| match id {
+            Some(id) => it.kind() == "8" && (it.number("34"), it.number("17")) == (last, id),
+            None => it.kind() == "j" && it.number("34") == last,
+        };
         let ends = (0..messages.len()).filter(|&at| is_last(messages[at]));
         let count = (last - first) as usize;
-        ends.flat_map(|end| reports(messages[end - count..=end].iter().copied())).collect()
+        ends.flat_map(|end| reports(messages[end.saturating_sub(count)..=end].iter().copied()))
+            .collect()
     }
 }
 

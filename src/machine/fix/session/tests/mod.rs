@@ -1,21 +1,24 @@
 //! A seeded simulation of delivery. A counterparty trades across resets, misses some of them, and
-//! closes without reading at any moment, while gateways die and messages are garbled.
+//! closes without reading at any moment, while gateways die and messages are garbled. Operators
+//! intervene, retention deletes messages, and standby sites take over.
 #![allow(clippy::struct_excessive_bools, clippy::unwrap_used)]
 
 mod checker;
+mod dialled;
 mod peer;
+mod venue;
 mod world;
 
 use serde::{Deserialize, Serialize};
 
-use self::world::{Totals, World};
+use self::world::{Rules, Totals, World};
 use super::{Application, BusinessReject, PlantedBug, Sessions};
 use crate::fix;
 use crate::fix::{Input, Message, Outgoing, tag};
 use crate::service::{CloseReason, IdentityName};
 use crate::typed::{Cell, Cx, Machine};
 
-const SEEDS: u64 = 150;
+const SEEDS: u64 = 300;
 
 #[derive(Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant)]
@@ -42,10 +45,11 @@ macro_rules! simulate {
         }
 
         impl Desk {
-            fn report(&mut self, cx: &mut Cx<'_, Self>) {
+            fn report(&mut self, cx: &mut Cx<'_, Self>, order: Option<&[u8]>) {
                 self.reports.update(|count| *count += 1);
                 let mut report = Outgoing::new("8");
-                self.sessions.send(cx, alice(), report.field(tag::EXEC_ID, *self.reports.get()));
+                report.field(tag::EXEC_ID, *self.reports.get()).field(tag::CL_ORD_ID, order);
+                self.sessions.send(cx, alice(), &report);
             }
         }
 
@@ -61,7 +65,7 @@ macro_rules! simulate {
             fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<(), ()> {
                 match command {
                     Command::Fix(input) => fix::apply(self, cx, &input),
-                    Command::Fill => self.report(cx),
+                    Command::Fill => self.report(cx, None),
                     Command::Reset if self.sessions.is_logged_on(alice()) => {}
                     Command::Reset => self.sessions.reset(cx, alice()),
                 }
@@ -91,10 +95,14 @@ macro_rules! simulate {
                 &mut self,
                 cx: &mut Cx<'_, Self>,
                 _: IdentityName,
-                _: Message<'_>,
+                order: Message<'_>,
             ) -> Result<(), BusinessReject> {
-                self.report(cx);
+                self.report(cx, order.get(tag::CL_ORD_ID));
                 Ok(())
+            }
+
+            fn cancel_orders(&mut self, cx: &mut Cx<'_, Self>, _: IdentityName) {
+                self.report(cx, None);
             }
         }
 
@@ -105,16 +113,40 @@ macro_rules! simulate {
 fn run<D: Machine<Command = Command> + Clone + Default>() -> Result<Totals, String> {
     let mut totals = Totals::default();
     for seed in 0..SEEDS {
-        World::<D>::new(seed, &mut totals).run().map_err(|why| format!("seed {seed}: {why}"))?;
+        let rules = [Rules::Level5, Rules::Repeats, Rules::Stock][(seed % 3) as usize];
+        let world = World::<D>::new(seed, rules, &mut totals);
+        world.run().map_err(|why| format!("seed {seed}, {rules:?}: {why}"))?;
     }
     Ok(totals)
 }
 
 #[test]
-fn each_report_is_received_or_announced_as_lost() {
+fn each_order_and_report_takes_effect_once_or_is_announced() {
     let totals = simulate!(None).unwrap();
-    let Totals { carried, announced, missed_resets, unread, deaths } = totals;
-    let counts = [carried, announced, missed_resets, unread, deaths];
+    let Totals {
+        carried,
+        announced,
+        missed_resets,
+        unread,
+        deaths,
+        resent_orders,
+        operations,
+        restored,
+        take_overs,
+        probes,
+    } = totals;
+    let counts = [
+        carried,
+        announced,
+        missed_resets,
+        unread,
+        deaths,
+        resent_orders,
+        operations,
+        restored,
+        take_overs,
+        probes,
+    ];
     assert!(counts.iter().all(|&count| count >= 10), "{totals:?}");
 }
 
@@ -130,5 +162,15 @@ fn checker_finds_planted_bugs() {
         // A bug can have both effects, and the run ends at the first.
         let found = result.unwrap_err();
         assert!(found.contains("lost in silence") || found.contains("false alarm"), "{found}");
+    }
+}
+
+#[test]
+fn checker_finds_a_report_that_a_stock_application_books_twice() {
+    for result in
+        [simulate!(Some(PlantedBug::RepeatReports)), simulate!(Some(PlantedBug::KeepVoidNumbers))]
+    {
+        let found = result.unwrap_err();
+        assert!(found.contains("Stock") && found.contains("booked twice"), "{found}");
     }
 }

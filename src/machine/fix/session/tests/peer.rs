@@ -1,5 +1,5 @@
 //! A counterparty's FIX engine. Like QuickFIX, it handles messages in sequence, except that it
-//! answers a Logout and a ResendRequest at once. It never resends an order.
+//! answers a Logout and a ResendRequest at once. Its application books every report that it gets.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,6 +18,11 @@ impl Text {
 
     pub(super) fn kind(&self) -> &str {
         self.get("35").unwrap_or_default()
+    }
+
+    /// Whether this record of the stream is a message that has taken the next number.
+    pub(super) fn is_original(&self) -> bool {
+        !self.kind().is_empty() && self.get("43").is_none() && self.number("34") > 0
     }
 }
 
@@ -38,17 +43,27 @@ pub(super) struct Peer {
     pub(super) states_numbers: bool,
     /// Counts a Logout as the message that it expects, even during a gap.
     pub(super) miscounts_logouts: bool,
+    /// Like QuickFIX/Go, it answers no TestRequest after its own Logout.
+    pub(super) is_mute_when_leaving: bool,
+    /// Otherwise it answers a ResendRequest with one gap fill.
+    pub(super) resends_orders: bool,
+    /// The orders since its last reset, by number, with their id and time.
+    pub(super) orders: BTreeMap<u64, (u64, String)>,
+    pub(super) resent_orders: u64,
     pub(super) output: Vec<Text>,
     pub(super) reports: BTreeSet<u64>,
     pub(super) news: BTreeSet<String>,
     /// The reports that came again without `PossDupFlag` or `PossResend`.
     pub(super) unmarked_duplicates: Vec<u64>,
+    /// The reports that came again, with or without a flag.
+    pub(super) duplicates: Vec<u64>,
     pub(super) possible_resends: u64,
 }
 
 impl Peer {
     pub(super) fn reset(&mut self) {
         (self.sent, self.received) = (0, 0);
+        self.orders.clear();
     }
 
     pub(super) fn log_on(&mut self, resets: bool) {
@@ -72,6 +87,13 @@ impl Peer {
         self.output.push(Text(format!("35={kind}|34={}|{last}|{fields}", self.sent)));
     }
 
+    pub(super) fn order(&mut self, id: u64, time: String) {
+        self.send("D", &format!("11={id}"));
+        if self.resends_orders {
+            self.orders.insert(self.sent, (id, time));
+        }
+    }
+
     pub(super) fn log_out(&mut self) {
         if !std::mem::replace(&mut self.is_leaving, true) {
             self.send("5", "");
@@ -83,7 +105,8 @@ impl Peer {
         if message.kind() == "5" {
             self.received +=
                 u64::from(number == expected || number > expected && self.miscounts_logouts);
-            self.needs_reset |= message.get("58").is_some_and(|text| text.contains("too low"));
+            let text = message.get("58").unwrap_or_default();
+            self.needs_reset |= text.contains("too low") || text.contains("ResetSeqNumFlag=Y");
             self.log_out();
             self.has_closed = true;
         } else if number < expected {
@@ -121,9 +144,16 @@ impl Peer {
     }
 
     fn fill_gap(&mut self, first: u64) {
-        if first <= self.sent {
-            self.output.push(Text(format!("35=4|34={first}|43=Y|123=Y|36={}", self.sent + 1)));
+        let fill = |from: u64, to: u64| {
+            (from < to).then(|| Text(format!("35=4|34={from}|43=Y|123=Y|36={to}")))
+        };
+        let mut next = first;
+        for (&number, (id, time)) in self.orders.range(first..) {
+            self.output.extend(fill(next, number));
+            self.output.push(Text(format!("35=D|34={number}|43=Y|122={time}|11={id}")));
+            (next, self.resent_orders) = (number + 1, self.resent_orders + 1);
         }
+        self.output.extend(fill(next, self.sent + 1));
     }
 
     fn release(&mut self) {
@@ -143,13 +173,17 @@ impl Peer {
 
     fn handle(&mut self, message: &Text) {
         match message.kind() {
+            "1" if self.is_leaving && self.is_mute_when_leaving => {}
             "1" => self.send("0", &format!("112={}", message.get("112").unwrap())),
             "4" => self.received = message.number("36") - 1,
             "8" => {
                 let (id, may_be_resent) = (message.number("17"), message.get("97").is_some());
                 self.possible_resends += u64::from(may_be_resent);
-                if !self.reports.insert(id) && !may_be_resent && message.get("43").is_none() {
-                    self.unmarked_duplicates.push(id);
+                if !self.reports.insert(id) {
+                    self.duplicates.push(id);
+                    if !may_be_resent && message.get("43").is_none() {
+                        self.unmarked_duplicates.push(id);
+                    }
                 }
             }
             "B" => {

@@ -3,23 +3,33 @@
 use core::time::Duration;
 use std::collections::{BTreeSet, VecDeque};
 
-use super::Command;
 use super::checker::Outcome;
 use super::peer::{Peer, Text};
-use crate::fix::input::{Input, Policy, Received, Request};
+use super::{Command, alice};
+use crate::fix::input::{Input, Policy, Purge, Received, Request};
 use crate::fix::message::Fields;
 use crate::fix::record::Instruction;
 use crate::fix::session::unconfirmed::COPIES_MAX;
-use crate::fix::terms::Terms;
+use crate::fix::terms::{Options, Terms};
 use crate::fix::value::to_buffer;
 use crate::fix::{message_text, tag};
 use crate::service::CloseReason;
+use crate::service::fix_acceptor::{Action, Operation, Row, Ticket, Who};
 use crate::testing::{Harness, Rng};
 use crate::typed::Machine;
 use quorate_base::types::{Nanos, SessionId, Timestamp};
 
 const STEPS: u32 = 200;
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Rules {
+    Level5,
+    /// Level 6, for a counterparty that recognises repeats.
+    Repeats,
+    /// Level 6, with the default settings.
+    Stock,
+}
 
 /// How often the interesting cases have occurred.
 #[derive(Clone, Copy, Debug, Default)]
@@ -29,6 +39,11 @@ pub(super) struct Totals {
     pub(super) missed_resets: u64,
     pub(super) unread: u64,
     pub(super) deaths: u64,
+    pub(super) resent_orders: u64,
+    pub(super) operations: u64,
+    pub(super) restored: u64,
+    pub(super) take_overs: u64,
+    pub(super) probes: u64,
 }
 
 /// One connection at a gateway. It outlives the socket until its commands are applied.
@@ -40,10 +55,16 @@ struct Link {
     /// The gateway is still running for this connection.
     is_alive: bool,
     commands: VecDeque<Request>,
+    /// The Logon that has been submitted. Later commands wait for its answer.
+    logon: Option<Request>,
 }
 
 pub(super) struct World<'a, D> {
     rng: Rng,
+    rules: Rules,
+    /// Retention has deleted this many records, which only a resend notices.
+    purged: usize,
+    has_recovered: bool,
     cluster: Harness<D>,
     operator: SessionId,
     stream: Vec<Text>,
@@ -67,12 +88,17 @@ pub(super) struct World<'a, D> {
 }
 
 impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
-    pub(super) fn new(seed: u64, totals: &'a mut Totals) -> Self {
+    pub(super) fn new(seed: u64, rules: Rules, totals: &'a mut Totals) -> Self {
         let (mut rng, mut cluster) = (Rng::new(seed), Harness::new(D::default()));
         let mut peer = Peer::default();
         peer.states_numbers = rng.one_in(4);
         peer.miscounts_logouts = seed.is_multiple_of(2);
+        peer.is_mute_when_leaving = rng.one_in(3);
+        peer.resends_orders = rules != Rules::Level5 && rng.one_in(2);
         Self {
+            rules,
+            purged: 0,
+            has_recovered: false,
             operator: cluster.open(Some("operator")),
             cluster,
             stream: Vec::new(),
@@ -108,7 +134,14 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
             alarms: &self.alarms,
             is_diligent: self.is_diligent,
             has_lost_inbound: self.has_lost_inbound,
+            is_stock: self.rules == Rules::Stock,
+            has_recovered: self.has_recovered,
         };
+        let count =
+            |field: &str| self.stream.iter().filter(|it| it.0.contains(field)).count() as u64;
+        self.totals.restored += count("|43=R|17=");
+        self.totals.probes += count("|112=PROBE-");
+        self.totals.resent_orders += self.peer.resent_orders;
         self.totals.announced += outcome.check()?;
         self.totals.carried += self.peer.possible_resends;
         Ok(())
@@ -117,13 +150,14 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
     fn step(&mut self) -> Result<(), String> {
         self.cluster.advance(Duration::from_millis(self.rng.range(1..100))).unwrap();
         let link = self.rng.range(0..self.links.len().max(1) as u64) as usize;
-        match self.rng.range(0..100) {
+        match self.rng.range(0..108) {
             0..12 if self.socket.is_none() => self.connect(),
             0..8 => {
                 self.expose(1)?;
                 if self.socket.is_some() && self.peer.is_logged_on {
-                    self.peer.send("D", "11=order");
                     self.reports_due += 1;
+                    let time = String::from_utf8(to_buffer(self.cluster.now()).to_vec()).unwrap();
+                    self.peer.order(self.reports_due, time);
                 }
             }
             8..20 => {
@@ -152,15 +186,55 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
                 self.request(Request::CheckSchedule);
                 self.owes_reset = true;
             }
-            97 if self.socket.is_none() => {
+            97 if self.socket.is_none() && !self.peer.resends_orders => {
                 self.execute(self.operator, &Command::Reset);
                 self.owes_reset = true;
             }
             98 if link < self.links.len() && !self.links[link].is_alive => self.expire(link),
+            100..103 => self.intervene()?,
+            103 => self.operate(Action::Resume),
+            104..106 if self.rules != Rules::Level5 => self.purged = self.stream.len(),
+            106 => {
+                self.cluster.advance(Duration::from_secs(1)).unwrap();
+                self.request(Request::CheckSchedule);
+            }
+            107 if self.rules != Rules::Level5 && self.rng.one_in(2) => self.take_over(),
             _ => {}
         }
         self.transmit();
         Ok(())
+    }
+
+    fn session(&mut self) -> Row {
+        self.cluster.fix_session(alice()).unwrap_or(Row::new(alice())).at(self.cluster.now())
+    }
+
+    fn intervene(&mut self) -> Result<(), String> {
+        self.expose(1)?;
+        let outbound = self.session().next_outbound + self.rng.range(1..5);
+        let numbers = Action::SetNumbers { inbound: 0, outbound };
+        let actions = [Action::LogOut, Action::Suspend, Action::Cancel, Action::Kill, numbers];
+        let action = *self.rng.pick(&actions);
+        self.reports_due += u64::from(matches!(action, Action::Cancel | Action::Kill));
+        self.totals.operations += 1;
+        self.operate(action);
+        Ok(())
+    }
+
+    fn operate(&mut self, action: Action) {
+        let Row { revision, next_inbound, .. } = self.session();
+        let (ticket, by) = (Ticket { id: revision + 1, revision, next_inbound }, Who::new(b"ann"));
+        self.cluster.operate_fix_session(&Operation { party: alice(), action, ticket, by });
+        self.collect();
+    }
+
+    /// A standby site that has every entry takes over.
+    fn take_over(&mut self) {
+        (0..self.links.len()).for_each(|link| self.end_gateway(link));
+        self.cluster.start_term(true);
+        self.collect();
+        self.has_recovered = true;
+        self.totals.take_overs += 1;
     }
 
     /// Allows for `count` more reports.
@@ -175,6 +249,9 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
     /// The counterparty reconnects until its session works, and confirms all that it has received.
     fn catch_up(&mut self) -> Result<(), String> {
         self.is_calm = true;
+        if self.session().suspension.is_some() {
+            self.operate(Action::Resume);
+        }
         for _ in 0..1000 {
             self.peer.has_closed = true;
             self.transmit();
@@ -225,7 +302,14 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
         }
         let (session, cursor) = (self.cluster.open(Some("alice")), self.stream.len());
         let commands = VecDeque::new();
-        self.links.push(Link { session, cursor, is_open: false, is_alive: true, commands });
+        self.links.push(Link {
+            session,
+            cursor,
+            is_open: false,
+            is_alive: true,
+            commands,
+            logon: None,
+        });
         self.socket = Some((session, VecDeque::new()));
         self.peer.log_on(self.rng.one_in(8));
     }
@@ -238,7 +322,13 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
                 let resets = [Some(self.next_reset()), None, None, None];
                 let policy =
                     Policy { resets, reset_on_logon: self.reset_on_logon, ..Policy::default() };
-                self.request(Request::Open(received, Terms { policy, ..Terms::default() }));
+                let terms = Terms { policy, ..Terms::default() };
+                let recognises_repeats = self.rules == Rules::Repeats;
+                let options = Options { recognises_repeats, cluster_timeout_ms: Some(5000) };
+                self.request(match self.rules {
+                    Rules::Level5 => Request::Open(received, terms),
+                    Rules::Repeats | Rules::Stock => Request::Start(received, terms, options),
+                });
             } else if self.is_garbled() {
                 self.has_lost_inbound = true;
             } else {
@@ -266,12 +356,15 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
     }
 
     fn submit(&mut self, link: usize) -> bool {
-        let Some(link) = self.links.get_mut(link) else { return false };
+        let Some(link) = self.links.get_mut(link).filter(|link| link.logon.is_none()) else {
+            return false;
+        };
         let (session, Some(request)) = (link.session, link.commands.pop_front()) else {
             return false;
         };
         let is_numbered = is_message(&request);
-        let is_first = matches!(request, Request::Open(..));
+        let is_first = matches!(request, Request::Open(..) | Request::Start(..));
+        link.logon = matches!(request, Request::Start(..)).then(|| request.clone());
         let was_current = self.is_current(session);
         self.execute(session, &Command::Fix(Input { request, transmitted: u64::MAX }));
         let is_handled = if is_first { self.is_current(session) } else { was_current };
@@ -310,24 +403,50 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
         match Instruction::read(record.0.as_bytes()) {
             None if link.is_open => self.write(session, record.clone()),
             Some((owner, instruction)) if owner == session => match instruction {
-                Instruction::Open { .. } => link.is_open = true,
-                Instruction::Resend { base, first, last, .. } => {
-                    let stored = self.stream[base as usize..at].iter();
-                    let stored = stored.filter(|it| !it.kind().is_empty());
-                    let wanted = stored.filter(|it| (first..=last).contains(&it.number("34")));
-                    for message in wanted.map(as_resent).collect::<Vec<_>>() {
-                        self.write(session, message);
-                    }
+                Instruction::Open { .. } => (link.is_open, link.logon) = (true, None),
+                Instruction::Retry { after_ms } => {
+                    link.commands.push_front(link.logon.take().unwrap());
+                    self.cluster.advance(Duration::from_millis(after_ms)).unwrap();
+                }
+                Instruction::Resend { base, first, last, deficit } => {
+                    let start = (base + first - deficit - 1) as usize;
+                    self.resend(index, start, at, Purge { base, first, last, through: last });
                 }
                 Instruction::Lost(text) => {
                     self.alarms.insert(String::from_utf8_lossy(text).into_owned());
                 }
                 Instruction::Busy(_) | Instruction::Close(_) => self.end_gateway(index),
-                Instruction::Ending(_) | Instruction::Mark => {}
+                Instruction::Ending(_)
+                | Instruction::Mark
+                | Instruction::Dial
+                | Instruction::Transmit
+                | Instruction::Continue
+                | Instruction::Wake { .. } => {}
             },
             _ => {}
         }
         true
+    }
+
+    /// Resends from the records before `end`, and leaves what they lack to the cluster.
+    fn resend(&mut self, index: usize, start: usize, end: usize, purge: Purge) {
+        let (session, mut first) = (self.links[index].session, purge.first);
+        let mut last = purge.through;
+        let stored = self.stream[start.max(self.purged).min(end)..end].to_vec();
+        for message in stored.iter().filter(|it| it.is_original()) {
+            let number = message.number("34");
+            if first > purge.through || number > first {
+                last = last.min(number - 1);
+                break;
+            } else if number == first {
+                self.write(session, as_resent(message));
+                first += 1;
+            }
+        }
+        if first <= purge.through {
+            assert!(self.purged > start, "message {first} is not in the stream");
+            self.links[index].commands.push_back(Request::Purged(Purge { first, last, ..purge }));
+        }
     }
 
     fn write(&mut self, session: SessionId, message: Text) {
@@ -368,7 +487,7 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
 
 /// Whether the request has a message of the counterparty.
 fn is_message(request: &Request) -> bool {
-    matches!(request, Request::Open(..) | Request::Message(_))
+    matches!(request, Request::Open(..) | Request::Start(..) | Request::Message(_))
 }
 
 fn received(message: &Text, now: Timestamp) -> Received {
@@ -383,7 +502,7 @@ fn received(message: &Text, now: Timestamp) -> Received {
 fn as_resent(message: &Text) -> Text {
     let number = message.number("34");
     Text(match message.kind() {
-        "8" | "B" => format!("{}|43=Y", message.0),
+        "8" | "B" | "j" => format!("{}|43=Y", message.0),
         _ => format!("35=4|34={number}|43=Y|36={}", number + 1),
     })
 }

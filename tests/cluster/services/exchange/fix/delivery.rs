@@ -7,7 +7,7 @@ use quorate::service::IdentityName;
 use quorate::testing::Harness;
 use quorate::typed::prelude::*;
 
-use super::venue::{PATIENT, Venue};
+use super::venue::{PATIENT, REPEATS, Venue};
 use super::{DUPLICATE, LOGON, TIME, assert_has, input_at, order, value};
 use crate::group::send_signal;
 
@@ -303,11 +303,11 @@ fn change_between_gateways_of_two_releases_hides_no_loss() {
 #[test]
 fn gateway_carries_an_unread_fill_and_handles_an_order_that_crosses_its_logout() {
     let venue = Venue::open(1, &[]);
-    let gateway = venue.gateway(PATIENT, "");
+    let gateway = venue.gateway(PATIENT, REPEATS);
     let mut alice = gateway.log_on("ALICE", 1, LOGON);
     alice.send("D", &order("a", 1, 5, "1"));
     alice.send("5", "");
-    alice.expect_end(&["35=A", "150=0", "35=5"]);
+    alice.expect_end(&["35=A", "150=0", "35=1", "35=5"]);
 
     let mut alice = gateway.log_on("ALICE", 1, RESET);
     alice.expect(&["35=A|34=1", "34=2|97=Y|11=a|150=0"]);
@@ -322,7 +322,7 @@ fn gateway_carries_an_unread_fill_and_handles_an_order_that_crosses_its_logout()
     alice.write(&rest.concat());
     alice.expect_end(&["11=b|150=0"]);
 
-    let gateway = venue.gateway(PATIENT, "");
+    let gateway = venue.gateway(PATIENT, REPEATS);
     let mut alice = gateway.log_on("ALICE", 1, RESET);
     alice.send("1", "112=x");
     alice.expect(&["35=A|34=1", "34=2|97=Y|11=b|150=0", "35=0|112=x"]);

@@ -39,33 +39,40 @@ fn class_path() -> Option<String> {
     (installed("javac") && installed("mvn")).then(|| build("quickfixj"))
 }
 
-struct Engine {
+pub(super) struct Engine {
     /// Its identity and its `CompID`.
-    name: &'static str,
-    command: Vec<String>,
-    settings: &'static str,
+    pub(super) name: &'static str,
+    pub(super) command: Vec<String>,
+    pub(super) settings: &'static str,
+}
+
+pub(super) fn java(name: &'static str, settings: &'static str) -> Option<Engine> {
+    let class_path = class_path()?;
+    let java = ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", &class_path, "Relay"];
+    Some(Engine { name, command: java.map(String::from).into(), settings })
+}
+
+pub(super) fn go() -> Option<Engine> {
+    installed("go").then(|| Engine {
+        name: "go",
+        command: vec![build("quickfix-go")],
+        settings: "",
+    })
+}
+
+pub(super) fn cpp() -> Option<Engine> {
+    if !Path::new("/usr/include/quickfix/Session.h").exists() {
+        missing("libquickfix-dev");
+        return None;
+    }
+    let command = vec![build("quickfix-cpp")];
+    Some(Engine { name: "cpp", command, settings: "UseDataDictionary=N" })
 }
 
 /// The engines that can be built here.
-fn engines() -> Vec<Engine> {
-    let mut engines = Vec::new();
-    if let Some(class_path) = class_path() {
-        let java =
-            ["java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", &class_path, "Relay"];
-        for (name, settings) in [("java", ""), ("java-next", "EnableNextExpectedMsgSeqNum=Y")] {
-            engines.push(Engine { name, command: java.map(String::from).into(), settings });
-        }
-    }
-    if installed("go") {
-        engines.push(Engine { name: "go", command: vec![build("quickfix-go")], settings: "" });
-    }
-    if Path::new("/usr/include/quickfix/Session.h").exists() {
-        let command = vec![build("quickfix-cpp")];
-        engines.push(Engine { name: "cpp", command, settings: "UseDataDictionary=N" });
-    } else {
-        missing("libquickfix-dev");
-    }
-    engines
+pub(super) fn engines() -> Vec<Engine> {
+    let with_next = java("java-next", "EnableNextExpectedMsgSeqNum=Y");
+    [java("java", ""), with_next, go(), cpp()].into_iter().flatten().collect()
 }
 
 #[derive(Default)]
@@ -101,9 +108,6 @@ struct Trader {
     lines: Receiver<String>,
     day: Day,
     is_logged_on: bool,
-    /// The venue may repeat the second day's unconfirmed reports, because it has sent a Logout, or
-    /// because that day's first Logon did not get through, which looks like a missed reset.
-    expects_repeats: bool,
     /// The index is the `ClOrdID`.
     orders: Vec<Order>,
     /// The orders in ACME, which buy and sell in turn.
@@ -116,9 +120,10 @@ struct Trader {
     transcript: Vec<String>,
 }
 
-impl Trader {
-    fn start(engine: &Engine, folder: &Path, settings: &str) -> Self {
-        let Engine { name, command, settings: own } = engine;
+impl Engine {
+    /// Starts its relay, and returns that with the lines that it prints.
+    pub(super) fn start(&self, folder: &Path, settings: &str) -> (Process, Receiver<String>) {
+        let Self { name, command, settings: own } = self;
         let file = format!("{name}.cfg");
         fs::write(
             folder.join(&file),
@@ -134,13 +139,19 @@ impl Trader {
         std::thread::spawn(move || {
             output.lines().map_while(Result::ok).try_for_each(|it| sender.send(it))
         });
+        (process, lines)
+    }
+}
+
+impl Trader {
+    fn start(engine: &Engine, folder: &Path, settings: &str) -> Self {
+        let (process, lines) = engine.start(folder, settings);
         Self {
-            name,
+            name: engine.name,
             process,
             lines,
             day: Day::NotStarted,
             is_logged_on: false,
-            expects_repeats: false,
             orders: Vec::new(),
             flow: 0,
             reports: HashMap::new(),
@@ -194,13 +205,11 @@ impl Trader {
             ("out", Some("A")) if self.day == Day::First && value(message, "34") == Some("1") => {
                 self.day = Day::Changing;
             }
-            ("out", Some("A")) if self.day == Day::Changing => self.expects_repeats = true,
             ("in", Some("8")) => self.report(message),
             ("in", Some("B")) if self.day == Day::Second => {
                 println!("{} was told: {message}", self.name);
                 self.orders.iter_mut().for_each(|order| order.is_excused = order.is_from_first_day);
             }
-            ("in", Some("5")) if self.day == Day::Second => self.expects_repeats = true,
             (_, Some("0" | "1" | "2" | "4" | "5" | "A")) => {}
             _ => panic!("{}: unexpected {line}", self.name),
         }
@@ -245,11 +254,7 @@ impl Trader {
             "{} has two reports of one event: {report}",
             self.name
         );
-        if !self.executions.insert(execution.to_owned()) {
-            let is_expected = self.orders[id].is_from_first_day || self.expects_repeats;
-            assert!(is_expected, "{} got {report} twice", self.name);
-            return assert_has(report, "97=Y");
-        }
+        assert!(self.executions.insert(execution.to_owned()), "{} got {report} twice", self.name);
         self.resent += usize::from(value(report, "43") == Some("Y"));
         if kind == "0" {
             self.orders[id].is_accepted = true;

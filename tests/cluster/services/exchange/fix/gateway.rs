@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use super::super::EXCHANGE;
 use super::peer::{Peer, connect, frame, time};
-use super::venue::{PATIENT, Venue, wait_until};
+use super::venue::{PATIENT, REPEATS, Venue, wait_until};
 use super::{DUPLICATE, LOGON, assert_has, body, order, value};
 use crate::group::{STEADY, err, send_signal};
 
@@ -27,18 +27,26 @@ fn counterparty_continues_at_another_gateway_and_gets_the_fill_that_it_missed() 
     bob.send("D", &order("b", 2, 5, "1"));
     bob.expect(&["35=A", "150=0", "150=F"]);
 
+    // The dead connection gets a probe, unless its session with the cluster has expired.
     let mut alice = second.log_on("ALICE", 5, LOGON);
-    alice.expect(&["35=A|34=5", "35=2|34=6|7=4"]);
+    let answer = alice.receive().unwrap();
+    assert_has(&answer, "35=A");
+    let next = value(&answer, "34").unwrap().parse::<u64>().unwrap() + 2;
+    alice.expect(&["35=2|7=4"]);
     alice.send("2", "7=3|16=0");
-    alice.expect(&["35=3|34=3|43=Y", "150=F|34=4|43=Y|122=2*", "35=4|34=5|36=7|123=Y"]);
+    alice.expect(&[
+        "35=3|34=3|43=Y",
+        "150=F|34=4|43=Y|122=2*",
+        &format!("35=4|34=5|36={next}|123=Y"),
+    ]);
     alice.next = 4;
     alice.send("D", &format!("{DUPLICATE}|{}", order("c", 1, 5, "1")));
-    alice.expect(&["11=c|150=0|34=7"]);
+    alice.expect(&[&format!("11=c|150=0|34={next}")]);
     assert_eq!(["logged_on", "resends_total"].map(|name| second.metric(name)), [1, 1]);
 
-    let mut newer = second.log_on("ALICE", 7, &format!("{LOGON}|789=7"));
-    newer.expect(&["35=A|34=8|789=8", "11=c|34=7|43=Y", "35=4|34=8|36=9"]);
-    alice.expect_end(&[]);
+    let mut newer = second.log_on("ALICE", 7, &format!("{LOGON}|789={next}"));
+    newer.expect(&["35=A|789=8", "11=c|43=Y", "35=4"]);
+    alice.expect_end(&["35=1|112=PROBE-*"]);
     EXCHANGE.ok(&venue.group, 0, &["identity", "revoke", "alice"], "");
     newer.expect_end(&[]);
     send_signal(second.process.0.id(), "TERM");
@@ -108,28 +116,35 @@ fn counterparty_that_does_not_read_is_disconnected_and_its_orders_are_canceled()
 }
 
 #[test]
-fn purged_messages_get_a_logout_and_no_gap_fill() {
+fn purged_report_is_resent_from_the_state_unless_it_was_confirmed() {
     let venue = Venue::open(1, &["output.retention_bytes=65536"]);
     let gateway = venue.gateway(PATIENT, "");
     let mut alice = gateway.log_on("ALICE", 1, LOGON);
     alice.send("D", &order("a", 1, 5, "1"));
     alice.expect(&["35=A", "150=0"]);
-    let mut answer = String::new();
-    wait_until("retention", || {
+    // The report gets a later `OrigSendingTime` when the cluster stores it again.
+    let resend = |alice: &mut Peer| {
         alice.send("1", &format!("112={}", "x".repeat(10_000)));
         alice.expect(&["35=0"]);
         alice.send("2", "7=2|16=2");
-        answer = alice.receive().unwrap();
-        value(&answer, "11") != Some("a")
-    });
-    assert_has(&answer, "35=5|58=Messages 2 to *");
+        let answer = alice.receive().unwrap();
+        assert_has(&answer, "34=2|43=Y|11=a|150=0");
+        value(&answer, "122").unwrap().to_owned()
+    };
+    let original = resend(&mut alice);
+    wait_until("retention", || resend(&mut alice) != original);
+    assert_eq!(gateway.metric("losses_total"), 0);
+
+    alice.send("0", "369=2");
+    alice.send("2", "7=2|16=2");
+    alice.expect(&["35=5|58=Messages 2 to 2 *"]);
     venue.wait_for_event("Q-1543", "no longer stored");
     assert_eq!(gateway.metric("losses_total"), 1);
     gateway.log_on("ALICE", alice.next, LOGON).expect(&["35=A"]);
 }
 
 #[test]
-fn lost_quorum_disconnects_and_a_forced_recovery_demands_a_reset() {
+fn lost_quorum_disconnects_and_a_forced_recovery_demands_a_reset_only_after_a_loss() {
     let mut venue = Venue::open(3, STEADY);
     let (gateway, patient) = (venue.gateway("", ""), venue.gateway(PATIENT, ""));
     venue.group.settle();
@@ -141,13 +156,14 @@ fn lost_quorum_disconnects_and_a_forced_recovery_demands_a_reset() {
     venue.group.stop(0);
     EXCHANGE.ok(&venue.group, 0, &["recover", "--yes"], "");
     venue.start_node(0);
-    patient
-        .log_on("ALICE", 2, LOGON)
-        .expect_end(&["35=5|58=Orders and reports may have been lost*"]);
-    venue.wait_for_event("Q-1543", "recovery");
-    patient.log_on("ALICE", 1, RESET).expect(&["35=A|34=1", "35=B|148=Messages lost"]);
+    let mut alice = patient.log_on("ALICE", 2, &format!("{LOGON}|789=2"));
+    alice.send("1", "112=x");
+    alice.expect(&["35=A|34=2", "35=0|112=x"]);
+    assert!(!venue.events().contains("Q-1543"));
     // The surviving log knows nothing of Bob, as if his whole session had been lost.
-    patient.log_on("BOB", 4, LOGON).expect(&["35=5|58=Orders and reports may have been lost*"]);
+    let mut bob = patient.log_on("BOB", 4, &format!("{LOGON}|789=4"));
+    bob.expect(&["35=5|58=Orders and reports may have been lost*"]);
+    venue.wait_for_event("Q-1543", "recovery");
     patient.log_on("BOB", 1, RESET).expect(&["35=A|34=1", "35=B|148=Messages lost"]);
 }
 
@@ -155,7 +171,8 @@ fn lost_quorum_disconnects_and_a_forced_recovery_demands_a_reset() {
 fn daily_reset_logs_out_and_later_reports_belong_to_the_new_day() {
     let venue = Venue::open(1, &[]);
     let ordered_at = time(0);
-    let options = format!("cancel_on_disconnect = true\ndaily_reset = '{}'", &time(15)[9..17]);
+    let options =
+        format!("{REPEATS}\ncancel_on_disconnect = true\ndaily_reset = '{}'", &time(15)[9..17]);
     let gateway = venue.gateway(PATIENT, &options);
     let mut alice = gateway.log_on("ALICE", 1, LOGON);
     alice.send("D", &order("a", 1, 5, "1"));

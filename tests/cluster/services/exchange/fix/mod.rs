@@ -1,19 +1,26 @@
 //! FIX. Messages are written with `|` as the separator, and framed here without the library's codec.
 
 mod acceptance;
+mod brokers;
 mod delivery;
 mod desk;
+mod dialling;
 mod dictionary;
 mod engines;
+mod event_loop;
+mod file;
+mod firm;
 mod gateway;
 mod matrices;
 mod operate;
 mod operations;
 mod orders;
 mod peer;
+mod positions;
 mod reconcile;
 mod released;
 mod rollback;
+mod safety;
 mod session;
 mod settings;
 #[cfg(feature = "sim")]

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::super::EXCHANGE;
 use super::peer::{Peer, connect};
-use super::venue::{PATIENT, Venue, wait_until};
+use super::venue::{PATIENT, REPEATS, Venue, wait_until};
 use super::{LOGON, assert_has, order};
 use crate::group::{Group, STEADY, err, out, quorate};
 
@@ -80,7 +80,7 @@ fn remote_commands_need_their_roles_are_audited_and_show_in_messages_and_metrics
     let mut venue = Venue::open(1, &[]);
     let (http, output) = (venue.group.free_address(), venue.group.free_address());
     let settings = [format!("http.listen={http}"), format!("members.0.output={output}")];
-    let gateway = venue.gateway(PATIENT, "");
+    let gateway = venue.gateway(PATIENT, REPEATS);
     let mut alice = gateway.log_on("ALICE", 1, LOGON);
     alice.send("D", &order("a", 1, 5, "1"));
     expect(&mut alice, &["35=A", "11=a|150=0"]);

@@ -83,6 +83,15 @@ impl<S: Read + Write> Peer<S> {
         }
     }
 
+    /// Returns the next message, and skips each `TestRequest`, which only asks for evidence of delivery.
+    #[track_caller]
+    pub(super) fn expect_report(&mut self, pattern: &str) -> String {
+        let report = core::iter::from_fn(|| self.receive()).find(|it| !it.starts_with("35=1|"));
+        let report = report.expect(pattern);
+        assert_has(&report, pattern);
+        report
+    }
+
     #[track_caller]
     pub(super) fn expect_end(mut self, patterns: &[&str]) {
         self.expect(patterns);

@@ -11,26 +11,27 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
+use super::super::EXCHANGE;
 use super::peer::{Peer, connect};
-use super::venue::{Gateway, PATIENT, Venue};
+use super::venue::{Gateway, PATIENT, Venue, wait_until};
 use super::{LOGON, order};
-use crate::group::err;
+use crate::group::{STEADY, err};
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
 
-struct Identity {
-    certificate: rcgen::Certificate,
-    key: KeyPair,
+pub(super) struct Identity {
+    pub(super) certificate: rcgen::Certificate,
+    pub(super) key: KeyPair,
 }
 
-fn authority(name: &str) -> Authority {
+pub(super) fn authority(name: &str) -> Authority {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     Authority::self_signed(params, KeyPair::generate().unwrap()).unwrap()
 }
 
-fn issue(authority: &Authority, name: &str, last_year: i32) -> Identity {
+pub(super) fn issue(authority: &Authority, name: &str, last_year: i32) -> Identity {
     let mut params = CertificateParams::new([name.to_owned()]).unwrap();
     params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
     let key = KeyPair::generate().unwrap();
@@ -45,7 +46,11 @@ struct Secure {
 
 impl Secure {
     fn open() -> Self {
-        let secure = Self { venue: Venue::open(1, &[]), authority: authority("Venue") };
+        Self::around(Venue::open(1, &[]))
+    }
+
+    fn around(venue: Venue) -> Self {
+        let secure = Self { venue, authority: authority("Venue") };
         let own = issue(&secure.authority, "localhost", 4000);
         secure.write("tls.pem", &(own.certificate.pem() + &own.key.serialize_pem()));
         secure.write("authority.pem", &secure.authority.pem());
@@ -143,6 +148,58 @@ fn issued_certificate_must_name_the_counterparty_that_logs_on() {
     }
     let own = issue(&secure.authority, "alice.firm.example", 4000);
     secure.log_on(&gateway, "ALICE", &TLS12, Some(&own)).expect(&["35=A"]);
+}
+
+/// `QUORATE_FIX_SESSIONS` sets their number, up to 500. Issuing that many credentials is slow.
+#[test]
+fn many_sessions_over_tls_trade_through_a_failover_without_further_threads() {
+    let sessions = std::env::var("QUORATE_FIX_SESSIONS").map_or(100, |it| it.parse().unwrap());
+    let mut secure =
+        Secure::around(Venue::open(3, &[STEADY, &["group.sessions_max=600"]].concat()));
+    let names: Vec<&str> = (0..sessions).map(|number| &*format!("t{number}").leak()).collect();
+    let folder = secure.venue.group.path().to_str().unwrap().to_owned();
+    for names in names.chunks(50) {
+        let issue = [&["identity", "issue", "--replace", "--dir", &folder][..], names].concat();
+        let run = || EXCHANGE.run(&secure.venue.group, 0, &issue, "");
+        wait_until("credentials", || run().status.success());
+    }
+    let table = |name| {
+        format!(
+            "[[counterparty]]\ncomp_id = '{name}'\ncredential = '{name}.credential'\npassword = 'secret'"
+        )
+    };
+    let tables = names.iter().map(table).collect::<Vec<_>>().join("\n");
+    // The failure takes both the channel and the subscriptions.
+    let is_leader = |status: &serde_json::Value| status["role"] == "leader";
+    let statuses = secure.venue.group.wait_until("a leader", |all| all.iter().any(is_leader));
+    let leader = statuses.iter().position(is_leader).unwrap();
+    let general = format!("{PATIENT}\ncertificate = 'tls.pem'");
+    let gateway = secure.venue.gateway_with(&["--node", &leader.to_string()], &general, &tables);
+
+    let mut first = secure.log_on(&gateway, "ALICE", &TLS13, None);
+    first.expect(&["35=A"]);
+    let threads = gateway.status_of_loop("Threads");
+    let mut peers: Vec<_> =
+        names.iter().map(|name| secure.log_on(&gateway, name, &TLS13, None)).collect();
+    for peer in &mut peers {
+        peer.expect(&["35=A"]);
+    }
+    for round in 0..3 {
+        for (number, peer) in peers.iter_mut().enumerate() {
+            if round == 1 && number == sessions / 2 {
+                secure.venue.group.kill(leader);
+            }
+            peer.send("D", &order(&round.to_string(), 1, 5, "1"));
+        }
+        for peer in &mut peers {
+            peer.expect_report(&format!("11={round}|150=0"));
+        }
+    }
+    wait_until("few threads", || gateway.status_of_loop("Threads") <= threads);
+    wait_until("a connection to each node at most", || {
+        (1..=2).contains(&secure.venue.subscribers())
+    });
+    assert!(!secure.venue.events().contains("Q-1541"));
 }
 
 #[test]

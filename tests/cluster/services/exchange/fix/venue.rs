@@ -13,6 +13,7 @@ use super::peer::{Peer, connect};
 use crate::group::{Group, PATIENCE};
 
 pub(super) const PATIENT: &str = "cluster_timeout_s = 60";
+pub(super) const REPEATS: &str = "recognises_repeats = true";
 
 pub(super) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let began = Instant::now();
@@ -77,18 +78,32 @@ impl Venue {
         self.gateway_at(&self.group.free_address(), general, alice)
     }
 
+    pub(super) fn gateway_with(&self, flags: &[&str], general: &str, alice: &str) -> Gateway {
+        self.spawn(self.command(general, alice).args(flags))
+    }
+
     pub(super) fn gateway_at(&self, address: &str, general: &str, alice: &str) -> Gateway {
+        self.spawn(&mut self.command_at(address, general, alice))
+    }
+
+    fn spawn(&self, command: &mut Command) -> Gateway {
         let log = File::options().create(true).append(true).open(self.group.path().join("fix.err"));
-        let spawned = self
-            .command_at(address, general, alice)
-            .stdout(Stdio::piped())
-            .stderr(log.unwrap())
-            .spawn();
+        let spawned = command.stdout(Stdio::piped()).stderr(log.unwrap()).spawn();
         self.started.fetch_add(1, Relaxed);
         let mut process = Process(spawned.unwrap());
         let mut lines =
             BufReader::new(process.0.stdout.take().unwrap()).lines().map(Result::unwrap);
         Gateway { process, address: lines.next().unwrap(), metrics: lines.next().unwrap() }
+    }
+
+    pub(super) fn output(&self, node: usize) -> &str {
+        self.outputs[node].split_once('=').unwrap().1
+    }
+
+    /// The places of `output.subscribers_max` that are taken on all running nodes.
+    pub(super) fn subscribers(&self) -> u64 {
+        let statuses = self.group.runs().filter_map(|node| self.group.status(node));
+        statuses.filter_map(|status| status["subscribers"]["connected"].as_u64()).sum()
     }
 
     /// The stderr of all gateways.
@@ -128,8 +143,22 @@ impl Gateway {
 
     /// The text of `/metrics`.
     pub(super) fn page(&self) -> String {
+        self.get("/metrics")
+    }
+
+    /// A number in the kernel's status of the main thread, which runs the event loop.
+    pub(super) fn status_of_loop(&self, key: &str) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.process.0.id())).unwrap();
+        let found = status.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix(':'));
+        found.unwrap().trim().parse().unwrap()
+    }
+
+    /// The whole HTTP response.
+    pub(super) fn get(&self, path: &str) -> String {
         let (mut socket, mut page) = (connect(&self.metrics), String::new());
-        socket.write_all(b"GET /metrics HTTP/1.1\r\nHost: gateway\r\n\r\n").unwrap();
+        socket
+            .write_all(format!("GET {path} HTTP/1.1\r\nHost: gateway\r\n\r\n").as_bytes())
+            .unwrap();
         socket.read_to_string(&mut page).unwrap();
         page
     }

@@ -1,0 +1,251 @@
+//! The state of the counterparties that a gateway dials, and what their service learns.
+//!
+//! A copy of each application message is kept until the counterparty has confirmed it, or until it is
+//! given up. A message that is given up is never transmitted again, and the service learns of it.
+
+use core::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+use super::dial::Grant;
+use super::unconfirmed::Bytes;
+use crate::fix::Message;
+use crate::fix::outlet::can_expire;
+use crate::fix::value::split_once;
+use crate::fix::wire::SOH;
+use crate::service::IdentityName;
+use crate::typed::{Map, OrderedMap};
+use quorate_base::types::Timestamp;
+
+/// The limits on one counterparty's copies, including those that wait for their notice.
+const COPIES_MAX: u64 = 65_536;
+const COPY_BYTES_MAX: u64 = 32 << 20;
+
+/// What has happened in the session with a counterparty that a gateway dials. See
+/// [`Application::notice`](super::Application::notice).
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub enum Notice<'a> {
+    /// The counterparty has answered the Logon with another message. A gateway tries again.
+    #[non_exhaustive]
+    LogonRefused {
+        /// That message, which is usually a Logout with a `Text`.
+        answer: Message<'a>,
+    },
+    /// The connection has ended, with or without a Logout. A gateway dials again.
+    #[non_exhaustive]
+    LoggedOut {
+        /// Why, for people. It includes the `Text` of the counterparty's Logout.
+        reason: &'a str,
+    },
+    /// The counterparty has sent a Reject or a BusinessMessageReject.
+    #[non_exhaustive]
+    Rejected {
+        /// That message.
+        reject: Message<'a>,
+        /// The message that its `RefSeqNum` names, unless the counterparty has confirmed that earlier.
+        original: Option<Message<'a>>,
+    },
+    /// The session layer has rejected a message of the counterparty, because it is invalid or because
+    /// its transaction was rolled back. It may be a fill, so reconcile your orders.
+    #[non_exhaustive]
+    InboundRejected {
+        /// That message, as far as it could be read.
+        message: Message<'a>,
+    },
+    /// A message of the service is given up, and will not be transmitted from here on.
+    #[non_exhaustive]
+    Undelivered {
+        /// Its fields. Those of repeating groups appear as plain fields.
+        message: Message<'a>,
+        /// If this is false, no gateway has ever transmitted it. Otherwise, ask the counterparty.
+        may_have_arrived: bool,
+    },
+    /// The sequence numbers were reset, or the cluster has lost entries. Messages of the counterparty
+    /// that had not arrived by then may never arrive, so reconcile your orders.
+    Interrupted,
+}
+
+crate::state! {
+    pub(super) struct Initiator {
+        dials: Map<IdentityName, Dial>,
+        /// The unconfirmed messages, by `MsgSeqNum`.
+        pending: OrderedMap<(IdentityName, u64), Kept>,
+        /// The messages that wait for their notice, in the order in which they were given up.
+        undelivered: OrderedMap<(IdentityName, u64), Kept>,
+    }
+}
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Dial {
+    pub(super) grant: Option<Grant>,
+    pub(super) order_age_max_ns: u64,
+    /// The number and size of the copies.
+    count: u64,
+    bytes: u64,
+    /// How many messages have ever been given up.
+    given_up: u64,
+    /// The messages since the last TestRequest that asked for confirmation.
+    pub(super) unasked: u64,
+    /// How many Logouts were sent since the counterparty last showed which message it expects, and
+    /// the number of the last one.
+    pub(super) logouts: (u64, u64),
+    /// The first stream record of the answer to this connection's last ResendRequest, and the first
+    /// number that was requested.
+    pub(super) request: Option<(u64, u64)>,
+    /// The cluster has lost entries since the last Logon, so our outbound number may be too low.
+    pub(super) may_be_behind: bool,
+    /// `Notice::Interrupted` is due.
+    pub(super) is_interrupted: bool,
+}
+
+/// The copy of an application message.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Kept {
+    pub(super) time: Timestamp,
+    /// The first stream record from which a gateway may have transmitted it.
+    pub(super) offered_at: Option<u64>,
+    /// The fields of its `Outgoing`.
+    pub(super) fields: Bytes,
+}
+
+impl Kept {
+    pub(super) fn is_stale(&self, age_max_ns: u64, now: Timestamp) -> bool {
+        let kind = split_once(&self.fields.0, SOH).and_then(|(it, _)| it.strip_prefix(b"35="));
+        now.0.saturating_sub(self.time.0) > age_max_ns && kind.is_some_and(can_expire)
+    }
+}
+
+impl Initiator {
+    #[inline]
+    pub(super) fn has(&self, name: IdentityName) -> bool {
+        !self.dials.is_empty() && self.dials.contains_key(&name)
+    }
+
+    #[inline]
+    pub(super) fn dial(&self, name: IdentityName) -> Option<Dial> {
+        if self.dials.is_empty() { None } else { self.dials.get(&name).copied() }
+    }
+
+    pub(super) fn add(&mut self, name: IdentityName) {
+        self.dials.insert(name, Dial::default());
+    }
+
+    /// Does nothing and returns false while the counterparty has copies.
+    pub(super) fn remove(&mut self, name: IdentityName) -> bool {
+        self.backlog(name) == Some(0) && self.dials.remove(&name).is_some()
+    }
+
+    pub(super) fn update(&mut self, name: IdentityName, change: impl FnOnce(&mut Dial)) {
+        self.dials.update(&name, change);
+    }
+
+    /// The messages that are neither confirmed nor announced, if the counterparty is dialled.
+    pub(super) fn backlog(&self, name: IdentityName) -> Option<u64> {
+        self.dial(name).map(|dial| dial.count)
+    }
+
+    /// Returns false if there is no room.
+    pub(super) fn add_copy(&mut self, name: IdentityName, number: u64, copy: Kept) -> bool {
+        let fits = self.dials.update(&name, |dial| {
+            (dial.count, dial.unasked) = (dial.count + 1, dial.unasked + 1);
+            dial.bytes += copy.fields.0.len() as u64;
+            dial.count <= COPIES_MAX && dial.bytes <= COPY_BYTES_MAX
+        });
+        self.pending.insert((name, number), copy);
+        fits == Some(true)
+    }
+
+    pub(super) fn pending(
+        &self,
+        name: IdentityName,
+        numbers: RangeInclusive<u64>,
+    ) -> impl DoubleEndedIterator<Item = (u64, &Kept)> {
+        let (first, last) = numbers.into_inner();
+        let range = (first <= last).then(|| self.pending.range((name, first)..=(name, last)));
+        range.into_iter().flatten().map(|(&(_, number), copy)| (number, copy))
+    }
+
+    pub(super) fn set_offered(&mut self, name: IdentityName, number: u64, record: Option<u64>) {
+        self.pending.update(&(name, number), |copy| copy.offered_at = record);
+    }
+
+    /// Gives up those of the messages in `numbers` that `selects` picks.
+    pub(super) fn give_up(
+        &mut self,
+        name: IdentityName,
+        numbers: RangeInclusive<u64>,
+        selects: impl Fn(&Kept) -> bool,
+    ) {
+        let selected = self.pending(name, numbers).filter(|(_, copy)| selects(copy));
+        for number in selected.map(|(number, _)| number).collect::<Vec<_>>() {
+            let place = self.dials.update(&name, |dial| {
+                dial.given_up += 1;
+                dial.given_up
+            });
+            if let Some((place, copy)) = place.zip(self.pending.remove(&(name, number))) {
+                self.undelivered.insert((name, place), copy);
+            }
+        }
+    }
+
+    /// Gives up the stale orders that no gateway has had. The others may yet turn out to have arrived.
+    pub(super) fn expire_unsent(&mut self, name: IdentityName, now: Timestamp) {
+        let age_max_ns = self.dial(name).map_or(u64::MAX, |dial| dial.order_age_max_ns);
+        self.give_up(name, 0..=u64::MAX, |it| {
+            it.offered_at.is_none() && it.is_stale(age_max_ns, now)
+        });
+    }
+
+    /// The counterparty has gone past all messages before `next`.
+    pub(super) fn confirm(&mut self, name: IdentityName, next: u64) {
+        let before = 0..=next.saturating_sub(1);
+        self.give_up(name, before.clone(), |copy| copy.offered_at.is_none());
+        loop {
+            let Some((number, _)) = self.pending(name, before.clone()).next() else { return };
+            let copy = self.pending.remove(&(name, number));
+            self.release(name, copy.as_ref());
+        }
+    }
+
+    /// Gives up all messages, because their numbers have lost their meaning. With `has_lost_entries`,
+    /// the state no longer shows which ones a gateway has had.
+    pub(super) fn void(&mut self, name: IdentityName, has_lost_entries: bool) {
+        if !self.has(name) {
+            return;
+        }
+        if has_lost_entries {
+            for number in self.pending(name, 0..=u64::MAX).map(|it| it.0).collect::<Vec<_>>() {
+                self.set_offered(name, number, Some(0));
+            }
+        }
+        self.give_up(name, 0..=u64::MAX, |_| true);
+        self.update(name, |dial| {
+            (dial.logouts, dial.request) = ((0, 0), None);
+            // An answer to the Logon would belong to the earlier numbers.
+            if let Some(grant) = &mut dial.grant {
+                grant.logon = None;
+            }
+        });
+    }
+
+    /// Removes the message whose notice is next.
+    pub(super) fn take_undelivered(&mut self, name: IdentityName) -> Option<Kept> {
+        let key = self.first_undelivered(name)?;
+        let copy = self.undelivered.remove(&key);
+        self.release(name, copy.as_ref());
+        copy
+    }
+
+    pub(super) fn first_undelivered(&self, name: IdentityName) -> Option<(IdentityName, u64)> {
+        self.undelivered.range((name, 0)..=(name, u64::MAX)).next().map(|(&key, _)| key)
+    }
+
+    fn release(&mut self, name: IdentityName, copy: Option<&Kept>) {
+        if let Some(bytes) = copy.map(|copy| copy.fields.0.len() as u64) {
+            self.update(name, |dial| {
+                (dial.count, dial.bytes) = (dial.count - 1, dial.bytes - bytes);
+            });
+        }
+    }
+}

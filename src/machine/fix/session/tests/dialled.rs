@@ -1,0 +1,583 @@
+//! A seeded simulation of the other direction. A firm sends orders to a venue through several gateways,
+//! which stall and die, while connections break and operators intervene.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+use super::peer::Text;
+use super::venue::Venue;
+use crate::fix::input::{Input, Policy, Received, Request};
+use crate::fix::message::Fields;
+use crate::fix::outlet::{Additions, Outlet, Passage};
+use crate::fix::record::{Instruction, Route, Stored};
+use crate::fix::terms::{DialTerms, Terms};
+use crate::fix::{
+    self, Application, BusinessReject, Frame, Message, Notice, Outgoing, PlantedBug, Sessions,
+    Version, tag,
+};
+use crate::service::fix_acceptor::{Action, Operation, Ticket, Who};
+use crate::service::{CloseReason, IdentityName};
+use crate::testing::{Harness, Rng};
+use crate::typed::{Cell, Cx, Machine, OrderedMap};
+use quorate_base::types::{Nanos, SessionId, Timestamp};
+
+const SEEDS: u64 = 120;
+const STEPS: u32 = 400;
+const AGE_MAX_NS: u64 = 2 * Nanos::SECOND;
+const PASSWORD: &str = "hunter2";
+const ROUTE: Route<'_> = Route { version: Version::Fix44, sender: "FIRM", target: "VENUE" };
+
+fn venue() -> IdentityName {
+    "venue".parse().unwrap()
+}
+
+#[derive(Serialize, Deserialize)]
+#[allow(clippy::large_enum_variant)]
+enum Command {
+    Fix(Input),
+    /// Sends a message of this type, whose `ClOrdID` is the number.
+    Send(String, u64),
+}
+
+/// What the firm knows about one of its messages.
+#[derive(Clone, Copy, Default, Debug, Serialize, Deserialize)]
+struct Known {
+    fills: u32,
+    /// `may_have_arrived` of its notice.
+    undelivered: Option<bool>,
+    notices: u32,
+    is_rejected: bool,
+}
+
+trait Books: Application<Command = Command> + Clone + Default {
+    fn known(&self, id: u64) -> Known;
+    /// The Logons, the Logouts and the interruptions of which it has learned.
+    fn counts(&self) -> [u64; 3];
+}
+
+macro_rules! simulate {
+    ($bug:expr) => {{
+        crate::state! {
+            struct Firm {
+                sessions: Sessions,
+                orders: OrderedMap<u64, Known>,
+                counts: Cell<[u64; 3]>,
+            }
+        }
+
+        impl Firm {
+            fn change(&mut self, message: Message<'_>, change: impl FnOnce(&mut Known)) {
+                self.orders.update(&message.number(tag::CL_ORD_ID).unwrap(), change).unwrap();
+            }
+        }
+
+        impl Books for Firm {
+            fn known(&self, id: u64) -> Known {
+                *self.orders.get(&id).unwrap()
+            }
+
+            fn counts(&self) -> [u64; 3] {
+                *self.counts.get()
+            }
+        }
+
+        impl Machine for Firm {
+            const NAME: &'static str = "firm";
+            type Command = Command;
+            type Reply = ();
+            type Error = ();
+            type Query = ();
+            type Answer = ();
+            type Event = ();
+
+            fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<(), ()> {
+                match command {
+                    Command::Fix(input) => fix::apply(self, cx, &input),
+                    Command::Send(kind, id) => {
+                        self.orders.insert(id, Known::default());
+                        self.sessions.send(cx, venue(), Outgoing::new(&kind).field(11, id));
+                    }
+                }
+                Ok(())
+            }
+
+            fn session_closed(&mut self, cx: &mut Cx<'_, Self>, _: CloseReason) {
+                fix::session_closed(self, cx);
+            }
+
+            fn query(&self, (): ()) {}
+        }
+
+        impl Application for Firm {
+            const PLANTED_BUG: Option<PlantedBug> = $bug;
+
+            fn command(input: Input) -> Command {
+                Command::Fix(input)
+            }
+
+            fn sessions(&mut self) -> &mut Sessions {
+                &mut self.sessions
+            }
+
+            fn message(
+                &mut self,
+                _: &mut Cx<'_, Self>,
+                _: IdentityName,
+                fill: Message<'_>,
+            ) -> Result<(), BusinessReject> {
+                self.change(fill, |known| known.fills += 1);
+                Ok(())
+            }
+
+            fn logged_on(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {
+                self.counts.update(|counts| counts[0] += 1);
+            }
+
+            fn notice(&mut self, _: &mut Cx<'_, Self>, _: IdentityName, notice: Notice<'_>) {
+                match notice {
+                    Notice::Undelivered { message, may_have_arrived } => {
+                        self.change(message, |known| {
+                            known.undelivered = Some(may_have_arrived);
+                            known.notices += 1;
+                        });
+                    }
+                    Notice::Rejected { reject, original } => {
+                        let id = reject.number(tag::BUSINESS_REJECT_REF_ID);
+                        assert!(original.is_none_or(|it| it.number(tag::CL_ORD_ID) == id));
+                        self.orders.update(&id.unwrap(), |known| known.is_rejected = true);
+                    }
+                    Notice::LoggedOut { .. } => self.counts.update(|counts| counts[1] += 1),
+                    Notice::Interrupted => self.counts.update(|counts| counts[2] += 1),
+                    Notice::LogonRefused { .. } | Notice::InboundRejected { .. } => {}
+                }
+            }
+
+            fn cancel_orders(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {}
+        }
+
+        let mut totals = Totals::default();
+        let mut results = (0..SEEDS).map(|seed| {
+            World::<Firm>::new(seed, &mut totals).run().map_err(|why| format!("seed {seed}: {why}"))
+        });
+        results.find(Result::is_err).unwrap_or(Ok(())).map(|()| totals)
+    }};
+}
+
+/// How often the interesting cases have occurred.
+#[derive(Debug, Default)]
+struct Totals {
+    filled: u64,
+    resent: u64,
+    withheld: u64,
+    never_sent: u64,
+    in_doubt: u64,
+    /// A gateway has written to its socket after it had lost the session.
+    late_writes: u64,
+    late_cancels: u64,
+}
+
+/// One attempt of a gateway, from its request for the right to dial.
+struct Gateway {
+    session: SessionId,
+    /// The index of the next record of the stream.
+    cursor: usize,
+    /// It has one once it is connected.
+    outlet: Option<Outlet>,
+    commands: VecDeque<Request>,
+    to_venue: VecDeque<Text>,
+    from_venue: VecDeque<Text>,
+    is_alive: bool,
+    is_paused: bool,
+    /// The venue has closed its socket.
+    is_cut: bool,
+    /// The cluster has closed its session.
+    is_expired: bool,
+}
+
+struct World<'a, F> {
+    rng: Rng,
+    cluster: Harness<F>,
+    trader: SessionId,
+    gateways: Vec<Gateway>,
+    venue: Venue,
+    /// The gateway whose socket has the venue's session.
+    socket: Option<usize>,
+    terms: DialTerms,
+    /// The type and the time of each message of the firm. The index is its `ClOrdID`.
+    sent: Vec<(&'static str, Timestamp)>,
+    written: BTreeSet<u64>,
+    /// The sessions that the stream has granted the right to dial, and has not closed.
+    holders: BTreeSet<SessionId>,
+    /// For each order that the venue has filled, how many interruptions the firm knew of then.
+    interruptions: BTreeMap<u64, u64>,
+    faults: Vec<String>,
+    totals: &'a mut Totals,
+}
+
+impl<'a, F: Books> World<'a, F> {
+    fn new(seed: u64, totals: &'a mut Totals) -> Self {
+        let (mut rng, mut cluster) = (Rng::new(seed), Harness::new(F::default()));
+        let policy = Policy { reset_on_logon: rng.one_in(6), ..Policy::default() };
+        let terms = DialTerms {
+            terms: Terms { policy, ..Terms::default() },
+            heartbeat_s: 30,
+            order_age_max_ns: AGE_MAX_NS,
+            states_next_expected: rng.one_in(4),
+        };
+        Self {
+            trader: cluster.open(Some("trader")),
+            cluster,
+            gateways: Vec::new(),
+            venue: Venue::new(seed.is_multiple_of(2)),
+            socket: None,
+            terms,
+            sent: Vec::new(),
+            written: BTreeSet::new(),
+            holders: BTreeSet::new(),
+            interruptions: BTreeMap::new(),
+            faults: Vec::new(),
+            totals,
+            rng,
+        }
+    }
+
+    fn run(mut self) -> Result<(), String> {
+        self.recover()?;
+        for _ in 0..STEPS {
+            self.step();
+        }
+        self.cluster.restart().unwrap();
+        self.operate(Action::Resume);
+        self.recover()?;
+        self.check()
+    }
+
+    fn step(&mut self) {
+        self.cluster.advance(Duration::from_millis(self.rng.range(1..60))).unwrap();
+        let running: Vec<_> =
+            (0..self.gateways.len()).filter(|&at| !self.gateways[at].is_over()).collect();
+        let Some(&at) = running.get(self.rng.range(0..running.len().max(1) as u64) as usize) else {
+            return self.start();
+        };
+        match self.rng.range(0..200) {
+            0..30 => {
+                let kind = if self.rng.one_in(8) { "F" } else { "D" };
+                let command = Command::Send(kind.to_owned(), self.sent.len() as u64);
+                assert!(self.cluster.execute(self.trader, &command).is_ok());
+                self.sent.push((kind, self.cluster.now()));
+            }
+            30..60 => _ = self.submit(at),
+            60..90 => (0..self.rng.range(1..5)).for_each(|_| _ = self.relay(at)),
+            90..115 => (0..self.rng.range(1..4)).for_each(|_| _ = self.deliver(at)),
+            115..140 => (0..self.rng.range(1..4)).for_each(|_| _ = self.read(at)),
+            140..156 => self.drain(),
+            156..164 if running.iter().filter(|&&it| self.gateways[it].is_alive).count() < 3 => {
+                self.start();
+            }
+            164..168 => self.gateways[at].commands.push_back(Request::Confirm),
+            168..170 => self.gateways[at].commands.push_back(Request::Logout("Stop".to_owned())),
+            170..174 => {
+                self.cluster.advance(Duration::from_millis(self.rng.range(500..4000))).unwrap()
+            }
+            174..177 => self.gateways[at].is_paused = true,
+            177..184 => self.gateways[at].is_paused = false,
+            184..186 => self.kill(at),
+            186..192 if self.gateways[at].is_paused || !self.gateways[at].is_alive => {
+                self.expire(at)
+            }
+            192..194 => self.cut(at),
+            194 => {
+                self.venue.log_out();
+                self.flush_venue();
+            }
+            195 => self.operate(Action::LogOut),
+            196 => self.operate(Action::Kill),
+            197 if self.rng.one_in(3) => self.lose_site(),
+            197..200 => self.operate(Action::Resume),
+            _ => {}
+        }
+    }
+
+    /// Another site takes over. The lost one may have sent messages of which no trace remains.
+    fn lose_site(&mut self) {
+        for at in 0..self.gateways.len() {
+            self.kill(at);
+            self.cut(at);
+        }
+        self.cluster.start_term(true);
+        self.venue.skip(self.rng.range(0..2) * 500);
+    }
+
+    fn operate(&mut self, action: Action) {
+        let row = self.cluster.fix_session(venue()).unwrap();
+        let ticket = Ticket { id: 1, revision: row.revision, next_inbound: row.next_inbound };
+        let operation = Operation { party: venue(), action, ticket, by: Who::new(b"ann") };
+        self.cluster.operate_fix_session(&operation).unwrap();
+    }
+
+    /// Replaces all gateways until the session works, and all messages are confirmed or announced.
+    fn recover(&mut self) -> Result<(), String> {
+        for _ in 0..50 {
+            for at in 0..self.gateways.len() {
+                self.kill(at);
+                self.cut(at);
+                self.expire(at);
+            }
+            self.start();
+            self.drain();
+            for request in [Request::Heartbeat, Request::TestRequest, Request::Confirm] {
+                self.gateways.last_mut().unwrap().commands.push_back(request);
+                self.drain();
+            }
+            let row = self.cluster.fix_session(venue()).unwrap();
+            if row.is_logged_on {
+                let (sent, received) = self.venue.numbers();
+                let is_level = (row.next_inbound, row.next_outbound) == (sent + 1, received + 1);
+                let stuck = format!("the session is stuck: {row:?}; {sent}, {received}");
+                return if is_level && row.backlog == 0 { Ok(()) } else { Err(stuck) };
+            }
+        }
+        Err("the firm cannot log on".to_owned())
+    }
+
+    fn drain(&mut self) {
+        let mut is_busy = true;
+        while core::mem::take(&mut is_busy) {
+            for at in 0..self.gateways.len() {
+                while self.submit(at) || self.relay(at) || self.deliver(at) || self.read(at) {
+                    is_busy = true;
+                }
+            }
+        }
+    }
+
+    fn start(&mut self) {
+        self.gateways.push(Gateway {
+            session: self.cluster.open(Some("venue")),
+            cursor: self.cluster.messages().len(),
+            outlet: None,
+            commands: [Request::Dial(self.terms.clone())].into(),
+            to_venue: VecDeque::new(),
+            from_venue: VecDeque::new(),
+            is_alive: true,
+            is_paused: false,
+            is_cut: false,
+            is_expired: false,
+        });
+    }
+
+    fn kill(&mut self, at: usize) {
+        self.gateways[at].is_alive = false;
+        self.gateways[at].commands.clear();
+    }
+
+    fn expire(&mut self, at: usize) {
+        if !core::mem::replace(&mut self.gateways[at].is_expired, true) {
+            self.cluster.close(self.gateways[at].session, CloseReason::Silent);
+        }
+    }
+
+    /// Breaks the gateway's TCP connection, and loses what is in it.
+    fn cut(&mut self, at: usize) {
+        self.gateways[at].from_venue.clear();
+        self.close_socket(at);
+    }
+
+    fn close_socket(&mut self, at: usize) {
+        let gateway = &mut self.gateways[at];
+        gateway.is_cut |= gateway.outlet.is_some();
+        gateway.to_venue.clear();
+        if self.socket.take_if(|socket| *socket == at).is_some() {
+            self.venue.disconnect();
+        }
+    }
+
+    fn submit(&mut self, at: usize) -> bool {
+        let gateway = &mut self.gateways[at];
+        if gateway.is_paused || gateway.is_expired {
+            return false;
+        }
+        let Some(request) = gateway.commands.pop_front() else { return false };
+        let command = Command::Fix(Input { request, transmitted: 0 });
+        assert!(self.cluster.execute(gateway.session, &command).is_ok());
+        true
+    }
+
+    /// Has a gateway take the next record of the stream.
+    fn relay(&mut self, at: usize) -> bool {
+        let (gateway, now) = (&mut self.gateways[at], self.cluster.now());
+        let record = self.cluster.messages().get(gateway.cursor);
+        let Some(record) = record.filter(|_| gateway.is_alive && !gateway.is_paused) else {
+            return false;
+        };
+        gateway.cursor += 1;
+        if let (Some(message), Some(outlet)) = (Stored::read(&record.bytes), &mut gateway.outlet) {
+            let mut out = Vec::new();
+            match outlet.take(gateway.cursor as u64, message, ROUTE, now, &mut out) {
+                Passage::Written(_) => self.write(at, &out),
+                Passage::Skipped => {}
+                Passage::Withheld(request) => {
+                    self.totals.withheld += 1;
+                    gateway.commands.push_back(*request);
+                }
+            }
+            return true;
+        }
+        match Instruction::read(&record.bytes).filter(|(to, _)| *to == gateway.session) {
+            Some((_, Instruction::Dial)) => {
+                let logon = [(tag::PASSWORD, PASSWORD.to_owned())].into();
+                let additions = Additions { logon, ..Additions::default() };
+                gateway.outlet = Some(Outlet::new(additions, AGE_MAX_NS));
+                gateway.commands.push_back(Request::Connected(self.terms.clone()));
+            }
+            Some((_, Instruction::Transmit)) => gateway.outlet.as_mut().unwrap().transmit(),
+            Some((_, Instruction::Continue)) => gateway.commands.push_back(Request::CheckSchedule),
+            Some((_, Instruction::Busy(_) | Instruction::Close(_))) => {
+                self.kill(at);
+                self.expire(at);
+            }
+            _ => {}
+        }
+        true
+    }
+
+    fn write(&mut self, at: usize, bytes: &[u8]) {
+        let Frame::Message { body, .. } = Frame::read(bytes) else { panic!("it is garbled") };
+        let message = Text(String::from_utf8_lossy(body).replace('\x01', "|"));
+        if let kind @ ("D" | "F") = message.kind() {
+            let id = message.number("11");
+            let is_late = self.cluster.now().0 - self.sent[id as usize].1.0 > AGE_MAX_NS;
+            if is_late && kind == "D" {
+                self.faults.push(format!("order {id} was sent late"));
+            }
+            self.written.insert(id);
+            self.totals.late_cancels += u64::from(is_late);
+            self.totals.resent += u64::from(message.get("43").is_some());
+            self.totals.late_writes += u64::from(self.gateways[at].is_expired);
+        }
+        assert_eq!(message.get("554"), (message.kind() == "A").then_some(PASSWORD));
+        if !self.gateways[at].is_cut {
+            self.gateways[at].to_venue.push_back(message);
+        }
+    }
+
+    /// Has the venue read one message from a gateway's socket, or find it closed.
+    fn deliver(&mut self, at: usize) -> bool {
+        let gateway = &mut self.gateways[at];
+        let Some(message) = gateway.to_venue.pop_front() else {
+            let is_closed = !gateway.is_alive && self.socket == Some(at);
+            if is_closed {
+                self.close_socket(at);
+            }
+            return is_closed;
+        };
+        if *self.socket.get_or_insert(at) != at {
+            self.close_socket(at);
+            return true;
+        }
+        self.venue.receive(message);
+        for &id in self.venue.handled.keys() {
+            self.interruptions.entry(id).or_insert_with(|| self.cluster.state().counts()[2]);
+        }
+        self.flush_venue();
+        true
+    }
+
+    fn flush_venue(&mut self) {
+        let Some(at) = self.socket else { return };
+        self.gateways[at].from_venue.extend(self.venue.output.drain(..));
+        if self.venue.has_closed {
+            self.close_socket(at);
+        }
+    }
+
+    /// Has a gateway read one message from its socket, or find it closed.
+    fn read(&mut self, at: usize) -> bool {
+        let gateway = &mut self.gateways[at];
+        if !gateway.is_alive || gateway.is_paused {
+            return false;
+        }
+        if let Some(message) = gateway.from_venue.pop_front() {
+            let mut fields = Fields::default();
+            for (tag, value) in message.0.split('|').filter_map(|field| field.split_once('=')) {
+                fields.push(tag.parse().unwrap(), value.as_bytes(), 0, 0);
+            }
+            gateway.commands.push_back(Request::Message(Received { fields, fault: None }));
+            return true;
+        }
+        if gateway.is_cut && !gateway.commands.iter().any(|it| matches!(it, Request::Disconnect)) {
+            gateway.commands.push_back(Request::Disconnect);
+        }
+        false
+    }
+
+    fn check(&mut self) -> Result<(), String> {
+        for record in self.cluster.messages() {
+            assert!(!String::from_utf8_lossy(&record.bytes).contains(PASSWORD));
+            match Instruction::read(&record.bytes) {
+                Some((session, Instruction::Dial)) => _ = self.holders.insert(session),
+                Some((session, Instruction::Close(_))) => _ = self.holders.remove(&session),
+                _ => {}
+            }
+            if self.holders.len() > 1 {
+                return Err("two gateways may dial".to_owned());
+            }
+        }
+        let firm = self.cluster.state();
+        let [logons, logouts, interruptions] = firm.counts();
+        if logons != logouts + 1 {
+            return Err(format!("the service knows of {logons} Logons and {logouts} Logouts"));
+        }
+        for id in 0..self.sent.len() as u64 {
+            let (known, effects) =
+                (firm.known(id), self.venue.handled.get(&id).map_or(0, |it| *it));
+            let is_answered = known.fills > 0 || known.is_rejected;
+            let fault = if effects > 1 || known.fills > 1 || known.notices > 1 {
+                "took effect twice"
+            } else if effects == 0 && known.undelivered.is_none() {
+                "was lost in silence"
+            } else if known.undelivered == Some(false) && self.written.contains(&id) {
+                "was transmitted, although its notice denies that"
+            } else if effects == 1 && !is_answered && self.interruptions[&id] == interruptions {
+                "has an answer that was lost in silence"
+            } else {
+                self.totals.filled += u64::from(known.fills);
+                self.totals.never_sent += u64::from(known.undelivered == Some(false));
+                self.totals.in_doubt += u64::from(known.undelivered == Some(true));
+                continue;
+            };
+            return Err(format!("order {id} {fault}: {known:?}"));
+        }
+        self.faults.pop().map_or(Ok(()), Err)
+    }
+}
+
+impl Gateway {
+    fn is_over(&self) -> bool {
+        !self.is_alive && self.is_expired && self.to_venue.is_empty()
+    }
+}
+
+#[test]
+fn each_order_and_fill_takes_effect_once_or_is_announced() {
+    let totals = simulate!(None).unwrap();
+    let Totals { filled, resent, withheld, never_sent, in_doubt, late_writes, late_cancels } =
+        totals;
+    let counts = [filled, resent, withheld, never_sent, in_doubt, late_writes, late_cancels];
+    assert!(counts.iter().all(|&count| count >= 5), "{totals:?}");
+}
+
+#[test]
+fn checker_finds_planted_bugs_of_the_initiator() {
+    for (result, expected) in [
+        (simulate!(Some(PlantedBug::GrantTwice)), "two gateways"),
+        (simulate!(Some(PlantedBug::HideLoss)), "lost in silence"),
+        (simulate!(Some(PlantedBug::ForgetLogout)), "lost in silence"),
+        (simulate!(Some(PlantedBug::IgnoreGaps)), "lost in silence"),
+    ] {
+        let found = result.unwrap_err();
+        assert!(found.contains(expected), "{found}");
+    }
+}

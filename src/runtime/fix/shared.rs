@@ -1,0 +1,32 @@
+//! What the threads of a gateway share.
+
+use std::io;
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
+
+use super::detour::Detour;
+use super::reach::Reach;
+use super::report::Report;
+use super::roster::Roster;
+use quorate_machine::fix::Input;
+use quorate_machine::fix::window::Activity;
+
+pub(super) struct Shared {
+    pub(super) roster: RwLock<Arc<Roster>>,
+    /// Held during a reload.
+    pub(super) reloading: Mutex<()>,
+    /// The gateway accepts connections.
+    pub(super) has_port: bool,
+    pub(super) report: Report,
+    pub(super) reach: Reach,
+    pub(super) detour: Detour,
+    pub(super) activity: Activity,
+    pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
+    pub(super) describe_error: fn(&[u8]) -> Option<String>,
+}
+
+impl Shared {
+    /// Returns the current settings.
+    pub(super) fn roster(&self) -> Arc<Roster> {
+        Arc::clone(&self.roster.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}

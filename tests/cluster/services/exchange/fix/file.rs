@@ -1,0 +1,137 @@
+//! `fix-gateway check` and `fix-gateway convert`.
+
+use std::fs;
+use std::process::Output;
+
+use super::firm::{Firm, ROUTER};
+use crate::group::{Folder, err, out};
+
+const HEAD: &str = "client = 'client.toml'\ncomp_id = 'US'\ndictionary = 'fix.xml'\n";
+const PARTY: &str = "[[counterparty]]\ncomp_id = 'THEM'\ncredential = 'venue.credential'\n";
+
+fn check(firm: &Firm, text: &str) -> Output {
+    let file = firm.group.path().join("checked.toml");
+    fs::write(&file, text).unwrap();
+    ROUTER.command().args(["fix-gateway", "check", "--config"]).arg(file).output().unwrap()
+}
+
+fn convert(settings: &str) -> Output {
+    let folder = Folder::new();
+    let file = folder.write("quickfix.cfg", settings);
+    ROUTER.command().args(["fix-gateway", "convert"]).arg(file).output().unwrap()
+}
+
+#[track_caller]
+fn assert_contains(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "{text} lacks {part}");
+    }
+}
+
+#[test]
+fn check_shows_defaults_warnings_and_mistakes_without_a_cluster() {
+    let mut firm = Firm::open(1, &[], "");
+    firm.group.stop(0);
+    let defaults = "[defaults]\ntime_zone = 'Asia/Tokyo'\nopen = ['9:30-4:00']\n\
+                    daily_reset = '17:00 EST'\nthrottle_rate = 5\n";
+    let checked = check(&firm, &format!("{HEAD}{defaults}{PARTY}"));
+    assert!(checked.status.success(), "{}", err(&checked));
+    assert_contains(
+        &out(&checked),
+        &["THEM: identity venue", "5 orders a", "04:00:00 JST", "07:00:00 JST"],
+    );
+    assert_contains(
+        &err(&checked),
+        &["warning: counterparty THEM", "write 16:00", "America/New_York"],
+    );
+    fs::copy(firm.group.path().join("checked.toml"), firm.group.path().join("fix.toml")).unwrap();
+    let mut gateway = ROUTER.command();
+    gateway.args(["fix-gateway", "--config"]).arg(firm.group.path().join("fix.toml"));
+    assert_contains(&err(&gateway.output().unwrap()), &["THEM", "--listen"]);
+
+    let own = "open = ['08:00-09:00']\nweekly_reset = 'Sat 12:00'\nconnect = 'venue.example:9'\n";
+    let checked = check(&firm, &format!("{HEAD}{defaults}{PARTY}{own}"));
+    assert_contains(
+        &out(&checked),
+        &["09:00:00 JST", "next reset Sat", "dialled at venue.example:9"],
+    );
+    assert!(!out(&checked).contains("throttled") && err(&checked).is_empty(), "{checked:?}");
+    let holidays = format!("{HEAD}[defaults]\nclosed = ['Mon-Fri']\n{PARTY}closed = ['Sat,Sun']\n");
+    assert_contains(&out(&check(&firm, &holidays)), &["closed for the next"]);
+    assert_contains(&out(&check(&firm, &(holidays + "ignore_defaults = true"))), &["  open "]);
+
+    for (keys, problem) in [
+        ("[defaults]\nopen = ['8-17']", "defaults: open has"),
+        ("[defaults]\npassword = 'a'", "unknown field `password`"),
+        ("connect = 'venue.example'", "expected a host and a port"),
+        ("connect = []", "connect is empty"),
+        ("heartbeat_s = 5", "heartbeat_s needs connect"),
+        ("connect = 'a:1'\nthrottle_rate = 5", "throttle_rate is for a counterparty that connects"),
+        ("connect = 'a:1'\nserver_name = 'a'", "needs tls = true"),
+        ("connect = 'a:1'\ntls = true\nserver_authority = 'none.pem'", "none.pem"),
+        ("connect = 'a:1'\norder_age_max_ms = 0", "order_age_max_ms is 0"),
+        ("connect = 'a:1'\nlogon_fields = { 34 = '7' }", "cannot set tag 34"),
+        ("connect = 'a:1'\npassword = \"24680\\u0001\"", "the value of tag 554"),
+        ("connect = 'a:1'\npassword = 24680", "line 8: invalid type, expected a string"),
+        ("connect = 'a:1'\nlogon_fields = '554=24680'", "line 8: invalid type, expected a map"),
+    ] {
+        let checked = check(&firm, &format!("{HEAD}{PARTY}{keys}"));
+        assert_eq!(checked.status.code(), Some(1), "{keys}");
+        assert_contains(&err(&checked), &[problem]);
+        assert!(!err(&checked).contains("24680"), "{}", err(&checked));
+    }
+
+    let converted = convert(
+        "[DEFAULT]\nSenderCompID=US\nBeginString=FIX.4.4\nDataDictionary=fix.xml\nFileStorePath=s\n\
+         # Ours\n[SESSION]\nConnectionType=initiator\nTargetCompID=Venue\nSenderSubID=DESK\n\
+         SocketConnectHost=a.example\nSocketConnectPort=1\nSocketConnectHost1=b.example\n\
+         SocketConnectPort1=2\nHeartBtInt=20\nLogonTag=554=se\"cret\nLogonTag1=9001=Y\nResetOnLogon=Y\n\
+         StartDay=su\nStartTime=17:00:00 America/New_York\nEndDay=Friday\nEndTime=16:30:00\nMaxLatency=5\n",
+    );
+    let file = out(&converted);
+    let party = file.parse::<toml::Table>().expect(&file)["counterparty"][0].clone();
+    let expected = toml::toml! {
+        comp_id = "Venue"
+        credential = "venue.credential"
+        version = "FIX.4.4"
+        time_zone = "America/New_York"
+        open = ["Sun 17:00:00-Fri 16:30:00"]
+        weekly_reset = "Fri 16:30:00"
+        reset_on_logon = true
+        connect = ["a.example:1", "b.example:2"]
+        heartbeat_s = 20
+        password = "se\"cret"
+        logon_fields = { "9001" = "Y" }
+        header_fields = { "50" = "DESK" }
+    };
+    assert_eq!(party, toml::Value::Table(expected));
+    assert_contains(&err(&converted), &["MaxLatency has no counterpart"]);
+    assert!(!err(&converted).contains("FileStorePath") && !err(&converted).contains("cret"));
+    assert_contains(&out(&check(&firm, &file)), &["dialled at a.example:1 or b.example:2"]);
+}
+
+#[test]
+fn conversion_takes_acceptors_and_names_what_it_cannot_convert() {
+    let start = "[DEFAULT]\nConnectionType=acceptor\nSocketAcceptPort=9878\nSenderCompID=US\n\
+                 StartTime=08:00:00\nEndTime=17:00:00\n[SESSION]\nTargetCompID=A\n";
+    let second =
+        "[SESSION]\nTargetCompID=B\nBeginString=FIXT.1.1\nDefaultApplVerID=9\nNonStopSession=Y\n";
+    let converted = convert(&format!("{start}BeginString=FIX.4.2\nWeekdays=Mo,Tue\n{second}"));
+    assert_contains(
+        &out(&converted),
+        &["\"FIX42.xml\"", "[\"Mon,Tue 08:00:00-17:00:00\"]", "\"FIX.5.0SP2\"", "\"FIXT11.xml\""],
+    );
+    assert_eq!(out(&converted).matches("daily_reset = \"17:00:00\"").count(), 1);
+    assert_contains(&err(&converted), &["--listen 0.0.0.0:9878", "no_password"]);
+    for (settings, problem) in [
+        (format!("{start}BeginString=FIX.4.0"), "line 7 has BeginString="),
+        (start.to_owned(), "lacks BeginString"),
+        (format!("{start}BeginString=FIX.4.4\n{second}SenderCompID=X"), "one CompID"),
+        (format!("{start}24680"), "line 9: expected"),
+        (String::new(), "no [SESSION]"),
+    ] {
+        let converted = convert(&settings);
+        assert_eq!((converted.status.code(), out(&converted)), (Some(1), String::new()));
+        assert_contains(&err(&converted), &[problem]);
+    }
+}
