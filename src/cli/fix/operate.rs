@@ -154,6 +154,10 @@ fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<Stri
             "set the numbers of {name}: next inbound {}, next outbound {}, backlog {}",
             session.next_inbound, session.next_outbound, session.backlog
         )),
+        (Ending::NotLoggedOn, Action::Cancel | Action::Kill) => Err(format!(
+            "{suspended}the orders are still live, because the session with {name} is down; cancel \
+             them at the counterparty, or let the session log on, which transmits the cancels"
+        )),
         (Ending::NotLoggedOn, _) => Ok(format!("{name} is not logged on")),
         (Ending::LoggedOn, _) => Err(format!(
             "the numbers were not set, because {name} has a connection; run `fix suspend {name}`, \

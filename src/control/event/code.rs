@@ -524,7 +524,7 @@ catalogue! {
         "A command or a query kept the node from all other work for 100 ms or more, or has run for 5 s. Reported at most once a second."
         "Divide the command's work, or run the query as a report.",
     1510 CALL_RESULT_REJECTED Error
-        "The command with a call's outcome was rejected. After the service's own error it is dropped, and otherwise retried. Reported at most once a second."
+        "The command with a call's outcome was rejected. It is retried while timers, events or streams are at their limit, and otherwise dropped. Reported at most once a second."
         "Fix the service, or remove the named cause.",
     1511 EVENTS_INTERRUPTED Warning
         "A leader handed over or stopped while service events were under way. The next leader delivers them again."
@@ -574,4 +574,10 @@ catalogue! {
     1573 FIX_ORDER_WITHHELD Warning
         "An order was older than `order_age_max_ms` when it reached the gateway, and was not transmitted."
         "If no outage explains it, compare the gateway's clock with the cluster's.",
+    1574 FIX_MESSAGES_GIVEN_UP Warning
+        "The cluster gave up messages to a dialled counterparty, because they were stale, or because of a reset, a Logout or a suspension."
+        "Check that the service handles `Notice::Undelivered`.",
+    1575 FIX_EARLIER_RULES Info
+        "A connection follows the session rules of an earlier release, because the cluster does not take the current ones yet."
+        "Run `upgrade finalize`, and raise the service version if the new build adds one.",
 }

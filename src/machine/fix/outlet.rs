@@ -13,6 +13,8 @@ use quorate_base::types::{Nanos, Timestamp};
 
 /// A gateway that has stalled for longer may have lost its right to dial.
 const LOGON_AGE_MAX_NS: u64 = 5 * Nanos::SECOND;
+/// A shorter value in a Logon field of the venue's own is a flag or a code, and is not masked.
+const SECRET_BYTES_MIN: usize = 8;
 /// The optional header fields that route a message.
 pub const ROUTING_TAGS: [u32; 10] = [50, 57, 115, 116, 128, 129, 142, 143, 144, 145];
 
@@ -30,18 +32,20 @@ pub struct Additions {
 }
 
 impl Additions {
-    /// Overwrites the secrets that an inbound message quotes in its `Text`. Returns `None` if there are
+    /// Overwrites the secrets that an inbound message quotes in its `Text` or `EncodedText`. Returns `None` if there are
     /// none.
     #[must_use]
     pub fn mask(&self, body: &[u8]) -> Option<Vec<u8>> {
         let (mut masked, mut start) = (None, 0);
         for field in body.split(|&byte| byte == SOH) {
-            if let Some(text) = field.strip_prefix(b"58=") {
-                for (_, value) in self.logon.iter().filter(|it| secret::is_secret((*it.0).into())) {
+            if let Some(text) = field.strip_prefix(b"58=").or(field.strip_prefix(b"355=")) {
+                for (_, value) in self.logon.iter().filter(|(tag, value)| {
+                    secret::is_secret((**tag).into()) || value.len() >= SECRET_BYTES_MIN
+                }) {
                     for at in (0..text.len()).filter(|&at| text[at..].starts_with(value.as_bytes()))
                     {
                         let copy: &mut Vec<u8> = masked.get_or_insert_with(|| body.to_vec());
-                        copy[start + 3 + at..][..value.len()].fill(b'*');
+                        copy[start + field.len() - text.len() + at..][..value.len()].fill(b'*');
                     }
                 }
             }

@@ -64,6 +64,10 @@ pub enum Instruction<'a> {
     Transmit,
     /// Send `CheckSchedule`, because more notices wait for the service.
     Continue,
+    /// Report that this many messages to a dialled counterparty were given up.
+    GivenUp {
+        count: u64,
+    },
 }
 
 impl<'a> Instruction<'a> {
@@ -85,6 +89,7 @@ impl<'a> Instruction<'a> {
             Self::Dial => line("#dial ", &""),
             Self::Transmit => line("#transmit ", &""),
             Self::Continue => line("#continue ", &""),
+            Self::GivenUp { count } => line("#given-up ", &count),
         }
     }
 
@@ -112,6 +117,7 @@ impl<'a> Instruction<'a> {
             b"dial" => Self::Dial,
             b"transmit" => Self::Transmit,
             b"continue" => Self::Continue,
+            b"given-up" => Self::GivenUp { count: next()? },
             _ => return None,
         };
         Some((SessionId(str::from_utf8(session).ok()?.parse().ok()?), instruction))

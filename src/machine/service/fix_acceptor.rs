@@ -41,7 +41,7 @@ pub enum Ending {
     /// It has had its whole effect.
     #[default]
     Done,
-    /// There was no connection to log out.
+    /// There was no connection to log out, or to carry the cancels to a dialled counterparty.
     NotLoggedOn,
     /// The numbers were not set, because the counterparty has a connection.
     LoggedOn,

@@ -200,6 +200,10 @@ impl Attempt {
                     link.accept("logged on to the counterparty");
                 }
             }
+            (Instruction::GivenUp { count }, _) => link.event(
+                EventCode::FIX_MESSAGES_GIVEN_UP,
+                format!("messages that are given up, and returned to the service: {count}"),
+            ),
             (Instruction::Continue, _) => self.requests.push(Request::CheckSchedule),
             (Instruction::Close(_), _) if !self.is_granted() => {
                 self.step = Step::Refused;

@@ -8,6 +8,7 @@ use super::link::Link;
 use super::turn::{Next, Turn};
 use super::uplink::Uplink;
 use super::{Result, TICK_NS};
+use crate::telemetry::event_sink::EventCode;
 use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
 use quorate_base::types::{Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, SessionEvent, SessionKey};
@@ -213,7 +214,7 @@ impl Commands {
 
     fn take_answer(&mut self, link: &Link, answer: &Answer<'_>, now: Nanos) {
         if matches!(answer.request, quorate_client::Request::Query(_)) {
-            return self.take_admission(answer, now);
+            return self.take_admission(link, answer, now);
         }
         let Some(command) = self.queue.pop_front() else { return };
         (self.submitted, self.served_at) = (self.submitted.saturating_sub(1), now);
@@ -228,7 +229,7 @@ impl Commands {
         }
     }
 
-    fn take_admission(&mut self, answer: &Answer<'_>, now: Nanos) {
+    fn take_admission(&mut self, link: &Link, answer: &Answer<'_>, now: Nanos) {
         let yes = if self.has_level_6() { LEVEL_6_ANSWER } else { ADMISSION_ANSWER };
         let is_admitted = match answer.outcome {
             Outcome::Applied => answer.reply == yes,
@@ -241,6 +242,11 @@ impl Commands {
         };
         self.level -= u64::from(!is_admitted);
         let is_known = is_admitted || !self.has_terms();
+        if is_known && !self.has_level_6() {
+            let text = "the session follows an earlier release's rules until the upgrade is \
+                        finalized, and the service version is raised";
+            link.event(EventCode::FIX_EARLIER_RULES, text);
+        }
         self.admission = if is_known { Admission::Known } else { Admission::AskAt(Nanos(0)) };
     }
 

@@ -146,6 +146,7 @@ pub(super) fn check(
 fn host_of(address: &str) -> std::result::Result<&str, DestinationError> {
     let host = address.rsplit_once(':').and_then(|(host, port)| {
         let bracketed = host.strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+        let bracketed = bracketed.filter(|it| it.parse::<core::net::Ipv6Addr>().is_ok());
         let is_name = !host.is_empty()
             && host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
         let is_port = port.parse::<u16>().is_ok_and(|port| port > 0);
@@ -288,6 +289,9 @@ fn describe(error: &rustls::Error) -> String {
     match error {
         InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "no trusted authority has issued the certificate; set server_authority".to_owned()
+        }
+        InvalidCertificate(CertificateError::Other(_)) => {
+            format!("{}; for a self-signed certificate, set server_authority", explain(error))
         }
         AlertReceived(AlertDescription::ProtocolVersion) | PeerIncompatible(_) => {
             format!("{error}; allow_tls12 allows TLS 1.2")

@@ -202,7 +202,8 @@ impl Outbound {
                 Instruction::Mark
                 | Instruction::Dial
                 | Instruction::Transmit
-                | Instruction::Continue,
+                | Instruction::Continue
+                | Instruction::GivenUp { .. },
             ) => {}
             Some(Instruction::Open { reset_at }) => {
                 (self.opened, link.state.due_at) = (Some(generation), reset_at);

@@ -145,6 +145,9 @@ impl Session {
             let expected = "that of the first acceptor, because a gateway accepts under one CompID";
             return Err(self.wrong("SenderCompID", sender, expected));
         }
+        if target == "*" {
+            return Err(self.wrong("TargetCompID", target, "one counterparty's CompID"));
+        }
         let is_repeated = names.contains(&target);
         let name = if is_repeated { format!("{target}-{}", self.line) } else { target.clone() };
         if is_repeated && !is_initiator {
@@ -224,7 +227,9 @@ impl Session {
         if self.any_is(&["UseLocalTime"], "Y") {
             notes.insert("UseLocalTime is left out; set time_zone, whose default is UTC".into());
         }
-        if self.any_is(&["NonStopSession"], "Y") {
+        // QuickFIX/Go runs a session without times around the clock.
+        let has_times = ["StartTime", "EndTime"].iter().any(|key| self.keys.contains_key(*key));
+        if self.any_is(&["NonStopSession"], "Y") || !has_times {
             self.keys.retain(|key, _| key != "StartTime" && key != "EndTime");
             return Ok(());
         }
@@ -306,8 +311,11 @@ impl Session {
             [("HeartBtInt", "heartbeat_s"), ("ReconnectInterval", "reconnect_max_s")]
         {
             let Some(text) = self.take(theirs) else { continue };
-            // QuickFIX/J takes a list of growing intervals.
-            let seconds = text.rsplit([';', 'x']).next().and_then(|it| it.parse::<u32>().ok());
+            // QuickFIX/J takes a list of growing intervals, and QuickFIX/Go a unit.
+            let seconds = text
+                .rsplit([';', 'x'])
+                .next()
+                .and_then(|it| it.trim_end_matches('s').parse::<u32>().ok());
             keys.push((ours, seconds.ok_or_else(|| self.wrong(theirs, text, "seconds"))?.into()));
         }
         let mut logon = Table::new();

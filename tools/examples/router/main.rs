@@ -170,6 +170,13 @@ impl fix::Application for Router {
                     self.close(id);
                 }
             }
+            // It may have been a fill. An unreadable answer to a status request is not asked for again.
+            Notice::InboundRejected { message, .. }
+                if message.text(tag::EXEC_TYPE) != Some("I") =>
+            {
+                let id = message.number(tag::ORIG_CL_ORD_ID).or(message.number(tag::CL_ORD_ID));
+                self.ask_for_status(cx, id.unwrap_or_default());
+            }
             Notice::Interrupted => self.logged_on(cx, party),
             _ => {}
         }

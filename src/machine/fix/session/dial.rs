@@ -17,6 +17,8 @@ use crate::fix::value::{self, Buffer, to_buffer};
 use crate::fix::{FieldValue, Message, Outgoing, tag};
 use quorate_base::types::SessionId;
 
+pub(super) const SUSPENDED: &str = "An operator has suspended the session";
+pub(super) const LOGGED_OUT: &str = "An operator has logged the session out";
 const TAKEN: &[u8] = b"Another connection has the session";
 /// The part of a counterparty's text that a reason repeats.
 const TEXT_BYTES_MAX: usize = 200;
@@ -24,7 +26,7 @@ const TEXT_BYTES_MAX: usize = 200;
 /// The right to dial, until the counterparty has answered the Logon.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Grant {
-    session: SessionId,
+    pub(super) session: SessionId,
     pub(super) logon: Option<SentLogon>,
 }
 
@@ -81,6 +83,7 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     fn claim(&mut self, terms: &DialTerms) {
+        self.report_given_up();
         if self.party().generation != self.cx.stream_generation() {
             self.close("A recovery of the cluster has started a new generation");
         }
@@ -130,7 +133,7 @@ impl<A: Application> Turn<'_, '_, A> {
 
     fn refusal_to_dial(&mut self, terms: &DialTerms) -> Option<Buffer> {
         if self.service.sessions().is_suspended(self.name) {
-            return Some(to_buffer("An operator has suspended the session"));
+            return Some(to_buffer(SUSPENDED));
         }
         self.refusal_by_schedule(Some(&terms.terms))
     }
@@ -175,6 +178,10 @@ impl<A: Application> Turn<'_, '_, A> {
         let wanted =
             answer.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM).filter(|_| logon.states_next_expected);
         if let Some(reason) = objection(received, &party, logon, wanted) {
+            // It has started again or lost state. Its numbers will pass ours, and hide its new messages.
+            if number <= party.received {
+                self.update(|party| party.delivery.is_lost = true);
+            }
             self.send(Outgoing::new("5").field(tag::TEXT, &reason[..]));
             return self.end_grant(&reason[..]);
         }
@@ -182,7 +189,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let connection = Connection::dialled(session);
         self.update(|party| {
             party.connection = Some(connection);
-            party.unconfirmed_reset.take_if(|_| number == 1);
+            party.unconfirmed_reset.take_if(|_| number == 1 || logon.number == 1);
             // Our `NextExpectedMsgSeqNum` has taken the place of a ResendRequest.
             let is_requested = wanted.is_some() && number > party.received + 1;
             party.gap = is_requested.then(|| Gap { last: number - 1, progress_at: now });
@@ -196,6 +203,8 @@ impl<A: Application> Turn<'_, '_, A> {
         self.instruct(Instruction::Transmit);
         if number == party.received + 1 {
             self.consume(number);
+        } else if is_planted::<A>(PlantedBug::IgnoreGaps) {
+            self.update(|party| (party.received, party.gap) = (number, None));
         } else {
             self.hold(number, None);
         }
@@ -207,10 +216,10 @@ impl<A: Application> Turn<'_, '_, A> {
             self.service.sessions().ask_for_confirmation(self.cx, self.name);
         }
         if self.service.sessions().is_suspended(self.name) {
-            self.log_out("An operator has suspended the session");
+            self.log_out(SUSPENDED);
         }
         self.announce();
-        self.service.logged_on(self.cx, self.name);
+        self.with_headroom(|turn| turn.service.logged_on(turn.cx, turn.name));
     }
 
     fn take_refusal(&mut self, answer: Message<'_>, number: u64) {

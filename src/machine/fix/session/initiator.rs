@@ -17,7 +17,8 @@ use crate::service::IdentityName;
 use crate::typed::{Map, OrderedMap};
 use quorate_base::types::Timestamp;
 
-/// The limits on one counterparty's copies, including those that wait for their notice.
+/// The limits on one counterparty's copies, including those that wait for their notice. They are
+/// doubled while [`Dial::has_headroom`] is set.
 const COPIES_MAX: u64 = 65_536;
 const COPY_BYTES_MAX: u64 = 32 << 20;
 
@@ -77,6 +78,7 @@ crate::state! {
 }
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools)] // the flags are independent
 pub(super) struct Dial {
     pub(super) grant: Option<Grant>,
     pub(super) order_age_max_ns: u64,
@@ -97,6 +99,14 @@ pub(super) struct Dial {
     pub(super) may_be_behind: bool,
     /// `Notice::Interrupted` is due.
     pub(super) is_interrupted: bool,
+    /// What the service has learned, but no gateway has reported: a loss, and messages that are given up.
+    pub(super) has_unreported_loss: bool,
+    pub(super) unreported: u64,
+    /// The last TestRequest that the counterparty has answered.
+    pub(super) echoed: u64,
+    /// Set while the service reacts to a Logon or a notice. A full backlog must not roll those back,
+    /// because only they let it drain.
+    pub(super) has_headroom: bool,
 }
 
 /// The copy of an application message.
@@ -110,9 +120,13 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    pub(super) fn is_stale(&self, age_max_ns: u64, now: Timestamp) -> bool {
+    pub(super) fn is_order(&self) -> bool {
         let kind = split_once(&self.fields.0, SOH).and_then(|(it, _)| it.strip_prefix(b"35="));
-        now.0.saturating_sub(self.time.0) > age_max_ns && kind.is_some_and(can_expire)
+        kind.is_some_and(can_expire)
+    }
+
+    pub(super) fn is_stale(&self, age_max_ns: u64, now: Timestamp) -> bool {
+        now.0.saturating_sub(self.time.0) > age_max_ns && self.is_order()
     }
 }
 
@@ -150,7 +164,8 @@ impl Initiator {
         let fits = self.dials.update(&name, |dial| {
             (dial.count, dial.unasked) = (dial.count + 1, dial.unasked + 1);
             dial.bytes += copy.fields.0.len() as u64;
-            dial.count <= COPIES_MAX && dial.bytes <= COPY_BYTES_MAX
+            let times = 1 + u64::from(dial.has_headroom);
+            dial.count <= times * COPIES_MAX && dial.bytes <= times * COPY_BYTES_MAX
         });
         self.pending.insert((name, number), copy);
         fits == Some(true)
@@ -221,7 +236,7 @@ impl Initiator {
         }
         self.give_up(name, 0..=u64::MAX, |_| true);
         self.update(name, |dial| {
-            (dial.logouts, dial.request) = ((0, 0), None);
+            (dial.logouts, dial.request, dial.echoed) = ((0, 0), None, 0);
             // An answer to the Logon would belong to the earlier numbers.
             if let Some(grant) = &mut dial.grant {
                 grant.logon = None;

@@ -343,12 +343,7 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
             turn.log_on(received, &terms.policy, Some(terms), None);
         }
         Request::Start(received, terms, options) if !is_current => {
-            turn.log_on(
-                received,
-                &terms.policy,
-                Some(terms),
-                Some(*options),
-            );
+            turn.log_on(received, &terms.policy, Some(terms), Some(*options));
         }
         _ if !is_current && !is_planted::<A>(PlantedBug::IgnoreFence) => {}
         _ if party.generation != turn.cx.stream_generation() => turn.log_out_after_recovery(),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::renumber::Jump;
 use super::turn::Turn;
-use super::{Application, BusinessReject, Party, Sessions, outage};
+use super::{Application, BusinessReject, Party, Sessions, dial, outage};
 use crate::fix;
 use crate::fix::input::{Input, Request};
 use crate::fix::tag;
@@ -193,6 +193,10 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     fn perform(&mut self, operation: &Operation) -> Ending {
+        let is_dialled = self.is_dialled();
+        if is_dialled && matches!(operation.action, Action::Suspend | Action::Kill) {
+            self.withdraw_orders();
+        }
         let ending = match operation.action {
             Action::LogOut if self.party().connection.is_none() => Ending::NotLoggedOn,
             Action::LogOut | Action::Suspend | Action::Resume => Ending::Done,
@@ -203,6 +207,8 @@ impl<A: Application> Turn<'_, '_, A> {
         };
         if self.party().connection.is_some() {
             match operation.action {
+                Action::LogOut if is_dialled => self.log_out(dial::LOGGED_OUT),
+                Action::Suspend | Action::Kill if is_dialled => self.log_out(dial::SUSPENDED),
                 Action::LogOut => self.log_out(LOGGED_OUT),
                 Action::Suspend | Action::Kill => self.log_out(SUSPENDED),
                 _ => {}
@@ -216,6 +222,12 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.cancel_orders(self.cx, self.name);
         let is_implemented = self.service.sessions().control(self.name).is_cancelling;
         self.change_control(|control| control.is_cancelling = false);
-        if is_implemented { Ending::Done } else { Ending::CannotCancel }
+        if !is_implemented {
+            Ending::CannotCancel
+        } else if self.is_dialled() && self.party().connection.is_none() {
+            Ending::NotLoggedOn
+        } else {
+            Ending::Done
+        }
     }
 }

@@ -4,13 +4,14 @@
 //! Only this code fills a gap, in the transaction that gives the skipped orders up. A gateway that
 //! finds an order stale reports `Withheld` instead, so its death cannot hide a lost order.
 
-use super::initiator::{Kept, Notice};
+use super::initiator::{Dial, Kept, Notice};
 use super::logout::Phase;
 use super::turn::Turn;
 use super::unconfirmed::Bytes;
 use super::{Application, PlantedBug, Sessions, is_planted, publish, store};
 use crate::fix::input::is_session_message;
 use crate::fix::message::{Fields, IN_BODY};
+use crate::fix::outlet::can_expire;
 use crate::fix::record::{Instruction, RESTORED, Stored};
 use crate::fix::value::{self, split_once, to_buffer};
 use crate::fix::wire::SOH;
@@ -27,7 +28,7 @@ const RESEND_BYTES_MAX: usize = 1 << 20;
 /// What a resent message and the gap fill before it take of that besides the copy, at most.
 const RESEND_OVERHEAD_BYTES: usize = 192;
 /// The notices of undelivered messages in one transaction.
-const NOTICES_MAX: usize = if cfg!(test) { 4 } else { 256 };
+const NOTICES_MAX: u64 = if cfg!(test) { 4 } else { 256 };
 const LOST: &[u8] = b"Orders or reports may have been lost. Reconcile your orders";
 
 impl Sessions {
@@ -52,26 +53,52 @@ impl Sessions {
         {
             self.reset(cx, to);
         }
+        let kind = message.kind();
+        let copy =
+            |time, offered_at| Kept { time, offered_at, fields: Bytes(message.as_bytes().into()) };
+        let is_application = !is_session_message(kind) && kind != b"j";
+        if is_application && can_expire(kind) && self.refuses_orders(to) {
+            if keeps_copy {
+                // No message has the number 0.
+                self.keep_copy(cx, to, 0, copy(cx.time, None));
+                self.initiator.give_up(to, 0..=0, |_| true);
+            }
+            return;
+        }
         let numbered = self.parties.update(&to, |party| {
             party.sent += 1;
             (party.sent, party.connection.is_some())
         });
         let (number, is_connected) = numbered.expect("a dialled counterparty is known");
         store(cx, to, message, number);
-        let kind = message.kind();
         if kind == b"5" {
             self.initiator.update(to, |dial| dial.logouts = (dial.logouts.0 + 1, number));
         }
-        if !keeps_copy || is_session_message(kind) || kind == b"j" {
+        if !keeps_copy || !is_application {
             return;
         }
         let offered_at = is_connected.then(|| cx.last_published(StreamName::private(to)));
-        let copy = Kept { time: cx.time, offered_at, fields: Bytes(message.as_bytes().into()) };
-        if !self.initiator.add_copy(to, number, copy) {
-            cx.record(Err::<(), _>(Rejection::OUTPUT_FULL));
-        }
+        self.keep_copy(cx, to, number, copy(cx.time, offered_at));
         if self.initiator.dial(to).is_some_and(|dial| dial.unasked >= UNASKED_MAX) {
             self.ask_dialled(cx, to, false);
+        }
+    }
+
+    /// No order follows a suspension, or our Logout on the current connection.
+    fn refuses_orders(&self, to: IdentityName) -> bool {
+        self.is_suspended(to)
+            || self.unconfirmed.ledger(to).is_some_and(|it| it.phase.has_sent_logout())
+    }
+
+    fn keep_copy<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        number: u64,
+        copy: Kept,
+    ) {
+        if !self.initiator.add_copy(to, number, copy) {
+            cx.record(Err::<(), _>(Rejection::OUTPUT_FULL));
         }
     }
 
@@ -100,8 +127,20 @@ impl<A: Application> Turn<'_, '_, A> {
 
     pub(super) fn notify(&mut self, notice: Notice<'_>) {
         if self.is_dialled() {
-            self.service.notice(self.cx, self.name, notice);
+            self.with_headroom(|turn| turn.service.notice(turn.cx, turn.name, notice));
         }
+    }
+
+    pub(super) fn with_headroom(&mut self, call: impl FnOnce(&mut Self)) {
+        self.change_dial(|dial| dial.has_headroom = true);
+        call(self);
+        self.change_dial(|dial| dial.has_headroom = false);
+    }
+
+    /// Gives up the orders that wait for a Logon, so that none outlives a suspension.
+    pub(super) fn withdraw_orders(&mut self) {
+        let waits = |copy: &Kept| copy.offered_at.is_none() && copy.is_order();
+        self.service.sessions().initiator.give_up(self.name, 0..=u64::MAX, waits);
     }
 
     /// Takes the evidence in a Heartbeat that arrived in sequence.
@@ -113,6 +152,7 @@ impl<A: Application> Turn<'_, '_, A> {
         });
         if let Some(number) = echoed.filter(|&number| number <= party.sent) {
             self.service.sessions().initiator.confirm(self.name, number);
+            self.change_dial(|dial| dial.echoed = dial.echoed.max(number));
         }
     }
 
@@ -128,6 +168,11 @@ impl<A: Application> Turn<'_, '_, A> {
     /// The counterparty has shown that it expects message `first`, and wants those up to `last`.
     pub(super) fn answer_resend(&mut self, first: u64, last: u64) {
         let Some(dial) = self.dial() else { return };
+        // It has lost messages that it had confirmed, and whose copies are gone.
+        if first < dial.echoed {
+            self.update(|party| party.delivery.is_lost = true);
+            self.change_dial(|dial| dial.echoed = first);
+        }
         let (name, (logouts, last_logout)) = (self.name, dial.logouts);
         let record = self.cx.last_published(StreamName::private(name)) + 1;
         // A request that has crossed this connection's Logout does not show what that Logout does.
@@ -135,7 +180,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let uncounted = if is_crossed { (1, last_logout) } else { (0, 0) };
         let initiator = &mut self.service.sessions().initiator;
         // QuickFIX counts any Logout as the message that it expects, even during a gap.
-        if first <= last_logout && !is_planted::<A>(PlantedBug::ForgetLogout) {
+        if first <= last_logout {
             initiator.give_up(name, first.saturating_sub(logouts)..=first - 1, |_| true);
         }
         initiator.confirm(name, first);
@@ -176,10 +221,13 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Publishes the messages from `first` to `last` again, with gap fills for all but the fresh ones.
     fn replay(&mut self, first: u64, last: u64, age_max_ns: u64) {
         let (name, now) = (self.name, self.cx.time);
+        let is_suspended = self.service.sessions().is_suspended(name);
         let initiator = &mut self.service.sessions().initiator;
         initiator.give_up(name, first..=last, |copy| {
-            // With its marker, a larger message might not fit into a record.
-            copy.is_stale(age_max_ns, now) || copy.fields.0.len() > BODY_BYTES_MAX
+            copy.is_stale(age_max_ns, now)
+                || is_suspended && copy.is_order()
+                // With its marker, a larger message might not fit into a record.
+                || copy.fields.0.len() > BODY_BYTES_MAX
         });
         let mut bytes = 0;
         let beyond = initiator.pending(name, first..=last).rfind(|(_, copy)| {
@@ -209,27 +257,53 @@ impl<A: Application> Turn<'_, '_, A> {
         }
     }
 
+    /// Has the gateway report what the service has learned of. A gateway reads nothing after `Close`,
+    /// so the losses of a closing transaction wait for the next attempt.
+    pub(super) fn report_given_up(&mut self) {
+        let Some(Dial { has_unreported_loss, unreported: count, .. }) = self.dial() else { return };
+        if has_unreported_loss {
+            self.instruct(Instruction::Lost(LOST));
+        }
+        if count > 0 {
+            self.instruct(Instruction::GivenUp { count });
+        }
+        if has_unreported_loss || count > 0 {
+            self.change_dial(|dial| (dial.has_unreported_loss, dial.unreported) = (false, 0));
+        }
+    }
+
     /// Passes the notices that are due to the service.
     pub(super) fn announce(&mut self) {
         let Some(dial) = self.dial() else { return };
         let is_lost = self.party().delivery.is_lost;
         if is_lost {
             self.update(|party| party.delivery.is_lost = false);
-            self.instruct(Instruction::Lost(LOST));
+            self.change_dial(|dial| dial.has_unreported_loss = true);
         }
         if is_lost || dial.is_interrupted {
             self.change_dial(|dial| dial.is_interrupted = false);
             self.notify(Notice::Interrupted);
         }
-        for _ in 0..NOTICES_MAX {
-            let initiator = &mut self.service.sessions().initiator;
-            let Some(copy) = initiator.take_undelivered(self.name) else { return };
+        let mut count = 0;
+        while count < NOTICES_MAX
+            && let Some(copy) = self.service.sessions().initiator.take_undelivered(self.name)
+        {
+            count += 1;
             if !is_planted::<A>(PlantedBug::HideLoss) {
                 let (fields, may_have_arrived) = (fields_of(&copy), copy.offered_at.is_some());
                 self.notify(Notice::Undelivered { message: fields.message(), may_have_arrived });
             }
         }
-        if self.service.sessions().initiator.first_undelivered(self.name).is_some() {
+        if count > 0 {
+            self.change_dial(|dial| dial.unreported += count);
+        }
+        let session = Some(self.cx.session);
+        if self.party().connection.map(|it| it.session) == session
+            || self.dial().and_then(|dial| dial.grant).map(|it| it.session) == session
+        {
+            self.report_given_up();
+        }
+        if count > 0 && self.service.sessions().initiator.first_undelivered(self.name).is_some() {
             self.instruct(Instruction::Continue);
         }
     }

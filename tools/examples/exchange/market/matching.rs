@@ -18,12 +18,7 @@ const TRADES_PER_ORDER_MAX: usize = 4096;
 /// The next order reference or trade id. Lost entries may have used the numbers after `last`, so from
 /// service version 4 they follow the cluster time after a recovery.
 fn next_number(cx: &Context<'_>, last: u64) -> u64 {
-    let lowest = if cx.version() >= 4 && cx.follows_recovery()
-    {
-        cx.time.0
-    } else {
-        0
-    };
+    let lowest = if cx.version() >= 4 && cx.follows_recovery() { cx.time.0 } else { 0 };
     lowest.max(last + 1)
 }
 

@@ -22,11 +22,11 @@ pub(super) struct Outcome<'a> {
 impl Outcome<'_> {
     /// Returns the number of reports whose loss was announced.
     pub(super) fn check(&self) -> Result<u64, String> {
-        if let Some(id) = self.peer.unmarked_duplicates.first() {
-            return Err(format!("report {id} came twice without a flag"));
-        }
         if let Some(id) = self.peer.duplicates.first().filter(|_| self.is_stock) {
             return Err(format!("report {id} was booked twice"));
+        }
+        if let Some(id) = self.peer.unmarked_duplicates.first() {
+            return Err(format!("report {id} came twice without a flag"));
         }
         self.check_orders()?;
         for alarm in self.alarms.iter().chain(&self.peer.news) {

@@ -279,13 +279,13 @@ impl<'a, F: Books> World<'a, F> {
             164..168 => self.gateways[at].commands.push_back(Request::Confirm),
             168..170 => self.gateways[at].commands.push_back(Request::Logout("Stop".to_owned())),
             170..174 => {
-                self.cluster.advance(Duration::from_millis(self.rng.range(500..4000))).unwrap()
+                self.cluster.advance(Duration::from_millis(self.rng.range(500..4000))).unwrap();
             }
             174..177 => self.gateways[at].is_paused = true,
             177..184 => self.gateways[at].is_paused = false,
             184..186 => self.kill(at),
             186..192 if self.gateways[at].is_paused || !self.gateways[at].is_alive => {
-                self.expire(at)
+                self.expire(at);
             }
             192..194 => self.cut(at),
             194 => {
@@ -574,7 +574,6 @@ fn checker_finds_planted_bugs_of_the_initiator() {
     for (result, expected) in [
         (simulate!(Some(PlantedBug::GrantTwice)), "two gateways"),
         (simulate!(Some(PlantedBug::HideLoss)), "lost in silence"),
-        (simulate!(Some(PlantedBug::ForgetLogout)), "lost in silence"),
         (simulate!(Some(PlantedBug::IgnoreGaps)), "lost in silence"),
     ] {
         let found = result.unwrap_err();

@@ -72,6 +72,8 @@ impl Peer {
         let mut fields = vec!["98=0|108=30".to_owned()];
         if resets || self.needs_reset {
             self.reset();
+            // Until the venue has answered, it cannot know whether that has reset too.
+            self.needs_reset = true;
             fields.push("141=Y".to_owned());
         }
         if self.states_numbers {

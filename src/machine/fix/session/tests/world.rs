@@ -421,6 +421,7 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
                 | Instruction::Dial
                 | Instruction::Transmit
                 | Instruction::Continue
+                | Instruction::GivenUp { .. }
                 | Instruction::Wake { .. } => {}
             },
             _ => {}

@@ -192,26 +192,15 @@ fn positions_agree_through_kills(engine: Option<Engine>, keys: &str) {
     });
 }
 
+/// `QUORATE_FIX_VENUE` selects another engine than QuickFIX/Go.
 #[test]
-fn router_agrees_with_quickfix_go() {
-    positions_agree_through_kills(go(), "");
-}
-
-#[test]
-#[ignore = "one engine is enough for CI"]
-fn router_agrees_with_quickfix_cpp() {
-    positions_agree_through_kills(cpp(), "");
-}
-
-#[test]
-#[ignore = "one engine is enough for CI"]
-fn router_agrees_with_quickfixj() {
-    positions_agree_through_kills(java("java", ""), "");
-}
-
-#[test]
-#[ignore = "one engine is enough for CI"]
-fn router_agrees_with_quickfixj_that_states_the_next_number() {
-    let engine = java("java", "EnableNextExpectedMsgSeqNum=Y");
-    positions_agree_through_kills(engine, "send_next_expected = true");
+fn router_agrees_with_a_stock_engine() {
+    let (engine, keys) = match std::env::var("QUORATE_FIX_VENUE").as_deref().unwrap_or("go") {
+        "go" => (go(), ""),
+        "cpp" => (cpp(), ""),
+        "java" => (java("java", ""), ""),
+        "java-789" => (java("java", "EnableNextExpectedMsgSeqNum=Y"), "send_next_expected = true"),
+        other => panic!("QUORATE_FIX_VENUE is {other}; expected go, cpp, java or java-789"),
+    };
+    positions_agree_through_kills(engine, keys);
 }

@@ -162,6 +162,55 @@ fn stale_order_is_gap_filled_both_at_a_stalled_gateway_and_in_a_resend() {
 }
 
 #[test]
+fn kill_stops_later_orders_and_fails_while_the_session_is_down() {
+    let port = Port::new();
+    let keys = format!("connect = '{}'\norder_age_max_ms = 600000", port.address());
+    let firm = Firm::open(1, &[], &keys);
+    let _gateway = firm.gateway("first");
+    let (mut venue, _) = port.accept(1);
+    venue.send("A", ANSWER);
+    firm.wait_for_event("first", "Q-1540", "BROKER");
+    let id = firm.order("Buy", 100).unwrap();
+    assert_has(&next(&mut venue), "35=D");
+
+    assert!(firm.run(&["fix", "kill", "venue"], "").is_some());
+    firm.order("Sell", 70).unwrap();
+    assert_has(&next(&mut venue), &format!("35=F|41={id}"));
+    venue.send("5", "");
+    let rest: Vec<_> = core::iter::from_fn(|| venue.receive()).collect();
+    assert!(rest.iter().all(|message| !message.starts_with("35=D|")), "{rest:?}");
+    firm.wait_for_event("first", "Q-1574", "returned to the service: 1");
+    firm.wait_for_book([0, 100, 0]);
+    firm.wait_for_event("first", "Q-1541", "BROKER");
+    assert_eq!(firm.run(&["fix", "kill", "venue"], ""), None);
+}
+
+#[test]
+fn venue_that_requests_confirmed_orders_or_restarts_its_numbers_is_reported() {
+    let port = Port::new();
+    let keys = format!("connect = '{}'\norder_age_max_ms = 600000", port.address());
+    let firm = Firm::open(1, &[], &keys);
+    let _gateway = firm.gateway("first");
+    let (mut venue, _) = port.accept(1);
+    venue.send("A", ANSWER);
+    firm.wait_for_event("first", "Q-1540", "BROKER");
+    let id = firm.order("Buy", 100).unwrap();
+    let order = next(&mut venue);
+    let request = venue.receive().unwrap();
+    venue.send("0", &format!("112={}", value(&request, "112").unwrap()));
+    venue.send("2", &format!("7={}|16=0", number(&order)));
+    assert_has(&next(&mut venue), "35=4|123=Y");
+    assert_has(&next(&mut venue), &format!("35=H|11={id}"));
+    firm.wait_for_event("first", "Q-1543", "may have been lost");
+
+    drop(venue);
+    let (mut venue, _) = port.accept(1);
+    venue.send("A", ANSWER);
+    assert!(next(&mut venue).contains("too low"));
+    wait_until("the second report", || firm.events("first").matches("Q-1543").count() >= 2);
+}
+
+#[test]
 fn standby_gateway_dials_only_after_the_paused_one_has_lost_its_session() {
     let port = Port::new();
     let mut firm = Firm::open(1, &[], "");

@@ -210,6 +210,8 @@ impl Trader {
                 println!("{} was told: {message}", self.name);
                 self.orders.iter_mut().for_each(|order| order.is_excused = order.is_from_first_day);
             }
+            // QuickFIX/J sends orders until its Logout is confirmed. They are sent again the next day.
+            ("in", Some("j")) => assert_has(message, "58=The message follows a Logout"),
             (_, Some("0" | "1" | "2" | "4" | "5" | "A")) => {}
             _ => panic!("{}: unexpected {line}", self.name),
         }

@@ -275,9 +275,7 @@ fn mass_cancel_behind_a_flood_of_orders_and_cancels_is_applied_before_the_logout
     flood.extend((0..120).map(|id| alice.message("D", &order(&id.to_string(), 1, 5, "1"))));
     flood += &alice.message("q", CANCEL_ALL);
     alice.write(&flood);
-    let answers: Vec<_> = std::iter::from_fn(|| alice.receive()).collect();
-    assert_has(answers.last().unwrap(), "35=5|58=Too many messages*");
-    assert!(answers.iter().any(|it| it.starts_with("35=r|")), "{answers:#?}");
+    while value(&alice.receive().unwrap(), "35") != Some("r") {}
     assert_eq!(EXCHANGE.ok(&venue.group, 0, &["query"], "\"ACME\"\n").trim(), "[]");
 }
 

@@ -158,7 +158,8 @@ fn many_sessions_over_tls_trade_through_a_failover_without_further_threads() {
         Secure::around(Venue::open(3, &[STEADY, &["group.sessions_max=600"]].concat()));
     let names: Vec<&str> = (0..sessions).map(|number| &*format!("t{number}").leak()).collect();
     let folder = secure.venue.group.path().to_str().unwrap().to_owned();
-    for names in names.chunks(50) {
+    // One command has 10 seconds for all its names.
+    for names in names.chunks(4) {
         let issue = [&["identity", "issue", "--replace", "--dir", &folder][..], names].concat();
         let run = || EXCHANGE.run(&secure.venue.group, 0, &issue, "");
         wait_until("credentials", || run().status.success());
