@@ -5,7 +5,7 @@ use core::ops::Range;
 use super::entry;
 use super::history::{Claim, Start};
 use super::notice::{
-    MEMBERS_NOTICE, Notice, Reason, Refusal, fingerprint_notice, parse_fingerprint,
+    MEMBERS_NOTICE, Notice, READ_NOTICE, Reason, Refusal, fingerprint_notice, parse_fingerprint,
 };
 use super::position::StreamPosition;
 use super::server::HEARTBEAT_NS;
@@ -241,6 +241,8 @@ impl Follower {
         if self.phase == Phase::Streaming && now >= self.heartbeat_at {
             self.heartbeat_at = now.plus(HEARTBEAT_NS / 2);
             if self.output.is_empty() {
+                let read = format!("{READ_NOTICE}{}", self.next_number());
+                Packet::Debug(read.as_bytes()).append(&mut self.output);
                 Packet::ClientHeartbeat.append(&mut self.output);
             }
         }

@@ -6,7 +6,7 @@ use super::all_streams::AllStreams;
 use super::currency::Currency;
 use super::delivery::{LogFeed, Source, Subscription, explain_hole, refusal};
 use super::history::{Claim, History, NoStart, Start};
-use super::notice::Refusal;
+use super::notice::{Reason, Refusal};
 use super::resume::{Certainty, View};
 use super::server::{Connection, LAG_WAIT_NS, Request};
 use super::sessions::{UNNAMED, resumable_name};
@@ -69,8 +69,15 @@ impl Logins<'_> {
         now: Nanos,
     ) -> Result<Subscription<H::User>, NoStart> {
         let request = connection.request().expect("the connection is in the phase Requested");
-        let (user, stream, claim) = host.admit((connection, request), self.output)?;
         let stale = self.currency.stale();
+        let admitted = host.admit((connection, request), self.output);
+        let (user, stream, claim) = admitted.map_err(|refusal| match stale {
+            // A node that is behind may not know the credential or the grant yet.
+            Some(stale) if refusal.reason == Reason::Denied => {
+                Refusal::unavailable(format!("{stale}; by its own state: {}", refusal.text))
+            }
+            _ => refusal,
+        })?;
         let objection = stale.map(|stale| Refusal::unavailable(stale.to_string()));
         match objection.clone() {
             Some(refusal) if self.currency.has_diverged() => return Err(refusal.into()),

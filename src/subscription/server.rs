@@ -2,7 +2,7 @@
 
 use super::history::{Claim, History, Start, session_name, split_session};
 use super::notice::{
-    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, Refusal, SCHEMA_NOTICE, TRUNK_NOTICE,
+    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, READ_NOTICE, Refusal, SCHEMA_NOTICE, TRUNK_NOTICE,
     fingerprint_notice, parse_fingerprint,
 };
 use super::soup::{PAYLOAD_BYTES_MAX, Packet, append_sequenced};
@@ -74,6 +74,8 @@ pub struct Connection {
     /// The login asks for the schema instead of a stream.
     wants_schema: bool,
     wants_trunk: bool,
+    /// See [`Connection::unread_from`].
+    unread_from: Option<u64>,
     request: Option<Request>,
     /// The login's session field, unless a notice has replaced it.
     session: Option<Vec<u8>>,
@@ -97,6 +99,7 @@ impl Connection {
             members: None,
             wants_schema: false,
             wants_trunk: false,
+            unread_from: None,
             request: None,
             session: None,
             refusal: None,
@@ -197,11 +200,17 @@ impl Connection {
                 self.phase = Phase::Requested;
                 self.deadline = now.plus(LAG_WAIT_NS + self.timeouts.silence_ns);
             }
-            (Packet::Debug(_) | Packet::ClientHeartbeat, Phase::Streaming) => {
+            (Packet::Debug(text), Phase::Streaming) => {
+                let number = text.strip_prefix(READ_NOTICE.as_bytes());
+                let number = number.and_then(|it| str::from_utf8(it).ok()?.parse().ok());
+                self.unread_from = number.filter(|it| *it > 0).or(self.unread_from);
+                self.deadline = now.plus(self.timeouts.silence_ns);
+            }
+            (Packet::ClientHeartbeat, Phase::Streaming) => {
                 self.deadline = now.plus(self.timeouts.silence_ns);
             }
             (Packet::Debug(_) | Packet::ClientHeartbeat, _) => {}
-            (Packet::Logout, _) => self.close(),
+            (Packet::Logout, _) => self.leave(),
             _ => {
                 let text = "a subscriber may send only one login, heartbeats and a logout";
                 self.refuse(Refusal::unavailable(text), now);
@@ -273,6 +282,20 @@ impl Connection {
         }
         self.refusal = Some(refusal);
         (self.phase, self.deadline) = (Phase::Closing, now.plus(CLOSE_NS));
+    }
+
+    /// The first message that a library had not read at its last heartbeat. Later ones may lie in
+    /// the buffers of a subscriber that hangs.
+    #[must_use]
+    pub fn unread_from(&self) -> Option<u64> {
+        self.unread_from
+    }
+
+    /// Ends a connection that the subscriber has closed in order. One that is killed with unread
+    /// bytes resets it instead.
+    pub fn leave(&mut self) {
+        self.unread_from = None;
+        self.close();
     }
 
     /// Ends the connection without sending anything more.

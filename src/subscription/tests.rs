@@ -178,6 +178,20 @@ fn deliver(
 }
 
 #[test]
+fn node_knows_what_a_subscriber_has_read_until_that_leaves_in_order() {
+    let mut follower = follower(Start::Oldest);
+    let mut server = log_in(&mut follower, &history(), second(0));
+    server.push(b"read");
+    deliver(&mut follower, server.pending(), second(0)).unwrap();
+    server.push(b"in the socket");
+    server.receive(follower.pending(second(1)), second(1));
+    server.close();
+    assert_eq!(server.unread_from(), Some(6));
+    server.leave();
+    assert_eq!(server.unread_from(), None);
+}
+
+#[test]
 fn message_that_a_silent_node_began_is_read_whole_from_the_next() {
     let large: Vec<u8> = (0..3 * PAYLOAD_BYTES_MAX).map(|index| index as u8).collect();
     let mut follower = follower(Start::Oldest);

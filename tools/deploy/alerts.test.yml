@@ -182,6 +182,20 @@ tests:
             exp_annotations:
               summary: "A timer keeps failing on a. See event Q-1501."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratetimerfailing"
+  - name: CallFailed
+    interval: 10s
+    input_series:
+      - {series: 'quorate_calls_given_up_total{job="quorate",instance="a"}', values: 1x120}
+      - {series: 'quorate_call_results_rejected_total{job="quorate",instance="a"}', values: 0x40 1x80}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateCallFailed}
+      - eval_time: 12m
+        alertname: QuorateCallFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a gave up a call to another system, or the outcome of one was rejected."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecallfailed"
   - name: QueryPanicked
     interval: 10s
     input_series:

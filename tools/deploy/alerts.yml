@@ -83,6 +83,12 @@ groups:
         annotations:
           summary: "A timer keeps failing on {{ $labels.instance }}. See event Q-1501."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratetimerfailing"
+      - alert: QuorateCallFailed
+        expr: increase(quorate_calls_given_up_total[10m]) + increase(quorate_call_results_rejected_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} gave up a call to another system, or the outcome of one was rejected."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecallfailed"
       - alert: QuorateQueryPanicked
         expr: increase(quorate_query_panics_total[10m]) > 0
         labels: {severity: warning}

@@ -26,11 +26,16 @@ pub(super) struct Dump<'a> {
 }
 
 impl<'a> Dump<'a> {
-    /// Empties `position_file`, so that an unfinished dump never has the position of an earlier one.
+    /// Empties the position file, so that a failed dump never has the position of an earlier one.
+    pub(super) fn open_position_file(path: &Path) -> Result<(PathBuf, File), Failure> {
+        let file = File::create(path).map_err(|error| Failure::file(path, error))?;
+        Ok((path.to_owned(), file))
+    }
+
     pub(super) fn prepare(
         codec: Codec,
         collections: &'a [String],
-        position_file: Option<&Path>,
+        position_file: Option<(PathBuf, File)>,
     ) -> Result<Self, Failure> {
         let schema = codec.schema().ok_or_else(|| {
             Failure::usage(format_args!(
@@ -47,11 +52,7 @@ impl<'a> Dump<'a> {
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(Failure::usage(format_args!("{problem}; the collections are: {known}")));
         }
-        let create = |path: &Path| {
-            let file = File::create(path).map_err(|error| Failure::file(path, error));
-            file.map(|file| (path.to_owned(), file))
-        };
-        Ok(Self { schema, collections, position_file: position_file.map(create).transpose()? })
+        Ok(Self { schema, collections, position_file })
     }
 
     /// Prints the rows. The position follows only if all of them were written.

@@ -83,13 +83,14 @@ enum Answer {
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
+    let position_file = args.position_file.as_deref().map(Dump::open_position_file).transpose()?;
     let settings = args.config.settings()?;
     let (group, directory) = (&settings.group, &settings.node.data_dir);
     let directory =
         &history_of(directory, group.id).map_err(|error| Failure::file(directory, error))?;
     let codec = program.codec(group);
     let queries = parse_queries(args, codec)?;
-    let prepare = || Dump::prepare(codec, &args.dump, args.position_file.as_deref());
+    let prepare = || Dump::prepare(codec, &args.dump, position_file);
     let dump = (!args.dump.is_empty()).then(prepare).transpose()?;
     if (dump.is_some() || !queries.is_empty())
         && let Err(refused) = background::stand_back(background::Work::Guest)

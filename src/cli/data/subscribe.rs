@@ -33,6 +33,7 @@ const ASK_AGAIN: Duration = Duration::from_secs(5);
 /// Connects to the node's output.listen, and continues at another node if that one fails. Exits
 /// with 1 if access is denied, the message is no longer kept, or the stream was cut before it.
 #[derive(clap::Args)]
+#[allow(clippy::struct_excessive_bools)] // each is a flag
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,

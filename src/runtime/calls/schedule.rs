@@ -23,11 +23,13 @@ pub(super) struct Job {
     pub(super) attempts: u32,
     /// The command that the call has produced, if the log has not taken it yet.
     pub(super) result: Option<Vec<u8>>,
+    /// The error of the last attempt, once no further one may be made.
+    pub(super) failure: Option<String>,
 }
 
 impl Job {
     pub(super) const fn new(lane: u64, delivery: Delivery, event: &ServiceEvent) -> Self {
-        Self { lane, delivery, event: *event, attempts: 0, result: None }
+        Self { lane, delivery, event: *event, attempts: 0, result: None, failure: None }
     }
 }
 

@@ -185,9 +185,11 @@ impl Worker {
         let Self { pool, handler, shield, .. } = self;
         job.attempts = job.attempts.saturating_add(1);
         let (event, attempts) = (&job.event, job.attempts);
-        let outcome = shielded(shield, || handler(event, attempts));
+        let was_final = job.failure.is_some();
+        let outcome =
+            job.failure.take().map_or_else(|| shielded(shield, || handler(event, attempts)), Err);
         // A call that has succeeded is not made again just because its command is too long.
-        let is_final = outcome.is_ok();
+        let is_final = was_final || outcome.is_ok();
         let why = match outcome.and_then(check_length) {
             Ok(command) => return Ok(command),
             Err(why) => why,
@@ -195,6 +197,7 @@ impl Worker {
         pool.events.count_failure();
         let results = pool.results.as_ref().filter(|it| is_final || attempts >= it.attempts_max);
         let Some(results) = results else { return Err(why) };
+        job.failure = Some(why.clone());
         let cut = (0..=REASON_BYTES_MAX).rfind(|end| why.is_char_boundary(*end)).unwrap_or(0);
         let command = shielded(shield, || (results.failure)(event.bytes(), &why[..cut]))
             .and_then(check_length)

@@ -53,6 +53,7 @@ impl Margins {
     pub(super) fn note(&mut self, peer: &Peer, now: Nanos) {
         let Some(subscription) = &peer.subscription else { return };
         let Some(next) = subscription.next_number() else { return };
+        let next = peer.connection.unread_from().map_or(next, |unread| unread.min(next));
         let (user, identity) = (subscription.user, subscription.user.identity());
         let known = self.known.entry((identity, subscription.stream)).or_insert(Known {
             user,

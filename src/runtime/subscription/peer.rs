@@ -61,7 +61,7 @@ impl Peer {
         }
         let mut bytes = [0; 1024];
         match self.socket.read(&mut bytes) {
-            Ok(0) => self.connection.close(),
+            Ok(0) => self.connection.leave(),
             Ok(count) => self.connection.receive(&bytes[..count], now),
             Err(error) if error.kind() == ErrorKind::WouldBlock => self.readable = false,
             Err(error) => {

@@ -54,6 +54,8 @@ impl Effects {
                 format!("{number} has two results on node {node}"),
             ));
         }
+        // A user's service would not understand these results.
+        let sends_results = !ledger.has_guest();
         let results = ledger.results();
         let before = self.results.insert(node, results).unwrap_or(0);
         coverage.hit("call-result", results.saturating_sub(before));
@@ -69,7 +71,10 @@ impl Effects {
                 return Err(Violation::new("events", text));
             }
             process.event_seen = number;
-            if number.is_multiple_of(ANSWERS_EVERY) && process.event_receiver.takes_results() {
+            if sends_results
+                && number.is_multiple_of(ANSWERS_EVERY)
+                && process.event_receiver.takes_results()
+            {
                 let (command, receipts) = (number.to_le_bytes(), bounded(0).0);
                 for _ in 0..2 {
                     if process.event_receiver.submit(delivery, &command, &receipts) {

@@ -21,6 +21,10 @@ impl SimService {
         Self { ledger, guest: plan.guest.as_ref().map(|guest| guest.instance(build)) }
     }
 
+    pub(crate) const fn has_guest(&self) -> bool {
+        self.guest.is_some()
+    }
+
     fn active(&self) -> &dyn Service {
         self.guest.as_deref().unwrap_or(&self.ledger)
     }

@@ -60,8 +60,8 @@ class Export:
         return process
 
     def run(self, cluster, *flags, code=0, **environment):
-        process = self.start(cluster, "--no-follow", *flags, **environment)
-        assert process.wait(2 * PATIENCE_S) == code, process.said()
+        process = self.start(cluster, "--no-follow", f"--give-up-after={PATIENCE_S}", *flags, **environment)
+        assert process.wait(3 * PATIENCE_S) == code, process.said()
         return process.said()
 
     def connect(self):
@@ -284,6 +284,16 @@ def test_view_turns_ouch_and_fix_fills_into_trades(exchange, export):
 
     # Without the credential, the private streams would be skipped.
     assert "was filled as export, and reading without a credential" in export.run(exchange, code=1)
+
+
+def test_missing_grant_stops_the_export_unless_it_is_partial(exchange, export):
+    with client(exchange, "alice") as alice:
+        alice.execute({"Login": None})
+        alice.execute(enter("a", "B", 100, 102_500))
+    applied_everywhere(exchange)
+    assert "risk may not read some of the messages" in export.run(exchange, "--credential=risk.credential", code=1)
+    export.run(exchange, "--credential=risk.credential", "--partial")
+    assert export.query("SELECT DISTINCT stream FROM messages") == [("itch",)]
 
 
 def test_values_are_exact_json_and_a_nul_does_not_stop_the_export(orders, export):

@@ -3,7 +3,7 @@
 use zerocopy::FromBytes;
 
 use super::{Outcome, State};
-use crate::service::{Reply, Service};
+use crate::service::{Rejection, Reply, Service};
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::LEVEL_6;
 use quorate_base::frame::payload::{EventCursor, call_result};
@@ -23,8 +23,8 @@ impl<S: Service> State<S> {
         Outcome::None
     }
 
-    /// Only the first result for an event reaches the service. If the engine refuses the command, for
-    /// example at a limit, the event stays unfinished and the leader offers the result again.
+    /// Only the first result for an event reaches the service. If the command meets a limit that can
+    /// pass, the event stays unfinished and the leader offers the result again.
     fn apply_result(&mut self, number: u64, command: &[u8], skip: bool) {
         let effects = self.effects.get_mut();
         // The event leaves first, so that the command can emit another one into a full queue.
@@ -44,7 +44,7 @@ impl<S: Service> State<S> {
         effects.keep();
         self.output.get_mut().roll_back();
         effects.outbox.count_rejected(number, why);
-        if self.schema.is_refusal(why) {
+        if self.schema.is_refusal(why) && can_pass(why) {
             effects.outbox.reopen(&event);
         }
         if self.schema.lacks(Kind::Command, command, self.version, why) {
@@ -58,4 +58,11 @@ impl<S: Service> State<S> {
             self.effects.get_mut().outbox.set_origin(self.output.get_mut().lineage().term_id());
         }
     }
+}
+
+/// Whether the engine may later take a command that it has refused for this reason. Below
+/// [`Rejection::ENGINE`], the cause is a service version that is not in use yet.
+fn can_pass(why: Rejection) -> bool {
+    why.0 < Rejection::ENGINE
+        || [Rejection::TIMERS_FULL, Rejection::EVENTS_FULL, Rejection::STREAMS_FULL].contains(&why)
 }

@@ -6,7 +6,7 @@ use quorate_base::frame::payload::TermStart;
 use quorate_base::link::EventKey;
 use quorate_base::types::GroupId;
 
-/// Emits `emit`, and fails at `no` and `full`. It counts all other commands.
+/// Emits `emit`, and fails at `no`, `full` and `long`. It counts all other commands.
 #[derive(Default)]
 struct Caller(u64);
 
@@ -24,6 +24,7 @@ impl Service for Caller {
             b"emit" => return cx.emit(bytes).map(drop),
             b"no" => return cx.emit(bytes).and(Err(Rejection(7))),
             b"full" => return cx.emit(bytes).and(Err(Rejection::TIMERS_FULL)),
+            b"long" => return Err(Rejection::MESSAGE_TOO_LONG),
             _ => self.0 += 1,
         }
         Ok(())
@@ -113,6 +114,15 @@ fn result_that_meets_a_limit_leaves_its_event_unfinished() {
     log.result(3, b"emit");
     assert_eq!(log.waiting().into_keys().collect::<Vec<_>>(), [1, 4]);
     assert_eq!(log.state.effects().outbox.rejected_results(), Some((2, 2, Rejection(7))));
+}
+
+#[test]
+fn result_that_can_never_be_applied_finishes_its_event() {
+    let mut log = Log::with_events(LEVEL_6, 2);
+    log.result(1, b"long");
+    assert_eq!(log.waiting().into_keys().collect::<Vec<_>>(), [2]);
+    let rejected = log.state.effects().outbox.rejected_results();
+    assert_eq!(rejected, Some((1, 1, Rejection::MESSAGE_TOO_LONG)));
 }
 
 #[test]

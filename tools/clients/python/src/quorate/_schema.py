@@ -31,6 +31,7 @@ class Schema:
         self._handle: Handle | None = None
         self._layouts = Layouts()
         self._untyped: set[str] = set()
+        self._typed: set[str] = set()
         self._untyped_until = 0.0
         # The last batch's bytes of JSON for each message, which sizes the next buffer.
         self._line_bytes = 256
@@ -69,7 +70,9 @@ class Schema:
     def _decode_batch(self, batch: _native.MessageBatch, streams: list[str]) -> list[bytes | None]:
         lines = self._lines(batch)
         if all(lines):
+            self._typed.update(streams)
             return lines
+        self._typed.update(stream for stream, line in zip(streams, lines, strict=True) if line)
         if time.monotonic() > self._untyped_until:
             self._untyped = set()
         if self._untyped.issuperset(stream for stream, line in zip(streams, lines, strict=True) if not line):
@@ -83,6 +86,8 @@ class Schema:
         if not self._untyped:
             self._untyped_until = time.monotonic() + _UNTYPED_S
         self._untyped.update(stream for stream, line in zip(streams, lines, strict=True) if not line)
+        # Only a newer schema explains a message of a stream that has a type, so that is always fetched.
+        self._untyped -= self._typed
         return lines
 
     def _lines(self, batch: _native.MessageBatch) -> list[bytes | None]:

@@ -68,6 +68,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="N",
         help="if the cluster has lost the messages from number N on, move their rows to the table `discarded`",
     )
+    add("--partial", action="store_true", help="leave out the streams that the credential may not read, instead of stopping")
     add("--no-follow", action="store_true", help="exit after the messages that exist at the start")
     add(
         "--give-up-after",
@@ -96,6 +97,7 @@ def main() -> int:
         skip_gap=given.skip_gap,
         discard_from=given.discard_from,
         follow=not given.no_follow,
+        is_partial=given.partial,
         patience_s=given.give_up_after or (_NO_FOLLOW_PATIENCE_S if given.no_follow else math.inf),
     )
     # Any moment is safe for a stop, because the server rolls an unfinished transaction back.

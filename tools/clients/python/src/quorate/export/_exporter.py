@@ -37,6 +37,7 @@ class Options:
     skip_gap: str | None
     discard_from: int | None
     follow: bool
+    is_partial: bool
     patience_s: float
 
 
@@ -74,7 +75,8 @@ class Exporter:
         try:
             connection = psycopg.connect(self._database, autocommit=True)
         except psycopg.OperationalError as error:
-            if was_up and psycopg.pq.PGconn.ping(self._database.encode()) == psycopg.pq.Ping.OK:
+            is_full = "too many" in str(error) or "connection slots" in str(error)
+            if was_up and not is_full and psycopg.pq.PGconn.ping(self._database.encode()) == psycopg.pq.Ping.OK:
                 raise Error(f"the database refuses the login: {error}") from None
             raise
         self._has_connected = True
@@ -97,6 +99,7 @@ class Exporter:
             is_first = True
             while True:
                 if batch.position is not None:
+                    self._check_complete(progress.position, batch, repair)
                     if not tables.append(progress, batch.position, pieces(batch) if len(batch) else None, repair):
                         return False
                     if is_first:
@@ -126,6 +129,25 @@ class Exporter:
             "use the same credential, or another --schema\n"
             f"to change it anyway, run: UPDATE {tables.name}.progress SET identity = '{own.identity}'"
         )
+
+    def _check_complete(self, stored: str | None, batch: Batch, repair: Repair) -> None:
+        """A credential that has lost a grant would otherwise pass over messages for good."""
+        if self._options.is_partial or not self._source.identity or batch.position is None:
+            return
+        end, before = _number(batch.position), stored or self._options.start or f"{ALL_STREAMS}:0"
+        if repair.gap:
+            first = repair.gap.stop
+        elif repair.discard_from is not None:
+            first = repair.discard_from
+        elif before.startswith(ALL_STREAMS):
+            first = _number(before) + 1
+        else:
+            first = batch.overall_numbers[0] if len(batch) else end + 1
+        if end + 1 - first > len(batch):
+            raise RefusedError(
+                f"{self._source.identity} may not read some of the messages from overall number {first} on\n"
+                f"run `quorate identity grant {self._source.identity} --all`, or pass --partial to leave them out"
+            )
 
     def _subscribe(self, tables: Tables, stored: str | None) -> tuple[Subscription, Batch, Repair]:
         """Returns a subscription that a node has accepted, its first batch, and what the operator has allowed."""
