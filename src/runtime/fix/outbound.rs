@@ -176,7 +176,7 @@ impl Outbound {
         let (stamp, generation) = (position.fingerprint.stamp, position.generation);
         link.state.read_entry = if stamp.is_known() { stamp.sequence } else { Sequence(u64::MAX) };
         if self.opened.is_some_and(|opened| opened != generation) {
-            // The next Logon is told of the loss.
+            // The next Logon reports the loss.
             return Err("a recovery of the cluster has started a new generation".into());
         }
         if let Some(message) = Stored::read(record) {
