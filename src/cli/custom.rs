@@ -6,6 +6,7 @@ use std::process::ExitCode;
 
 use super::cluster::service_events::NewHandler;
 use super::data::codec::Codec;
+use quorate_base::link::outlet::EventKey;
 use quorate_base::link::{EventReceiver, ServiceEvent};
 use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
@@ -36,12 +37,35 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     }
 
     /// Passes the service's events to `handler` instead of printing them. It runs on the leader, in
-    /// its own thread, and gets each event's number, the event, and a client of the cluster.
+    /// its own thread, and gets each event's key, the event, and a client of the cluster.
     ///
     /// An event is acknowledged after `Ok`. After an error or a panic it is retried, with a delay of
     /// up to 5 seconds, and later events wait. After a crash or a partition an event may be handled
-    /// again, even on two nodes at once, so make its effect idempotent. To call another system, prefer
-    /// [`Program::calls`].
+    /// again with the same key, even on two nodes at once, so make its effect idempotent. If the service
+    /// needs the outcome, prefer [`Program::calls`].
+    pub fn on_keyed_event<T, E: Display>(
+        self,
+        mut handler: impl FnMut(EventKey, S::Event, &Client<S>) -> Result<T, E> + Send + 'static,
+    ) -> Self
+    where
+        S: Machine,
+    {
+        self.with_handler(move |key, bytes: &[u8], client: &Client<S>| {
+            let event = S::Event::decode(bytes).ok_or("this build cannot decode it")?;
+            handler(key, event, client).map_err(|error| error.to_string())
+        })
+    }
+
+    /// Like [`Program::on_keyed_event`], for a service of raw bytes.
+    pub fn on_raw_keyed_event<T, E: Display>(
+        self,
+        handler: impl FnMut(EventKey, &[u8], &Client) -> Result<T, E> + Send + 'static,
+    ) -> Self {
+        self.with_handler(handler)
+    }
+
+    /// Like [`Program::on_keyed_event`], but with the event's number in place of its key. A forced
+    /// recovery or a restore reuses numbers, so another system must not drop repeats by them.
     pub fn on_event<T, E: Display>(
         self,
         mut handler: impl FnMut(u64, S::Event, &Client<S>) -> Result<T, E> + Send + 'static,
@@ -49,18 +73,15 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     where
         S: Machine,
     {
-        self.with_handler(move |number, bytes: &[u8], client: &Client<S>| {
-            let event = S::Event::decode(bytes).ok_or("this build cannot decode it")?;
-            handler(number, event, client).map_err(|error| error.to_string())
-        })
+        self.on_keyed_event(move |key, event, client| handler(key.number(), event, client))
     }
 
     /// Like [`Program::on_event`], for a service of raw bytes.
     pub fn on_raw_event<T, E: Display>(
         self,
-        handler: impl FnMut(u64, &[u8], &Client) -> Result<T, E> + Send + 'static,
+        mut handler: impl FnMut(u64, &[u8], &Client) -> Result<T, E> + Send + 'static,
     ) -> Self {
-        self.with_handler(handler)
+        self.on_raw_keyed_event(move |key, event, client| handler(key.number(), event, client))
     }
 
     /// Makes a call to another system for each event, and gives the service its outcome as a command.
@@ -98,12 +119,12 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
 
     fn with_handler<M: 'static, T, E: Display>(
         self,
-        mut handler: impl FnMut(u64, &[u8], &Client<M>) -> Result<T, E> + Send + 'static,
+        mut handler: impl FnMut(EventKey, &[u8], &Client<M>) -> Result<T, E> + Send + 'static,
     ) -> Self {
         let new = move |config: ClientConfig, events: EventReceiver| {
             let client = Client::unconnected(config)?;
             let handle = move |event: &ServiceEvent| {
-                let result = handler(event.number(), event.bytes(), &client);
+                let result = handler(event.key(), event.bytes(), &client);
                 result.map(drop).map_err(|error| error.to_string())
             };
             handle_in_order(handle, events)

@@ -3,6 +3,7 @@
 
 use std::error::Error;
 
+use quorate::events::EventKey;
 use quorate::typed::prelude::*;
 use quorate::{Client, Program};
 
@@ -50,15 +51,17 @@ impl Machine for Credit {
 }
 
 fn ask_bank(
-    _number: u64,
+    key: EventKey,
     (id, amount): (u64, u64),
     client: &Client<Credit>,
 ) -> Result<(), Box<dyn Error>> {
+    // A real bank would get the key, and drop a request that it has seen before.
+    eprintln!("asking the bank with the key {key}");
     let limit: u64 =
         std::fs::read_to_string(std::env::var("CREDIT_LIMIT_FILE")?)?.trim().parse()?;
     Ok(client.execute(&Command::Decide { id, granted: amount <= limit }).wait()?)
 }
 
 fn main() -> std::process::ExitCode {
-    Program::new(Credit::default).on_event(ask_bank).main()
+    Program::new(Credit::default).on_keyed_event(ask_bank).main()
 }

@@ -50,6 +50,11 @@ impl EventKey {
     pub const fn new(origin: u64, number: u64) -> Self {
         Self { origin, number }
     }
+    /// The event's [number](ServiceEvent::number).
+    #[must_use]
+    pub const fn number(self) -> u64 {
+        self.number
+    }
     /// The key as one number.
     #[must_use]
     pub fn to_u128(self) -> u128 {

@@ -35,6 +35,9 @@ pub(crate) struct Args {
     /// Write events only to events.jsonl, not to stderr
     #[arg(long)]
     quiet: bool,
+    /// Print each service event with its key, which no recovery reuses, in place of its number
+    #[arg(long)]
+    event_keys: bool,
     /// Exit when this parent process exits
     #[arg(long, value_name = "PID", hide = true)]
     with_parent: Option<u32>,
@@ -78,7 +81,7 @@ pub(crate) fn run(
         let _background = Placement::enter(&settings.threads);
         let drill_file = drill.as_ref().map(drill::Membership::event_file).transpose()?;
         let handler = handler.map(|start| (start, ClientConfig::of(&settings)));
-        service_events::start(service.clone(), handler, drill_file)
+        service_events::start((service.clone(), args.event_keys), handler, drill_file)
     };
     let outlet = is_custom.then(consume_events).transpose();
     let outlet = outlet.map_err(Failure::host("starting the thread for service events"))?;

@@ -33,23 +33,24 @@ const READ_DELAY: Duration = Duration::from_millis(200);
 pub(crate) type NewHandler = Box<dyn FnOnce(ClientConfig, EventReceiver) -> io::Result<()>>;
 
 /// Starts the consumer of the events. In a drill, it only appends them to `drill_file`. `service`
-/// supplies the text form.
+/// supplies the text form, and `has_keys` starts each line with the key in place of the number.
 pub(super) fn start(
-    service: impl Service + 'static,
+    (service, has_keys): (impl Service + 'static, bool),
     handler: Option<(NewHandler, ClientConfig)>,
     drill_file: Option<File>,
 ) -> io::Result<EventSender> {
     let (outlet, event_receiver) = outlet();
+    let line = move |event: &ServiceEvent| line_of(&service, event, has_keys);
     if let Some(mut file) = drill_file {
         let record = move |event: &ServiceEvent| {
-            file.write_all(line_of(&service, event).as_bytes()).map_err(|error| error.to_string())
+            file.write_all(line(event).as_bytes()).map_err(|error| error.to_string())
         };
         handle_in_order(record, event_receiver)?;
     } else if let Some((start, config)) = handler {
         start(config, event_receiver)?;
     } else {
         std::thread::Builder::new().name("service-events".to_owned()).spawn(move || {
-            if let Err(error) = print(&service, &event_receiver) {
+            if let Err(error) = print(&line, &event_receiver) {
                 event_receiver.finish_within(Duration::ZERO);
                 complain(&format!(
                     "cannot write service events to stdout: {error}; they stay queued"
@@ -60,16 +61,20 @@ pub(super) fn start(
     Ok(outlet)
 }
 
-/// An event as `NUMBER TEXT`, with a line end.
-fn line_of(service: &dyn Service, event: &ServiceEvent) -> String {
+/// An event as `NUMBER TEXT` or `KEY TEXT`, with a line end.
+fn line_of(service: &dyn Service, event: &ServiceEvent, has_key: bool) -> String {
     let text =
         service.text_form().and_then(|form| form.describe(MessageKind::Event, event.bytes()));
     let text = text.as_ref().map_or(event.bytes(), String::as_bytes);
-    format!("{} {}\n", event.number(), escape::text(text))
+    let label = if has_key { event.key().to_string() } else { event.number().to_string() };
+    format!("{label} {}\n", escape::text(text))
 }
 
 /// Prints each event, and acknowledges it once the whole line has been read.
-fn print(service: &dyn Service, event_receiver: &EventReceiver) -> io::Result<()> {
+fn print(
+    line_of: &dyn Fn(&ServiceEvent) -> String,
+    event_receiver: &EventReceiver,
+) -> io::Result<()> {
     let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
     // The end of each unread line, and when it was written.
     let (mut written, mut unread, mut window) = (0_u64, VecDeque::new(), WINDOW.0);
@@ -85,7 +90,7 @@ fn print(service: &dyn Service, event_receiver: &EventReceiver) -> io::Result<()
                 Err(RecvTimeoutError::Timeout) => break,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
-            let line = line_of(service, &event);
+            let line = line_of(&event);
             io::stdout().write_all(line.as_bytes())?;
             written += line.len() as u64;
             unread.push_back((written, delivery, Instant::now()));

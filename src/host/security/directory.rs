@@ -38,6 +38,17 @@ pub struct Login {
 }
 
 impl Login {
+    /// A login that was accepted earlier. `id` is the number of its credential.
+    #[must_use]
+    pub const fn earlier(name: IdentityName, id: u64) -> Self {
+        Self { name, id }
+    }
+
+    #[must_use]
+    pub const fn id(&self) -> u64 {
+        self.id
+    }
+
     #[must_use]
     pub const fn name(&self) -> IdentityName {
         self.name

@@ -1,12 +1,15 @@
 //! How close retention has come to each subscriber, including those that have disconnected.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::Arc;
 
 use super::access::{Access, User};
 use super::peer::Peer;
+use super::positions::{Position, PositionFile};
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::types::Nanos;
+use quorate_host::security::directory::Login;
 use quorate_io::clock::wall_time;
 use quorate_journal::output::{Margin, OutputReader};
 
@@ -16,6 +19,8 @@ const ABSENT_MAX: usize = 1024;
 const LOST_NS: u64 = 24 * 3600 * Nanos::SECOND;
 /// Each measurement may search index files, while other subscribers wait.
 const MEASURED_PER_TICK: usize = 16;
+/// How often the positions are saved while the same subscribers stay connected.
+const SAVE_NS: u64 = 10 * Nanos::SECOND;
 
 /// The holders of a key share one label for each stream.
 type Label = (Option<IdentityName>, StreamName);
@@ -29,7 +34,7 @@ pub(crate) struct Measured {
 }
 
 struct Known {
-    user: User,
+    login: Option<Login>,
     /// The next message of the connection that is furthest behind.
     next: u64,
     /// It has an identity or has resumed from a position, which a passing reader does not.
@@ -40,40 +45,85 @@ struct Known {
     lost_at: Option<Nanos>,
 }
 
-#[derive(Default)]
+impl Known {
+    const fn new(login: Option<Login>, next: u64, seen_at: Nanos) -> Self {
+        Self {
+            login,
+            next,
+            will_return: false,
+            seen_at,
+            is_connected: false,
+            margin: None,
+            lost_at: None,
+        }
+    }
+}
+
 pub(super) struct Margins {
     known: BTreeMap<Label, Known>,
+    file: PositionFile,
+    save_at: Nanos,
     /// What the current round has yet to measure.
     due: Vec<Label>,
     round_at: Nanos,
 }
 
 impl Margins {
+    /// Starts with the subscribers that the node had before, all of them absent.
+    pub(super) fn open(data_dir: &Path) -> Self {
+        let (file, positions) = PositionFile::open(data_dir);
+        let known = positions.into_iter().map(|Position { login, stream, next }| {
+            let known = Known { will_return: true, ..Known::new(login, next, Nanos(0)) };
+            ((login.map(|login| login.name()), stream), known)
+        });
+        Self {
+            known: known.collect(),
+            file,
+            save_at: Nanos(0),
+            due: Vec::new(),
+            round_at: Nanos(0),
+        }
+    }
+
+    /// Saves the last positions when the node ends.
+    pub(super) fn close<'a>(mut self, peers: impl Iterator<Item = &'a Peer>, now: Nanos) {
+        peers.for_each(|peer| self.note(peer, now));
+        self.file.finish();
+        self.save();
+        self.file.finish();
+    }
+
+    fn save(&mut self) {
+        let returning = self.known.iter().filter(|(_, known)| known.will_return);
+        self.file.save(returning.map(|(&(_, stream), known)| Position {
+            login: known.login,
+            stream,
+            next: known.next,
+        }));
+    }
+
     /// Notes a subscriber's position. The log has its own retention, and is left out.
     pub(super) fn note(&mut self, peer: &Peer, now: Nanos) {
         let Some(subscription) = &peer.subscription else { return };
         let Some(next) = subscription.next_number() else { return };
         let next = peer.connection.unread_from().map_or(next, |unread| unread.min(next));
-        let (user, identity) = (subscription.user, subscription.user.identity());
-        let known = self.known.entry((identity, subscription.stream)).or_insert(Known {
-            user,
-            next,
-            will_return: false,
-            seen_at: now,
-            is_connected: false,
-            margin: None,
-            lost_at: None,
-        });
+        let identity = subscription.user.identity();
+        let login = if let User::Identity(login) = subscription.user { Some(login) } else { None };
+        let known = self.known.entry((identity, subscription.stream));
+        let known = known.or_insert(Known::new(login, next, now));
         known.next = if known.seen_at == now { known.next.min(next) } else { next };
-        known.will_return |= identity.is_some() || peer.connection.has_position();
-        (known.user, known.seen_at) = (user, now);
+        if !known.will_return && (identity.is_some() || peer.connection.has_position()) {
+            (known.will_return, self.save_at) = (true, now);
+        }
+        (known.login, known.seen_at) = (login, now);
     }
 
     /// Continues the round, which starts at most once a second. Returns its result when it ends.
+    /// A node that is not current passes no `access`, because it may lack a credential.
     pub(super) fn tick<'a>(
         &mut self,
         peers: impl Iterator<Item = &'a Peer>,
-        (output, access): (&mut OutputReader, &Access),
+        (output, access): (&mut OutputReader, Option<&Access>),
         now: Nanos,
     ) -> Option<Arc<[Measured]>> {
         if self.due.is_empty() {
@@ -82,6 +132,10 @@ impl Margins {
             }
             peers.for_each(|peer| self.note(peer, now));
             self.forget_absent(access, now);
+            if now >= self.save_at {
+                self.save();
+                self.save_at = now.plus(SAVE_NS);
+            }
             self.due.extend(self.known.keys());
             self.round_at = now.plus(Nanos::SECOND);
         }
@@ -100,11 +154,14 @@ impl Margins {
         self.due.is_empty().then(|| measured.collect())
     }
 
-    fn forget_absent(&mut self, access: &Access, now: Nanos) {
+    fn forget_absent(&mut self, access: Option<&Access>, now: Nanos) {
         self.known.retain(|_, known| {
+            if known.is_connected && known.seen_at != now {
+                self.save_at = now;
+            }
             known.is_connected = known.seen_at == now;
-            let is_revoked =
-                matches!(known.user, User::Identity(login) if !access.identities.is_valid(&login));
+            let is_revoked = (known.login.zip(access))
+                .is_some_and(|(login, access)| !access.identities.is_valid(&login));
             let is_long_lost = known.lost_at.is_some_and(|at| now.since(at) > LOST_NS);
             known.is_connected || known.will_return && !is_revoked && !is_long_lost
         });

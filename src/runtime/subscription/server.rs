@@ -148,7 +148,7 @@ impl Server {
             state,
             currency: Currency::default(),
             counters: Counters { limit: capacity.subscribers as u64, ..Counters::default() },
-            margins: Margins::default(),
+            margins: Margins::open(&node.node.data_dir),
             shared,
             applied: 0,
             ended,
@@ -211,6 +211,7 @@ impl Server {
                 .unwrap_or(tick_at);
             self.wait(&mut events, if busy { 0 } else { due.min(tick_at).since(now) });
         }
+        self.margins.close(self.peers.values(), SystemClock.now());
     }
 
     fn wait(&mut self, events: &mut Events, mut timeout_ns: u64) {
@@ -244,7 +245,7 @@ impl Server {
     /// Exchanges state with the control thread, and checks every connection's deadlines.
     fn tick(&mut self, now: Nanos) {
         super::roster::publish(&self.state, self.peers.values(), &self.output, now);
-        let node = (&mut self.output, &self.access);
+        let node = (&mut self.output, self.currency.stale().is_none().then_some(&self.access));
         if let Some(margins) = self.margins.tick(self.peers.values(), node, now) {
             self.state.lock().margins = margins;
         }

@@ -7,6 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::Command;
 
 use crate::group::{Group, SMALL};
+use crate::location::eventually;
 use crate::services::example::{Example, LEDGER};
 
 fn wait_for_word(group: &mut Group, word: &str, value: u64) {
@@ -55,4 +56,45 @@ fn lines_that_the_reader_of_stdout_has_not_read_are_printed_again() {
         assert_eq!(text, format!("{first} 7\n{}", first + 1).as_bytes());
         wait_for_word(&mut group, "events_acknowledged", if number == 3 { 2 } else { 1 });
     }
+}
+
+#[test]
+fn handler_and_stdout_get_a_key_that_a_crash_keeps_and_another_cluster_does_not_share() {
+    let credit = Example("credit");
+    let keys = [0, 1].map(|_| {
+        let mut group = credit.start(1, SMALL);
+        credit.ok(&group, 0, &["send"], r#"{"Request":{"id":1,"amount":5}}"#);
+        let asked = |group: &Group| {
+            let said = group.told(0);
+            said.split("with the key ").nth(1)?.get(..32).map(str::to_owned)
+        };
+        let key = eventually("a call", || asked(&group).ok_or_else(|| group.told(0)));
+        group.kill(0);
+        group.start_node_as(0, credit.command(), &[]);
+        let before = group.told(0).matches(&key).count();
+        eventually("its repeat", || {
+            (group.told(0).matches(&key).count() > before)
+                .then_some(())
+                .ok_or_else(|| group.told(0))
+        });
+        key
+    });
+    assert!(keys[0] != keys[1] && keys[0].ends_with("0000000000000001"), "{keys:?}");
+
+    let mut group = LEDGER.start(1, SMALL);
+    LEDGER.ok(&group, 0, &["send"], r#"{"Open":{"account":7,"balance":1}}"#);
+    group.stop(0);
+    let ((mut reader, writer), mut node) = (std::io::pipe().unwrap(), Command::new("sh"));
+    node.args(["-c", r#"exec "$0" "$@" --event-keys >&0"#]).arg(LEDGER.path()).stdin(writer);
+    group.start_node_as(0, node, &[]);
+    LEDGER.ok(
+        &group,
+        0,
+        &["send", "--timeout", "40"],
+        r#"{"Hold":{"account":7,"amount":0,"millis":0}}"#,
+    );
+    let mut line = [0; 35];
+    reader.read_exact(&mut line).unwrap();
+    assert_eq!(&line[16..], b"0000000000000001 7\n");
+    assert_ne!(&line[..16], b"0000000000000000");
 }

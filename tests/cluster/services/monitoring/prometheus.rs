@@ -208,12 +208,13 @@ fn prometheus_scrapes_a_group_and_alerts_when_two_nodes_die() {
 }
 
 #[test]
-fn margin_of_a_disconnected_subscriber_shrinks_until_it_loses_messages() {
+fn margin_of_a_disconnected_subscriber_shrinks_across_a_crash_until_it_loses_messages() {
     let mut group = Group::found(1, "sequencer", &[]);
     let address = group.free_address();
     let listen = format!("output.listen={}", group.free_address());
     let http = format!("http.listen={address}");
-    group.start_node_with(0, &[&listen, &http, "output.retention_bytes=1048576"]);
+    let settings = [listen.as_str(), &http, "output.retention_bytes=1048576"];
+    group.start_node_with(0, &settings);
     let mut caller = group.client("publisher");
     group.load(&mut caller, 2, 8);
     let directory = group.path().display().to_string();
@@ -235,6 +236,12 @@ fn margin_of_a_disconnected_subscriber_shrinks_until_it_loses_messages() {
         wait_for_metric(&address, &series("margin_messages", stream), equals(2));
         wait_for_metric(&address, &series("margin_ratio", stream), |left| left > 0.99);
     }
+    eventually("the saved positions", || {
+        let text = fs::read_to_string(group.data(0).join(".subscribers")).unwrap_or_default();
+        (text.matches(" 3 office ").count() == 2).then_some(()).ok_or(text)
+    });
+    group.kill(0);
+    group.start_node_with(0, &settings);
     group.load(&mut caller, 42, 20_000);
     for stream in streams {
         wait_for_metric(&address, &series("margin_ratio", stream), |it| (0.1..0.25).contains(&it));

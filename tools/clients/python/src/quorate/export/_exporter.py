@@ -61,7 +61,7 @@ class Exporter:
             except _TRANSIENT as error:
                 if self._failing_since is None:
                     self._failing_since, reported = time.monotonic(), None
-                problem = f"the {'cluster' if isinstance(error, Error) else 'database'} is unavailable: {error}"
+                problem = _problem(error)
                 if time.monotonic() - self._failing_since >= self._options.patience_s:
                     raise Error(f"{problem}\ngiving up after {self._options.patience_s} s") from None
                 if problem != reported:
@@ -192,6 +192,12 @@ class Exporter:
             batch = subscription.receive_batch(0 if is_accepted else 0.1, _BATCH_MESSAGES)
             if batch.position is not None and (is_accepted or len(batch)):
                 return subscription, batch
+
+
+def _problem(error: Exception) -> str:
+    if isinstance(error, psycopg.errors.LockNotAvailable):
+        return "another session of the database holds a lock on the exporter's tables"
+    return f"the {'cluster' if isinstance(error, Error) else 'database'} is unavailable: {error}"
 
 
 def _source(config: Config) -> Source:
