@@ -21,8 +21,10 @@ const LOGON_PAUSE_NS: u64 = Nanos::SECOND;
 const BULK: u32 = 20_000;
 /// A flood is read until it has paused for this long, so that the cancels behind it are applied,
 const FLOOD_PAUSE_NS: u64 = 100 * Nanos::MILLISECOND;
-/// but no longer than this.
+/// or until it has lasted this long and none of its messages waits for the gateway,
 const FLOOD_NS_MAX: u64 = 2 * Nanos::SECOND;
+/// but at most for this many messages, which is more than the buffers of a TCP connection hold.
+const FLOOD_MESSAGES_MAX: u32 = 50_000;
 /// One message, in the unit of which a rate of 1 earns one in each nanosecond.
 const MESSAGE: i64 = 1_000_000_000;
 
@@ -105,6 +107,7 @@ impl Bucket {
 struct Flood {
     since: Nanos,
     last_at: Nanos,
+    messages: u32,
     /// No message has been waiting at some time since the last one.
     is_drained: bool,
 }
@@ -182,7 +185,8 @@ impl Throttle {
             }
         };
         let since = self.flood.map(|flood| flood.since).or((!is_tolerated).then_some(now));
-        self.flood = since.map(|since| Flood { since, last_at: now, is_drained: false });
+        let messages = self.flood.map_or(1, |flood| flood.messages.saturating_add(1));
+        self.flood = since.map(|since| Flood { since, last_at: now, messages, is_drained: false });
         verdict
     }
 
@@ -190,8 +194,9 @@ impl Throttle {
     #[doc(hidden)]
     pub fn take_flood(&mut self, now: Nanos) -> bool {
         let is_due = self.flood.is_some_and(|flood| {
-            flood.is_drained && now.since(flood.last_at) >= FLOOD_PAUSE_NS
-                || now.since(flood.since) >= FLOOD_NS_MAX
+            let is_over = now.since(flood.last_at) >= FLOOD_PAUSE_NS
+                || now.since(flood.since) >= FLOOD_NS_MAX;
+            flood.is_drained && is_over || flood.messages >= FLOOD_MESSAGES_MAX
         });
         if is_due {
             self.end_flood(now);
@@ -257,6 +262,32 @@ mod tests {
         all.chunk_by(PartialEq::eq).map(|run| (run[0], run.len())).collect()
     }
 
+    /// Whether the Logout is due once the socket is empty.
+    fn ends(throttle: &mut Throttle, ms: u64) -> bool {
+        throttle.idle(LIMIT, at(ms));
+        throttle.take_flood(at(ms))
+    }
+
+    #[test]
+    fn slow_cluster_does_not_cut_off_the_cancel_behind_a_flood() {
+        let mut throttle = rested();
+        for ms in 0..30_000 {
+            send(&mut throttle, Class::Order, 1, ms);
+            assert!(!throttle.take_flood(at(ms)), "{ms}");
+        }
+        assert_eq!(send(&mut throttle, Class::Protected, 1, 30_000), [(Pass, 1)]);
+        assert!(ends(&mut throttle, 30_000));
+    }
+
+    #[test]
+    fn flood_that_outruns_the_gateway_ends_by_its_length() {
+        let mut throttle = rested();
+        send(&mut throttle, Class::Order, 205 + 49_999, 0);
+        assert!(!throttle.take_flood(at(0)));
+        send(&mut throttle, Class::Order, 1, 0);
+        assert!(throttle.take_flood(at(0)));
+    }
+
     #[test]
     fn orders_beyond_the_burst_are_rejected_and_then_end_the_session() {
         for (count, is_flood) in [(205, false), (206, true)] {
@@ -279,7 +310,7 @@ mod tests {
         for class in [Class::Session, Class::Protected, Class::Logout] {
             assert_eq!(send(&mut throttle, class, 500, 1000), [(Pass, 500)]);
         }
-        assert!(throttle.take_flood(at(2000)));
+        assert!(ends(&mut throttle, 2000));
     }
 
     #[test]
@@ -287,7 +318,7 @@ mod tests {
         let mut throttle = rested();
         send(&mut throttle, Class::Order, 206, 0);
         assert_eq!(throttle.logon_pause_ns(at(0)), 0);
-        assert!(throttle.take_flood(at(2000)));
+        assert!(ends(&mut throttle, 2000));
         let pauses = [2000, 2400, 3500].map(|ms| throttle.logon_pause_ns(at(ms)));
         assert_eq!(pauses.map(|ns| ns / Nanos::MILLISECOND), [1000, 600, 0]);
     }
@@ -333,7 +364,7 @@ mod tests {
         assert_eq!(send(&mut throttle, Class::Protected, 20_000, 0), [(Pass, 20_000)]);
         assert!(throttle.flood.is_none());
         assert_eq!(send(&mut throttle, Class::Protected, 1, 0), [(Pass, 1)]);
-        assert!(throttle.take_flood(at(2000)));
+        assert!(ends(&mut throttle, 2000));
         for (kind, is_resent) in [("F", false), ("q", false), ("F", true), ("4", true)] {
             assert_eq!(Class::of(kind, is_resent), Class::Protected, "{kind}");
         }
@@ -346,7 +377,7 @@ mod tests {
         let mut throttle = rested();
         assert_eq!(send(&mut throttle, Class::ResendRequest, 51, 0), [(Pass, 50), (Flood, 1)]);
         send(&mut throttle, Class::Session, 201, 0);
-        assert!(throttle.take_flood(at(2000)));
+        assert!(ends(&mut throttle, 2000));
         assert_eq!(send(&mut throttle, Class::Order, 5, 0), [(Pass, 5)]);
     }
 

@@ -162,6 +162,12 @@ impl Inbound {
                 (self.liveness, self.complete_at) = (liveness(link, self.logon.as_ref(), now), now);
                 (self.stage, next) = (Stage::Forwarding, Next::Now);
             }
+            // Repeating its Logon could replace a connection for the sake of nobody.
+            Stage::LoggingOn(_) if link.state.retry_logon_at.is_some() && socket.has_hung_up() => {
+                return Err(
+                    "the counterparty hung up while another connection had the session".into()
+                );
+            }
             Stage::LoggingOn(_) if link.state.retry_logon_at.is_some_and(|at| at <= now) => {
                 link.state.retry_logon_at = None;
                 self.log_on(link, now)?;

@@ -83,6 +83,11 @@ impl Socket {
         self.is_readable
     }
 
+    /// Whether the counterparty has closed its side, although input may still be unread.
+    pub(super) fn has_hung_up(&self) -> bool {
+        self.is_input_complete
+    }
+
     /// Returns 0 if nothing has arrived.
     pub(super) fn read(&mut self, buffer: &mut [u8]) -> Result<usize> {
         if !self.is_readable {

@@ -54,6 +54,7 @@
     <message name="ExecutionReport" msgtype="8" msgcat="app">
       <field name="ClOrdID" required="Y"/>
       <field name="OrigClOrdID" required="N"/>
+      <field name="ExecType" required="N"/>
       <field name="OrdStatus" required="Y"/>
       <field name="Symbol" required="Y"/>
       <field name="Side" required="Y"/>
@@ -105,6 +106,7 @@
     <field number="123" name="GapFillFlag" type="BOOLEAN"/>
     <field number="141" name="ResetSeqNumFlag" type="BOOLEAN"/>
     <field number="148" name="Headline" type="STRING"/>
+    <field number="150" name="ExecType" type="CHAR"/>
     <field number="151" name="LeavesQty" type="QTY"/>
     <field number="369" name="LastMsgSeqNumProcessed" type="SEQNUM"/>
     <field number="371" name="RefTagID" type="INT"/>

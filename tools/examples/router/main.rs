@@ -8,6 +8,8 @@ use quorate::typed::prelude::*;
 /// It bounds the status requests after a Logon.
 const OPEN_ORDERS_MAX: usize = 1000;
 const SYMBOL_BYTES_MAX: usize = 32;
+/// How long a closed order is kept for late reports and corrections, in microseconds like the ids.
+const KEEP_US: u64 = 7 * 24 * 3600 * 1_000_000;
 
 /// The identity under which the gateways dial the venue.
 fn venue() -> IdentityName {
@@ -58,6 +60,8 @@ struct Order {
     side: Side,
     shares: u32,
     filled: u32,
+    /// The venue has busted or corrected one of its trades.
+    is_corrected: bool,
 }
 
 /// All numbers are shares.
@@ -74,9 +78,11 @@ state! {
     struct Router {
         sessions: fix::Sessions,
         books: Map<String, Book>,
-        /// All orders of the day, by `ClOrdID`.
+        /// The open and the recently closed orders, by `ClOrdID`.
         orders: Map<u64, Order>,
         open: OrderedMap<u64, ()>,
+        /// The newest id at the time of closing, and the order's own.
+        closed: OrderedMap<(u64, u64), ()>,
         last_id: Cell<u64>,
     }
 }
@@ -102,7 +108,7 @@ impl Machine for Router {
             }
             Command::Limit { symbol, shares } => self.book(&symbol, |it| it.limit = shares.into()),
             Command::Order { symbol, side, shares, cents } => {
-                return self.enter(cx, Order { symbol, side, shares, filled: 0 }, cents).map(Some);
+                return self.enter(cx, Order::new(symbol, side, shares), cents).map(Some);
             }
             Command::Cancel(id) if self.open.contains_key(&id) => self.cancel(cx, id),
             Command::Cancel(_) => return Err(Refusal::NotOpen),
@@ -134,12 +140,12 @@ impl fix::Application for Router {
 
     fn message(
         &mut self,
-        _: &mut Cx<'_, Self>,
+        cx: &mut Cx<'_, Self>,
         _: IdentityName,
         message: Message<'_>,
     ) -> Result<(), BusinessReject> {
         match message.kind() {
-            "8" => self.take_report(message).ok_or(BusinessReject::new(0, "Unreadable report")),
+            "8" => self.take_report(cx, message).ok_or(BusinessReject::new(0, "Unreadable report")),
             // A cancel has come too late, or the venue has news.
             "9" | "B" => Ok(()),
             _ => Err(BusinessReject::UNSUPPORTED),
@@ -212,7 +218,17 @@ impl Router {
         request.field(tag::ORD_TYPE, '2').field(tag::PRICE, Decimal(cents.into(), 2));
         self.sessions.send(cx, venue(), &request);
         self.track(id, order);
+        self.forget_before(id.saturating_sub(KEEP_US));
         Ok(id)
+    }
+
+    /// Each new order removes at most two old ones, so that no command takes long.
+    fn forget_before(&mut self, time_us: u64) {
+        let old: Vec<_> = self.closed.range(..(time_us, 0)).take(2).map(|(key, ())| *key).collect();
+        for key in old {
+            self.closed.remove(&key);
+            self.orders.remove(&key.1);
+        }
     }
 
     fn cancel(&mut self, cx: &mut Cx<'_, Self>, id: u64) {
@@ -230,7 +246,7 @@ impl Router {
     }
 
     /// The position follows `CumQty`, so a report that the venue repeats changes nothing.
-    fn take_report(&mut self, report: Message<'_>) -> Option<()> {
+    fn take_report(&mut self, cx: &mut Cx<'_, Self>, report: Message<'_>) -> Option<()> {
         let shares = |tag| u32::try_from(report.decimal(tag, 0)?).ok();
         let id = report.number(tag::ORIG_CL_ORD_ID).or(report.number(tag::CL_ORD_ID))?;
         let filled = shares(tag::CUM_QTY)?;
@@ -239,12 +255,22 @@ impl Router {
             let symbol = report.text(tag::SYMBOL)?.to_owned();
             let side = if report.text(tag::SIDE)? == "1" { Side::Buy } else { Side::Sell };
             let shares = filled.checked_add(shares(tag::LEAVES_QTY)?)?;
-            self.track(id, Order { symbol, side, shares, filled: 0 });
+            self.track(id, Order::new(symbol, side, shares));
         }
         let order = self.orders.get(&id)?.clone();
-        if filled > order.filled {
-            let (new, is_open) = (i64::from(filled - order.filled), self.open.contains_key(&id));
-            self.orders.update(&id, |order| order.filled = filled);
+        // Such a repeat may be older than the correction.
+        if order.is_corrected && report.flag(tag::POSS_RESEND) {
+            self.sessions.send(cx, venue(), &order.request("H", id));
+            return Some(());
+        }
+        // Only a trade's correction or bust lowers the quantity.
+        let corrects = matches!(report.text(tag::EXEC_TYPE), Some("G" | "H"));
+        if filled > order.filled || corrects {
+            let new = i64::from(filled) - i64::from(order.filled);
+            let is_open = self.open.contains_key(&id);
+            self.orders.update(&id, |order| {
+                (order.filled, order.is_corrected) = (filled, order.is_corrected || corrects);
+            });
             self.book(&order.symbol, |book| {
                 book.position += if matches!(order.side, Side::Buy) { new } else { -new };
                 *book.working(order.side) -= if is_open { new } else { 0 };
@@ -264,9 +290,10 @@ impl Router {
     }
 
     fn close(&mut self, id: u64) {
-        if let Some(Order { symbol, side, shares, filled }) = self.open_order(id).cloned() {
+        if let Some(Order { symbol, side, shares, filled, .. }) = self.open_order(id).cloned() {
             self.book(&symbol, |book| *book.working(side) -= i64::from(shares) - i64::from(filled));
             self.open.remove(&id);
+            self.closed.insert((*self.last_id.get(), id), ());
         }
     }
 
@@ -292,6 +319,10 @@ impl Router {
 }
 
 impl Order {
+    fn new(symbol: String, side: Side, shares: u32) -> Self {
+        Self { symbol, side, shares, filled: 0, is_corrected: false }
+    }
+
     fn request(&self, kind: &str, id: u64) -> Outgoing {
         let side = if matches!(self.side, Side::Buy) { '1' } else { '2' };
         let mut request = Outgoing::new(kind);

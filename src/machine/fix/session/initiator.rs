@@ -19,7 +19,7 @@ use quorate_base::types::Timestamp;
 
 /// The limits on one counterparty's copies, including those that wait for their notice. They are
 /// doubled while [`Dial::has_headroom`] is set.
-const COPIES_MAX: u64 = 65_536;
+pub(super) const COPIES_MAX: u64 = if cfg!(test) { 512 } else { 65_536 };
 const COPY_BYTES_MAX: u64 = 32 << 20;
 
 /// What has happened in the session with a counterparty that a gateway dials. See
@@ -232,6 +232,10 @@ impl Initiator {
         if has_lost_entries {
             for number in self.pending(name, 0..=u64::MAX).map(|it| it.0).collect::<Vec<_>>() {
                 self.set_offered(name, number, Some(0));
+            }
+            let waiting = self.undelivered.range((name, 0)..=(name, u64::MAX));
+            for key in waiting.map(|(&key, _)| key).collect::<Vec<_>>() {
+                self.undelivered.update(&key, |copy| copy.offered_at = Some(0));
             }
         }
         self.give_up(name, 0..=u64::MAX, |_| true);

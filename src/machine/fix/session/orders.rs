@@ -180,7 +180,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let uncounted = if is_crossed { (1, last_logout) } else { (0, 0) };
         let initiator = &mut self.service.sessions().initiator;
         // QuickFIX counts any Logout as the message that it expects, even during a gap.
-        if first <= last_logout {
+        if first <= last_logout && !is_planted::<A>(PlantedBug::ForgetLogout) {
             initiator.give_up(name, first.saturating_sub(logouts)..=first - 1, |_| true);
         }
         initiator.confirm(name, first);
@@ -284,13 +284,16 @@ impl<A: Application> Turn<'_, '_, A> {
             self.change_dial(|dial| dial.is_interrupted = false);
             self.notify(Notice::Interrupted);
         }
+        // The entries that a recovery has lost may have transmitted any message.
+        let is_recovered = self.party().generation != self.cx.stream_generation();
         let mut count = 0;
         while count < NOTICES_MAX
             && let Some(copy) = self.service.sessions().initiator.take_undelivered(self.name)
         {
             count += 1;
             if !is_planted::<A>(PlantedBug::HideLoss) {
-                let (fields, may_have_arrived) = (fields_of(&copy), copy.offered_at.is_some());
+                let (fields, may_have_arrived) =
+                    (fields_of(&copy), copy.offered_at.is_some() || is_recovered);
                 self.notify(Notice::Undelivered { message: fields.message(), may_have_arrived });
             }
         }

@@ -1,11 +1,13 @@
 //! A seeded simulation of the other direction. A firm sends orders to a venue through several gateways,
 //! which stall and die, while connections break and operators intervene.
 
+use core::ops::Range;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use super::lossy::Lossy;
 use super::peer::Text;
 use super::venue::Venue;
 use crate::fix::input::{Input, Policy, Received, Request};
@@ -19,7 +21,7 @@ use crate::fix::{
 };
 use crate::service::fix_acceptor::{Action, Operation, Ticket, Who};
 use crate::service::{CloseReason, IdentityName};
-use crate::testing::{Harness, Rng};
+use crate::testing::Rng;
 use crate::typed::{Cell, Cx, Machine, OrderedMap};
 use quorate_base::types::{Nanos, SessionId, Timestamp};
 
@@ -33,7 +35,7 @@ fn venue() -> IdentityName {
     "venue".parse().unwrap()
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 #[allow(clippy::large_enum_variant)]
 enum Command {
     Fix(Input),
@@ -51,8 +53,9 @@ struct Known {
     is_rejected: bool,
 }
 
-trait Books: Application<Command = Command> + Clone + Default {
-    fn known(&self, id: u64) -> Known;
+trait Books: Application<Command = Command> + Clone + Default + 'static {
+    /// Returns `None` if a take-over has lost the message.
+    fn known(&self, id: u64) -> Option<Known>;
     /// The Logons, the Logouts and the interruptions of which it has learned.
     fn counts(&self) -> [u64; 3];
 }
@@ -69,13 +72,13 @@ macro_rules! simulate {
 
         impl Firm {
             fn change(&mut self, message: Message<'_>, change: impl FnOnce(&mut Known)) {
-                self.orders.update(&message.number(tag::CL_ORD_ID).unwrap(), change).unwrap();
+                self.orders.update(&message.number(tag::CL_ORD_ID).unwrap(), change);
             }
         }
 
         impl Books for Firm {
-            fn known(&self, id: u64) -> Known {
-                *self.orders.get(&id).unwrap()
+            fn known(&self, id: u64) -> Option<Known> {
+                self.orders.get(&id).copied()
             }
 
             fn counts(&self) -> [u64; 3] {
@@ -176,6 +179,8 @@ struct Totals {
     /// A gateway has written to its socket after it had lost the session.
     late_writes: u64,
     late_cancels: u64,
+    /// The venue has an order that a take-over has lost.
+    orphans: u64,
 }
 
 /// One attempt of a gateway, from its request for the right to dial.
@@ -194,11 +199,13 @@ struct Gateway {
     is_cut: bool,
     /// The cluster has closed its session.
     is_expired: bool,
+    /// It logs out right after the venue's Logon, while the venue may still have a gap.
+    is_leaving: bool,
 }
 
 struct World<'a, F> {
     rng: Rng,
-    cluster: Harness<F>,
+    cluster: Lossy<F>,
     trader: SessionId,
     gateways: Vec<Gateway>,
     venue: Venue,
@@ -218,7 +225,7 @@ struct World<'a, F> {
 
 impl<'a, F: Books> World<'a, F> {
     fn new(seed: u64, totals: &'a mut Totals) -> Self {
-        let (mut rng, mut cluster) = (Rng::new(seed), Harness::new(F::default()));
+        let (mut rng, mut cluster) = (Rng::new(seed), Lossy::new());
         let policy = Policy { reset_on_logon: rng.one_in(6), ..Policy::default() };
         let terms = DialTerms {
             terms: Terms { policy, ..Terms::default() },
@@ -227,7 +234,7 @@ impl<'a, F: Books> World<'a, F> {
             states_next_expected: rng.one_in(4),
         };
         Self {
-            trader: cluster.open(Some("trader")),
+            trader: cluster.apply(|it| it.open(Some("trader"))),
             cluster,
             gateways: Vec::new(),
             venue: Venue::new(seed.is_multiple_of(2)),
@@ -245,27 +252,28 @@ impl<'a, F: Books> World<'a, F> {
 
     fn run(mut self) -> Result<(), String> {
         self.recover()?;
+        self.cluster.replicate();
         for _ in 0..STEPS {
             self.step();
         }
-        self.cluster.restart().unwrap();
+        self.cluster.apply(|it| it.restart().unwrap());
         self.operate(Action::Resume);
         self.recover()?;
         self.check()
     }
 
     fn step(&mut self) {
-        self.cluster.advance(Duration::from_millis(self.rng.range(1..60))).unwrap();
+        self.wait(1..60);
         let running: Vec<_> =
             (0..self.gateways.len()).filter(|&at| !self.gateways[at].is_over()).collect();
         let Some(&at) = running.get(self.rng.range(0..running.len().max(1) as u64) as usize) else {
-            return self.start();
+            return self.start_any();
         };
         match self.rng.range(0..200) {
             0..30 => {
                 let kind = if self.rng.one_in(8) { "F" } else { "D" };
                 let command = Command::Send(kind.to_owned(), self.sent.len() as u64);
-                assert!(self.cluster.execute(self.trader, &command).is_ok());
+                self.execute(self.trader, command);
                 self.sent.push((kind, self.cluster.now()));
             }
             30..60 => _ = self.submit(at),
@@ -274,13 +282,11 @@ impl<'a, F: Books> World<'a, F> {
             115..140 => (0..self.rng.range(1..4)).for_each(|_| _ = self.read(at)),
             140..156 => self.drain(),
             156..164 if running.iter().filter(|&&it| self.gateways[it].is_alive).count() < 3 => {
-                self.start();
+                self.start_any();
             }
             164..168 => self.gateways[at].commands.push_back(Request::Confirm),
             168..170 => self.gateways[at].commands.push_back(Request::Logout("Stop".to_owned())),
-            170..174 => {
-                self.cluster.advance(Duration::from_millis(self.rng.range(500..4000))).unwrap();
-            }
+            170..174 => self.wait(500..4000),
             174..177 => self.gateways[at].is_paused = true,
             177..184 => self.gateways[at].is_paused = false,
             184..186 => self.kill(at),
@@ -294,27 +300,48 @@ impl<'a, F: Books> World<'a, F> {
             }
             195 => self.operate(Action::LogOut),
             196 => self.operate(Action::Kill),
-            197 if self.rng.one_in(3) => self.lose_site(),
+            197 if self.rng.one_in(2) => self.lose_site(),
             197..200 => self.operate(Action::Resume),
             _ => {}
         }
     }
 
-    /// Another site takes over. The lost one may have sent messages of which no trace remains.
+    fn wait(&mut self, ms: Range<u64>) {
+        let time = self.cluster.now() + Duration::from_millis(self.rng.range(ms));
+        self.cluster.apply(move |it| it.advance_to(time).unwrap());
+    }
+
+    fn execute(&mut self, session: SessionId, command: Command) {
+        assert!(self.cluster.apply(move |it| it.execute(session, &command).is_ok()));
+    }
+
+    fn start_any(&mut self) {
+        self.start();
+        self.gateways.last_mut().unwrap().is_leaving = self.rng.one_in(4);
+    }
+
+    /// Another site takes over, without the newest entries. An operator may be faster than its gateways.
     fn lose_site(&mut self) {
         for at in 0..self.gateways.len() {
             self.kill(at);
             self.cut(at);
+            self.gateways[at].is_expired = true;
         }
-        self.cluster.start_term(true);
+        self.cluster.take_over(self.rng.range(0..60) as usize);
+        let survived = self.cluster.state().counts()[2];
+        self.interruptions.values_mut().for_each(|count| *count = survived.min(*count));
         self.venue.skip(self.rng.range(0..2) * 500);
+        if self.rng.one_in(3) {
+            self.operate(Action::Kill);
+            self.operate(Action::Resume);
+        }
     }
 
     fn operate(&mut self, action: Action) {
-        let row = self.cluster.fix_session(venue()).unwrap();
+        let row = self.cluster.apply(|it| it.fix_session(venue()).unwrap());
         let ticket = Ticket { id: 1, revision: row.revision, next_inbound: row.next_inbound };
         let operation = Operation { party: venue(), action, ticket, by: Who::new(b"ann") };
-        self.cluster.operate_fix_session(&operation).unwrap();
+        self.cluster.apply(move |it| it.operate_fix_session(&operation).unwrap());
     }
 
     /// Replaces all gateways until the session works, and all messages are confirmed or announced.
@@ -331,7 +358,7 @@ impl<'a, F: Books> World<'a, F> {
                 self.gateways.last_mut().unwrap().commands.push_back(request);
                 self.drain();
             }
-            let row = self.cluster.fix_session(venue()).unwrap();
+            let row = self.cluster.apply(|it| it.fix_session(venue()).unwrap());
             if row.is_logged_on {
                 let (sent, received) = self.venue.numbers();
                 let is_level = (row.next_inbound, row.next_outbound) == (sent + 1, received + 1);
@@ -355,7 +382,7 @@ impl<'a, F: Books> World<'a, F> {
 
     fn start(&mut self) {
         self.gateways.push(Gateway {
-            session: self.cluster.open(Some("venue")),
+            session: self.cluster.apply(|it| it.open(Some("venue"))),
             cursor: self.cluster.messages().len(),
             outlet: None,
             commands: [Request::Dial(self.terms.clone())].into(),
@@ -365,6 +392,7 @@ impl<'a, F: Books> World<'a, F> {
             is_paused: false,
             is_cut: false,
             is_expired: false,
+            is_leaving: false,
         });
     }
 
@@ -375,7 +403,8 @@ impl<'a, F: Books> World<'a, F> {
 
     fn expire(&mut self, at: usize) {
         if !core::mem::replace(&mut self.gateways[at].is_expired, true) {
-            self.cluster.close(self.gateways[at].session, CloseReason::Silent);
+            let session = self.gateways[at].session;
+            self.cluster.apply(move |it| it.close(session, CloseReason::Silent));
         }
     }
 
@@ -401,7 +430,8 @@ impl<'a, F: Books> World<'a, F> {
         }
         let Some(request) = gateway.commands.pop_front() else { return false };
         let command = Command::Fix(Input { request, transmitted: 0 });
-        assert!(self.cluster.execute(gateway.session, &command).is_ok());
+        let session = gateway.session;
+        self.execute(session, command);
         true
     }
 
@@ -505,6 +535,9 @@ impl<'a, F: Books> World<'a, F> {
                 fields.push(tag.parse().unwrap(), value.as_bytes(), 0, 0);
             }
             gateway.commands.push_back(Request::Message(Received { fields, fault: None }));
+            if gateway.is_leaving && message.kind() == "A" {
+                gateway.commands.push_back(Request::Logout("Stop".to_owned()));
+            }
             return true;
         }
         if gateway.is_cut && !gateway.commands.iter().any(|it| matches!(it, Request::Disconnect)) {
@@ -531,8 +564,11 @@ impl<'a, F: Books> World<'a, F> {
             return Err(format!("the service knows of {logons} Logons and {logouts} Logouts"));
         }
         for id in 0..self.sent.len() as u64 {
-            let (known, effects) =
-                (firm.known(id), self.venue.handled.get(&id).map_or(0, |it| *it));
+            let effects = self.venue.handled.get(&id).map_or(0, |it| *it);
+            let Some(known) = firm.known(id).or((effects > 1).then(Known::default)) else {
+                self.totals.orphans += u64::from(effects);
+                continue;
+            };
             let is_answered = known.fills > 0 || known.is_rejected;
             let fault = if effects > 1 || known.fills > 1 || known.notices > 1 {
                 "took effect twice"
@@ -563,9 +599,18 @@ impl Gateway {
 #[test]
 fn each_order_and_fill_takes_effect_once_or_is_announced() {
     let totals = simulate!(None).unwrap();
-    let Totals { filled, resent, withheld, never_sent, in_doubt, late_writes, late_cancels } =
-        totals;
-    let counts = [filled, resent, withheld, never_sent, in_doubt, late_writes, late_cancels];
+    let Totals {
+        filled,
+        resent,
+        withheld,
+        never_sent,
+        in_doubt,
+        late_writes,
+        late_cancels,
+        orphans,
+    } = totals;
+    let counts =
+        [filled, resent, withheld, never_sent, in_doubt, late_writes, late_cancels, orphans];
     assert!(counts.iter().all(|&count| count >= 5), "{totals:?}");
 }
 
@@ -575,6 +620,7 @@ fn checker_finds_planted_bugs_of_the_initiator() {
         (simulate!(Some(PlantedBug::GrantTwice)), "two gateways"),
         (simulate!(Some(PlantedBug::HideLoss)), "lost in silence"),
         (simulate!(Some(PlantedBug::IgnoreGaps)), "lost in silence"),
+        (simulate!(Some(PlantedBug::ForgetLogout)), "lost in silence"),
     ] {
         let found = result.unwrap_err();
         assert!(found.contains(expected), "{found}");

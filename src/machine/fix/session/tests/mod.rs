@@ -5,6 +5,8 @@
 
 mod checker;
 mod dialled;
+mod initiator;
+mod lossy;
 mod peer;
 mod venue;
 mod world;

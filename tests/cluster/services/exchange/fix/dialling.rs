@@ -115,6 +115,10 @@ fn router_logs_on_at_a_fallback_address_and_learns_of_fills_and_rejects() {
         venue.send(kind, &format!("45={}|372=D|380=0", number(&order)));
         firm.wait_for_book([600, 0, 0]);
     }
+    venue.send("8", &format!("150=H|{}", fill(&filled, 250)));
+    venue.send("8", &format!("97=Y|{}", fill(&filled, 600)));
+    assert_has(&next(&mut venue), &format!("35=H|11={filled}"));
+    assert_eq!(firm.book(), Some([250, 0, 0]), "a repeat does not undo the bust");
     assert!(firm.run(&["fix", "list"], "").unwrap().contains("venue"));
 
     send_signal(gateway.0.id(), "TERM");

@@ -263,6 +263,21 @@ fn gateway_closes_a_second_connection_without_a_message_while_the_first_answers(
 }
 
 #[test]
+fn second_connection_that_hangs_up_leaves_a_silent_first_one_alone() {
+    let venue = Venue::open(1, &[]);
+    let gateway = venue.gateway(PATIENT, "cancel_on_disconnect = true");
+    let mut first = gateway.log_on("ALICE", 1, LOGON);
+    first.send("D", &order("a", 1, 5, "1"));
+    first.expect(&["35=A", "150=0"]);
+    let second = gateway.log_on("ALICE", 1, RESET);
+    second.stream.get_ref().shutdown(std::net::Shutdown::Write).unwrap();
+    second.expect_end(&[]);
+    venue.wait_for_event("Q-1542", "hung up while another connection had the session");
+    first.send("H", "11=a|55=ACME|54=1");
+    first.expect_report("150=I|39=0");
+}
+
+#[test]
 fn mass_cancel_behind_a_flood_of_orders_and_cancels_is_applied_before_the_logout() {
     let venue = Venue::open(1, &[]);
     let gateway = venue.gateway(PATIENT, "throttle_rate = 1");
