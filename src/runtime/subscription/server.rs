@@ -25,6 +25,7 @@ use super::margins::Margins;
 use super::mold::Publisher;
 use super::peer::Peer;
 use super::state::{Counters, SharedState};
+use crate::node::threads::polling::poll_for;
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::link::Shared;
 use quorate_base::types::Nanos;
@@ -167,8 +168,8 @@ impl Server {
         })
     }
 
-    /// Runs until the node ends.
-    pub(crate) fn run(mut self) {
+    /// Runs until the node ends. If the node `polls`, it does not sleep while a stream has a subscriber.
+    pub(crate) fn run(mut self, polls: bool) {
         let (mut events, mut changed) = (Events::with_capacity(256), Vec::new());
         let mut tick_at = Nanos(0);
         while !self.ended.load(Ordering::Acquire) {
@@ -209,24 +210,28 @@ impl Server {
                 .filter(|_| !self.currency.has_diverged())
                 .and_then(Publisher::deadline)
                 .unwrap_or(tick_at);
-            self.wait(&mut events, if busy { 0 } else { due.min(tick_at).since(now) });
+            self.wait(&mut events, if busy { 0 } else { due.min(tick_at).since(now) }, polls);
         }
         self.margins.close(self.peers.values(), SystemClock.now());
     }
 
-    fn wait(&mut self, events: &mut Events, mut timeout_ns: u64) {
+    fn wait(&mut self, events: &mut Events, mut timeout_ns: u64, polls: bool) {
         let log_subscribers = subscribers_of(&self.subscribers, StreamName::LOG).count();
         if log_subscribers > 0 || !self.held.is_empty() {
             timeout_ns = timeout_ns.min(POLL_NS);
         }
-        self.output.set_live(self.mold.is_some() || self.subscribers.len() > log_subscribers);
-        if timeout_ns > 0 {
+        let is_live = self.mold.is_some() || self.subscribers.len() > log_subscribers;
+        self.output.set_live(is_live);
+        // Only a signal can make a poll fail, and that leaves `events` empty.
+        if timeout_ns == 0 || polls && is_live {
+            poll_for(timeout_ns, || {
+                let _ = self.poll.poll(events, Some(Duration::ZERO));
+                !events.is_empty() || self.output.has_news()
+            });
+        } else {
             self.parker.prepare();
-        }
-        let timeout = Duration::from_nanos(if self.output.has_news() { 0 } else { timeout_ns });
-        // Only a signal can make it fail, and that leaves `events` empty.
-        let _ = self.poll.poll(events, Some(timeout));
-        if timeout_ns > 0 {
+            let timeout = Duration::from_nanos(if self.output.has_news() { 0 } else { timeout_ns });
+            let _ = self.poll.poll(events, Some(timeout));
             self.parker.finish();
         }
         for token in events.iter().map(mio::event::Event::token) {

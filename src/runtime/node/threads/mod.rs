@@ -9,6 +9,7 @@ pub(crate) mod monitoring;
 pub(crate) mod output;
 pub(crate) mod panic_guard;
 pub mod placement;
+pub(crate) mod polling;
 pub(crate) mod query_shield;
 pub(crate) mod run_queue;
 pub(crate) mod service_watch;
@@ -230,6 +231,7 @@ pub(crate) struct SyncThread {
     segment_bytes: u64,
     /// The batching delay with disk durability.
     group_delay_ns: u64,
+    polls: bool,
     /// The time to write and sync each batch.
     pub(super) durations: Arc<Histogram>,
     pub(super) activity: Arc<DiskActivity>,
@@ -257,6 +259,7 @@ impl SyncThread {
             reached: [Position(0); 2],
             segment_bytes: settings.group.segment_bytes,
             group_delay_ns: settings.sync.group_delay_ns,
+            polls: polling::polls(&settings.threads),
             durations: Arc::default(),
             activity: Arc::clone(&common.disk),
         }
@@ -311,11 +314,15 @@ impl SyncThread {
             let words = self.shared.words();
             let verified = || words.verified.load(Ordering::Acquire);
             let seen = verified();
-            if words.durable.load(Ordering::Acquire) < seen {
+            let ended = || self.ended.load(Ordering::Acquire);
+            let mail = || verified() != seen || self.syncer.has_mail() || ended();
+            if self.polls && on == Some(DurabilityLevel::Disk) {
+                polling::poll_for(until, || mail() || words.durability_level() != on);
+            } else if self.polls {
+                self.gathering.sleep(words, on, until.min(polling::NAP_NS));
+            } else if words.durable.load(Ordering::Acquire) < seen {
                 self.gathering.sleep(words, on, until);
             } else {
-                let ended = || self.ended.load(Ordering::Acquire);
-                let mail = || verified() != seen || self.syncer.has_mail() || ended();
                 self.parker.park(core::iter::empty(), Some(until), mail);
             }
         }

@@ -3,10 +3,12 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crossbeam_channel::Receiver;
 
 use super::checked_time::CheckedTime;
+use super::polling::NAP_NS;
 use crate::admin::status::OutputHistory;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::link::Wake;
@@ -98,8 +100,8 @@ pub(crate) fn output_threads<D: Disk>(
 }
 
 impl<D: Disk> WriterThread<D> {
-    /// Runs until the node ends.
-    pub(crate) fn run(mut self) {
+    /// Runs until the node ends. The core need not wake it if the node `polls`.
+    pub(crate) fn run(mut self, polls: bool) {
         let ended = || self.ended.load(Ordering::Acquire);
         while !ended() {
             let now = SystemClock.now();
@@ -108,7 +110,12 @@ impl<D: Disk> WriterThread<D> {
                 continue;
             }
             let timeout = self.writer.deadline(now).map(|at| time_until(at, now));
-            self.parker.park(core::iter::empty(), timeout, || ended() || self.writer.has_mail());
+            if !polls {
+                self.parker
+                    .park(core::iter::empty(), timeout, || ended() || self.writer.has_mail());
+            } else if !self.writer.has_mail() {
+                std::thread::sleep(Duration::from_nanos(timeout.unwrap_or(NAP_NS).min(NAP_NS)));
+            }
         }
         self.writer.flush(SystemClock.now());
     }

@@ -123,7 +123,8 @@ impl Threads {
             drop(told);
             sync_thread.run(&failures);
         })?);
-        others.push(named("output").spawn(move || output_writer.run())?);
+        let polls = super::polling::polls(placement);
+        others.push(named("output").spawn(move || output_writer.run(polls))?);
         others.push(named("outsync").spawn(move || output_keeper.run())?);
         others.push(named("keeper").spawn(move || run_allocator(keeper_thread))?);
         let (told, guard) = (refusals.clone(), Arc::clone(&control_thread.guard));
@@ -138,7 +139,7 @@ impl Threads {
             others.push(named("lane").spawn(move || carrier.run())?);
         }
         if let Some(server) = server {
-            others.push(named("serve").spawn(move || server.run())?);
+            others.push(named("serve").spawn(move || server.run(polls))?);
         }
         if let Some(listener) = edges.listener {
             others.push(named("edges").spawn(move || listener.run())?);

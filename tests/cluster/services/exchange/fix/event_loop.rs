@@ -162,19 +162,42 @@ fn node_that_declines_a_trunk_gets_a_connection_for_each_subscription() {
     wait_until("two connections", || venue.subscribers() == 2);
 }
 
+/// A number in a file that the kernel has for a thread.
+fn of_thread(process: u32, name: &str, (file, key): (&str, &str)) -> u64 {
+    let mut threads =
+        fs::read_dir(format!("/proc/{process}/task")).unwrap().map(|it| it.unwrap().path());
+    let thread =
+        threads.find(|it| fs::read_to_string(it.join("comm")).is_ok_and(|it| it.trim() == name));
+    let text = fs::read_to_string(thread.unwrap().join(file)).unwrap();
+    text.lines().find_map(|line| line.strip_prefix(key)).unwrap().trim().parse().unwrap()
+}
+
 #[test]
-fn dedicated_gateway_does_not_sleep() {
-    let venue = Venue::open(1, &[]);
-    let sleeps_for_orders = |placement, name| {
+fn lone_order_wakes_no_thread_under_dedicated_placement() {
+    const ORDERS: u64 = 60;
+    let wake_ups = |placement: &str, idle: &str| {
+        let set = [format!("threads.placement={placement}"), format!("threads.idle={idle}")];
+        let venue = Venue::open(1, &[&set[0], &set[1]]);
         let gateway = venue.gateway_with(&["--placement", placement], PATIENT, "");
-        let mut peer = gateway.log_on(name, 1, LOGON);
+        let mut peer = gateway.log_on("ALICE", 1, LOGON);
         peer.expect(&["35=A"]);
         trade(&mut peer, "first");
-        let before = gateway.status_of_loop("voluntary_ctxt_switches");
-        (0..40).for_each(|id| trade(&mut peer, &id.to_string()));
-        gateway.status_of_loop("voluntary_ctxt_switches") - before
+        let (node, sleeps) = (venue.group.process(0), ("status", "voluntary_ctxt_switches:"));
+        // The core writes only to wake a thread. The sleeps of `sync` would include those in the disk's calls.
+        let count = || {
+            [
+                gateway.status_of_loop("voluntary_ctxt_switches"),
+                of_thread(node, "quorate-serve", sleeps),
+                of_thread(node, "quorate-core", ("io", "syscw:")),
+            ]
+        };
+        let before = count();
+        (0..ORDERS).for_each(|id| trade(&mut peer, &id.to_string()));
+        let after = count();
+        [0, 1, 2].map(|at| after[at] - before[at])
     };
-    // A page fault or the allocator's lock can also put a thread to sleep.
-    assert!(sleeps_for_orders("dedicated", "ALICE") < 10);
-    assert!(sleeps_for_orders("shared", "BOB") >= 10);
+    // A page fault or a lock can also put a thread to sleep.
+    let counts = [wake_ups("dedicated", "spin"), wake_ups("shared", "park")];
+    assert!(counts[0].iter().all(|&count| count < ORDERS / 3), "{counts:?}");
+    assert!(counts[1].iter().all(|&count| count >= ORDERS / 3), "{counts:?}");
 }
