@@ -152,7 +152,7 @@ impl Commands {
             match uplink.host.gateway.send(key, &command.bytes) {
                 Ok(_) => self.submitted += 1,
                 Err(refusal @ Refusal::TooLong { .. }) => return Err(refusal.into()),
-                Err(Refusal::BackPressured) => break,
+                Err(Refusal::BackPressured) => return Ok(Next::AtAnswer),
                 Err(_) => return Ok(Next::Soon),
             }
         }

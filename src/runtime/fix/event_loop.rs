@@ -26,6 +26,9 @@ use quorate_io::wake::{Parker, Waker, parking};
 
 /// The wait for [`Next::Soon`].
 const SOON_NS: u64 = 2 * Nanos::MILLISECOND;
+/// How long after a counterparty's message the loop does not wake for the channel. An order's report wakes it anyway,
+/// right after the leader's answer.
+const PATIENCE_NS: u64 = Nanos::MILLISECOND;
 const EVENTS_MAX: usize = 1024;
 /// A sender waits while this much mail is unread.
 const MAIL_MAX: usize = 64;
@@ -88,6 +91,9 @@ pub(super) struct EventLoop {
     soon: Queue,
     soon_at: Nanos,
     tick_at: Nanos,
+    /// The channel may wait until the first of these times, but not before the second.
+    patient_until: Nanos,
+    impatient_until: Nanos,
     is_stopping: bool,
 }
 
@@ -108,6 +114,8 @@ impl EventLoop {
             soon: Queue::default(),
             soon_at: now,
             tick_at: now,
+            patient_until: now,
+            impatient_until: now,
             is_stopping: false,
         };
         Ok((event_loop, Inbox(sender, waker)))
@@ -199,6 +207,7 @@ impl EventLoop {
                 hub.wake();
             } else if let Some(connection) = &mut connections[event.token().0] {
                 connection.wake(event);
+                self.patient_until = now.plus(PATIENCE_NS);
                 runnable.add(event.token());
             }
         }
@@ -225,6 +234,7 @@ impl EventLoop {
         }) {
             Some(Next::Now) => self.runnable.add(token),
             Some(Next::Soon) => self.soon.add(token),
+            Some(Next::AtAnswer) => self.impatient_until = now.plus(TICK_NS),
             Some(Next::Later) => {}
             None => self.connections[token.0] = None,
         }
@@ -232,13 +242,17 @@ impl EventLoop {
 
     /// Waits for any socket, for the leader, for mail or for the next deadline.
     fn sleep(&self) {
-        let gateway = &self.uplink.host.gateway;
+        let (gateway, now) = (&self.uplink.host.gateway, SystemClock.now());
         let soon_at = if self.soon.order.is_empty() { self.tick_at } else { self.soon_at };
-        let timeout_ns = gateway.deadline().min(self.tick_at).min(soon_at).since(SystemClock.now());
+        let due = gateway.deadline();
+        let is_patient = due > now && (self.impatient_until..self.patient_until).contains(&now);
+        let due = if is_patient { self.patient_until } else { due };
+        let timeout_ns = due.min(self.tick_at).min(soon_at).since(now);
         if timeout_ns > 0 {
-            let network = gateway.network();
-            let descriptors = network.descriptors().chain([self.poll.registry().as_fd()]);
-            let has_mail = || !self.mail.is_empty() || LiveNetwork::waits(network);
+            let network = Some(gateway.network()).filter(|_| !is_patient);
+            let descriptors = network.into_iter().flat_map(LiveNetwork::descriptors);
+            let has_mail = || !self.mail.is_empty() || network.is_some_and(LiveNetwork::waits);
+            let descriptors = descriptors.chain([self.poll.registry().as_fd()]);
             self.parker.park(descriptors, Some(timeout_ns), has_mail);
         }
     }

@@ -370,7 +370,7 @@ impl Inbound {
             return Err(format!("no node has served the reports for {timeout:?}").into());
         } else {
             self.held = Some(Held::ByWindow(received, since));
-            Step::Wait(if link.state.is_output_stalled { Next::Soon } else { Next::Later })
+            Step::Wait(if link.state.is_output_stalled { Next::Soon } else { Next::AtAnswer })
         };
         if self.commands.has_terms() && self.commands.window.needs_mark() {
             self.commands.push(link, Request::Mark)?;

@@ -33,6 +33,8 @@ pub(super) enum Next {
     Now,
     /// It waits for something that raises no event, such as its throttle.
     Soon,
+    /// As `Later`, but its window is full, so the leader's answers are urgent.
+    AtAnswer,
     /// At an event of its socket, its session or its stream, or else at the next tick.
     Later,
 }
