@@ -77,6 +77,18 @@ impl Hosts {
             .unwrap();
     }
 
+    /// Sets the MTU at both ends of a host's link.
+    pub(crate) fn set_mtu(&self, node: u16, mtu: u32) {
+        let mtu = ["mtu", &mtu.to_string()];
+        self.set_link(node, &mtu);
+        ip(&[
+            &["-n", &self.0.name(node.into()), "link", "set", "eth0", "gso_max_segs", "1"],
+            &mtu[..],
+        ]
+        .concat())
+        .unwrap();
+    }
+
     /// Nothing gets from one side to the other, nor back.
     pub(crate) fn part(&self, one: &[usize], other: &[usize]) {
         for &a in one {

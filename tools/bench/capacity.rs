@@ -86,6 +86,9 @@ pub(crate) struct CapacityArgs {
     /// Carry all sessions on one gateway channel instead of a socket each
     #[arg(long)]
     gateway: bool,
+    /// Size of all datagrams, in bytes [default: 1408, and jumbo frames between nodes]
+    #[arg(long, value_name = "BYTES")]
+    datagram_bytes: Option<usize>,
     /// Skip the unpacked and the packed baseline
     #[arg(long)]
     no_floor: bool,
@@ -121,7 +124,9 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     let CapacityArgs { turns, group, .. } = args;
     let (mut cases, plan, cpus) = (args.cases()?, turns.plan(0)?, turns.cpus()?);
     let hosts = args.hosts.as_ref().map(|prefix| Hosts::existing(prefix, turns.nodes));
-    let settings = GroupSettings { hosts, ..group.settings(turns.nodes, &cpus)? };
+    let also = args.datagram_bytes.map(|bytes| ("transport.datagram_bytes", bytes.to_string()));
+    let also = also.into_iter().collect();
+    let settings = GroupSettings { hosts, also, ..group.settings(turns.nodes, &cpus)? };
     turns.output.prepare()?;
     if args.namespaces && args.hosts.is_none() {
         let failed = |what| Failure::during("creating network namespaces", what);
@@ -241,7 +246,8 @@ impl Case {
         // A gateway's channel takes a session too.
         let sessions = self.load.sessions + usize::from(self.load.gateway);
         let sessions_max = ("group.sessions_max", sessions.max(SESSIONS_DEFAULT).to_string());
-        let settings = &GroupSettings { also: vec![sessions_max], ..settings.clone() };
+        let also = settings.also.iter().cloned().chain([sessions_max]).collect();
+        let settings = &GroupSettings { also, ..settings.clone() };
         // The two modes take turns at going first.
         let encrypts_first = self.rounds.len() % 2 == 1;
         let early = if encrypts_first { self.encrypted_rate(settings, plan, stop)? } else { None };

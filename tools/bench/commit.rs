@@ -216,6 +216,7 @@ pub(crate) fn connect(
     let addresses = members.iter().map(|(_, address)| *address).collect();
     let mut network = UdpNetwork::open(&UdpSettings::client(members, bind))
         .map_err(|error| failed(error.to_string()))?;
+    network.set_datagram_bytes(settings.transport.datagram_bytes);
     let guard = ConnectOptions::of(settings, "quorate-bench").guard();
     network.set_guard(guard.map_err(|error| failed(error.to_string()))?);
     // All clients are created on this thread, so the current time gives each a different seed.

@@ -41,21 +41,23 @@ impl Transport for Host {
 
     fn network(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<UdpNetwork, NodeError> {
         let (udp, auto) = udp_settings(settings, settings.transport.kind);
-        let Some(multicast) = auto else {
-            return UdpNetwork::open(&udp).map_err(NodeError::Network);
-        };
-        match UdpNetwork::open(&multicast) {
-            Ok(mut network) => {
+        let mut network = match auto.as_ref().map(UdpNetwork::open) {
+            None => UdpNetwork::open(&udp).map_err(NodeError::Network)?,
+            Some(Ok(mut network)) => {
                 network.make_multicast_optional();
-                Ok(network)
+                network
             }
-            Err(error) => {
+            Some(Err(error)) => {
                 let mut network = UdpNetwork::open(&udp).map_err(NodeError::Network)?;
                 let why = format!("{error}; using unicast");
                 network.warn(Refused { what: "multicast".into(), why });
-                Ok(network)
+                network
             }
+        };
+        if settings.transport.has_jumbo {
+            network.allow_jumbo();
         }
+        Ok(network)
     }
 
     fn control(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<UdpControl, NodeError> {

@@ -57,9 +57,18 @@ pub(super) struct Unsent<'a> {
     pub(super) prefix: &'a [u8],
     /// The most of `bytes` that one datagram carries.
     pub(super) each: usize,
+    /// The datagrams exceed the configured size, so they are lost rather than fragmented.
+    pub(super) is_jumbo: bool,
     pub(super) bytes: &'a [u8],
     /// How many bytes came before `bytes`.
     pub(super) offset: u64,
+}
+
+impl<'a> Unsent<'a> {
+    /// One datagram of the usual size.
+    pub(super) fn whole(prefix: &'a [u8], bytes: &'a [u8]) -> Unsent<'a> {
+        Unsent { prefix, each: bytes.len(), is_jumbo: false, bytes, offset: 0 }
+    }
 }
 
 /// Datagrams that are ready to send. Their headers and MACs are stored in the `Batcher`.
@@ -69,6 +78,7 @@ pub(super) struct Train<'a> {
     /// Bytes that the MAC or the encryption adds to each datagram.
     tag_bytes: usize,
     encrypted: bool,
+    is_jumbo: bool,
     /// The body length of every datagram except the last.
     each: usize,
     datagrams: usize,
@@ -146,7 +156,7 @@ impl Batcher {
         unsent: &mut Unsent<'a>,
         tag_bytes: usize,
     ) -> Train<'a> {
-        let Unsent { prefix, each, bytes, offset } = *unsent;
+        let Unsent { prefix, each, is_jumbo, bytes, offset } = *unsent;
         let datagram = DATAGRAM_HEADER_BYTES + prefix.len() + each + tag_bytes;
         let most =
             if self.offload { (TRAIN_BYTES_MAX / datagram).min(TRAIN_DATAGRAMS_MAX) } else { 1 };
@@ -161,7 +171,7 @@ impl Batcher {
             }
             guard.number(place);
         }
-        Train { prefix, bytes: body, tag_bytes, encrypted: false, each, datagrams }
+        Train { prefix, bytes: body, tag_bytes, encrypted: false, is_jumbo, each, datagrams }
     }
 
     /// Sends the train to one address. Returns whether the socket's buffer was full.
@@ -193,7 +203,7 @@ impl Batcher {
                 train.slices(&headers[n], &tags[n], n)
             }
         };
-        if train.datagrams == 1 {
+        if train.datagrams == 1 && !train.is_jumbo {
             return send_one(socket, to, &slices_of(0), counters);
         }
         let mut slices = [IoSlice::new(&[]); SLICES * TRAIN_DATAGRAMS_MAX];
@@ -221,13 +231,18 @@ impl Batcher {
                         self.offload = false;
                     }
                     // The datagrams exceed the path's MTU. Older kernels report that as `EINVAL`.
-                    Some(libc::EMSGSIZE | libc::EINVAL) => counters.offload_refused += 1,
+                    Some(libc::EMSGSIZE | libc::EINVAL) => {
+                        counters.offload_refused += u64::from(!train.is_jumbo);
+                    }
                     _ => {
                         counters.send_failures += train.datagrams as u64;
                         return Err(error);
                     }
                 },
             }
+        }
+        if train.is_jumbo {
+            return Ok(());
         }
         let mut result = Ok(());
         for datagram in slices.chunks_exact(SLICES) {
@@ -326,7 +341,7 @@ mod tests {
             let bytes: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
             let prefix = vec![9; prefix];
             let (mut batcher, mut guard) = (Batcher::new(header(), offload), Authenticator::default());
-            let mut unsent = Unsent { prefix: &prefix, each, bytes: &bytes, offset: 0 };
+            let mut unsent = Unsent { prefix: &prefix, each, is_jumbo: false, bytes: &bytes, offset: 0 };
             let (mut position, mut counter) = (1_000, 0);
             loop {
                 let train = batcher.next_train(&mut guard, &header(), &mut unsent);

@@ -14,6 +14,7 @@ use quorate_base::prng::{Prng, Share};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_stream::transport::datagram::DatagramHeader;
 use quorate_stream::transport::network::{Destination, Network};
+use quorate_stream::transport::path_mtu::DATAGRAM_BYTES_JUMBO;
 
 /// The most datagrams, and bytes, that can be delayed at once. Further datagrams pass immediately
 /// and are counted.
@@ -265,6 +266,11 @@ impl FaultLayer {
     }
 
     fn arrive(&mut self, inner: &impl Arrivals, index: usize, now: Nanos) {
+        // No slot could delay a jumbo datagram. Without its probe, the leader keeps to the usual size.
+        let length = inner.arrived(index).1.len();
+        if length == DATAGRAM_BYTES_JUMBO && length > self.slot_bytes {
+            return;
+        }
         if self.prng.chance(self.loss) {
             self.counters.lost += 1;
             return;

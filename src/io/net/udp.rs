@@ -37,6 +37,7 @@ use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, REFUSE_BAD_KEY, RefuseBody,
 };
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
+use quorate_stream::transport::path_mtu::DATAGRAM_BYTES_JUMBO;
 
 /// Least time between two replies to requests with a bad key, in nanoseconds.
 const BAD_KEY_REPLY_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -112,6 +113,7 @@ struct Sockets {
     to_members: SendSockets,
     to_clients: SendSockets,
     datagram_bytes: usize,
+    has_jumbo: bool,
     unicast: Endpoint,
     multicast: Option<Endpoint>,
     /// The group membership to which new members are added as sources. `None` unless joins are
@@ -159,6 +161,13 @@ impl UdpNetwork {
     /// Leaves the choice between multicast and unicast to the leader, per member.
     pub fn make_multicast_optional(&mut self) {
         self.sockets.optional_multicast = self.sockets.group.is_some();
+    }
+
+    /// Lets the leader use jumbo frames on the paths that carry them. That needs segmentation offload,
+    /// with which the kernel refuses a datagram that it would otherwise fragment.
+    #[doc(hidden)]
+    pub fn allow_jumbo(&mut self) {
+        self.sockets.has_jumbo = self.offloads();
     }
 
     /// Adds to [`UdpNetwork::refused`].
@@ -357,7 +366,10 @@ impl Network for UdpNetwork {
         self.send_on_path((Recipients::Destination(to), usize::MAX), header, prefix, bytes);
     }
     fn path_options(&self) -> Option<PathOptions> {
-        Some(PathOptions::new(self.sockets.datagram_bytes, self.sockets.optional_multicast))
+        Some(
+            PathOptions::new(self.sockets.datagram_bytes, self.sockets.optional_multicast)
+                .with_jumbo(self.sockets.has_jumbo),
+        )
     }
     fn send_on_path(
         &mut self,
@@ -376,10 +388,18 @@ impl Network for UdpNetwork {
                 (header, bytes) = (&rest, &bytes[offset..]);
             }
         }
-        let spared = self.sockets.datagram_bytes.saturating_sub(datagram_bytes);
-        let each = self.body_bytes(prefix.len()).saturating_sub(spared);
+        let (usual, body) = (self.sockets.datagram_bytes, self.body_bytes(prefix.len()));
+        let is_jumbo =
+            self.sockets.has_jumbo && datagram_bytes == DATAGRAM_BYTES_JUMBO && bytes.len() > body;
+        let size = if is_jumbo { datagram_bytes } else { datagram_bytes.min(usual) };
+        let each = (body + size).saturating_sub(usual);
         assert!(each > 0, "a prefix that leaves no room for a body");
-        self.sockets.send(&mut self.guard, to, header, prefix, bytes, each);
+        self.sockets.send(
+            &mut self.guard,
+            to,
+            header,
+            Unsent { prefix, each, is_jumbo, bytes, offset: 0 },
+        );
     }
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.sockets.set_members(members);
@@ -458,6 +478,7 @@ impl Sockets {
             joined,
             group,
             datagram_bytes: settings.datagram_bytes,
+            has_jumbo: false,
             unicast,
             multicast: multicast.map(|socket| Endpoint::new(socket, settings, refused)),
             batcher: Batcher::new(template, offload),
@@ -491,15 +512,12 @@ impl Sockets {
             + self.multicast.as_ref().map_or(0, |group| group.ring.batch_max())
     }
 
-    /// Sends `bytes` in datagrams that each carry the prefix and up to `each` bytes.
     fn send(
         &mut self,
         guard: &mut Authenticator,
         to: Recipients<'_>,
         header: &DatagramHeader,
-        prefix: &[u8],
-        bytes: &[u8],
-        each: usize,
+        mut unsent: Unsent<'_>,
     ) {
         let to = match to {
             Recipients::Destination(Destination::Members) if !self.optional_multicast => {
@@ -513,7 +531,6 @@ impl Sockets {
         {
             self.protection.ask(node);
         }
-        let mut unsent = Unsent { prefix, each, bytes, offset: 0 };
         loop {
             let train = if let Some(cipher) = self.protection.cipher_for(to, &self.members) {
                 self.batcher.next_encrypted_train(guard, cipher, header, &mut unsent)

@@ -19,7 +19,7 @@ use quorate_stream::transport::multicast_trust::MulticastTrust;
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
 use quorate_stream::transport::path_mtu::PathMtu;
 
-/// How often a path with a reduced datagram size is probed at the full size, in nanoseconds.
+/// How often a path is probed for a larger datagram size, in nanoseconds.
 const MTU_PROBE_NS: u64 = Nanos::SECOND;
 /// The body of an MTU probe.
 static PADDING: [u8; DATAGRAM_BYTES_MAX] = [0; DATAGRAM_BYTES_MAX];
@@ -42,10 +42,11 @@ struct Path {
 struct Plan {
     /// Datagram size for the multicast copy, if there is one.
     group: Option<usize>,
-    /// Members that get unicast copies: first `full` at the full size, then up to `count` at their
-    /// own.
+    /// Members that get unicast copies: first `full` at `full_bytes`, then up to `count` at their
+    /// own size.
     unicast: [NodeId; NODES_MAX],
     full: usize,
+    full_bytes: usize,
     count: usize,
 }
 
@@ -55,7 +56,7 @@ pub(crate) struct Paths {
     options: Option<PathOptions>,
     interval_ns: u64,
     members: [Path; NODES_MAX],
-    /// `None`: [`Destination::Members`] at the full size will do.
+    /// `None`: [`Destination::Members`] at the configured size will do.
     plan: Option<Plan>,
     probe_at: Nanos,
     mtu_probe_at: Nanos,
@@ -110,8 +111,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn plan_paths(&mut self) {
         let Some(options) = self.as_leader.paths.options else { return };
         let (words, own) = (self.shared.words(), self.settings.identity.node);
-        let mut plan = Plan { group: None, unicast: [own; NODES_MAX], full: 0, count: 0 };
-        let mut reduced = false;
+        let mut plan =
+            Plan { group: None, unicast: [own; NODES_MAX], full: 0, full_bytes: 0, count: 0 };
+        let mut is_adapted = false;
         let rows = words.followers.iter().zip(&self.settings.peers);
         for (row, peer) in rows.filter(|(_, peer)| peer.node != own) {
             let path = self.as_leader.paths.path(peer.node);
@@ -119,19 +121,22 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let multicast = self.settings.multicast || path.multicast.is_trusted();
             row.multicast.store(u64::from(multicast), Relaxed);
             row.datagram_bytes.store(bytes as u64, Relaxed);
-            reduced |= bytes < options.datagram_bytes;
+            is_adapted |= bytes != options.datagram_bytes;
             if multicast {
                 plan.group = Some(plan.group.map_or(bytes, |least| least.min(bytes)));
             } else if !path.silent {
                 plan.unicast[plan.count] = peer.node;
-                if bytes == options.datagram_bytes {
+                if bytes > plan.full_bytes {
+                    (plan.full, plan.full_bytes) = (0, bytes);
+                }
+                if bytes == plan.full_bytes {
                     plan.unicast.swap(plan.full, plan.count);
                     plan.full += 1;
                 }
                 plan.count += 1;
             }
         }
-        self.as_leader.paths.plan = (reduced || options.optional_multicast).then_some(plan);
+        self.as_leader.paths.plan = (is_adapted || options.optional_multicast).then_some(plan);
     }
 
     /// A data or heartbeat header's flags that depend on the transport.
@@ -166,10 +171,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     wait_ns = self.settings.heartbeat_ns;
                 }
             }
-            if probes_mtu && path.mtu.datagram_bytes() < options.datagram_bytes {
+            if probes_mtu && let Some(size) = path.mtu.probe(options) {
                 let probe = DatagramHeader { flags: header.flags | FLAG_MTU_PROBE, ..header };
-                let padding = &PADDING[..self.network.body_bytes(0).min(PADDING.len())];
-                self.network.send(Destination::Node(node), &probe, &[], padding);
+                let body = self.network.body_bytes(0) + (size - options.datagram_bytes);
+                let to = Recipients::Destination(Destination::Node(node));
+                self.network.send_on_path(
+                    (to, size),
+                    &probe,
+                    &[],
+                    &PADDING[..body.min(PADDING.len())],
+                );
             }
         }
         self.as_leader.paths.probe_at = now.at.plus(wait_ns);
@@ -204,7 +215,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             changed |= path.multicast.on_status(now.at, status.reserved.get(), echo, interval_ns);
         }
         if status.flags.get() & STATUS_MTU_PROBED != 0 {
-            path.mtu = PathMtu::new(options.datagram_bytes);
+            path.mtu.on_probed();
             changed = true;
         }
         if changed {
@@ -242,7 +253,7 @@ impl Paths {
         header: &DatagramHeader,
         bytes: &[u8],
     ) {
-        let (Some(plan), Some(options)) = (self.plan, self.options) else { return };
+        let Some(plan) = self.plan else { return };
         let individually = match &to {
             Destination::Node(node) => core::slice::from_ref(node),
             Destination::Address(_) => return network.send(to, header, &[], bytes),
@@ -253,7 +264,7 @@ impl Paths {
                 }
                 if plan.full > 0 {
                     let to = Recipients::Nodes(&plan.unicast[..plan.full]);
-                    network.send_on_path((to, options.datagram_bytes), header, &[], bytes);
+                    network.send_on_path((to, plan.full_bytes), header, &[], bytes);
                 }
                 &plan.unicast[plan.full..plan.count]
             }

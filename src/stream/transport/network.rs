@@ -25,13 +25,23 @@ pub struct PathOptions {
     /// [`Recipients::Group`] multicasts, while [`Destination::Members`] does not. The leader then
     /// uses multicast for the members that confirm receiving it.
     pub optional_multicast: bool,
+    /// [`Network::send_on_path`] also takes the size of a jumbo frame, for a member that a probe of that size
+    /// has reached.
+    #[doc(hidden)]
+    pub has_jumbo: bool,
 }
 
 impl PathOptions {
     /// Options for a network that sends datagrams of up to `datagram_bytes` bytes.
     #[must_use]
     pub const fn new(datagram_bytes: usize, optional_multicast: bool) -> Self {
-        Self { datagram_bytes, optional_multicast }
+        Self { datagram_bytes, optional_multicast, has_jumbo: false }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn with_jumbo(self, has_jumbo: bool) -> Self {
+        Self { has_jumbo, ..self }
     }
 }
 

@@ -1,15 +1,18 @@
 //! Detects a path that silently drops large datagrams (an MTU black hole), and picks a smaller
-//! size for it.
+//! size for it. A probe finds out when a larger size works.
 //!
 //! The evidence is a receiver that keeps asking for the same bytes, although small datagrams sent
 //! after the first repair reach it. A dead or cut-off receiver gives no such evidence.
 
 use super::datagram::NakRange;
+use super::network::PathOptions;
 use quorate_base::limits::DATAGRAM_BYTES_DEFAULT;
 use quorate_base::types::{Nanos, Position};
 
 /// UDP payload that fits the minimum MTU of IPv6, and so nearly every tunnel.
 pub const DATAGRAM_BYTES_SAFE: usize = 1200;
+/// UDP payload that fits the jumbo frames of switches and clouds, whose smallest MTU is 8,500 bytes.
+pub const DATAGRAM_BYTES_JUMBO: usize = 8448;
 /// Sizes to fall back to, largest first. The last one fits the minimum of IPv4.
 const STEPS: [usize; 3] = [DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_SAFE, 512];
 /// Most bytes that header, channel header, channel MAC and encryption add to the bytes of a stream.
@@ -33,12 +36,31 @@ struct Gap {
 pub struct PathMtu {
     datagram_bytes: usize,
     gap: Option<Gap>,
+    /// The size of the last probe, or 0.
+    probed_bytes: u16,
+    /// Jumbo datagrams were lost although their probe had arrived. Each new attempt would stall the path.
+    has_lost_jumbo: bool,
 }
 
 impl PathMtu {
     #[must_use]
     pub const fn new(datagram_bytes: usize) -> Self {
-        Self { datagram_bytes, gap: None }
+        Self { datagram_bytes, gap: None, probed_bytes: 0, has_lost_jumbo: false }
+    }
+
+    /// Returns the size of a probe to send, if the path might carry more than it does.
+    pub fn probe(&mut self, options: PathOptions) -> Option<usize> {
+        let is_reduced = self.datagram_bytes < options.datagram_bytes;
+        let tries_jumbo = options.has_jumbo && !is_reduced && !self.has_lost_jumbo;
+        let bytes = if tries_jumbo { DATAGRAM_BYTES_JUMBO } else { options.datagram_bytes };
+        self.probed_bytes = if bytes > self.datagram_bytes { bytes as u16 } else { 0 };
+        (self.probed_bytes > 0).then_some(bytes)
+    }
+
+    /// The receiver has got a probe.
+    pub fn on_probed(&mut self) {
+        let bytes = core::mem::take(&mut self.probed_bytes).into();
+        (self.datagram_bytes, self.gap) = (self.datagram_bytes.max(bytes), None);
     }
 
     /// Largest datagram to send on this path.
@@ -75,7 +97,8 @@ impl PathMtu {
         }
         let lost_bytes = self.datagram_bytes.min(gap.bytes.saturating_add(OVERHEAD_BYTES));
         let Some(smaller) = STEPS.into_iter().find(|step| *step < lost_bytes) else { return false };
-        *self = Self::new(smaller);
+        let has_lost_jumbo = self.has_lost_jumbo || self.datagram_bytes == DATAGRAM_BYTES_JUMBO;
+        *self = Self { has_lost_jumbo, ..Self::new(smaller) };
         true
     }
 }
@@ -103,6 +126,22 @@ mod tests {
             assert!(!path.on_status(AT, Nanos(9 * STUCK_NS)), "each step needs new evidence");
             assert_eq!(path.datagram_bytes(), after);
         }
+    }
+
+    #[test]
+    fn probes_raise_the_size_in_steps_but_never_back_to_a_jumbo_size_that_was_lost() {
+        let plain = PathOptions::new(1408, false);
+        let sizes = |mut path: PathMtu, options| {
+            let mut next = || path.probe(options).inspect(|_| path.on_probed());
+            [next(), next(), next()]
+        };
+        let jumbo = plain.with_jumbo(true);
+        assert_eq!(sizes(PathMtu::new(512), plain), [Some(1408), None, None]);
+        assert_eq!(sizes(PathMtu::new(512), jumbo), [Some(1408), Some(DATAGRAM_BYTES_JUMBO), None]);
+        let mut path = asked(DATAGRAM_BYTES_JUMBO, 10_000, NAKS_MIN);
+        assert!(path.on_status(AT, Nanos(STUCK_NS)));
+        path.on_probed();
+        assert_eq!((path.datagram_bytes(), sizes(path, jumbo)), (1408, [None; 3]));
     }
 
     #[test]

@@ -67,3 +67,19 @@ fn a_node_receives_larger_datagrams_than_it_sends() {
     assert!(sent.status.success() && err(&sent).is_empty(), "{}", err(&sent));
     assert_eq!(group.word(0, "dropped_truncated"), 0);
 }
+
+#[test]
+fn leader_uses_jumbo_frames_where_they_arrive_and_falls_back_when_they_stop() {
+    in_lab(3, |lab| {
+        (0..2).for_each(|host| lab.hosts.set_mtu(host, 9000));
+        let mut group = lab.start(&["transport.kind=unicast"]);
+        let before = term(&group);
+        wait_for_sizes(&mut group, [8448, 1408]);
+        commit(&mut group, 20, 20_000);
+        lab.hosts.set_mtu(1, 1500);
+        commit(&mut group, 20, 20_000);
+        wait_for_sizes(&mut group, [1408, 1408]);
+        assert_eq!(term(&group), before);
+        assert!(!group.told(0).contains("Q-1202"), "{}", group.told(0));
+    });
+}

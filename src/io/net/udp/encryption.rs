@@ -11,7 +11,7 @@ use core::ops::Range;
 use socket2::SockAddr;
 use zerocopy::IntoBytes;
 
-use super::{BAD_KEY_REPLY_NS, SendSockets, Sockets, is_elsewhere};
+use super::{BAD_KEY_REPLY_NS, SendSockets, Sockets, Unsent, is_elsewhere};
 use crate::clock::SystemClock;
 use crate::net::cipher::{Cipher, OVERHEAD_BYTES, Port, is_encrypted};
 use crate::net::faults::FaultLayer;
@@ -271,7 +271,7 @@ impl Sockets {
                 let (nonce, reason, reserved) = (0.into(), REFUSE_BAD_KEY.into(), 0.into());
                 let body = RefuseBody { nonce, reason, reserved };
                 let to = Recipients::Destination(Destination::Address(to));
-                self.send(guard, to, &header, &[], body.as_bytes(), size_of::<RefuseBody>());
+                self.send(guard, to, &header, Unsent::whole(&[], body.as_bytes()));
             }
         }
     }

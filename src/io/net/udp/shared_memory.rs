@@ -8,7 +8,7 @@ use std::sync::Arc;
 use socket2::{MsgHdr, SockAddr};
 use zerocopy::{FromBytes, IntoBytes};
 
-use super::{SendSockets, Sockets, UdpNetwork};
+use super::{SendSockets, Sockets, UdpNetwork, Unsent};
 use crate::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemoryCounters};
 use quorate_base::link::Wake;
 use quorate_base::types::GroupId;
@@ -174,7 +174,7 @@ impl UdpNetwork {
                 header.position.set(0);
                 let (lane, body) = (prefix.get(..size_of::<ChannelHeader>()), offer.as_bytes());
                 let to = Recipients::Destination(Destination::Address(to));
-                sockets.send(guard, to, &header, lane.unwrap_or(prefix), body, body.len());
+                sockets.send(guard, to, &header, Unsent::whole(lane.unwrap_or(prefix), body));
                 Some(0)
             }
             Route::Rings(rings) => {

@@ -173,7 +173,8 @@ impl NetworkMonitor {
         events: &mut EventSink,
     ) {
         let Some(full) = self.options.map(|options| options.datagram_bytes as u64) else { return };
-        let bytes = load(&row.datagram_bytes);
+        // A jumbo size comes and goes without an event.
+        let bytes = load(&row.datagram_bytes).min(full);
         let before = member.datagram_bytes.unwrap_or(full);
         if bytes == 0 || bytes == before {
             return;
