@@ -1,4 +1,4 @@
-//! The chart of latency against offered load, as an SVG image.
+//! The charts of a report, as SVG images.
 
 use serde_json::Value;
 
@@ -19,37 +19,63 @@ circle.line2, circle.line3 { fill: #e07a10; stroke: none; }
 @media (prefers-color-scheme: dark) { rect { fill: #0d1117; } text { fill: #e6edf3; } }
 ";
 
-/// Draws the medians of a report. Returns `None` if it has no open loop.
-pub(crate) fn draw(report: &Value) -> Option<String> {
-    let line = |name: &str, system: &str, percentile: &str| {
-        let prefix = format!("{percentile}_us_at_");
-        let point = |(key, figure): (&String, &Value)| {
-            Some((key.strip_prefix(&prefix)?.parse().ok()?, figure[system].as_f64()?))
-        };
-        let mut points: Vec<(f64, f64)> =
-            report.as_object().into_iter().flatten().filter_map(point).collect();
-        points.sort_by(|a, b| a.0.total_cmp(&b.0));
-        Line { name: format!("{name} {percentile}"), dots: points.clone(), points }
+/// Each system's name, and its key in a figure.
+const SYSTEMS: [(&str, &str); 2] = [("Quorate", "quorate"), ("Aeron Cluster", "aeron")];
+/// With one line for each system, the second line is Aeron's.
+const STYLE_OF_TWO_LINES: &str =
+    ".line1 { stroke: #e07a10; stroke-dasharray: none; } circle.line1 { fill: #e07a10; }";
+
+/// Draws latency against offered load. Returns `None` if the report has no open loop.
+pub(crate) fn latency(report: &Value) -> Option<String> {
+    let lines = SYSTEMS.into_iter().flat_map(|(name, system)| {
+        ["p50", "p99"]
+            .map(|rank| line(report, format!("{name} {rank}"), &format!("{rank}_us_at_"), system))
+    });
+    let axes = ["offered load, commands per second", "µs"];
+    draw(report, "Commit latency: three nodes, 32-byte commands", axes, lines.collect(), "")
+}
+
+/// Draws the peak rate against the size of a command. Returns `None` if the report has no such load.
+pub(crate) fn sizes(report: &Value) -> Option<String> {
+    let lines =
+        SYSTEMS.map(|(name, system)| line(report, name.to_owned(), "per_second_of_", system));
+    let axes = ["bytes in a command", "commands per second"];
+    draw(report, "Peak rate: three nodes", axes, lines.into(), STYLE_OF_TWO_LINES)
+}
+
+/// A system's medians in the figures whose keys are the prefix and a number.
+fn line(report: &Value, name: String, prefix: &str, system: &str) -> Line {
+    let point = |(key, figure): (&String, &Value)| {
+        Some((key.strip_prefix(prefix)?.parse().ok()?, figure[system].as_f64()?))
     };
-    let lines: Vec<_> = [("Quorate", "quorate"), ("Aeron Cluster", "aeron")]
-        .into_iter()
-        .flat_map(|(name, system)| ["p50", "p99"].map(|percentile| line(name, system, percentile)))
-        .collect();
+    let mut points: Vec<(f64, f64)> =
+        report.as_object().into_iter().flatten().filter_map(point).collect();
+    points.sort_by(|a, b| a.0.total_cmp(&b.0));
+    Line { name, dots: points.clone(), points }
+}
+
+fn draw(
+    report: &Value,
+    title: &str,
+    axes: [&str; 2],
+    lines: Vec<Line>,
+    style: &str,
+) -> Option<String> {
     if lines.iter().all(|line| line.points.is_empty()) {
         return None;
     }
     let durability = report["settings"]["durability"].as_str().unwrap_or("unknown");
-    let axis = |label| Axis { is_fine: true, ..Axis::logarithmic(label) };
+    let [x, y] = axes.map(|label| Axis { is_fine: true, ..Axis::logarithmic(label) });
     let chart = Chart {
-        title: format!("Commit latency: three nodes, 32-byte commands, {durability} durability"),
-        x: axis("offered load, commands per second"),
-        y: axis("µs"),
+        title: format!("{title}, {durability} durability"),
+        x,
+        y,
         lines,
         ..Chart::default()
     };
     Some(format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{HEIGHT}\" \
-         viewBox=\"0 0 {WIDTH} {HEIGHT}\">\n<style>{STYLE}</style>\n\
+         viewBox=\"0 0 {WIDTH} {HEIGHT}\">\n<style>{STYLE}{style}</style>\n\
          <rect width=\"{WIDTH}\" height=\"{HEIGHT}\" rx=\"6\"/>\n{}</svg>\n",
         chart.to_svg()
     ))

@@ -6,6 +6,8 @@ use crate::settings::{SESSIONS, Settings};
 
 /// Commands in flight for the first throughput figure.
 const IN_FLIGHT: u64 = 1024;
+/// Commands in flight for [`Load::Size`]. Aeron's client is also tried with [`IN_FLIGHT`].
+const SIZE_IN_FLIGHT: u64 = 4096;
 const COMMAND_BYTES: u64 = 32;
 const LARGE_BYTES: u64 = 65_536;
 /// Commands in each message of [`Load::Packed`].
@@ -22,6 +24,8 @@ pub(crate) enum Load {
     Deep,
     /// An open loop of this many commands per second.
     Rate(u64),
+    /// Throughput of commands of this many bytes.
+    Size(u64),
     /// Throughput of 64 KiB commands.
     Large,
     /// As `Deep`, but Aeron's client packs its commands into messages by hand.
@@ -81,6 +85,7 @@ impl Load {
             }
             Self::Throughput => rate("per_second", 1),
             Self::Deep => rate("deep_per_second", 1),
+            Self::Size(bytes) => rate(&format!("per_second_of_{bytes}"), 1),
             Self::Large => rate("large_per_second", 1),
             Self::Packed => rate("packed_per_second", PACK),
         }
@@ -94,6 +99,7 @@ impl Load {
             Self::Throughput => vec![IN_FLIGHT],
             Self::Deep => vec![settings.deep],
             Self::Rate(_) => settings.gather_us.clone(),
+            Self::Size(_) => vec![IN_FLIGHT, SIZE_IN_FLIGHT],
             Self::Large => vec![8, 32],
             Self::Packed => vec![settings.deep.div_ceil(4 * PACK), settings.deep.div_ceil(PACK)],
         }
@@ -117,6 +123,7 @@ impl Load {
             Self::Single => closed(&|ms| format!("latency {ms}")),
             Self::Throughput | Self::Deep => throughput(COMMAND_BYTES),
             Self::Rate(rate) => vec![format!("rate {lead_in_ms} {ms} {rate} {variant}")],
+            Self::Size(bytes) => throughput(bytes),
             Self::Large => throughput(LARGE_BYTES),
             Self::Packed => throughput(PACK * COMMAND_BYTES),
         }
@@ -140,6 +147,7 @@ impl Load {
                  --transport unicast --cpus {}",
                 settings.cpus.join(",")
             ),
+            Self::Size(bytes) => format!("{} --payloads {bytes}", closed(SIZE_IN_FLIGHT)),
             Self::Large => format!("capacity --no-floor --payloads {LARGE_BYTES}"),
         };
         format!(

@@ -54,7 +54,10 @@ fn main() -> ExitCode {
 fn draw(path: &str) -> Result<(), String> {
     let text = fs::read(path).map_err(|error| format!("{path}: {error}"))?;
     let report = serde_json::from_slice(&text).map_err(|error| format!("{path}: {error}"))?;
-    print!("{}", chart::draw(&report).ok_or(format!("{path}: the run did not measure `curve`"))?);
+    print!(
+        "{}",
+        chart::latency(&report).ok_or(format!("{path}: the run did not measure `curve`"))?
+    );
     Ok(())
 }
 

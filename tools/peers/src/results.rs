@@ -103,7 +103,11 @@ impl Results {
             fs::create_dir_all(dir)?;
             fs::write(dir.join("report.json"), format!("{report:#}\n"))?;
             fs::write(dir.join("report.txt"), self.to_string())?;
-            chart::draw(&report).map_or(Ok(()), |svg| fs::write(dir.join("latency.svg"), svg))
+            [("latency.svg", chart::latency(&report)), ("sizes.svg", chart::sizes(&report))]
+                .into_iter()
+                .try_for_each(|(name, svg)| {
+                    svg.map_or(Ok(()), |svg| fs::write(dir.join(name), svg))
+                })
         };
         write().map_err(|error| format!("--out {}: {error}", dir.display()))
     }

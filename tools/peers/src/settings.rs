@@ -13,10 +13,11 @@ pub(crate) const MEMORY_DIR: &str = "/dev/shm";
 pub(crate) const SESSIONS: u64 = 4;
 
 const RATES: [u64; 6] = [10_000, 50_000, 100_000, 250_000, 500_000, 1_000_000];
+const SIZES: [u64; 5] = [32, 128, 288, 1024, 4096];
 const SWITCHES: [&str; 4] = ["--json", "--sync", "--sync-leader", "--namespaces"];
 
 const USAGE: &str = "usage: aeron-cluster [OPTIONS]
-       aeron-cluster --draw REPORT    print the chart of a saved report.json
+       aeron-cluster --draw REPORT    print the chart of `curve` in a saved report.json
   --loads NAMES           measure these, separated by commas [default: all]
   --rates N,N,...         commands per second of `curve` [default: 10000,50000,100000,250000,500000,1000000]
   --rounds N              rounds of latency and throughput [default: 7]
@@ -36,13 +37,14 @@ const USAGE: &str = "usage: aeron-cluster [OPTIONS]
   --dir DIR               directory for both logs [default: /dev/shm, or /var/tmp if a member syncs]
   --bench PATH            an optimised quorate-bench with quorate beside it, or their directory
                           [default: target/release of this repository]
-  --out DIR               write report.json, report.txt and latency.svg here after each measurement
+  --out DIR               write report.json, report.txt and the charts here after each measurement
   --json                  also print the result as one JSON object on the last line
 loads:
   single          latency of one 32-byte command at a time
   throughput      commands per second with 1,024 in flight
   deep            the same with --deep in flight
   curve           latency at each of --rates, from the time at which each command was due
+  sizes           commands of 32, 128, 288, 1,024 and 4,096 bytes per second
   large           commands of 64 KiB per second
   packed          as deep, but Aeron's client packs 32 commands into each message";
 
@@ -170,7 +172,7 @@ impl Settings {
 /// The loads of `--loads`, each once.
 fn loads(names: Option<&str>, rates: &[u64], namespaces: bool) -> Result<Vec<Load>, String> {
     let mut loads = Vec::new();
-    for name in names.unwrap_or("single,throughput,deep,curve,large,packed").split(',') {
+    for name in names.unwrap_or("single,throughput,deep,curve,sizes,large,packed").split(',') {
         let named = match name {
             "single" => vec![Load::Single],
             "throughput" => vec![Load::Throughput],
@@ -178,6 +180,7 @@ fn loads(names: Option<&str>, rates: &[u64], namespaces: bool) -> Result<Vec<Loa
             "curve" if !namespaces => rates.iter().copied().map(Load::Rate).collect(),
             "curve" if names.is_none() => Vec::new(),
             "curve" => return Err("--loads curve does not work with --namespaces".to_owned()),
+            "sizes" => SIZES.map(Load::Size).to_vec(),
             "large" => vec![Load::Large],
             "packed" => vec![Load::Packed],
             _ => return Err(format!("--loads {name} is not valid\n{}", usage())),
