@@ -65,7 +65,7 @@
 #[path = "api/client.rs"]
 pub mod client;
 pub mod conformance;
-#[cfg(feature = "fix")]
+#[cfg(feature = "fix-sessions")]
 #[path = "api/fix.rs"]
 pub mod fix;
 #[cfg(feature = "typed")]

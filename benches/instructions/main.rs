@@ -7,9 +7,13 @@
 //! threads or randomness, so the counts are repeatable.
 
 mod group;
+#[allow(dead_code, unused_imports, clippy::similar_names)] // without a harness, its tests are left out
+#[path = "../../tools/examples/exchange/market/mod.rs"]
+mod market;
 mod memory;
 mod numbering;
 mod operations;
+mod orders;
 mod transfers;
 
 use std::collections::BTreeMap;

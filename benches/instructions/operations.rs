@@ -20,7 +20,7 @@ use zerocopy::{FromZeros, IntoBytes};
 use crate::group::{COMMAND_BYTES, Group, Party, through_gateway};
 use crate::memory::{Memory, log};
 use crate::numbering::Numbering;
-use crate::{counted, transfers};
+use crate::{counted, orders, transfers};
 
 /// Something that a node does again and again.
 pub(crate) struct Operation {
@@ -148,6 +148,30 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         what: "Leader, per command of a gateway whose 500 sessions have one in flight each",
         times: 5_000,
         run: |times| through_gateway(times, 500, Party::Leader),
+    },
+    Operation {
+        name: "leader, 288 bytes",
+        what: "Leader, per command of 288 bytes with 32 in flight",
+        times: 6_400,
+        run: |times| Group::start().with_commands_of(288).run(times, BATCH, Party::Leader),
+    },
+    Operation {
+        name: "follower, 288 bytes",
+        what: "Follower, for the same commands",
+        times: 6_400,
+        run: |times| Group::start().with_commands_of(288).run(times, BATCH, Party::Follower),
+    },
+    Operation {
+        name: "OUCH order",
+        what: "Apply an order in the exchange example; every second one trades",
+        times: 1_600,
+        run: orders::ouch,
+    },
+    Operation {
+        name: "FIX order",
+        what: "The same by FIX, with the session layer and the reports' text",
+        times: 1_600,
+        run: orders::fix,
     },
 ];
 

@@ -10,6 +10,7 @@
 //! private stream, which holds FIX messages and instructions for the gateway.
 
 pub use quorate_machine::fix::*;
-#[cfg(feature = "main")]
+#[cfg(all(feature = "fix", feature = "main"))]
 pub use quorate_runtime::fix::program::{GatewayArgs, gateway_main};
+#[cfg(feature = "fix")]
 pub use quorate_runtime::fix::{Counterparty, Gateway, GatewayConfig, GatewayError, GatewayHandle};

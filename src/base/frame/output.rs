@@ -1,6 +1,7 @@
 //! Names of output streams and client identities, and the log record that enables output streams.
 
 use core::fmt;
+use core::hash::{Hash, Hasher};
 use core::str::FromStr;
 
 use zerocopy::little_endian::U64;
@@ -62,14 +63,28 @@ pub enum NameError {
 
 /// The name of a client identity: 1 to 31 characters from `a-z`, `0-9`, `.`, `_` and `-`, starting
 /// with a letter or digit.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct IdentityName([u8; NAME_BYTES]);
+
+/// Most names are short, and their padding tells none apart.
+impl Hash for IdentityName {
+    #[inline]
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        for word in self.0.as_chunks().0 {
+            hasher.write_u64(u64::from_le_bytes(*word));
+            if word[7] == 0 {
+                break;
+            }
+        }
+    }
+}
 
 impl IdentityName {
     /// Validates a name.
     ///
     /// # Errors
     /// [`NameError::Identity`].
+    #[inline]
     pub const fn parse(text: &[u8]) -> Result<Self, NameError> {
         match padded(text, IDENTITY_NAME_BYTES_MAX, true) {
             Some(bytes) if bytes[0].is_ascii_alphanumeric() => Ok(Self(bytes)),
@@ -170,6 +185,7 @@ macro_rules! name_conversions {
     ($name:ident) => {
         impl $name {
             /// Returns the name as text.
+            #[inline]
             #[must_use]
             pub fn as_str(&self) -> &str {
                 core::str::from_utf8(unpadded(&self.0)).expect("names are ASCII")
@@ -182,9 +198,10 @@ macro_rules! name_conversions {
             }
 
             /// The inverse of [`Self::to_bytes`]. Returns `None` if the bytes are not a name.
+            #[inline]
             #[must_use]
             pub fn from_bytes(bytes: [u8; NAME_BYTES]) -> Option<Self> {
-                Self::parse(unpadded(&bytes)).ok().filter(|name| name.0 == bytes)
+                Self::parse(unpadded(&bytes)).ok()
             }
         }
 
@@ -214,6 +231,7 @@ name_conversions!(IdentityName);
 name_conversions!(StreamName);
 
 /// Pads `text` with zeros, if it has at most `length_max` valid characters.
+#[inline]
 const fn padded(text: &[u8], length_max: usize, allow_dots: bool) -> Option<[u8; NAME_BYTES]> {
     if text.len() > length_max {
         return None;
@@ -230,8 +248,13 @@ const fn padded(text: &[u8], length_max: usize, allow_dots: bool) -> Option<[u8;
     Some(bytes)
 }
 
+/// The bytes before the padding.
+#[inline]
 fn unpadded(bytes: &[u8; NAME_BYTES]) -> &[u8] {
-    &bytes[..bytes.iter().position(|byte| *byte == 0).unwrap_or(NAME_BYTES)]
+    let (halves, _) = bytes.as_chunks();
+    let [front, back] = [halves[0], halves[1]].map(u128::from_le_bytes);
+    let padding = back.leading_zeros() + if back == 0 { front.leading_zeros() } else { 0 };
+    &bytes[..NAME_BYTES - padding as usize / 8]
 }
 
 #[cfg(test)]

@@ -27,9 +27,20 @@ impl Buffer {
         let room = self.inline.get_mut(self.length..).and_then(|room| room.get_mut(..bytes.len()));
         if let Some(room) = room {
             room.copy_from_slice(bytes);
-            self.length += bytes.len();
+            self.length = self.length.wrapping_add(bytes.len());
         } else {
             self.extend_heap(bytes);
+        }
+    }
+
+    /// Appends the first `length` bytes. A copy of a fixed size needs no call.
+    #[inline(always)]
+    pub(super) fn extend_from_front<const N: usize>(&mut self, bytes: &[u8; N], length: usize) {
+        if let Some(room) = self.inline.get_mut(self.length..).and_then(<[u8]>::first_chunk_mut) {
+            *room = *bytes;
+            self.length = self.length.wrapping_add(length.min(N));
+        } else {
+            self.extend_from_slice(&bytes[..length]);
         }
     }
 

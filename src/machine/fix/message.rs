@@ -38,7 +38,12 @@ impl<'a> Message<'a> {
     /// Returns the value of `MsgType`, such as `"D"`.
     #[must_use]
     pub fn kind(self) -> &'a str {
-        self.text(tag::MSG_TYPE).unwrap_or_default()
+        const LETTERS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZ";
+        match self.get(tag::MSG_TYPE) {
+            // A constant needs no check that it is UTF-8.
+            Some(&[letter @ b'A'..=b'Z']) => &LETTERS[usize::from(letter - b'A')..][..1],
+            other => other.and_then(|bytes| str::from_utf8(bytes).ok()).unwrap_or_default(),
+        }
     }
 
     /// Returns a value. Use [`Message::group`] for the fields of a repeating group.

@@ -42,6 +42,10 @@ impl Outgoing {
     /// space, so text cannot add fields.
     #[inline(always)]
     pub fn field(&mut self, tag: u32, value: impl FieldValue) -> &mut Self {
+        let is_empty = value.is_known_empty();
+        if is_empty == Some(true) {
+            return self;
+        }
         let before = self.bytes.len();
         self.start_field(tag);
         let start = self.bytes.len();
@@ -49,7 +53,7 @@ impl Outgoing {
         if value.may_have_separator() {
             self.blank_separators(start);
         }
-        if self.bytes.len() == start {
+        if is_empty.is_none() && self.bytes.len() == start {
             self.bytes.truncate(before);
         } else {
             self.bytes.extend_from_slice(&[SOH]);

@@ -29,11 +29,23 @@ pub trait FieldValue {
     fn may_have_separator(&self) -> bool {
         true
     }
+
+    /// Whether the value is empty, if that is known without writing it.
+    #[doc(hidden)]
+    #[inline]
+    fn is_known_empty(&self) -> Option<bool> {
+        None
+    }
 }
 
 /// The other methods of an implementation that defines `append_to_buffer`.
 macro_rules! other_methods {
-    ($this:ident => $may_have_separator:expr) => {
+    ($this:ident => $may_have_separator:expr, $is_empty:expr) => {
+        #[inline]
+        fn is_known_empty(&$this) -> Option<bool> {
+            $is_empty
+        }
+
         fn append(&self, out: &mut SmallVec<[u8; 512]>) {
             out.extend_from_slice(&to_buffer(self));
         }
@@ -49,8 +61,16 @@ macro_rules! other_methods {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Decimal(pub i64, pub u8);
 
+impl Decimal {
+    /// Reads a field's value with this many places, unless that would round or overflow.
+    #[must_use]
+    pub fn parse(text: &[u8], places: u8) -> Option<Self> {
+        Some(Self(decimal(text, places)?, places))
+    }
+}
+
 impl FieldValue for [u8] {
-    other_methods!(self => true);
+    other_methods!(self => true, Some(self.is_empty()));
 
     #[inline(always)]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -59,7 +79,7 @@ impl FieldValue for [u8] {
 }
 
 impl FieldValue for str {
-    other_methods!(self => true);
+    other_methods!(self => true, Some(self.is_empty()));
 
     #[inline(always)]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -68,7 +88,7 @@ impl FieldValue for str {
 }
 
 impl FieldValue for String {
-    other_methods!(self => true);
+    other_methods!(self => true, Some(self.is_empty()));
 
     fn append_to_buffer(&self, out: &mut Buffer) {
         out.extend_from_slice(self.as_bytes());
@@ -76,7 +96,7 @@ impl FieldValue for String {
 }
 
 impl FieldValue for char {
-    other_methods!(self => *self == char::from(SOH));
+    other_methods!(self => *self == char::from(SOH), Some(false));
 
     #[inline]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -88,13 +108,55 @@ impl FieldValue for char {
     }
 }
 
+/// Eight digits of a number below 10^8, each as a byte from 0 to 9. The first is the lowest byte.
+#[inline(always)]
+fn eight_digits(number: u64) -> u64 {
+    // Each step divides all lanes of the word at once, by a multiplication and a shift.
+    let fours = (number / 10_000) | ((number % 10_000) << 32);
+    let hundreds = (fours.wrapping_mul(10_486) >> 20) & 0x7F_0000_007F;
+    let twos = hundreds | (fours.wrapping_sub(hundreds.wrapping_mul(100)) << 16);
+    let tens = (twos.wrapping_mul(103) >> 10) & 0x000F_000F_000F_000F;
+    tens | (twos.wrapping_sub(tens.wrapping_mul(10)) << 8)
+}
+
+#[inline(always)]
+fn append_digits(digits: u64, count: u32, out: &mut Buffer) {
+    out.extend_from_front(&(digits | u64::from_le_bytes([b'0'; 8])).to_le_bytes(), count as usize);
+}
+
+fn append_number(number: u64, out: &mut Buffer) {
+    const BASE: u64 = 100_000_000;
+    let append_front = |number, out: &mut Buffer| {
+        let digits = match number {
+            ..1000 => ((number / 100) | (number / 10 % 10) << 8 | (number % 10) << 16) << 40,
+            _ => eight_digits(number),
+        };
+        let zeros = (digits | 1 << 56).trailing_zeros() / 8;
+        append_digits(digits >> (8 * zeros), 8 - zeros, out);
+    };
+    if number < 10 {
+        return out.extend_from_slice(&[b'0' + number as u8]);
+    } else if number < BASE {
+        return append_front(number, out);
+    } else if number < BASE * BASE {
+        append_front(number / BASE, out);
+    } else {
+        append_front(number / (BASE * BASE), out);
+        append_digits(eight_digits(number / BASE % BASE), 8, out);
+    }
+    append_digits(eight_digits(number % BASE), 8, out);
+}
+
 macro_rules! integers {
     ($($type:ty),+) => {$(
         impl FieldValue for $type {
-            other_methods!(self => false);
+            other_methods!(self => false, Some(false));
 
+            #[inline]
             fn append_to_buffer(&self, out: &mut Buffer) {
-                out.extend_from_slice(itoa::Buffer::new().format(*self).as_bytes());
+                let number = *self as i128;
+                (number < 0).then_some('-').append_to_buffer(out);
+                append_number(number.unsigned_abs() as u64, out);
             }
         }
     )+};
@@ -103,31 +165,32 @@ macro_rules! integers {
 integers!(i32, i64, u32, u64, usize);
 
 impl FieldValue for Decimal {
-    other_methods!(self => false);
+    other_methods!(self => false, Some(false));
 
+    #[inline]
     fn append_to_buffer(&self, out: &mut Buffer) {
-        let (mut units, mut places) = (self.0.unsigned_abs(), usize::from(self.1));
-        while places > 0 && units.is_multiple_of(10) {
-            (units, places) = (units / 10, places - 1);
-        }
+        let (units, places) = (self.0.unsigned_abs(), u32::from(self.1));
+        let unit = 10_u64.checked_pow(places);
+        let (whole, mut fraction) = unit.map_or((0, units), |unit| (units / unit, units % unit));
         (self.0 < 0).then_some('-').append_to_buffer(out);
-        let mut digits = itoa::Buffer::new();
-        let digits = digits.format(units).as_bytes();
-        let (whole, fraction) = digits.split_at(digits.len().saturating_sub(places));
-        out.extend_from_slice(if whole.is_empty() { b"0" } else { whole });
-        if places > 0 {
-            out.extend_from_slice(b".");
-            for _ in fraction.len()..places {
-                out.extend_from_slice(b"0");
-            }
-            out.extend_from_slice(fraction);
+        append_number(whole, out);
+        if fraction == 0 {
+            return;
         }
+        out.extend_from_slice(b".");
+        for _ in fraction.ilog10() + 1..places {
+            out.extend_from_slice(b"0");
+        }
+        while fraction.is_multiple_of(10) {
+            fraction /= 10;
+        }
+        append_number(fraction, out);
     }
 }
 
 /// UTC, in milliseconds.
 impl FieldValue for Timestamp {
-    other_methods!(self => false);
+    other_methods!(self => false, Some(false));
 
     #[inline]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -136,7 +199,7 @@ impl FieldValue for Timestamp {
 }
 
 impl<T: FieldValue + ?Sized> FieldValue for &T {
-    other_methods!(self => (**self).may_have_separator());
+    other_methods!(self => (**self).may_have_separator(), (**self).is_known_empty());
 
     #[inline(always)]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -145,7 +208,7 @@ impl<T: FieldValue + ?Sized> FieldValue for &T {
 }
 
 impl<T: FieldValue> FieldValue for Option<T> {
-    other_methods!(self => self.as_ref().is_some_and(T::may_have_separator));
+    other_methods!(self => self.as_ref().is_some_and(T::may_have_separator), self.as_ref().map_or(Some(true), T::is_known_empty));
 
     #[inline]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -156,7 +219,7 @@ impl<T: FieldValue> FieldValue for Option<T> {
 }
 
 impl<A: FieldValue, B: FieldValue> FieldValue for (A, B) {
-    other_methods!(self => self.0.may_have_separator() || self.1.may_have_separator());
+    other_methods!(self => self.0.may_have_separator() || self.1.may_have_separator(), None);
 
     #[inline(always)]
     fn append_to_buffer(&self, out: &mut Buffer) {
@@ -247,10 +310,22 @@ pub(super) fn float(text: &[u8]) -> Option<(i64, &[u8], &[u8])> {
 }
 
 pub(super) fn decimal(text: &[u8], places: u8) -> Option<i64> {
-    let (sign, whole, fraction) = float(text)?;
-    let kept = fraction.iter().chain(core::iter::repeat(&b'0')).take(places.into());
-    let exact = fraction.iter().skip(places.into()).all(|&digit| digit == b'0');
-    Some(sign * digits(whole.iter().chain(kept)).filter(|_| exact)?)
+    let (sign, text) = split_sign(text);
+    // The places that are left, once the point has been read.
+    let (mut units, mut left) = (0_i64, None::<u8>);
+    for &byte in text {
+        match (byte, left) {
+            (b'.', None) => left = Some(places),
+            (b'0', Some(0)) => {}
+            (b'0'..=b'9', None | Some(1..)) => {
+                units = units.checked_mul(10)?.checked_add((byte - b'0').into())?;
+                left = left.map(|left| left - 1);
+            }
+            _ => return None,
+        }
+    }
+    let units = (0..left.unwrap_or(places)).try_fold(units, |units, _| units.checked_mul(10))?;
+    (text.len() > usize::from(left.is_some())).then_some(sign * units)
 }
 
 pub(super) fn date(text: &[u8]) -> Option<Date> {
@@ -281,6 +356,18 @@ pub(super) fn timestamp(text: &[u8]) -> Option<Timestamp> {
 mod tests {
     use super::*;
     use crate::fix::Outgoing;
+
+    #[test]
+    fn numbers_are_written_as_the_standard_library_does() {
+        let around_powers = (0..20).flat_map(|power| [0, 1].map(|less| 10_u64.pow(power) - less));
+        let spread = (0..20_000_u64).map(|n| n.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> (n % 64));
+        for number in around_powers.chain(spread).chain(0..10_000).chain([u64::MAX]) {
+            assert_eq!(text(number), number.to_string());
+            assert_eq!(text(number.cast_signed()), number.cast_signed().to_string());
+        }
+        let long = "x".repeat(508);
+        assert_eq!(text((&long, (12, 3_456))), long + "123456");
+    }
 
     fn text(value: impl FieldValue) -> String {
         let mut released = SmallVec::new();

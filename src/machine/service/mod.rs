@@ -440,7 +440,7 @@ impl<'a> Reply<'a> {
     ///
     /// # Errors
     /// [`Rejection::REPLY_TOO_LONG`] if they do not fit.
-    #[inline]
+    #[inline(always)]
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Rejection> {
         self.claim(bytes.len())?.copy_from_slice(bytes);
         Ok(())

@@ -90,8 +90,7 @@ impl<'a> Iterator for Chunks<'a> {
             return self.short;
         }
         let length = self.left.min(REPLY_CHUNK_BYTES);
-        let start = self.next as usize * REPLY_CHUNK_BYTES;
-        let chunk = &self.arena.memory[start..start + length];
+        let chunk = &self.arena.memory[self.next as usize].0[..length];
         self.next = self.arena.links[self.next as usize];
         self.left -= length;
         Some(chunk)
@@ -160,12 +159,17 @@ pub(super) const fn chunks_of(length: usize) -> usize {
     length.wrapping_add(REPLY_CHUNK_BYTES - 1) / REPLY_CHUNK_BYTES
 }
 
+/// It fills one cache line.
+#[derive(Clone, Debug)]
+#[repr(align(64))]
+struct Chunk([u8; REPLY_CHUNK_BYTES]);
+
 /// Chunks for the bytes of all replies. Which chunk holds what is of no consequence: only how many are free is.
 #[derive(Debug)]
 pub(super) struct Arena {
     /// One chunk after the other. Both vectors are allocated in full, but a chunk is initialised only
     /// at its first use: each snapshot creates two arenas, and clearing them would be wasted work.
-    memory: Vec<u8>,
+    memory: Vec<Chunk>,
     links: Vec<u32>,
     /// Released chunks, the last released first: still in the cache.
     released: u32,
@@ -197,7 +201,7 @@ impl Arena {
         let count = bytes / REPLY_CHUNK_BYTES;
         assert!(count < NONE as usize, "chunks are numbered with 32 bits");
         Self {
-            memory: Vec::with_capacity(count * REPLY_CHUNK_BYTES),
+            memory: Vec::with_capacity(count),
             links: Vec::with_capacity(count),
             released: NONE,
             untouched: 0,
@@ -258,32 +262,43 @@ impl Arena {
     #[inline(never)]
     fn keep_long(&mut self, kept: &mut Kept, bytes: &[u8]) {
         self.long_replies = self.long_replies.wrapping_add(1);
-        kept.set_last(NONE);
         // Apart from the rest, whole chunks are copied without a call.
         let (whole, rest) = bytes.as_chunks::<REPLY_CHUNK_BYTES>();
-        for piece in whole {
-            *self.extend(kept) = *piece;
+        if self.released == NONE {
+            self.released = self.take_untouched();
+        }
+        // The reply takes the front of the list, whose links it can keep.
+        let mut last = self.released;
+        kept.first = last;
+        for (index, piece) in whole.iter().enumerate() {
+            if index > 0 {
+                last = self.follow(last);
+            }
+            self.memory[last as usize].0 = *piece;
         }
         if !rest.is_empty() {
-            self.extend(kept)[..rest.len()].copy_from_slice(rest);
+            if !whole.is_empty() {
+                last = self.follow(last);
+            }
+            self.memory[last as usize].0[..rest.len()].copy_from_slice(rest);
         }
+        kept.set_last(last);
+        self.released = self.links[last as usize];
     }
-    /// One more chunk for a reply.
+    /// The next chunk of the released ones. An untouched one extends their list.
     #[inline(always)]
-    fn extend(&mut self, kept: &mut Kept) -> &mut [u8; REPLY_CHUNK_BYTES] {
-        let chunk = self.take();
-        match kept.last() {
-            NONE => kept.first = chunk,
-            last => self.links[last as usize] = chunk,
+    fn follow(&mut self, chunk: u32) -> u32 {
+        if self.links[chunk as usize] == NONE {
+            self.links[chunk as usize] = self.take_untouched();
         }
-        kept.set_last(chunk);
-        &mut self.memory.as_chunks_mut().0[chunk as usize]
+        self.links[chunk as usize]
     }
     /// Frees replies. Returns their chunks and the sum of their digests.
     #[inline(always)]
     pub(super) fn release(&mut self, replies: &[Kept]) -> (usize, u64) {
         let (mut chunks, mut digests) = (0_usize, 0_u64);
-        for kept in replies {
+        // Backwards, so that later replies get the chunks in this order, which the processor prefetches.
+        for kept in replies.iter().rev() {
             (chunks, digests) =
                 (chunks.wrapping_add(kept.chunks()), digests.wrapping_add(kept.digest));
             if !kept.is_short() {
@@ -302,31 +317,30 @@ impl Arena {
     /// Copies a reply to the start of `target`, which must hold it.
     #[inline(never)]
     pub(super) fn copy(&self, kept: &Kept, target: &mut [u8]) {
-        for (chunk, room) in self.bytes(kept).zip(target.chunks_mut(REPLY_CHUNK_BYTES)) {
-            room[..chunk.len()].copy_from_slice(chunk);
+        let target = &mut target[..kept.length as usize];
+        if let Some(short) = kept.short.get(..target.len()) {
+            return target.copy_from_slice(short);
+        }
+        let ((whole, rest), mut chunk) = (target.as_chunks_mut(), kept.first as usize);
+        for piece in whole {
+            (*piece, chunk) = (self.memory[chunk].0, self.links[chunk] as usize);
+        }
+        if !rest.is_empty() {
+            rest.copy_from_slice(&self.memory[chunk].0[..rest.len()]);
         }
     }
 
-    #[inline(always)]
-    fn take(&mut self) -> u32 {
-        if self.released == NONE {
-            if self.untouched as usize == self.links.len() {
-                self.initialise_chunk();
-            }
-            self.untouched += 1;
-            self.untouched - 1
-        } else {
-            let chunk = self.released;
-            self.released = self.links[chunk as usize];
-            chunk
-        }
-    }
     /// Does not allocate, because replies are charged against a limit within the capacity.
     #[cold]
     #[inline(never)]
-    fn initialise_chunk(&mut self) {
-        self.memory.extend_from_slice(&[0; REPLY_CHUNK_BYTES]);
-        self.links.push(NONE);
+    fn take_untouched(&mut self) -> u32 {
+        if self.untouched as usize == self.links.len() {
+            self.memory.push(Chunk([0; REPLY_CHUNK_BYTES]));
+            self.links.push(NONE);
+        }
+        self.links[self.untouched as usize] = NONE;
+        self.untouched += 1;
+        self.untouched - 1
     }
 }
 
@@ -352,6 +366,9 @@ mod tests {
             let bytes: Vec<u8> = (0..length).map(|n| n as u8).collect();
             let kept = keep(&mut arena, &bytes);
             assert_eq!(joined(&arena, &kept), bytes);
+            let mut copy = vec![0; length];
+            arena.copy(&kept, &mut copy);
+            assert_eq!(copy, bytes);
             assert_eq!(arena.free, 100 - chunks_of(length));
             arena.release(&[kept]);
             assert_eq!(arena.free, 100);
@@ -363,7 +380,7 @@ mod tests {
         let mut arena = Arena::new(64 * 8);
         let start = (arena.memory.as_ptr(), arena.links.as_ptr());
         keep(&mut arena, &[1; 100]);
-        assert_eq!(arena.memory.len(), 128);
+        assert_eq!(arena.memory.len(), 2);
         arena.clear();
         let full = keep(&mut arena, &[2; 512]);
         assert_eq!(joined(&arena, &full), [2; 512]);

@@ -363,7 +363,8 @@ impl<S: Service> State<S> {
     }
     /// Has the effect of the entries with which a leader records its schema, but uses no entry.
     #[cfg(feature = "typed")]
-    pub(crate) fn record_schema_in_place(&mut self) {
+    #[doc(hidden)]
+    pub fn record_schema_in_place(&mut self) {
         let (json, mut offset) = (self.schema_to_record().unwrap_or_default(), 0);
         while let Some(part) = SchemaPart::of(json, offset) {
             self.stopped = self.stopped.or(self.schema.apply(part, self.sequence));

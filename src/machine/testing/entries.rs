@@ -23,7 +23,8 @@ const CREDENTIAL: u64 = 1;
 pub type Draft = (Kind, Vec<u8>);
 
 /// The first entry of a new cluster.
-pub(super) fn bootstrap(version: u32) -> Draft {
+#[must_use]
+pub fn bootstrap(version: u32) -> Draft {
     let (service_version, reserved) = (version.into(), (LEVEL_5 as u16).into());
     let start = TermStart { service_version, reserved, ..TermStart::new_zeroed() };
     (Kind::TermStart, start.as_bytes().to_vec())
@@ -34,12 +35,14 @@ pub(super) fn start_term(generation: u64) -> Draft {
     (Kind::TermStart, start.as_bytes().to_vec())
 }
 
-pub(super) fn issue(name: IdentityName) -> Draft {
+#[must_use]
+pub fn issue(name: IdentityName) -> Draft {
     let change = Change { name, id: CREDENTIAL, action: Action::Issue { key: 1, replaces: 0 } };
     (Kind::GroupSetting, change.record().as_bytes().to_vec())
 }
 
-pub(super) fn open(nonce: u64, identity: Option<IdentityName>) -> Draft {
+#[must_use]
+pub fn open(nonce: u64, identity: Option<IdentityName>) -> Draft {
     let open = SessionOpen { nonce: nonce.into(), timeout: u64::MAX.into() };
     let credential = identity.map(|name| SessionCredential::new(name, CREDENTIAL));
     (Kind::SessionOpen, [open.as_bytes(), credential.as_slice().as_bytes()].concat())
@@ -52,7 +55,8 @@ pub fn close(session: SessionId, reason: CloseReason) -> Draft {
 }
 
 /// The next command or batch of a client that has all its replies.
-pub(super) fn command(kind: Kind, session: &SessionInfo, body: &[u8]) -> Draft {
+#[must_use]
+pub fn command(kind: Kind, session: &SessionInfo, body: &[u8]) -> Draft {
     let prefix = CommandPrefix {
         session: session.id.0.into(),
         client_sequence: (session.last.0 + 1).into(),
@@ -77,7 +81,8 @@ pub fn raise_version(version: u32) -> Draft {
     (Kind::GroupSetting, switch_entry(version).as_bytes().to_vec())
 }
 
-pub(super) fn raise_level(level: u64, generation: Generation) -> Draft {
+#[must_use]
+pub fn raise_level(level: u64, generation: Generation) -> Draft {
     (Kind::GroupSetting, LevelRecord::new(level, generation).as_bytes().to_vec())
 }
 

@@ -45,6 +45,11 @@ impl<S: Shed> Cleared<S> {
         self.free_from = 0;
     }
 
+    #[inline]
+    pub(super) fn has_stores(&self) -> bool {
+        !self.stores.is_empty()
+    }
+
     /// For a rollback: the store that this transaction cleared after `changes` changes, if any.
     pub(super) fn take_back(&mut self, changes: usize) -> Option<S> {
         let is_ours = self.stores.len() > self.kept;

@@ -297,11 +297,13 @@ impl<M: Machine> Service for M {
         } else {
             M::Command::decode(command)
         };
-        let command = command.filter(|command| {
-            M::introduced_in(command).max(command.first_service_version()) <= context.version()
-        });
+        // No combinators, each of which would copy a large command.
+        let Some(command) = command else { return Err(UNKNOWN_MESSAGE) };
+        if M::introduced_in(&command).max(command.first_service_version()) > context.version() {
+            return Err(UNKNOWN_MESSAGE);
+        }
         let mut cx = Cx::new(context);
-        match Machine::apply(self, &mut cx, command.ok_or(UNKNOWN_MESSAGE)?) {
+        match Machine::apply(self, &mut cx, command) {
             Ok(value) => {
                 cx.failure.map_or(Ok(()), Err)?;
                 match self.review_changes(Review::of::<M>(context)) {
@@ -373,7 +375,7 @@ fn encode(message: &impl Message, reply: &mut Reply<'_>) -> Result<(), Rejection
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             self.write_all(bytes).map(|()| bytes.len())
         }
-        #[inline]
+        #[inline(always)]
         fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
             self.0.write(bytes).map_err(|_| ErrorKind::WriteZero.into())
         }

@@ -56,6 +56,18 @@ fn differ<K: Value>(given: &K, stored: &K) -> bool {
     !is_plain::<K>() && hash(given) != hash(stored)
 }
 
+/// The hash of an entry. A command often changes a large one several times in a row.
+#[inline(always)]
+fn hash_now<K: Value + Eq, V: Value>(
+    undo: &[(K, Option<V>)],
+    last: u64,
+    key: &K,
+    value: &V,
+) -> u64 {
+    let is_last = size_of::<V>() > 16 && undo.last().is_some_and(|(changed, _)| changed == key);
+    if is_last { last } else { hash(&(key, value)) }
+}
+
 /// How much more an entry's hash is with the key `given` than with the key `stored`.
 #[cold]
 fn excess<K: Value, V: Value>(given: &K, stored: &K, value: &V) -> u64 {
@@ -70,6 +82,10 @@ macro_rules! map {
             entries: $store<K, V>,
             /// What each change of the transaction replaced.
             undo: Vec<(K, Option<V>)>,
+            /// The hash that the last change gave its entry, unless it removed that.
+            last_hash: u64,
+            /// Ending the transaction may have something to do. Most maps of a state have not.
+            is_touched: bool,
             hash: u64,
             kept_hash: u64,
             drift: u64,
@@ -83,6 +99,8 @@ macro_rules! map {
                 Self {
                     entries: $store::default(),
                     undo: Vec::new(),
+                    last_hash: 0,
+                    is_touched: false,
                     hash: 0,
                     kept_hash: 0,
                     drift: 0,
@@ -128,15 +146,16 @@ macro_rules! map {
             pub fn insert(&mut self, key: K, value: V) {
                 let old = match self.entries.entry(key.clone()) {
                     $module::Entry::Vacant(entry) => {
-                        self.hash = self.hash.wrapping_add(self.pending.hash(&(&key, &value)));
+                        self.last_hash = self.pending.hash(&(&key, &value));
+                        self.hash = self.hash.wrapping_add(self.last_hash);
                         entry.insert(value);
                         None
                     }
                     $module::Entry::Occupied(mut entry) => {
                         let (stored, old) = (entry.key(), entry.get());
-                        let before = hash(&(stored, old));
-                        let after = self.pending.hash(&(stored, &value));
-                        self.hash = self.hash.wrapping_sub(before).wrapping_add(after);
+                        let before = hash_now(&self.undo, self.last_hash, stored, old);
+                        self.last_hash = self.pending.hash(&(stored, &value));
+                        self.hash = self.hash.wrapping_sub(before).wrapping_add(self.last_hash);
                         if differ(&key, stored) {
                             self.drift = self.drift.wrapping_sub(excess(&key, stored, old));
                             self.drift = self.drift.wrapping_add(excess(&key, stored, &value));
@@ -145,15 +164,15 @@ macro_rules! map {
                     }
                 };
                 self.undo.push((key, old));
-                self.settle_drift();
+                self.end_change();
             }
 
             /// Removes an entry, and returns its value.
             pub fn remove(&mut self, key: &K) -> Option<V> {
                 let (key, old) = self.entries.remove_entry(key)?;
-                self.hash = self.hash.wrapping_sub(hash(&(&key, &old)));
+                self.hash = self.hash.wrapping_sub(hash_now(&self.undo, self.last_hash, &key, &old));
                 self.undo.push((key, Some(old.clone())));
-                self.settle_drift();
+                self.end_change();
                 Some(old)
             }
 
@@ -172,24 +191,25 @@ macro_rules! map {
                     return None;
                 };
                 let stored = other_form.as_ref().unwrap_or(key);
-                let before = hash(&(stored, &*value));
+                let before = hash_now(&self.undo, self.last_hash, stored, value);
                 if other_form.is_some() {
                     self.drift = self.drift.wrapping_sub(excess(key, stored, &*value));
                 }
                 self.undo.push((key.clone(), Some(value.clone())));
                 let result = change(value);
-                let after = self.pending.hash(&(stored, &*value));
-                self.hash = self.hash.wrapping_sub(before).wrapping_add(after);
+                self.last_hash = self.pending.hash(&(stored, &*value));
+                self.hash = self.hash.wrapping_sub(before).wrapping_add(self.last_hash);
                 if other_form.is_some() {
                     self.drift = self.drift.wrapping_add(excess(key, stored, &*value));
                 }
-                self.settle_drift();
+                self.end_change();
                 Some(result)
             }
 
             /// Ends a change. From feature level 5, the hash then covers only what is stored.
             #[inline]
-            fn settle_drift(&mut self) {
+            fn end_change(&mut self) {
+                self.is_touched = true;
                 if !is_plain::<K>() && self.drift != 0 && LevelScope::has_level_5() {
                     self.drift = 0;
                 }
@@ -241,7 +261,29 @@ macro_rules! map {
                 if !self.entries.is_empty() {
                     self.cleared.push(self.undo.len(), self.entries.take());
                 }
-                (self.hash, self.drift) = (0, 0);
+                (self.hash, self.drift, self.is_touched) = (0, 0, true);
+            }
+
+            #[inline]
+            fn commit(&mut self) {
+                self.cleared.keep(&mut self.undo);
+                self.kept_hash = self.hash;
+                if !is_plain::<K>() || !is_plain::<V>() {
+                    self.kept_drift = self.drift;
+                    self.pending.reset();
+                }
+                // A review may drop the drift without any change.
+                self.is_touched = self.cleared.has_stores() || !is_plain::<K>() && self.drift != 0;
+            }
+
+            #[inline(never)]
+            fn review(&mut self, review: Review<'_>) -> Result<(), Unstorable> {
+                if !is_plain::<K>() && self.drift != 0 && review.is_enforced() {
+                    self.drift = 0;
+                }
+                let changes = self.pending.take::<K, V, _>(&self.undo, review);
+                let mut entries = changes.iter().filter_map(|it| self.entries.get_key_value(&it.0));
+                entries.try_for_each(|entry| check::<(K, V)>(&entry))
             }
         }
 
@@ -254,13 +296,10 @@ macro_rules! map {
         }
 
         impl<K: Value + $($key)+, V: Value> Replicated for $name<K, V> {
-            #[inline]
+            #[inline(always)]
             fn keep(&mut self) {
-                self.cleared.keep(&mut self.undo);
-                self.kept_hash = self.hash;
-                if !is_plain::<K>() || !is_plain::<V>() {
-                    self.kept_drift = self.drift;
-                    self.pending.reset();
+                if self.is_touched {
+                    self.commit();
                 }
             }
             fn roll_back(&mut self) {
@@ -278,17 +317,10 @@ macro_rules! map {
                 (self.hash, self.drift) = (self.kept_hash, self.kept_drift);
                 self.pending.reset();
             }
-            #[inline]
+            #[inline(always)]
             fn review_changes(&mut self, review: Review<'_>) -> Result<(), Unstorable> {
-                if is_plain::<K>() && is_plain::<V>() {
-                    return Ok(());
-                }
-                if !is_plain::<K>() && self.drift != 0 && review.is_enforced() {
-                    self.drift = 0;
-                }
-                let changes = self.pending.take::<K, V, _>(&self.undo, review);
-                let mut entries = changes.iter().filter_map(|it| self.entries.get_key_value(&it.0));
-                entries.try_for_each(|entry| check::<(K, V)>(&entry))
+                let is_due = self.is_touched && !(is_plain::<K>() && is_plain::<V>());
+                if is_due { self.review(review) } else { Ok(()) }
             }
             fn is_empty(&self) -> bool {
                 self.entries.is_empty()
@@ -330,7 +362,7 @@ macro_rules! map {
                 });
                 let hashes = self.entries.iter().map(|entry| hash(&entry));
                 (self.hash, self.drift) = (hashes.fold(0, u64::wrapping_add), 0);
-                self.keep();
+                self.commit();
                 read
             }
         }
@@ -429,7 +461,7 @@ impl<K: Value + Ord, V: Value> OrderedMap<K, V> {
             (Included(start) | Excluded(start), Included(end) | Excluded(end)) => start > end,
             _ => false,
         };
-        (!inverted).then(|| self.entries.range(range)).into_iter().flatten()
+        (!inverted && !self.is_empty()).then(|| self.entries.range(range)).into_iter().flatten()
     }
 }
 

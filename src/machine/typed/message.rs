@@ -58,8 +58,11 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
     }
     #[inline]
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
-        rest.is_empty().then_some(value)
+        let mut decoder = postcard::Deserializer::from_bytes(bytes);
+        match Self::deserialize(&mut decoder) {
+            Ok(value) if matches!(decoder.finalize(), Ok([])) => Some(value),
+            _ => None,
+        }
     }
     #[inline(never)]
     fn decode_limited(bytes: &[u8]) -> Option<Self> {

@@ -16,8 +16,10 @@ use quorate_base::limits::NESTING_MAX;
 /// Returns `None` if the bytes are not exactly one value, or nest too deeply.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let mut decoder = postcard::Deserializer::from_bytes(bytes);
-    let value = T::deserialize(Limited(&mut decoder, NESTING_MAX)).ok()?;
-    decoder.finalize().ok()?.is_empty().then_some(value)
+    match T::deserialize(Limited(&mut decoder, NESTING_MAX)) {
+        Ok(value) if matches!(decoder.finalize(), Ok([])) => Some(value),
+        _ => None,
+    }
 }
 
 /// One of serde's decoding objects, and the levels that are left below it.

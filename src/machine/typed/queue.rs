@@ -105,6 +105,12 @@ impl<T: Value> Queue<T> {
         let kept = self.drain().filter(keep);
         self.extend(kept);
     }
+
+    fn review(&mut self, review: Review<'_>) -> Result<(), Unstorable> {
+        let changes = self.pending.take::<T, T, _>(&self.undo, review);
+        let pushed = changes.iter().filter(|change| change.is_none()).count();
+        self.items.iter().rev().take(pushed).try_for_each(check::<T>)
+    }
 }
 
 impl<T: Value> Extend<T> for Queue<T> {
@@ -139,14 +145,9 @@ impl<T: Value> Replicated for Queue<T> {
         self.now = self.kept;
         self.pending.reset();
     }
-    #[inline]
+    #[inline(always)]
     fn review_changes(&mut self, review: Review<'_>) -> Result<(), Unstorable> {
-        if is_plain::<T>() {
-            return Ok(());
-        }
-        let changes = self.pending.take::<T, T, _>(&self.undo, review);
-        let pushed = changes.iter().filter(|change| change.is_none()).count();
-        self.items.iter().rev().take(pushed).try_for_each(check::<T>)
+        if is_plain::<T>() || self.undo.is_empty() { Ok(()) } else { self.review(review) }
     }
     fn is_empty(&self) -> bool {
         self.items.is_empty()

@@ -55,9 +55,9 @@ impl Book {
 
     /// One side of a symbol, best first.
     pub(super) fn side(&self, locate: u16, buy: bool) -> impl Iterator<Item = &Order> {
-        let best = Place { locate, buy, rank: 0, reference: 0 };
-        let worst = Place { rank: u32::MAX, reference: u64::MAX, ..best };
-        self.orders.range(best..=worst).map(|(_, order)| order)
+        let orders = self.orders.range(Place { locate, buy, rank: 0, reference: 0 }..);
+        let orders = orders.map(|(_, order)| order);
+        orders.take_while(move |order| (order.place.locate, order.place.buy) == (locate, buy))
     }
 
     /// The resting order with which `incoming` trades next.
@@ -68,7 +68,7 @@ impl Book {
     }
 
     pub(super) fn first(&self) -> Option<Order> {
-        self.orders.range(..).next().map(|(_, order)| *order)
+        self.orders.first_key_value().map(|(_, order)| *order)
     }
 
     /// The order that expires first, and when.

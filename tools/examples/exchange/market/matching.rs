@@ -43,7 +43,7 @@ impl Exchange {
                         let (token, reason) = (terms.token, code(reason));
                         let report = Report::Rejected { time: time(cx), token, reason };
                         self.report(cx, account, report);
-                        self.use_token(account, token, Place::default())
+                        self.use_token(cx, account, token, Place::default())
                     }
                 }
             }
@@ -119,14 +119,15 @@ impl Exchange {
         self.last_reference.update(|last| *last = next_number(cx, *last));
         let reference = *self.last_reference.get();
         let place = Place::new(locate, &terms, reference);
-        self.use_token(account, terms.token, place)?;
+        self.use_token(cx, account, terms.token, place)?;
         let lifetime = Duration::from_secs(terms.time_in_force.into());
         let expires = (terms.time_in_force < UNTIL_CLOSE).then(|| (cx.time + lifetime).0);
         let executed = old.map_or(0, |old| old.executed);
         let mut order = Order { place, account, terms, conditions, executed, expires };
 
         let immediate = terms.time_in_force == IMMEDIATE;
-        let trades = self.book.counterpart(&order).is_some();
+        let best = self.book.counterpart(&order);
+        let trades = best.is_some();
         let live = terms.shares > 0 && (trades || !immediate);
         let (time, state, weight) = (time(cx), code(if live { b'L' } else { b'D' }), code(b' '));
         let report = match old.map(|old| old.terms.token) {
@@ -152,12 +153,12 @@ impl Exchange {
             return Ok(());
         }
 
-        self.trade(cx, &mut order);
+        let is_crossed = self.trade(cx, &mut order, best);
         let Terms { token, shares, symbol, price, firm, .. } = order.terms;
         if shares == 0 {
             return Ok(());
         }
-        if immediate || self.book.counterpart(&order).is_some() {
+        if immediate || is_crossed {
             let reason = code(if immediate { b'I' } else { b'Z' });
             self.report(cx, account, Report::Canceled { time, token, shares, reason });
             return Ok(());
@@ -173,28 +174,38 @@ impl Exchange {
         Ok(())
     }
 
-    /// Trades `incoming` with the best resting orders, each at the resting order's price.
-    fn trade(&mut self, cx: &mut Context<'_>, incoming: &mut Order) {
+    /// Trades `incoming` with the resting orders from `best` on. Returns whether it could trade further.
+    fn trade(
+        &mut self,
+        cx: &mut Context<'_>,
+        incoming: &mut Order,
+        mut best: Option<Order>,
+    ) -> bool {
         for _ in 0..TRADES_PER_ORDER_MAX {
-            let resting = self.book.counterpart(incoming).filter(|_| incoming.terms.shares > 0);
-            let Some(resting) = resting else { return };
-            if self.cancel_if_revoked(cx, &resting) {
-                continue;
+            let Some(resting) = best else { break };
+            if !self.cancel_if_revoked(cx, &resting) {
+                self.execute(cx, incoming, &resting);
             }
-            let shares = resting.terms.shares.min(incoming.terms.shares);
-            self.book.reduce(&resting, shares, true);
-            incoming.terms.shares -= shares;
-            incoming.executed += shares;
-            self.last_trade.update(|last| *last = next_number(cx, *last));
-            let (time, price, trade) = (time(cx), resting.terms.price, *self.last_trade.get());
-            for (order, liquidity) in [(&resting, code(b'A')), (&*incoming, code(b'R'))] {
-                let token = order.terms.token;
-                let report = Report::Executed { time, token, shares, price, liquidity, trade };
-                self.report(cx, order.account, report);
-            }
-            let Place { locate, reference, .. } = resting.place;
-            publish(cx, Itch::Executed { head: head(cx, locate), reference, shares, trade });
+            best = if incoming.terms.shares > 0 { self.book.counterpart(incoming) } else { None };
         }
+        best.is_some()
+    }
+
+    /// Makes one trade, at the resting order's price.
+    fn execute(&mut self, cx: &mut Context<'_>, incoming: &mut Order, resting: &Order) {
+        let shares = resting.terms.shares.min(incoming.terms.shares);
+        self.book.reduce(resting, shares, true);
+        incoming.terms.shares -= shares;
+        incoming.executed += shares;
+        self.last_trade.update(|last| *last = next_number(cx, *last));
+        let (time, price, trade) = (time(cx), resting.terms.price, *self.last_trade.get());
+        for (order, liquidity) in [(resting, code(b'A')), (&*incoming, code(b'R'))] {
+            let token = order.terms.token;
+            let report = Report::Executed { time, token, shares, price, liquidity, trade };
+            self.report(cx, order.account, report);
+        }
+        let Place { locate, reference, .. } = resting.place;
+        publish(cx, Itch::Executed { head: head(cx, locate), reference, shares, trade });
     }
 
     fn rest(&mut self, cx: &mut Context<'_>, order: &Order) {

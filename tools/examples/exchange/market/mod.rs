@@ -4,7 +4,7 @@
 //! feed is the public stream [`FEED`]. The engine numbers, stores and serves both.
 
 mod book;
-#[cfg(feature = "fix")]
+#[cfg(feature = "fix-sessions")]
 mod fix;
 pub(crate) mod itch;
 mod matching;
@@ -52,16 +52,16 @@ pub(crate) enum Command {
     Close,
     /// Does nothing. `bench` measures it as the plain commit of an order's bytes.
     Ignore(Request),
-    #[cfg(feature = "fix")]
+    #[cfg(feature = "fix-sessions")]
     Fix(quorate::fix::Input),
     /// Sends `reader` a copy of each later report on the orders of `trader`. From then on, `reader`
     /// can never trade.
-    #[cfg(feature = "fix")]
+    #[cfg(feature = "fix-sessions")]
     GrantDropCopy {
         reader: IdentityName,
         trader: IdentityName,
     },
-    #[cfg(feature = "fix")]
+    #[cfg(feature = "fix-sessions")]
     RevokeDropCopy {
         reader: IdentityName,
         trader: IdentityName,
@@ -111,6 +111,7 @@ enum Phase {
 #[derive(Serialize, Deserialize, Clone)]
 struct Account {
     name: [u8; 32],
+    /// The tokens that it has used before service version 4.
     tokens: u32,
 }
 
@@ -126,6 +127,9 @@ macro_rules! exchange {
                 /// Every token used, with the place of its order. The order is dead unless the book has
                 /// that place.
                 tokens: OrderedMap<(u32, Token), Place>,
+                /// The number of each account's further tokens. A change hashes its whole entry, so a
+                /// counter is cheaper apart from the name.
+                token_counts: OrderedMap<u32, u32>,
                 book: Book,
                 last_reference: Cell<u64>,
                 last_trade: Cell<u64>,
@@ -137,9 +141,9 @@ macro_rules! exchange {
     };
 }
 
-#[cfg(feature = "fix")]
+#[cfg(feature = "fix-sessions")]
 exchange!(fix: fix::Fix);
-#[cfg(not(feature = "fix"))]
+#[cfg(not(feature = "fix-sessions"))]
 exchange!();
 
 type Context<'a> = Cx<'a, Exchange>;
@@ -149,7 +153,7 @@ impl Machine for Exchange {
     /// Version 2 adds FIX. Version 3 follows its order state matrices, and adds status requests, mass
     /// cancels and drop copies. Version 4 spreads mass requests and the close over several transactions,
     /// and repeats no id after a recovery.
-    #[cfg(feature = "fix")]
+    #[cfg(feature = "fix-sessions")]
     const VERSIONS: RangeInclusive<u32> = 1..=4;
     const LIMITS: &'static [Limit<Self>] = &[ACCOUNTS_MAX];
     type Command = Command;
@@ -168,14 +172,14 @@ impl Machine for Exchange {
             Command::Ouch(request) => {
                 self.handle(cx, self.ouch_account(sender)?.ok_or(Error::LoginRequired)?, &request)
             }
-            #[cfg(feature = "fix")]
+            #[cfg(feature = "fix-sessions")]
             Command::Fix(input) => self.apply_fix(cx, sender, &input),
             Command::Ignore(_) => Ok(()),
             _ if sender.as_str() != OPERATOR => Err(Error::OperatorRequired),
             Command::List(symbol) => self.list(cx, &symbol),
-            #[cfg(feature = "fix")]
+            #[cfg(feature = "fix-sessions")]
             Command::GrantDropCopy { reader, trader } => self.grant_drop_copy(cx, reader, trader),
-            #[cfg(feature = "fix")]
+            #[cfg(feature = "fix-sessions")]
             Command::RevokeDropCopy { reader, trader } => self.revoke_drop_copy(reader, trader),
             Command::Close if *self.phase.get() != Phase::Open => Err(Error::MarketNotOpen),
             Command::Close => {
@@ -187,7 +191,7 @@ impl Machine for Exchange {
         }
     }
 
-    #[cfg(feature = "fix")]
+    #[cfg(feature = "fix-sessions")]
     fn introduced_in(command: &Command) -> u32 {
         match command {
             Command::GrantDropCopy { .. } | Command::RevokeDropCopy { .. } => 3,
@@ -196,7 +200,7 @@ impl Machine for Exchange {
         }
     }
 
-    #[cfg(feature = "fix")]
+    #[cfg(feature = "fix-sessions")]
     fn session_closed(&mut self, cx: &mut Context<'_>, _: CloseReason) {
         quorate::fix::session_closed(self, cx);
     }
@@ -205,7 +209,7 @@ impl Machine for Exchange {
         if id == TIMER {
             self.expire(cx);
         } else {
-            #[cfg(feature = "fix")]
+            #[cfg(feature = "fix-sessions")]
             self.fix_timer(cx, id);
         }
     }
@@ -223,7 +227,7 @@ impl Machine for Exchange {
     }
 
     fn message_text(stream: StreamName, message: &[u8]) -> Option<String> {
-        #[cfg(feature = "fix")]
+        #[cfg(feature = "fix-sessions")]
         if let Some(text) = quorate::fix::message_text(message) {
             return Some(text);
         }
@@ -240,10 +244,10 @@ impl Exchange {
         self.account_ids.get(&name.to_bytes()).copied()
     }
 
-    #[cfg_attr(not(feature = "fix"), allow(clippy::unnecessary_wraps))]
+    #[cfg_attr(not(feature = "fix-sessions"), allow(clippy::unnecessary_wraps))]
     fn ouch_account(&self, name: IdentityName) -> Result<Option<u32>, Error> {
         match self.account(name) {
-            #[cfg(feature = "fix")]
+            #[cfg(feature = "fix-sessions")]
             Some(account) if self.fix.serves(account) => Err(Error::OtherProtocol),
             account => Ok(account),
         }
@@ -326,24 +330,42 @@ impl Exchange {
     }
 
     /// Only FIX and its operators revoke orders.
-    #[cfg(not(feature = "fix"))]
+    #[cfg(not(feature = "fix-sessions"))]
     #[allow(clippy::unused_self)]
     fn cancel_if_revoked(&mut self, _: &mut Context<'_>, _: &book::Order) -> bool {
         false
     }
 
-    fn use_token(&mut self, account: u32, token: Token, place: Place) -> Result<(), Error> {
+    fn use_token(
+        &mut self,
+        cx: &Context<'_>,
+        account: u32,
+        token: Token,
+        place: Place,
+    ) -> Result<(), Error> {
         self.tokens.insert((account, token), place);
-        let used = self.accounts.update(&account, |account| {
-            account.tokens += 1;
-            account.tokens
-        });
         // The error rolls back the whole command.
-        if used > Some(TOKENS_PER_ACCOUNT_MAX) { Err(Error::TooManyTokens) } else { Ok(()) }
+        self.take_token(cx, account).then_some(()).ok_or(Error::TooManyTokens)
+    }
+
+    /// Counts a stored request against the account's limit. Returns false if that has been reached.
+    fn take_token(&mut self, cx: &Context<'_>, account: u32) -> bool {
+        let has_room = self.tokens_used(account) < TOKENS_PER_ACCOUNT_MAX;
+        if has_room && cx.version() < 4 {
+            self.accounts.update(&account, |account| account.tokens += 1);
+        } else if has_room && self.token_counts.update(&account, |count| *count += 1).is_none() {
+            self.token_counts.insert(account, 1);
+        }
+        has_room
+    }
+
+    fn tokens_used(&self, account: u32) -> u32 {
+        let earlier = self.accounts.get(&account).map_or(0, |account| account.tokens);
+        earlier + self.token_counts.get(&account).unwrap_or(&0)
     }
 
     fn report(&mut self, cx: &mut Context<'_>, account: u32, report: Report) {
-        #[cfg(feature = "fix")]
+        #[cfg(feature = "fix-sessions")]
         if self.fix.serves(account) {
             return self.fix.report(cx, account, &report);
         }

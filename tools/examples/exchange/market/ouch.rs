@@ -1,5 +1,7 @@
 //! The messages of OUCH 4.2. Prices are in units of 0.0001, and times in nanoseconds since midnight.
 
+use serde::{Deserialize, Serialize};
+
 use super::wire::{Text, Wire, wire};
 
 /// The trader's name for an order. An account can use each token once.
@@ -20,6 +22,7 @@ pub(crate) const UNTIL_CLOSE: u32 = 99_998;
 
 wire! {
     /// The first fields of an order, which its acceptance repeats.
+    #[derive(Serialize, Deserialize)]
     struct Terms {
         token: Token,
         /// `B` buy, `S` sell, `T` sell short or `E` sell short exempt.
@@ -36,11 +39,13 @@ wire! {
 
 wire! {
     /// The other fields that an acceptance repeats.
+    #[derive(Serialize, Deserialize)]
     struct Conditions { capacity: Code, sweep: Code, minimum: u32, cross: Code }
 }
 
 wire! {
     /// `shares` includes what the old order and its predecessors have executed.
+    #[derive(Serialize, Deserialize)]
     struct Replacement {
         token: Token, shares: u32, price: u32, time_in_force: u32, display: Code, sweep: Code,
         minimum: u32,
@@ -49,6 +54,7 @@ wire! {
 
 wire! {
     /// From a trader.
+    #[derive(Serialize, Deserialize)]
     enum Request {
         b'O' => Enter { terms: Terms, conditions: Conditions, customer: Option<u8> },
         b'U' => Replace { old: Token, new: Replacement },

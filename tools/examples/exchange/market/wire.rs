@@ -1,10 +1,14 @@
 //! Fixed-layout, big-endian messages. One declaration gives a message's encoder and decoder.
 
+use std::cmp::Ordering;
 use std::fmt;
 use std::io::{self, Write};
 
 use quorate::typed::Message;
 use serde::{Deserialize, Serialize};
+
+/// The longest message is the OUCH report of a replacement.
+const MESSAGE_BYTES_MAX: usize = 80;
 
 /// A message, or a field of one.
 pub(crate) trait Wire: Sized {
@@ -33,6 +37,7 @@ fn take_array<const N: usize>(bytes: &mut &[u8]) -> Option<[u8; N]> {
 macro_rules! integers {
     ($($type:ty),+) => {$(
         impl Wire for $type {
+            #[inline(always)]
             fn put(&self, out: &mut impl Write) -> io::Result<()> {
                 out.write_all(&self.to_be_bytes())
             }
@@ -47,6 +52,7 @@ integers!(u8, u16, u32, u64);
 
 /// A last byte that the sender may leave out.
 impl Wire for Option<u8> {
+    #[inline(always)]
     fn put(&self, out: &mut impl Write) -> io::Result<()> {
         out.write_all(self.as_slice())
     }
@@ -56,10 +62,11 @@ impl Wire for Option<u8> {
 }
 
 /// An integer of six bytes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct U48(pub(crate) u64);
 
 impl Wire for U48 {
+    #[inline(always)]
     fn put(&self, out: &mut impl Write) -> io::Result<()> {
         out.write_all(&self.0.to_be_bytes()[2..])
     }
@@ -69,20 +76,43 @@ impl Wire for U48 {
 }
 
 /// Printable ASCII, padded on the right with spaces.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(bound = "[u8; N]: Serialize + serde::de::DeserializeOwned")]
 pub(crate) struct Text<const N: usize>(pub(crate) [u8; N]);
 
 impl<const N: usize> Text<N> {
     /// Returns `None` if the text is too long or not printable ASCII.
     pub(crate) fn new(text: &str) -> Option<Self> {
+        Self::padded(text.as_bytes())
+    }
+
+    pub(crate) fn padded(text: &[u8]) -> Option<Self> {
         let mut padded = [b' '; N];
-        padded.get_mut(..text.len())?.copy_from_slice(text.as_bytes());
+        padded.get_mut(..text.len())?.copy_from_slice(text);
         Self::parse(&padded)
     }
 }
 
+/// The order of the bytes. A search for a token compares many, so short ones are compared as numbers.
+impl<const N: usize> Ord for Text<N> {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        let ends = |text: &Self| {
+            let [first, last] = [text.0.first_chunk()?, text.0.last_chunk()?];
+            Some((u64::from_be_bytes(*first), u64::from_be_bytes(*last)))
+        };
+        if (8..=16).contains(&N) { ends(self).cmp(&ends(other)) } else { self.0.cmp(&other.0) }
+    }
+}
+
+impl<const N: usize> PartialOrd for Text<N> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
 impl<const N: usize> Wire for Text<N> {
+    #[inline(always)]
     fn put(&self, out: &mut impl Write) -> io::Result<()> {
         out.write_all(&self.0)
     }
@@ -98,15 +128,19 @@ impl<const N: usize> fmt::Debug for Text<N> {
 }
 
 /// Declares a group of fields, or a set of messages that each start with a type byte.
+///
+/// A stored type derives the traits of serde where it is declared. The engine cannot tell derives inside
+/// a macro from hand-written code, and would decode each value to check it.
 macro_rules! wire {
     ($(#[$doc:meta])* struct $name:ident {
         $($(#[$about:meta])* $field:ident: $type:ty),+ $(,)?
     }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(crate) struct $name { $($(#[$about])* pub(crate) $field: $type),+ }
 
         impl Wire for $name {
+            #[inline(always)]
             fn put(&self, out: &mut impl std::io::Write) -> std::io::Result<()> {
                 $(self.$field.put(out)?;)+
                 Ok(())
@@ -122,10 +156,11 @@ macro_rules! wire {
         }),+ $(,)?
     }) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
+        #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub(crate) enum $name { $($(#[$about])* $variant { $($field: $type),+ }),+ }
 
         impl Wire for $name {
+            #[inline(always)]
             fn put(&self, out: &mut impl std::io::Write) -> std::io::Result<()> {
                 match self {
                     $(Self::$variant { $($field),+ } => {
@@ -152,7 +187,12 @@ pub(super) struct OnWire<T>(pub(super) T);
 
 impl<T: Wire + fmt::Debug + Send + 'static> Message for OnWire<T> {
     fn encode(&self, mut writer: impl Write) -> io::Result<()> {
-        self.0.put(&mut writer)
+        // In a buffer of a known size, the place of each field is a constant.
+        let mut bytes = [0; MESSAGE_BYTES_MAX];
+        let mut rest = &mut bytes[..];
+        self.0.put(&mut rest)?;
+        let length = MESSAGE_BYTES_MAX - rest.len();
+        writer.write_all(&bytes[..length])
     }
     fn decode(bytes: &[u8]) -> Option<Self> {
         T::parse(bytes).map(Self)

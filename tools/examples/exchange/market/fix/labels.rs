@@ -15,6 +15,8 @@ pub(super) struct Labels {
 }
 
 impl Labels {
+    pub(super) const TAGS: [u32; 3] = [tag::ACCOUNT, tag::SENDER_SUB_ID, tag::TARGET_SUB_ID];
+
     /// Leaves out the values that are too long. The old rules repeat none.
     pub(super) fn of(cx: &Context<'_>, request: Message<'_>) -> Self {
         Self::read(cx, request).0

@@ -191,7 +191,7 @@ impl Exchange {
         let orders = if rest.is_none() { selected.len() } else { UNCOUNTED };
         let accepted = MassCancel { id: self.fix.next_id(cx), orders };
         // An account at its limit can enter no more orders, so a repetition would be harmless.
-        if self.take_token(account) {
+        if self.take_token(cx, account) {
             self.fix.mass_cancels.insert((account, client_id), accepted);
         }
         self.fix.report_mass_cancel(cx, account, request, Ok(accepted));

@@ -39,7 +39,7 @@ state! {
         /// The accounts whose private stream carries FIX instead of OUCH.
         accounts: OrderedMap<u32, IdentityName>,
         /// Every `ClOrdID` that was accepted, with its `OrderID`.
-        ids: OrderedMap<(u32, ClientId), u64>,
+        ids: Map<(u32, ClientId), u64>,
         /// By account and `OrderID`.
         open: OrderedMap<(u32, u64), Order>,
         /// The other orders, with their last `OrdStatus`.
@@ -67,7 +67,7 @@ state! {
 
 /// A `ClOrdID` or another name of up to 40 bytes that the trader has chosen, padded with zeros. Words
 /// hash and compare faster than bytes.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 struct ClientId([u64; 5]);
 
 impl ClientId {
@@ -77,10 +77,12 @@ impl ClientId {
         Some(Self(words.map(u64::from_be_bytes)))
     }
 
+    #[inline]
     fn write(self, tag: u32, message: &mut fix::Outgoing) {
         if !self.is_empty() {
             let words = self.0.map(u64::to_be_bytes);
-            message.field(tag, words.as_flattened().split(|&byte| byte == 0).next());
+            let padding: u32 = self.0.iter().map(|word| word.trailing_zeros() / 8).sum();
+            message.field(tag, &words.as_flattened()[..40 - padding as usize]);
         }
     }
 
@@ -241,7 +243,7 @@ impl fix::Application for Exchange {
                 if let Err(refusal) = self.change(cx, account, message) {
                     self.fix.reject_change(cx, account, message, refusal);
                     if !is_old {
-                        self.remember_refused(account, message);
+                        self.remember_refused(cx, account, message);
                     }
                 }
             }

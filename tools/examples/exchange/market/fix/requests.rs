@@ -1,6 +1,6 @@
 //! NewOrderSingle, OrderCancelRequest and OrderCancelReplaceRequest.
 
-use quorate::fix::{Field, Message, tag};
+use quorate::fix::{Decimal, Field, Message, tag};
 
 use super::super::ouch::{
     Conditions, IMMEDIATE, Replacement, Request, Symbol, Terms, UNTIL_CLOSE, code,
@@ -150,25 +150,19 @@ impl Exchange {
     }
 
     /// Links the `ClOrdID` of a rejected cancel or replacement to its order.
-    pub(super) fn remember_refused(&mut self, account: u32, request: Message<'_>) {
+    pub(super) fn remember_refused(
+        &mut self,
+        cx: &Context<'_>,
+        account: u32,
+        request: Message<'_>,
+    ) {
         let id = self.fix.order_named(account, request, tag::ORIG_CL_ORD_ID);
         if let Some((order, _)) = id.and_then(|id| self.fix.order(account, id))
             && let Ok(client_id) = self.unused_id(account, request)
-            && self.take_token(account)
+            && self.take_token(cx, account)
         {
             self.fix.refused.insert((account, client_id), (order.id, order.replacements));
         }
-    }
-
-    /// Counts a stored request against the account's limit. Returns false if that has been reached.
-    pub(super) fn take_token(&mut self, account: u32) -> bool {
-        let has_room = self.tokens_used(account) < TOKENS_PER_ACCOUNT_MAX;
-        self.accounts.update(&account, |account| account.tokens += u32::from(has_room));
-        has_room
-    }
-
-    pub(super) fn tokens_used(&self, account: u32) -> u32 {
-        self.accounts.get(&account).map_or(0, |account| account.tokens)
     }
 
     fn store(&mut self, account: u32, order: &Order, labels: Labels) {
@@ -198,35 +192,58 @@ impl Exchange {
         message: Message<'_>,
         resting: u32,
     ) -> Result<Checked, Refusal> {
-        if message.get(tag::ORD_TYPE) != Some(b"2") {
+        let others: &[u32] = if has_old_rules(cx) { &[] } else { &INFORMATIVE_IN_4_2 };
+        // One pass, because each search for a field would read all earlier ones.
+        let [mut kind, mut side, mut lifetime, mut shares, mut price, mut name] = [None; 6];
+        let (mut has_labels, mut has_others) = (false, false);
+        for field in message.fields() {
+            let slot = match field.tag {
+                tag::ORD_TYPE => &mut kind,
+                tag::SIDE => &mut side,
+                tag::TIME_IN_FORCE => &mut lifetime,
+                tag::ORDER_QTY => &mut shares,
+                tag::PRICE => &mut price,
+                tag::SYMBOL => &mut name,
+                _ => {
+                    has_labels |= Labels::TAGS.contains(&field.tag);
+                    has_others |= !is_supported(field);
+                    continue;
+                }
+            };
+            slot.get_or_insert(field.value);
+        }
+        if kind != Some(b"2".as_slice()) {
             return Err(refusal(UNSUPPORTED, "OrdType must be 2"));
         }
-        let is_old = has_old_rules(cx);
-        check_fields(message, if is_old { &[] } else { &INFORMATIVE_IN_4_2 })?;
-        let (labels, fit) = Labels::read(cx, message);
+        if has_others {
+            check_fields(message, others)?;
+        }
+        let (labels, fit) =
+            if has_labels { Labels::read(cx, message) } else { (Labels::default(), true) };
         if !fit {
             return Err(LABELS);
         }
-        let (side, letter) = match message.get(tag::SIDE) {
+        let (side, letter) = match side {
             Some(b"1") => ('1', b'B'),
             Some(b"2") => ('2', b'S'),
             Some(b"5") => ('5', b'T'),
             Some(b"6") => ('6', b'E'),
             _ => return Err(refusal(UNSUPPORTED, "Side must be 1, 2, 5 or 6")),
         };
-        let time_in_force = match message.get(tag::TIME_IN_FORCE) {
+        let time_in_force = match lifetime {
             None | Some(b"0") => UNTIL_CLOSE,
             Some(b"3") => IMMEDIATE,
             _ => return Err(refusal(UNSUPPORTED, "TimeInForce must be 0 or 3")),
         };
-        let positive =
-            |tag, places| message.decimal(tag, places).filter(|&it| it > 0)?.try_into().ok();
+        let positive = |text: Option<&[u8]>, places| {
+            Decimal::parse(text?, places).filter(|it| it.0 > 0)?.0.try_into().ok()
+        };
         let terms = Terms {
             token: Text([0; 14]),
             side: code(letter),
-            shares: positive(tag::ORDER_QTY, 0).ok_or(QUANTITY)?,
-            symbol: symbol(message).ok_or(SYMBOL)?,
-            price: positive(tag::PRICE, PRICE_PLACES).ok_or(PRICE)?,
+            shares: positive(shares, 0).ok_or(QUANTITY)?,
+            symbol: name.and_then(Symbol::padded).ok_or(SYMBOL)?,
+            price: positive(price, PRICE_PLACES).ok_or(PRICE)?,
             time_in_force,
             firm: Text(*b"    "),
             display: code(b'Y'),
@@ -271,5 +288,5 @@ fn is_supported(field: Field<'_>) -> bool {
 }
 
 pub(super) fn symbol(message: Message<'_>) -> Option<Symbol> {
-    Symbol::new(message.text(tag::SYMBOL)?)
+    Symbol::padded(message.get(tag::SYMBOL)?)
 }
