@@ -307,6 +307,15 @@ impl Idler {
     }
 }
 
+/// Polls until `has_work`, for at most `timeout_ns`. It yields, because background threads may
+/// outnumber their CPUs.
+pub fn poll_for(timeout_ns: u64, mut has_work: impl FnMut() -> bool) {
+    let deadline = SystemClock.now().plus(timeout_ns);
+    while !has_work() && SystemClock.now() < deadline {
+        thread::yield_now();
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -410,7 +410,6 @@ impl Reader<'_> {
             interface,
             ttl: self.number("transport.ttl") as u8,
             datagram_bytes: self.number("transport.datagram_bytes") as usize,
-            has_jumbo: self.0.get("transport.datagram_bytes").is_none(),
             socket_buffer_bytes: self.number("transport.socket_buffer_bytes") as usize,
             client_pool_bytes: self.number("transport.client_pool_bytes") as usize,
             gso: self.flag("transport.gso"),

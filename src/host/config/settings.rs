@@ -179,8 +179,6 @@ pub struct TransportSettings {
     pub ttl: u8,
     /// Largest UDP payload sent, except in jumbo frames.
     pub datagram_bytes: usize,
-    /// Whether the leader uses jumbo frames where they arrive. It does unless the size is configured.
-    pub has_jumbo: bool,
     /// The requested size of the data socket's buffers.
     pub socket_buffer_bytes: usize,
     /// Memory for client commands and replies in transit.

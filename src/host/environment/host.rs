@@ -16,7 +16,7 @@ use crate::client::session::{ConnectError, ConnectOptions};
 use crate::config::Settings;
 use crate::environment::tls::TlsCatchUp;
 use crate::security::certificates::Credentials;
-use quorate_base::limits::HOT_WINDOWS_MIN;
+use quorate_base::limits::{DATAGRAM_BYTES_DEFAULT, HOT_WINDOWS_MIN};
 use quorate_base::link::{Shared, Wake};
 use quorate_base::types::{GroupId, Nanos};
 use quorate_io::disk::files::FileDisk;
@@ -54,7 +54,7 @@ impl Transport for Host {
                 network
             }
         };
-        if settings.transport.has_jumbo {
+        if settings.transport.datagram_bytes == DATAGRAM_BYTES_DEFAULT {
             network.allow_jumbo();
         }
         Ok(network)

@@ -208,7 +208,10 @@ impl<T: FieldValue + ?Sized> FieldValue for &T {
 }
 
 impl<T: FieldValue> FieldValue for Option<T> {
-    other_methods!(self => self.as_ref().is_some_and(T::may_have_separator), self.as_ref().map_or(Some(true), T::is_known_empty));
+    other_methods!(
+        self => self.as_ref().is_some_and(T::may_have_separator),
+        self.as_ref().map_or(Some(true), T::is_known_empty)
+    );
 
     #[inline]
     fn append_to_buffer(&self, out: &mut Buffer) {

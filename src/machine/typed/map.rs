@@ -170,7 +170,8 @@ macro_rules! map {
             /// Removes an entry, and returns its value.
             pub fn remove(&mut self, key: &K) -> Option<V> {
                 let (key, old) = self.entries.remove_entry(key)?;
-                self.hash = self.hash.wrapping_sub(hash_now(&self.undo, self.last_hash, &key, &old));
+                let removed = hash_now(&self.undo, self.last_hash, &key, &old);
+                self.hash = self.hash.wrapping_sub(removed);
                 self.undo.push((key, Some(old.clone())));
                 self.end_change();
                 Some(old)

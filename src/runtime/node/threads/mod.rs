@@ -9,7 +9,7 @@ pub(crate) mod monitoring;
 pub(crate) mod output;
 pub(crate) mod panic_guard;
 pub mod placement;
-pub(crate) mod polling;
+mod polling;
 pub(crate) mod query_shield;
 pub(crate) mod run_queue;
 pub(crate) mod service_watch;
@@ -30,7 +30,7 @@ use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
 use quorate_base::types::{Nanos, Position};
 use quorate_host::config::{Settings, ThreadSettings};
 use quorate_host::environment::LiveNetwork;
-use quorate_host::idle::{Deadlines, IdleKind, Idler};
+use quorate_host::idle::{Deadlines, IdleKind, Idler, poll_for};
 use quorate_io::clock::{SystemClock, WallOffset};
 use quorate_io::memory::reserve::Reserve;
 use quorate_io::process::background;
@@ -317,7 +317,7 @@ impl SyncThread {
             let ended = || self.ended.load(Ordering::Acquire);
             let mail = || verified() != seen || self.syncer.has_mail() || ended();
             if self.polls && on == Some(DurabilityLevel::Disk) {
-                polling::poll_for(until, || mail() || words.durability_level() != on);
+                poll_for(until, || mail() || words.durability_level() != on);
             } else if self.polls {
                 self.gathering.sleep(words, on, until.min(polling::NAP_NS));
             } else if words.durable.load(Ordering::Acquire) < seen {
