@@ -205,6 +205,49 @@ fn operator_runs_a_group_from_the_browser_and_a_viewer_cannot() {
     assert_eq!(browser.errors(), Vec::<Value>::new());
 }
 
+#[test]
+fn timeline_keeps_details_behind_a_click_and_remedies_in_view() {
+    let mut served = Served::start(1, &[]);
+    let Some(browser) = Browser::start(served.group.free_address()) else { return };
+    let secret = served.operator("otto", "operate");
+    browser.open(&format!("http://{}/#login={secret}", served.addresses[0]));
+    browser.wait_for(".events", "started: the log ends at entry");
+    assert!(!browser.text(".events").contains("diagnostics"));
+    browser.wait_for(".events", "this node leads in term");
+
+    // The open row stays open, and keeps the focus, when newer events arrive above it.
+    browser.click(".events li[data-key*=diagnostics] summary");
+    browser.wait_for(".events [open]", "diagnostics: recovery");
+    browser.wait_for(".events [open] dl", "tail");
+    served.run("snapshot", &[]);
+    browser.wait_for(".events", "took a snapshot at entry");
+    assert!(!browser.text(".events").contains("state hash"));
+    assert!(browser.text(".events [open] > summary:focus").contains("Q-1191"));
+    assert_eq!(browser.evaluate("document.querySelectorAll('.events [open]').length"), 1);
+
+    let headline = |event: Value| {
+        let view = format!("timelineView([{event}], 'all', String)[1]");
+        let text = format!("{view}.querySelector('summary').lastChild.textContent");
+        let module = "import(new URL('console/timeline.js', location.href).href)";
+        browser.evaluate(&format!("{module}.then(({{ timelineView }}) => {text})"))
+    };
+    let certificate = "MIIB8TCC".repeat(80);
+    let order = format!("certificate install 2 {certificate}");
+    let text = format!("caller ann sent admin command {order:?}: refused: too old; renew it");
+    let details = json!({"who": "ann", "order": order});
+    assert_eq!(
+        headline(json!({"code": "Q-1140", "text": text, "details": details})),
+        r#"ann sent "certificate install 2 …": refused: too old; renew it"#
+    );
+    let text = format!(r#"node 3 ("a; b") sent {certificate} (a=1 b=2); ignoring it. Restart it"#);
+    assert_eq!(headline(json!({"text": text})), r#"node 3 ("a; b") sent …"#);
+    assert_eq!(
+        headline(json!({"severity": "warning", "text": text})),
+        r#"node 3 ("a; b") sent … (a=1 b=2); ignoring it. Restart it"#
+    );
+    assert_eq!(browser.errors(), Vec::<Value>::new());
+}
+
 /// Ends the demo if the test fails.
 struct Demo(Child);
 

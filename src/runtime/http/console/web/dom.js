@@ -64,17 +64,24 @@ export function byId(id) {
   return element;
 }
 
+/** @type {(node: Node) => string | null} */
+const keyOf = (node) => (node instanceof Element ? node.getAttribute("data-key") : null);
+
 /**
  * Gives `parent` these children. Existing nodes are reused, so focus, selection and scrolling survive a refresh.
+ * An element with a `data-key` is reused only for the same key, also when others come and go before it.
  * @param {Element} parent
  * @param {...Child} children
  * @returns {void}
  */
 export function render(parent, ...children) {
   const wanted = nodes(children);
+  const keys = new Set([null, ...wanted.map(keyOf)]);
+  for (const child of [...parent.children]) if (!keys.has(keyOf(child))) child.remove();
   wanted.forEach((next, index) => {
     const current = parent.childNodes[index];
     if (!current) parent.append(next);
+    else if (keyOf(current) !== keyOf(next)) current.before(next);
     else if (current.nodeName !== next.nodeName) current.replaceWith(next);
     else if (current instanceof Element && next instanceof Element) update(current, next);
     else if (current.nodeValue !== next.nodeValue) current.nodeValue = next.nodeValue;
