@@ -8,6 +8,8 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 RUNBOOK = re.compile(r'^ *runbook: "(?:.*/manual/)?(.*)"$', re.MULTILINE)
+# A browser makes each anchor a global variable. With this one, mdBook's scripts act as if they ran in Node.js.
+RESERVED_ANCHOR = "exports"
 
 
 class Page(HTMLParser):
@@ -48,6 +50,9 @@ def main() -> None:
     runbooks: list[str] = RUNBOOK.findall(arguments.alerts.read_text(encoding="utf-8"))
     if not runbooks:
         sys.exit(f"{arguments.alerts} has no runbook links")
+    for file, page in pages.items():
+        if RESERVED_ANCHOR in page.anchors:
+            sys.exit(f"{file.relative_to(site)}: the anchor #{RESERVED_ANCHOR} breaks the search; reword that heading")
 
     links = [(file.relative_to(site), file, link) for file, page in pages.items() for link in page.links]
     links += [(arguments.alerts, site / "index.html", link) for link in runbooks]
