@@ -197,7 +197,7 @@ catalogue! {
         "A snapshot could not be taken. The node retries after about 10 seconds, and is not ready after three failures in a row."
         "Do what the event says. The cause may be the disk, an unreadable log, or the service's own code.",
     1140 ADMIN_COMMAND Info
-        "Audit record of an admin command: the user, the command and the outcome."
+        "Audit record of an admin command: the user, the command and the outcome. If a change of members is accepted but then refused, a second record gives the reason."
         "",
     1141 ADMIN_DENIED Warning
         "A user lacks the role for an admin command. Reported at most once a second."

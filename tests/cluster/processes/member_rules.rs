@@ -1,6 +1,7 @@
 //! The rules of the member list as an operator meets them: who may change it, what is refused by name, and what each node tells.
 
 use crate::group::{CALM, Group, SMALL, STEADY, err, out};
+use crate::location::eventually;
 use serde_json::Value;
 
 /// Who leads, once all running nodes agree on that.
@@ -81,6 +82,11 @@ fn a_change_that_makes_no_sense_is_refused_by_name_and_changes_nothing() {
     let [free, next] = [group.free_address(), group.free_address()];
     let of_other = members[other]["data"].as_str().unwrap();
     refused(&group, lead, &["remove", "9"], "node 9 is not a member");
+    eventually("the audit record of the refusal", || {
+        let events = group.told(lead);
+        let is_record = |line: &str| line.contains("Q-1140") && line.contains("refused: node 9");
+        events.lines().any(is_record).then_some(()).ok_or(events)
+    });
     refused(&group, lead, &["remove", "osaka"], "no member is named \"osaka\"");
     refused(&group, lead, &["promote", &other.to_string()], "already has this role");
     let taken = format!("node {other} has one of these addresses");

@@ -198,6 +198,9 @@ impl ControlThread {
             let note = if is_take_over { " (site take-over)" } else { "" };
             self.events.audit(who, line, audit_outcome(&answer), note);
         }
+        if let Ok(Response::ChangeAccepted(change)) = &answer {
+            self.cluster.members.attribute(change.number, who, line);
+        }
         answer
     }
 

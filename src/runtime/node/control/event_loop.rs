@@ -188,6 +188,7 @@ impl ControlThread {
 
     fn do_background_work(&mut self, now: Nanos) {
         self.report_lasting_problems(now);
+        self.cluster.members.audit_refusal(self.controller.members(), &mut self.events);
         let verdict = self.currency(now);
         let (keys, events) = (&mut self.security.keys, &mut self.events);
         keys.advance(now, self.controller.levels().in_use(), events);

@@ -11,7 +11,7 @@ pub(crate) use super::address_book::configured;
 use crate::admin::members::{ChangeState, ChangeStatus, LocatedMember, Member, Members};
 use crate::admin::protocol::codec::to_json;
 use crate::node::control::core_link::CoreLink;
-use crate::telemetry::event_sink::EventSink;
+use crate::telemetry::event_sink::{AuditOutcome, EventSink};
 use quorate_base::frame::levels::NAMES_LEVEL;
 use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::link::{CoreRole, ListInForce, SharedWords, Wake};
@@ -25,6 +25,8 @@ pub(crate) struct Membership {
     pub(crate) addresses: AddressBook,
     /// See [`Membership::has_all_lists`].
     lists_requested: bool,
+    /// The number, the sender and the command of a change that the controller can still refuse.
+    asked: Option<(u64, String, String)>,
 }
 
 impl Membership {
@@ -37,7 +39,21 @@ impl Membership {
         events: &mut EventSink,
     ) -> Self {
         let addresses = AddressBook::new(settings, logged, changes, wake, events);
-        Self { addresses, lists_requested: false }
+        Self { addresses, lists_requested: false, asked: None }
+    }
+
+    /// Notes who has asked for the change with this number.
+    pub(crate) fn attribute(&mut self, number: u64, who: &str, line: &str) {
+        self.asked = Some((number, who.to_owned(), line.to_owned()));
+    }
+
+    /// Adds a second audit record if the controller has refused a change that was recorded as accepted.
+    pub(crate) fn audit_refusal(&mut self, changes: &Changes, events: &mut EventSink) {
+        if let (refused, ChangeProgress::Refused(why)) = changes.fate()
+            && let Some((_, who, line)) = self.asked.take_if(|(number, ..)| *number == refused)
+        {
+            events.audit(&who, &line, AuditOutcome::Refused(&why), "");
+        }
     }
 
     /// Follows DNS, and ends a `quorate readdress` once the log has the new addresses. Returns whether an address changed.
