@@ -91,22 +91,22 @@ impl PositionFile {
         let write = move || fs::write(&new, text).and_then(|()| fs::rename(&new, path));
         match thread::Builder::new().name("quorate-margins".to_owned()).spawn(write) {
             Ok(writer) => self.writer = Some(writer),
-            Err(error) => self.note(Err(error)),
+            Err(error) => self.note(Some(&error)),
         }
     }
 
     /// Waits for the write under way.
     pub(super) fn finish(&mut self) {
         if let Some(Ok(result)) = self.writer.take().map(JoinHandle::join) {
-            self.note(result);
+            self.note(result.err().as_ref());
         }
     }
 
-    fn note(&mut self, result: io::Result<()>) {
-        if let (Err(error), false) = (&result, self.is_failing) {
+    fn note(&mut self, failure: Option<&io::Error>) {
+        if let (Some(error), false) = (failure, self.is_failing) {
             let path = self.directory.join(NAME);
             complain(&format_args!("cannot write {}: {error}; retrying", escape::path(&path)));
         }
-        self.is_failing = result.is_err();
+        self.is_failing = failure.is_some();
     }
 }
