@@ -50,7 +50,7 @@ impl ConfigFlags {
         Ok(self.read(&self.file(None)?))
     }
     /// The file to read. A path on the command line takes the place of `QUORATE_CONFIG`.
-    fn file(&self, given: Option<&Path>) -> Result<PathBuf, ConfigErrors> {
+    pub(crate) fn file(&self, given: Option<&Path>) -> Result<PathBuf, ConfigErrors> {
         default_file(|name| match given.or(self.config.as_deref()) {
             Some(path) if name == "QUORATE_CONFIG" => Some(path.into()),
             _ => std::env::var_os(name),

@@ -180,6 +180,11 @@ fn confirm(
         complain(&format_args!("warning: {warning}"));
     }
     restore_point::warn(&plan.log.flaws);
+    if let Some((_, members)) = &plan.contents.members
+        && members.find(settings.node.id).is_some_and(|own| !own.is_voter())
+    {
+        complain(&"warning: this node did not vote at that point, so it cannot start the cluster");
+    }
     ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {
         let moves = old.map(|old| old.describe(settings));
         restore_plan::print(out, plan, &args.from, &settings.node.data_dir, moves)

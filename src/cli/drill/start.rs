@@ -36,8 +36,8 @@ const BACKUP_FOLDER: &str = "source";
 
 #[derive(clap::Args)]
 pub(crate) struct Args {
-    /// Copy the data of the node with this configuration file; it may be running
-    #[arg(long, value_name = "FILE", required_unless_present = "from", conflicts_with = "from")]
+    /// Copy the data of the node with this configuration file; it may be running [default: `QUORATE_CONFIG`]
+    #[arg(long, value_name = "FILE", conflicts_with = "from")]
     config: Option<PathBuf>,
     /// Copy this backup
     #[arg(long, value_name = "DIR")]
@@ -79,8 +79,9 @@ pub(super) fn run(args: &Args, program: &dyn Program) -> Outcome {
     if let Some((key, _)) = args.set.pairs().iter().find(|(key, _)| files::is_reserved(key)) {
         return Err(Failure::usage(format!("--set {key}: a drill chooses this setting itself")));
     }
-    let source = args.config.as_deref().map(|file| ConfigFlags::default().load(Some(file)));
-    let source = source.transpose()?;
+    let file = args.from.is_none().then(|| ConfigFlags::default().file(args.config.as_deref()));
+    let file = file.transpose()?;
+    let source = file.as_deref().map(|file| ConfigFlags::default().load(Some(file))).transpose()?;
     let mut sources: Vec<&Path> =
         args.from.iter().chain(&args.archive).map(AsRef::as_ref).collect();
     if let Some(source) = &source {
@@ -88,7 +89,7 @@ pub(super) fn run(args: &Args, program: &dyn Program) -> Outcome {
         sources.extend(source.retention.archive.as_deref());
     }
     let drill = Membership::create(&args.place.dir, &sources)?;
-    let started = start(args, program, source.as_ref(), &drill);
+    let started = start(args, program, file.as_deref().zip(source.as_ref()), &drill);
     drop(drill);
     let report = started.map_err(|failure| match directory::end(&args.place.dir) {
         Ok(_) => failure.hint("the drill was not started, and nothing is left of it"),
@@ -100,17 +101,18 @@ pub(super) fn run(args: &Args, program: &dyn Program) -> Outcome {
 fn start(
     args: &Args,
     program: &dyn Program,
-    source: Option<&Settings>,
+    source: Option<(&Path, &Settings)>,
     drill: &Membership,
 ) -> Result<Report, Failure> {
     let (began, dir) = (Instant::now(), drill.directory());
     let path = args.from.clone().unwrap_or_else(|| dir.join(BACKUP_FOLDER));
-    if let Some((file, source)) = args.config.as_deref().zip(source) {
+    if let Some((file, source)) = source {
         room::for_backup(dir, source)?;
         back_up(args, drill, file, &path)?;
     }
     let backup = BesideDisk::new(&path);
     let manifest = read_manifest(&backup).map_err(|error| Failure::usage(error).at(&path))?;
+    let source = source.map(|(_, settings)| settings);
     let layout = Layout::read(&backup, &manifest, source, args.nodes)?;
     let mut tuning = source.map_or_else(|| fitting_sizes(&manifest), files::inherited);
     tuning.extend(recorded(&backup, &manifest).map_err(|error| Failure::file(&path, error))?);

@@ -146,9 +146,10 @@ fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<Stri
         (Ending::Done, Action::LogOut) => Ok(format!("sent a Logout to {name}")),
         (Ending::Done, Action::Suspend) => Ok(format!("suspended {name}")),
         (Ending::Done, Action::Resume) => Ok(format!("resumed {name}")),
-        (Ending::Done, Action::Cancel) => Ok(format!("cancelled all orders of {name}")),
+        // On a dialled session, the counterparty has yet to confirm them.
+        (Ending::Done, Action::Cancel) => Ok(format!("issued cancels for all orders of {name}")),
         (Ending::Done, Action::Kill) => {
-            Ok(format!("suspended {name} and cancelled all its orders"))
+            Ok(format!("suspended {name} and issued cancels for all its orders"))
         }
         (Ending::Done, Action::SetNumbers { .. }) => Ok(format!(
             "set the numbers of {name}: next inbound {}, next outbound {}, backlog {}",

@@ -2,7 +2,7 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Read};
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -164,6 +164,9 @@ impl Node {
         directories::check(self)?;
         units::check_schedule(self)?;
         check_addresses(&self.settings)?;
+        if host.is_live() && !host.path(&self.file).exists() {
+            check_is_own(self.settings.bound(self.settings.own().data).ip())?;
+        }
         for copy in &self.copies {
             let path = host.path(&copy.to);
             if path.exists() && read(&path)? != copy.content {
@@ -262,5 +265,29 @@ fn check_addresses(settings: &Settings) -> Result<(), Failure> {
             format_args!("a member has the address {loopback}, which {remote} cannot reach"),
         )),
         _ => Ok(()),
+    }
+}
+
+/// Refuses the file of another host's node.
+fn check_is_own(address: IpAddr) -> Result<(), Failure> {
+    match UdpSocket::bind((address, 0)) {
+        Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
+            let failure =
+                Failure::usage(format_args!("this host does not have the address {address}"));
+            Err(failure.hint("install each node's file on its own host; behind NAT, set node.bind"))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::check_is_own;
+
+    #[test]
+    fn address_of_another_host_is_refused() {
+        assert!(check_is_own([127, 0, 0, 1].into()).is_ok());
+        assert!(check_is_own([0, 0, 0, 0].into()).is_ok(), "a name that is not resolved yet");
+        assert!(check_is_own([203, 0, 113, 77].into()).is_err());
     }
 }

@@ -406,7 +406,7 @@ pub const KEYS: &[Key] = &[
         "transport.datagram_bytes",
         bytes(DATAGRAM_BYTES_MIN as u64, DATAGRAM_BYTES_MAX as u64),
         Default::Number(DATAGRAM_BYTES_DEFAULT as u64),
-        "Largest UDP payload that the node or client sends, header included. Smaller datagrams are used on a path that drops these. With the default size, the leader also sends 8,448 bytes to each member that jumbo frames reach. Any size is received.",
+        "Largest UDP payload that the node or client sends, header included. Smaller datagrams are used on a path that drops these. With the default size, the leader also sends 8,448 bytes to each member that jumbo frames reach by unicast. Any size is received.",
     ),
     key(
         "transport.socket_buffer_bytes",

@@ -23,6 +23,8 @@ pub struct SendSockets {
     sockets: Vec<Socket>,
     /// How many places each key has moved on from its own socket.
     moved: [usize; SOCKETS],
+    /// For a socket that forbids fragments, its previous `IP_MTU_DISCOVER`.
+    forbidding: [Option<i32>; SOCKETS],
 }
 
 impl SendSockets {
@@ -49,7 +51,7 @@ impl SendSockets {
             }
             sockets.push(socket);
         }
-        Ok(Self { sockets, moved: [0; SOCKETS] })
+        Ok(Self { sockets, ..Self::default() })
     }
 
     /// The key of a destination that is not known by a node id. Neighbouring hosts differ.
@@ -66,6 +68,24 @@ impl SendSockets {
     #[must_use]
     pub fn socket<'a>(&'a self, key: usize, main: &'a Socket) -> &'a Socket {
         self.sockets.get((key + self.moved[key % SOCKETS]) % SOCKETS).unwrap_or(main)
+    }
+
+    /// Whether routers must drop what the key's socket sends rather than fragment it. By default the
+    /// kernel lets them fragment any offloaded send that is longer than the MTU. IPv6 routers never do.
+    #[inline]
+    pub fn forbid_fragments(&mut self, key: usize, forbid: bool) {
+        let index = (key + self.moved[key % SOCKETS]) % SOCKETS;
+        let previous = &mut self.forbidding[index];
+        if let Some(socket) = self.sockets.get(index).filter(|_| previous.is_some() != forbid) {
+            let (level, name) = (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER);
+            let mode = previous.take().unwrap_or_else(|| {
+                let mode = socket_option::get(socket, level, name);
+                *previous = Some(mode.unwrap_or(libc::IP_PMTUDISC_WANT));
+                libc::IP_PMTUDISC_DO
+            });
+            // Without the option, the datagrams still arrive.
+            let _ = socket_option::set(socket, level, name, &mode);
+        }
     }
 
     /// Moves a key whose socket is full on to the next socket.
@@ -89,6 +109,24 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[test]
+    fn one_socket_forbids_fragments_and_then_has_its_earlier_mode_again() {
+        let main = Socket::from(UdpSocket::bind("0.0.0.0:0").unwrap());
+        let (level, name, earlier) =
+            (libc::IPPROTO_IP, libc::IP_MTU_DISCOVER, libc::IP_PMTUDISC_DONT);
+        let prepare = |socket: &Socket| socket_option::set(socket, level, name, &earlier).unwrap();
+        let mut set = SendSockets::open(&main, prepare).unwrap();
+        for forbid in [true, true, false, false, true] {
+            set.forbid_fragments(1, forbid);
+            let mode =
+                |key| socket_option::get::<i32>(set.socket(key, &main), level, name).unwrap();
+            assert_eq!(
+                [mode(1), mode(2)],
+                [if forbid { libc::IP_PMTUDISC_DO } else { earlier }, earlier]
+            );
+        }
+    }
 
     #[test]
     fn all_sockets_send_from_the_one_port_and_only_the_main_one_receives() {

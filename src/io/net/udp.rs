@@ -114,6 +114,8 @@ struct Sockets {
     to_clients: SendSockets,
     datagram_bytes: usize,
     has_jumbo: bool,
+    /// The current send is on a path for jumbo frames, whatever its own size.
+    is_on_jumbo_path: bool,
     unicast: Endpoint,
     multicast: Option<Endpoint>,
     /// The group membership to which new members are added as sources. `None` unless joins are
@@ -389,8 +391,9 @@ impl Network for UdpNetwork {
             }
         }
         let (usual, body) = (self.sockets.datagram_bytes, self.body_bytes(prefix.len()));
-        let is_jumbo =
-            self.sockets.has_jumbo && datagram_bytes == DATAGRAM_BYTES_JUMBO && bytes.len() > body;
+        self.sockets.is_on_jumbo_path =
+            self.sockets.has_jumbo && datagram_bytes == DATAGRAM_BYTES_JUMBO;
+        let is_jumbo = self.sockets.is_on_jumbo_path && bytes.len() > body;
         let size = if is_jumbo { datagram_bytes } else { datagram_bytes.min(usual) };
         let each = (body + size).saturating_sub(usual);
         assert!(each > 0, "a prefix that leaves no room for a body");
@@ -479,6 +482,7 @@ impl Sockets {
             group,
             datagram_bytes: settings.datagram_bytes,
             has_jumbo: false,
+            is_on_jumbo_path: false,
             unicast,
             multicast: multicast.map(|socket| Endpoint::new(socket, settings, refused)),
             batcher: Batcher::new(template, offload),
@@ -580,6 +584,7 @@ impl Sockets {
 
     fn send_to_member(&mut self, index: usize, train: &Train<'_>) {
         let (node, address) = &self.members[index];
+        self.to_members.forbid_fragments(node.0.into(), self.is_on_jumbo_path);
         let socket = self.to_members.socket(node.0.into(), &self.unicast.socket);
         self.batcher.transmit(socket, address, train, &mut self.counters);
     }

@@ -117,8 +117,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let rows = words.followers.iter().zip(&self.settings.peers);
         for (row, peer) in rows.filter(|(_, peer)| peer.node != own) {
             let path = self.as_leader.paths.path(peer.node);
-            let bytes = path.mtu.datagram_bytes();
             let multicast = self.settings.multicast || path.multicast.is_trusted();
+            // A probe says nothing about the group's path, and unicast repairs would hide the losses.
+            let most = if multicast { options.datagram_bytes } else { usize::MAX };
+            let bytes = path.mtu.datagram_bytes().min(most);
             row.multicast.store(u64::from(multicast), Relaxed);
             row.datagram_bytes.store(bytes as u64, Relaxed);
             is_adapted |= bytes != options.datagram_bytes;
@@ -171,7 +173,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     wait_ns = self.settings.heartbeat_ns;
                 }
             }
-            if probes_mtu && let Some(size) = path.mtu.probe(options) {
+            let is_unicast = !self.settings.multicast && !path.multicast.is_trusted();
+            let of_path = options.with_jumbo(options.has_jumbo && is_unicast);
+            if probes_mtu && let Some(size) = path.mtu.probe(of_path) {
                 let probe = DatagramHeader { flags: header.flags | FLAG_MTU_PROBE, ..header };
                 let body = self.network.body_bytes(0) + (size - options.datagram_bytes);
                 let to = Recipients::Destination(Destination::Node(node));

@@ -119,7 +119,14 @@ impl AdminClient<'_> {
     /// The leader's view of the upgrade, or this node's if the leader cannot give one.
     pub fn upgrade_status(self) -> Result<UpgradeStatus, AdminError> {
         let own = self.own_upgrade_status()?;
-        let mut status = self.try_leader(&Request::Upgrade)?.unwrap_or(own);
+        let leaders: Option<UpgradeStatus> = self.try_leader(&Request::Upgrade)?;
+        // A leader of an older release knows nothing of this upgrade.
+        let mut status = leaders.filter(|it| it.newest_level >= own.newest_level).unwrap_or(own);
+        let newest = status.members.iter().filter_map(|member| member.feature_level).max();
+        if let Some(newest) = newest.filter(|newest| *newest > status.newest_level) {
+            (status.state, status.newest_level) = (UpgradeState::NotFinalized, newest);
+            status.blockers.push(format!("node {} runs an older release", status.node));
+        }
         // A feature level does not tell the newest releases apart, but their own statuses do.
         for row in self.ask::<GroupStatus>(&Request::Group).unwrap_or_default().members {
             let member = status.members.iter_mut().find(|member| member.node == row.node);
@@ -145,6 +152,7 @@ impl AdminClient<'_> {
         let begin = Instant::now();
         let (mut send_at, mut refusal, mut may_be_stored) = (begin, None, false);
         let mut own = self.own_upgrade_status()?;
+        self.check_releases(&own)?;
         while own.state != UpgradeState::Finalized {
             if own.state == UpgradeState::Finalizing {
                 refusal = None;
@@ -162,6 +170,19 @@ impl AdminClient<'_> {
         }
         // Only the answer matters here, so a leader that has just failed is no error.
         Ok(self.upgrade_status().ok().filter(|all| all.state == own.state).unwrap_or(own))
+    }
+
+    /// A node of an older release takes the request for that of its own, earlier upgrade.
+    fn check_releases(self, own: &UpgradeStatus) -> Result<(), AdminError> {
+        let leaders: Option<UpgradeStatus> = self.try_leader(&Request::Upgrade).unwrap_or_default();
+        let levels = own.members.iter().filter_map(|member| member.feature_level);
+        let newest = levels.fold(own.newest_level, u64::max);
+        match leaders.iter().chain([own]).find(|view| view.newest_level < newest) {
+            Some(UpgradeStatus { node, .. }) => Err(AdminError::Refused(format!(
+                "cannot finalize the upgrade: node {node} runs an older release"
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Asks the leader once. Returns the refusal if a later request may succeed.
@@ -248,6 +269,35 @@ mod tests {
 
         fn address(&self) -> &Path {
             Path::new("admin.sock")
+        }
+    }
+
+    /// Node 0 leads and has the previous release. The connection is to the node with this id.
+    #[derive(Debug)]
+    struct HalfUpgraded(u16);
+
+    impl AdminChannel for HalfUpgraded {
+        fn send_within(&self, _: &Request, route: Route, _: Duration) -> io::Result<Value> {
+            let members = json!([{"node": 0, "feature_level": 5}, {"node": 1, "feature_level": 6}]);
+            Ok(if self.0 == 0 || matches!(route, Route::Leader) {
+                json!({"node": 0, "state": "finalized", "newest_level": 5, "members": members})
+            } else {
+                json!({"node": 1, "state": "not_finalized", "newest_level": 6, "members": members})
+            })
+        }
+
+        fn address(&self) -> &Path {
+            Path::new("admin.sock")
+        }
+    }
+
+    #[test]
+    fn leader_of_the_previous_release_does_not_make_the_upgrade_look_finalized() {
+        for node in [HalfUpgraded(0), HalfUpgraded(1)] {
+            let status = AdminClient(&node).upgrade_status().unwrap();
+            assert_eq!((status.state, status.newest_level), (UpgradeState::NotFinalized, 6));
+            let error = AdminClient(&node).finalize_upgrade(RETRY_INTERVAL).unwrap_err();
+            assert!(matches!(error, AdminError::Refused(why) if why.contains("node 0 runs")));
         }
     }
 

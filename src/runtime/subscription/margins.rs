@@ -8,8 +8,7 @@ use super::access::{Access, User};
 use super::peer::Peer;
 use super::positions::{Position, PositionFile};
 use quorate_base::frame::output::{IdentityName, StreamName};
-use quorate_base::types::Nanos;
-use quorate_host::security::directory::Login;
+use quorate_base::types::{Generation, Nanos};
 use quorate_io::clock::wall_time;
 use quorate_journal::output::{Margin, OutputReader};
 
@@ -34,33 +33,25 @@ pub(crate) struct Measured {
 }
 
 struct Known {
-    login: Option<Login>,
-    /// The next message of the connection that is furthest behind.
-    next: u64,
+    /// That of the connection that is furthest behind.
+    position: Position,
     /// It has an identity or has resumed from a position, which a passing reader does not.
     will_return: bool,
     seen_at: Nanos,
     is_connected: bool,
     margin: Option<Margin>,
-    lost_at: Option<Nanos>,
 }
 
 impl Known {
-    const fn new(login: Option<Login>, next: u64, seen_at: Nanos) -> Self {
-        Self {
-            login,
-            next,
-            will_return: false,
-            seen_at,
-            is_connected: false,
-            margin: None,
-            lost_at: None,
-        }
+    const fn new(position: Position, seen_at: Nanos) -> Self {
+        Self { position, will_return: false, seen_at, is_connected: false, margin: None }
     }
 }
 
 pub(super) struct Margins {
     known: BTreeMap<Label, Known>,
+    /// The node's generation at the last tick.
+    generation: Generation,
     file: PositionFile,
     save_at: Nanos,
     /// What the current round has yet to measure.
@@ -72,12 +63,13 @@ impl Margins {
     /// Starts with the subscribers that the node had before, all of them absent.
     pub(super) fn open(data_dir: &Path) -> Self {
         let (file, positions) = PositionFile::open(data_dir);
-        let known = positions.into_iter().map(|Position { login, stream, next }| {
-            let known = Known { will_return: true, ..Known::new(login, next, Nanos(0)) };
-            ((login.map(|login| login.name()), stream), known)
+        let known = positions.into_iter().map(|position| {
+            let known = Known { will_return: true, ..Known::new(position, Nanos(0)) };
+            ((position.login.map(|login| login.name()), position.stream), known)
         });
         Self {
             known: known.collect(),
+            generation: Generation::default(),
             file,
             save_at: Nanos(0),
             due: Vec::new(),
@@ -94,12 +86,8 @@ impl Margins {
     }
 
     fn save(&mut self) {
-        let returning = self.known.iter().filter(|(_, known)| known.will_return);
-        self.file.save(returning.map(|(&(_, stream), known)| Position {
-            login: known.login,
-            stream,
-            next: known.next,
-        }));
+        let returning = self.known.values().filter(|known| known.will_return);
+        self.file.save(returning.map(|known| known.position));
     }
 
     /// Notes a subscriber's position. The log has its own retention, and is left out.
@@ -109,13 +97,14 @@ impl Margins {
         let next = peer.connection.unread_from().map_or(next, |unread| unread.min(next));
         let identity = subscription.user.identity();
         let login = if let User::Identity(login) = subscription.user { Some(login) } else { None };
-        let known = self.known.entry((identity, subscription.stream));
-        let known = known.or_insert(Known::new(login, next, now));
-        known.next = if known.seen_at == now { known.next.min(next) } else { next };
+        let (stream, generation) = (subscription.stream, self.generation);
+        let position = Position { login, stream, next, generation, lost_at: None };
+        let known = self.known.entry((identity, stream)).or_insert(Known::new(position, now));
+        let next = if known.seen_at == now { known.position.next.min(next) } else { next };
+        (known.position, known.seen_at) = (Position { next, ..position }, now);
         if !known.will_return && (identity.is_some() || peer.connection.has_position()) {
             (known.will_return, self.save_at) = (true, now);
         }
-        (known.login, known.seen_at) = (login, now);
     }
 
     /// Continues the round, which starts at most once a second. Returns its result when it ends.
@@ -126,6 +115,7 @@ impl Margins {
         (output, access): (&mut OutputReader, Option<&Access>),
         now: Nanos,
     ) -> Option<Arc<[Measured]>> {
+        self.generation = output.generation();
         if self.due.is_empty() {
             if now < self.round_at {
                 return None;
@@ -140,11 +130,12 @@ impl Margins {
             self.round_at = now.plus(Nanos::SECOND);
         }
         for label in self.due.split_off(self.due.len().saturating_sub(MEASURED_PER_TICK)) {
+            let Some(known) = self.known.get_mut(&label) else { continue };
+            let (position, time) = (&mut known.position, wall_time());
+            position.follow(output.history(label.1));
             // The store reports an index that it cannot read, and the last margin stays.
-            if let Some(known) = self.known.get_mut(&label)
-                && let Ok(margin) = output.margin(label.1, known.next, wall_time())
-            {
-                known.lost_at = (margin.messages < 0).then(|| known.lost_at.unwrap_or(now));
+            if let Ok(margin) = output.margin(label.1, position.next, time) {
+                position.lost_at = (margin.messages < 0).then(|| position.lost_at.unwrap_or(time));
                 known.margin = Some(margin);
             }
         }
@@ -155,14 +146,15 @@ impl Margins {
     }
 
     fn forget_absent(&mut self, access: Option<&Access>, now: Nanos) {
+        let long_ago = wall_time().0.saturating_sub(LOST_NS);
         self.known.retain(|_, known| {
             if known.is_connected && known.seen_at != now {
                 self.save_at = now;
             }
             known.is_connected = known.seen_at == now;
-            let is_revoked = (known.login.zip(access))
+            let is_revoked = (known.position.login.zip(access))
                 .is_some_and(|(login, access)| !access.identities.is_valid(&login));
-            let is_long_lost = known.lost_at.is_some_and(|at| now.since(at) > LOST_NS);
+            let is_long_lost = known.position.lost_at.is_some_and(|at| at.0 < long_ago);
             known.is_connected || known.will_return && !is_revoked && !is_long_lost
         });
         let absent = self.known.iter().filter(|(_, known)| !known.is_connected);

@@ -1,7 +1,7 @@
 //! The file in which a node keeps its subscribers' positions, so that a restart hides none that is absent.
 //!
-//! Each line is `STREAM NEXT`, and for an identity then `NAME CREDENTIAL`. The file is not synced, and
-//! an old position only makes a margin look smaller than it is.
+//! Each line is `STREAM NEXT GENERATION LOST_AT`, and for an identity then `NAME CREDENTIAL`. `LOST_AT` is
+//! 0 unless messages are lost. The file is not synced, because an old position only makes a margin look smaller.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -12,6 +12,7 @@ use std::thread::{self, JoinHandle};
 use crate::terminal::complain;
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::text::escape;
+use quorate_base::types::{Generation, Timestamp};
 use quorate_host::security::directory::Login;
 
 /// Every release ignores a dot file in the data directory.
@@ -25,16 +26,40 @@ pub(super) struct Position {
     pub(super) login: Option<Login>,
     pub(super) stream: StreamName,
     pub(super) next: u64,
+    /// The generation to which `next` belongs.
+    pub(super) generation: Generation,
+    /// Since when retention has been past it.
+    pub(super) lost_at: Option<Timestamp>,
 }
 
 impl Position {
+    /// A line without its newline was cut short.
     fn parse(line: &str) -> Option<Self> {
-        let mut words = line.split(' ');
-        let stream = StreamName::parse_subscribed(words.next()?.as_bytes()).ok()?;
-        let next = words.next()?.parse().ok().filter(|next| *next > 0)?;
-        let Some(name) = words.next() else { return Some(Self { login: None, stream, next }) };
-        let name = IdentityName::parse(name.as_bytes()).ok()?;
-        Some(Self { login: Some(Login::earlier(name, words.next()?.parse().ok()?)), stream, next })
+        let mut words = line.strip_suffix('\n')?.split(' ');
+        let stream = StreamName::parse_subscribed(words.next()?.as_bytes()).ok();
+        let stream = stream.filter(|stream| *stream != StreamName::LOG)?;
+        let next = words.next()?.parse().ok().filter(|next| (1..1 << 63).contains(next))?;
+        let (counter, random) = words.next()?.split_once('.')?;
+        let random = u32::from_str_radix(random, 16).ok()?;
+        let generation = Generation { counter: counter.parse().ok()?, random };
+        let lost_at = Some(Timestamp(words.next()?.parse().ok()?)).filter(|at| at.0 > 0);
+        let login = match words.next() {
+            Some(name) => {
+                let name = IdentityName::parse(name.as_bytes()).ok()?;
+                Some(Login::earlier(name, words.next()?.parse().ok()?))
+            }
+            None => None,
+        };
+        Some(Self { login, stream, next, generation, lost_at })
+    }
+
+    /// Moves a position that a recovery or a restore has cut off back to the cut, as the subscriber must.
+    pub(super) fn follow(&mut self, (generation, cuts): (Generation, Vec<(Generation, u64)>)) {
+        if generation > self.generation {
+            let cut = cuts.iter().rfind(|(ended, _)| *ended <= self.generation);
+            self.next = cut.map_or(self.next, |(_, last)| self.next.min(last + 1));
+            self.generation = generation;
+        }
     }
 }
 
@@ -62,7 +87,7 @@ impl PositionFile {
             _ => {}
         }
         let text = String::from_utf8_lossy(&bytes).into_owned();
-        let parsed: Vec<_> = text.lines().map(Position::parse).collect();
+        let parsed: Vec<_> = text.split_inclusive('\n').map(Position::parse).collect();
         if let Some(index) = parsed.iter().position(Option::is_none) {
             report(&format_args!("line {} is damaged", index + 1));
         }
@@ -77,11 +102,12 @@ impl PositionFile {
         }
         self.finish();
         let mut text = String::new();
-        for Position { login, stream, next } in positions {
-            let _ = match login {
-                Some(login) => writeln!(text, "{stream} {next} {} {}", login.name(), login.id()),
-                None => writeln!(text, "{stream} {next}"),
-            };
+        for Position { login, stream, next, generation, lost_at } in positions {
+            let _ = write!(text, "{stream} {next} {generation} {}", lost_at.map_or(0, |at| at.0));
+            if let Some(login) = login {
+                let _ = write!(text, " {} {}", login.name(), login.id());
+            }
+            text.push('\n');
         }
         if text == self.text && !self.is_failing {
             return;
@@ -108,5 +134,34 @@ impl PositionFile {
             complain(&format_args!("cannot write {}: {error}; retrying", escape::path(&path)));
         }
         self.is_failing = failure.is_some();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LINE: &str = "fills 1101 2.0000001f 77 alice 9\n";
+
+    #[test]
+    fn only_a_whole_line_is_a_position() {
+        assert_eq!(Position::parse(LINE).unwrap().lost_at, Some(Timestamp(77)));
+        assert!((0..LINE.len()).all(|end| Position::parse(&LINE[..end]).is_none()));
+        assert!(Position::parse("log 5 0.00000001 0\n").is_none());
+    }
+
+    #[test]
+    fn position_moves_back_to_the_cut_of_its_own_generation() {
+        let of = |counter| Generation { counter, random: 0x1f };
+        let next_after = |history| {
+            let mut position = Position::parse(LINE).unwrap();
+            position.follow(history);
+            position.next
+        };
+        assert_eq!(next_after((of(2), vec![(of(1), 50)])), 1101);
+        assert_eq!(next_after((of(1), vec![(of(0), 50)])), 1101, "the node lags");
+        assert_eq!(next_after((of(3), vec![(of(1), 50), (of(2), 100)])), 101);
+        assert_eq!(next_after((of(3), vec![(of(1), 50)])), 51, "its whole generation is lost");
+        assert_eq!(next_after((of(3), vec![(of(2), 2000)])), 1101);
     }
 }

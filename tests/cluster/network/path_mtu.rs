@@ -80,6 +80,20 @@ fn leader_uses_jumbo_frames_where_they_arrive_and_falls_back_when_they_stop() {
         commit(&mut group, 20, 20_000);
         wait_for_sizes(&mut group, [1408, 1408]);
         assert_eq!(term(&group), before);
-        assert!(!group.told(0).contains("Q-1202"), "{}", group.told(0));
+        group.wait_for_event(0, "Q-1202");
+        assert_eq!(group.told(0).matches("Q-1202").count(), 1, "{}", group.told(0));
+    });
+}
+
+#[test]
+fn multicast_keeps_the_default_size_although_unicast_carries_jumbo_frames() {
+    in_lab(3, |lab| {
+        (0..3).for_each(|host| lab.hosts.set_mtu(host, 9000));
+        let mut group = lab.start(&[]);
+        commit(&mut group, 20, 20_000);
+        group.wait_for_event(0, "Q-1200");
+        // The leader probes once a second.
+        std::thread::sleep(core::time::Duration::from_millis(1500));
+        wait_for_sizes(&mut group, [1408, 1408]);
     });
 }

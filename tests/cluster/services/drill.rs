@@ -125,7 +125,8 @@ fn take_over_in_a_copy_of_a_standby_node_leaves_the_cluster_serving() {
             >= before["sequence"].as_u64()
     });
 
-    let text = drill.ok(&format!("drill start --config {config}"));
+    let text =
+        stdout_of(&drill.command("drill start").env("QUORATE_CONFIG", &config).output().unwrap());
     let status = drill.json("status --config drill/node-0.toml");
     assert_eq!((&status["drill"], &before["drill"]), (&json!(true), &json!(false)));
     assert_ne!(status["group"], before["group"]);

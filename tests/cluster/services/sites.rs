@@ -342,6 +342,8 @@ fn backup_that_is_restored_only_at_a_standby_site_is_not_abandoned() {
     };
     std::fs::remove_dir_all(old.data(0)).unwrap();
     assert!(warning(&old, 0, &[]).contains("restore one of the voters {1}"));
+    let plan = err(&old.run(0, "restore", &["--from", backup]));
+    assert!(plan.contains("this node did not vote at that point"), "{plan}");
 
     let mut new = found("aaab", "sequencer");
     assert!(warning(&new, 3, &["--as-new-group"]).contains("node 3 does not vote"));

@@ -340,6 +340,23 @@ def test_newer_exporter_fences_one_that_is_idle_or_paused_in_a_transaction(fresh
     assert export.query("SELECT count(value) FROM messages") == [(0,)]
 
 
+def test_stalled_server_process_and_dropped_table_are_named(fresh, export):
+    exporter = export.follow(fresh, "--give-up-after=3")
+    [(backend,)] = export.query(
+        "SELECT pid FROM pg_stat_activity WHERE application_name = 'quorate-export' ORDER BY backend_start DESC LIMIT 1"
+    )
+    os.kill(backend, signal.SIGSTOP)
+    try:
+        eventually(lambda: "it has not answered for 3" in exporter.said())
+    finally:
+        os.kill(backend, signal.SIGCONT)
+    exporter.kill()
+    with export.connect() as connection:
+        connection.execute("DROP TABLE messages")
+    execute(fresh, b"one")
+    assert "a table is gone" in export.run(fresh, code=1)
+
+
 def test_cut_stops_the_export_until_the_lost_rows_are_discarded(fresh, sequencer, export):
     survivor = (fresh.leader() + 1) % len(NODES)
     execute(fresh, b"kept")

@@ -227,7 +227,10 @@ impl Router {
         let old: Vec<_> = self.closed.range(..(time_us, 0)).take(2).map(|(key, ())| *key).collect();
         for key in old {
             self.closed.remove(&key);
-            self.orders.remove(&key.1);
+            // A bust may have opened it again.
+            if !self.open.contains_key(&key.1) {
+                self.orders.remove(&key.1);
+            }
         }
     }
 
@@ -263,8 +266,18 @@ impl Router {
             self.sessions.send(cx, venue(), &order.request("H", id));
             return Some(());
         }
-        // Only a trade's correction or bust lowers the quantity.
-        let corrects = matches!(report.text(tag::EXEC_TYPE), Some("G" | "H"));
+        // Filled, done for the day, canceled, rejected or expired.
+        let status = report.text(tag::ORD_STATUS)?;
+        let is_final = matches!(status, "2" | "3" | "4" | "8" | "C");
+        // Only a trade's correction or bust lowers the quantity, and a status can reveal one. A venue
+        // that has forgotten the order answers that it is rejected.
+        let corrects = match report.text(tag::EXEC_TYPE) {
+            Some("I") => filled < order.filled && status != "8" && !report.flag(tag::POSS_RESEND),
+            kind => matches!(kind, Some("G" | "H")),
+        };
+        if corrects && !is_final && !self.open.contains_key(&id) {
+            self.track(id, order.clone());
+        }
         if filled > order.filled || corrects {
             let new = i64::from(filled) - i64::from(order.filled);
             let is_open = self.open.contains_key(&id);
@@ -276,15 +289,15 @@ impl Router {
                 *book.working(order.side) -= if is_open { new } else { 0 };
             });
         }
-        // Filled, done for the day, canceled, rejected or expired.
-        if matches!(report.text(tag::ORD_STATUS)?, "2" | "3" | "4" | "8" | "C") {
+        if is_final {
             self.close(id);
         }
         Some(())
     }
 
     fn track(&mut self, id: u64, order: Order) {
-        self.book(&order.symbol, |book| *book.working(order.side) += i64::from(order.shares));
+        let unfilled = i64::from(order.shares) - i64::from(order.filled);
+        self.book(&order.symbol, |book| *book.working(order.side) += unfilled);
         self.orders.insert(id, order);
         self.open.insert(id, ());
     }

@@ -238,7 +238,9 @@ fn margin_of_a_disconnected_subscriber_shrinks_across_a_crash_until_it_loses_mes
     }
     eventually("the saved positions", || {
         let text = fs::read_to_string(group.data(0).join(".subscribers")).unwrap_or_default();
-        (text.matches(" 3 office ").count() == 2).then_some(()).ok_or(text)
+        (text.lines().filter(|it| it.contains(" 3 ") && it.contains("office")).count() == 2)
+            .then_some(())
+            .ok_or(text)
     });
     group.kill(0);
     group.start_node_with(0, &settings);

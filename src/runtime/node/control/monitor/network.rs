@@ -173,17 +173,17 @@ impl NetworkMonitor {
         events: &mut EventSink,
     ) {
         let Some(full) = self.options.map(|options| options.datagram_bytes as u64) else { return };
-        // A jumbo size comes and goes without an event.
-        let bytes = load(&row.datagram_bytes).min(full);
+        let bytes = load(&row.datagram_bytes);
         let before = member.datagram_bytes.unwrap_or(full);
         if bytes == 0 || bytes == before {
             return;
         }
         member.datagram_bytes = Some(bytes);
-        if bytes < full {
+        // A jumbo size begins without an event, and also ends without one when multicast takes over.
+        if bytes < full || bytes < before && load(&row.multicast) == 0 {
             events.path_mtu_reduced(node, bytes, before);
-        } else {
-            events.path_mtu_restored(node, bytes);
+        } else if before < full {
+            events.path_mtu_restored(node, full);
         }
     }
 

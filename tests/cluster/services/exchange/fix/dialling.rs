@@ -119,6 +119,8 @@ fn router_logs_on_at_a_fallback_address_and_learns_of_fills_and_rejects() {
     venue.send("8", &format!("97=Y|{}", fill(&filled, 600)));
     assert_has(&next(&mut venue), &format!("35=H|11={filled}"));
     assert_eq!(firm.book(), Some([250, 0, 0]), "a repeat does not undo the bust");
+    venue.send("8", &format!("150=I|{}", fill(&filled, 100).replace("39=2", "39=1")));
+    firm.wait_for_book([100, 500, 0]);
     assert!(firm.run(&["fix", "list"], "").unwrap().contains("venue"));
 
     send_signal(gateway.0.id(), "TERM");

@@ -4,8 +4,13 @@ The database has the only record of the position. After any interruption, the ex
 sides again and continues from that record, so it need not know whether its last commit succeeded.
 """
 
+import contextlib
 import ctypes
+import os
+import socket
+import threading
 import time
+from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
@@ -24,6 +29,8 @@ _BATCH_MESSAGES = 10_000
 # Without messages, the position is written this often. That is also how an idle exporter notices its successor.
 _IDLE_S = 1
 _RETRY_S = 0.5
+# A server that has stalled still answers the probes of TCP.
+_ANSWER_S = 60
 # After a failover, a name may still lead to a standby server.
 _TRANSIENT = (UnavailableError, psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
 
@@ -56,8 +63,12 @@ class Exporter:
         while True:
             try:
                 with self._connect() as connection:
-                    if self._export(Tables(connection, self._options.schema)):
+                    if self._export(connection):
                         return
+            except psycopg.errors.UndefinedTable as error:
+                raise RefusedError(
+                    f"a table is gone: {error.diag.message_primary}\nrestore it, or export to another --schema"
+                ) from None
             except _TRANSIENT as error:
                 if self._failing_since is None:
                     self._failing_since, reported = time.monotonic(), None
@@ -82,15 +93,42 @@ class Exporter:
         self._has_connected = True
         return connection
 
-    def _export(self, tables: Tables) -> bool:
+    @contextlib.contextmanager
+    def _deadline(self, connection: psycopg.Connection[Any]) -> Iterator[None]:
+        """Breaks the connection if the statements take too long."""
+        seconds, has_expired = min(_ANSWER_S, self._options.patience_s), threading.Event()
+        with socket.socket(fileno=os.dup(connection.fileno())) as duplicate:
+
+            def expire() -> None:
+                has_expired.set()
+                with contextlib.suppress(OSError):
+                    duplicate.shutdown(socket.SHUT_RDWR)
+
+            timer = threading.Timer(seconds, expire)
+            timer.start()
+            try:
+                yield
+            except psycopg.OperationalError:
+                if has_expired.is_set():
+                    raise psycopg.OperationalError(f"it has not answered for {seconds} s") from None
+                raise
+            finally:
+                timer.cancel()
+                timer.join()
+
+    def _export(self, connection: psycopg.Connection[Any]) -> bool:
         """Returns whether the export is complete. Otherwise it must start again from the stored position."""
-        progress = tables.open()
+        tables = Tables(connection, self._options.schema)
+        with self._deadline(connection):
+            progress = tables.open()
         self._check(tables, progress)
         subscription, batch, repair = self._subscribe(tables, progress.position)
         with subscription:
             # Only an exporter that can read the cluster replaces one that works.
             if progress.exporter != self._number:
-                if (claimed := tables.claim(self._source)) is None:
+                with self._deadline(connection):
+                    claimed = tables.claim(self._source)
+                if claimed is None:
                     return False
                 self._number = claimed.exporter
                 if claimed.position != progress.position:
@@ -100,8 +138,10 @@ class Exporter:
             while True:
                 if batch.position is not None:
                     self._check_complete(progress.position, batch, repair)
-                    if not tables.append(progress, batch.position, pieces(batch) if len(batch) else None, repair):
-                        return False
+                    # Moving the rows after a cut may take any time.
+                    with self._deadline(connection) if repair.discard_from is None else contextlib.nullcontext():
+                        if not tables.append(progress, batch.position, pieces(batch) if len(batch) else None, repair):
+                            return False
                     if is_first:
                         _report_start(tables, progress, repair)
                     progress, repair, is_first = progress._replace(position=batch.position), Repair(), False
