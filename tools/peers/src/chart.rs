@@ -39,8 +39,8 @@ pub(crate) fn latency(report: &Value) -> Option<String> {
 pub(crate) fn sizes(report: &Value) -> Option<String> {
     let lines =
         SYSTEMS.map(|(name, system)| line(report, name.to_owned(), "per_second_of_", system));
-    let axes = ["bytes in a command", "commands per second"];
-    draw(report, "Peak rate: three nodes", axes, lines.into(), STYLE_OF_TWO_LINES)
+    let axes = ["bytes in a command", "rate"];
+    draw(report, "Commands per second: three nodes", axes, lines.into(), STYLE_OF_TWO_LINES)
 }
 
 /// A system's medians in the figures whose keys are the prefix and a number.
