@@ -65,8 +65,7 @@ pub(crate) struct Group {
     /// The output store of the follower that counts, if the service publishes.
     output: Option<OutputStore<MemoryDisk>>,
     client: Client<End>,
-    /// Replaces the command of the usual size.
-    long_command: Option<Vec<u8>>,
+    command: Vec<u8>,
     now: Nanos,
 }
 
@@ -150,7 +149,8 @@ impl Group {
             store
         });
         let client = client.expect("the defaults are good");
-        let mut group = Self { nodes, output, client, long_command: None, now: Nanos(1) };
+        let mut group =
+            Self { nodes, output, client, command: vec![7; COMMAND_BYTES], now: Nanos(1) };
         while group.client.state() != ClientState::Open {
             group.turn(None);
             assert!(group.now < Nanos(Nanos::SECOND), "the client is not let in");
@@ -158,9 +158,8 @@ impl Group {
         group
     }
 
-    /// The client's sends are then left out of its count.
     pub(crate) fn with_commands_of(self, bytes: usize) -> Self {
-        Self { long_command: Some(vec![7; bytes]), ..self }
+        Self { command: vec![7; bytes], ..self }
     }
 
     /// Makes the leader log each command in a frame of its own. The client still sends runs.
@@ -186,11 +185,7 @@ impl Group {
         assert!(commands.is_multiple_of(batch), "whole batches");
         for _ in 0..commands / batch {
             for _ in 0..batch {
-                if let Some(command) = &self.long_command {
-                    self.client.send(command).expect("it is open");
-                    continue;
-                }
-                let take = || self.client.send(&[7; COMMAND_BYTES]).expect("it is open");
+                let take = || self.client.send(&self.command).expect("it is open");
                 count_if(party == Some(Party::Client), take);
             }
             let mut answers = 0;
