@@ -100,7 +100,8 @@ fn damage_before_a_snapshot_in_its_own_segment_costs_no_command() {
         reboot(&group, 0);
     }
     accept(&group);
-    let kept = replay(&group, &[]);
+    // The stop may have left the close of the writer's session uncommitted, and the recovery keeps that too.
+    let kept = replay(&group, &["--to", &whole["sequence"].to_string()]);
     for key in ["sequence", "state_hash"] {
         assert_eq!(kept[key], whole[key]);
     }

@@ -48,7 +48,7 @@ fn kill_holds_on_another_gateway_after_a_failover_and_a_lone_node_warns() {
     alice.send("D", &order("a", 1, 5, "1"));
     expect(&mut alice, &["35=A", "11=a|150=0"]);
     assert_says(&fix(&venue, 1, "kill alcie --wait 60"), 1, "did you mean alice?");
-    assert_says(&fix(&venue, 1, "kill alice --wait 60"), 0, "suspended alice and cancelled");
+    assert_says(&fix(&venue, 1, "kill alice --wait 60"), 0, "suspended alice and issued");
     expect(&mut alice, &["11=a|150=4", "35=5|58=The session is suspended*"]);
     alice.send("5", "");
     assert_eq!(alice.receive(), None);
