@@ -90,6 +90,8 @@ fn damage_before_a_snapshot_in_its_own_segment_costs_no_command() {
     let (mut group, _) = grown(1, &[]);
     assert!(group.run(0, "snapshot", &[]).status.success());
     write(&mut group, 1);
+    // A close that the stop leaves uncommitted would count only after the recovery.
+    group.wait_until("the writer's session is closed", |all| all[0]["words"]["sessions"] == 0);
     group.stop_all();
     let whole = replay(&group, &[]);
     let snapshot = replay(&group, &["--to", &whole["from_snapshot"].to_string()]);
@@ -100,8 +102,7 @@ fn damage_before_a_snapshot_in_its_own_segment_costs_no_command() {
         reboot(&group, 0);
     }
     accept(&group);
-    // The stop may have left the close of the writer's session uncommitted, and the recovery keeps that too.
-    let kept = replay(&group, &["--to", &whole["sequence"].to_string()]);
+    let kept = replay(&group, &[]);
     for key in ["sequence", "state_hash"] {
         assert_eq!(kept[key], whole[key]);
     }
