@@ -364,6 +364,11 @@ impl<N: Network> Client<N> {
         self.session.seal();
         self.session.closing.get_or_insert(now);
     }
+    /// Makes [`Client::close`] wait until the cluster has applied the close, also without a name.
+    #[doc(hidden)]
+    pub fn confirm_close(&mut self) {
+        self.session.wants_confirmation = true;
+    }
     /// Ends every unanswered request as [`Outcome::Unknown`](super::Outcome::Unknown) and closes
     /// the client. The group keeps the session until it expires; until then another client can
     /// resume it with [`Client::ticket`].

@@ -71,6 +71,8 @@ pub(super) struct Session {
     /// When the program asked to close the session.
     pub(super) closing: Option<Nanos>,
     close_sent: bool,
+    /// The close ends only when the cluster has applied it, as that of a named session does.
+    pub(super) wants_confirmation: bool,
     /// The last channel went through a follower.
     pub(super) forwarded: bool,
     pub(super) protocol: Protocol,
@@ -117,6 +119,7 @@ impl Session {
             no_space: None,
             closing: None,
             close_sent: false,
+            wants_confirmation: false,
             protocol,
             random,
             template,
@@ -541,6 +544,10 @@ impl Session {
         self.transmit(now, network)
     }
 
+    fn confirms_close(&self) -> bool {
+        self.wants_confirmation || self.protocol.is_named()
+    }
+
     fn tick_close(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
         let Some(since) = self.closing else { return };
         if matches!(self.phase, Phase::Closed(_)) || self.outbox.unanswered() > 0 {
@@ -548,11 +555,10 @@ impl Session {
         }
         let sent = self.close_sent && self.end.acknowledged() == self.outbox.tail();
         let is_late = now.since(since.max(self.waits_since)) >= self.close_timeout_ns();
-        if self.protocol.id.0 == 0 || (sent || is_late) && !self.protocol.is_named() {
+        if self.protocol.id.0 == 0 || (sent || is_late) && !self.confirms_close() {
             self.end_with(CloseCause::Asked, handler);
         } else if self.is_open() && sent {
-            // The name's next client depends on the close. A leader confirms that it has been applied
-            // by refusing the session as unknown.
+            // A leader confirms that the close has been applied by refusing the session as unknown.
             self.search(now, Some(self.end.peer()));
         } else if self.is_open() && !self.close_sent {
             let header = self.protocol.bare_request(RequestKind::Close);
@@ -685,7 +691,7 @@ impl Session {
         }
         let closing = match self.closing {
             Some(since) if self.outbox.unanswered() == 0 => {
-                if self.protocol.is_named() && (self.close_sent || !self.is_open()) {
+                if self.confirms_close() && (self.close_sent || !self.is_open()) {
                     Nanos(u64::MAX)
                 } else if self.close_sent {
                     since.max(self.waits_since).plus(self.close_timeout_ns())

@@ -11,8 +11,11 @@ use quorate_host::environment::{Environment, LiveNetwork};
 
 /// A session that has been idle this long is replaced, because the cluster may be about to expire it.
 const STALE_NS: u64 = 5 * Nanos::SECOND;
-/// How long closing the engine's own session may take.
+/// How long another node may take to receive the close of the engine's own session.
 const CLOSE_NS: u64 = Nanos::SECOND;
+/// How long this node may take to apply that close, and how often it is asked whether it still leads.
+const APPLY_NS: u64 = 10 * Nanos::SECOND;
+const LOOK_NS: u64 = 10 * Nanos::MILLISECOND;
 
 /// Why a command or query returned no reply.
 #[derive(Debug, thiserror::Error)]
@@ -51,14 +54,25 @@ pub(super) struct OwnClient<N> {
 }
 
 impl<N: LiveNetwork> OwnClient<N> {
-    /// Closes the session.
-    pub(super) fn close(mut self) {
-        self.client.close(CLOSE_NS);
+    /// Closes the session. A leader that stops commits nothing more, so while this node `leads`,
+    /// the close is awaited until it has been applied.
+    pub(super) fn close(mut self, leads: impl Fn() -> bool) {
+        if !leads() {
+            return self.client.close(CLOSE_NS);
+        }
+        self.client.client.confirm_close();
+        let deadline = self.client.now().plus(APPLY_NS);
+        while !self.is_closed() && leads() && self.client.now() < deadline {
+            self.client.close(LOOK_NS);
+        }
+    }
+
+    fn is_closed(&self) -> bool {
+        matches!(self.client.client.state(), ClientState::Closed(_))
     }
 
     fn is_usable(&self) -> bool {
-        let stale = self.client.now().since(self.used) >= STALE_NS;
-        !stale && !matches!(self.client.client.state(), ClientState::Closed(_))
+        self.client.now().since(self.used) < STALE_NS && !self.is_closed()
     }
 }
 

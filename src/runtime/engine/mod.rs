@@ -527,7 +527,7 @@ impl<E: Environment> Engine<E> {
         if let Some(asker) = asker
             && !node.is_ended()
         {
-            asker.close();
+            asker.close(|| !node.is_ended() && EngineStatus::of(node.shared.words()).quorum);
         }
         node.stop();
         Some(node.wait())

@@ -293,6 +293,21 @@ fn sessions_and_roles_reach_the_service() {
 }
 
 #[test]
+fn stop_applies_the_close_of_the_engine_s_session_behind_slow_commands() {
+    let folder = Folder::new();
+    let service = Sum::default();
+    let engine = folder.builder().open(service.clone()).unwrap();
+    add(&engine, 1).unwrap();
+    let mut other = engine.client().unwrap();
+    for _ in 0..20 {
+        other.client.send(&COSTLY.to_le_bytes()).unwrap();
+    }
+    other.client.flush(other.now());
+    assert_eq!(engine.stop(), Ended::Orderly);
+    assert!(service.heard("closed"), "{:?}", service.calls);
+}
+
+#[test]
 fn who_listens_hears_every_event_in_order_and_as_it_is_written() {
     let folder = Folder::new();
     let engine = folder.open();
