@@ -6,6 +6,7 @@ mod edge;
 mod group;
 mod kill;
 mod load;
+mod ports;
 mod report;
 mod verify;
 

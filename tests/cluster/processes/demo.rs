@@ -242,18 +242,21 @@ fn demo_keeps_its_folder_when_asked() {
 }
 
 /// Waits until a demo that never ends by itself is at work.
-fn at_work(demo: &Demo) {
+fn at_work(demo: &mut Demo) {
     let deadline = Instant::now() + PATIENCE;
     let process = demo.process.id();
-    let working = || {
-        nodes_of(process).len() == 3
-            && fs::read_dir(demo.folder.path()).unwrap().any(|entry| {
-                let log = entry.unwrap().path().join("node-2/events.jsonl");
-                fs::read_to_string(log).is_ok_and(|text| text.contains("Q-1010"))
-            })
-    };
-    while !working() {
-        assert!(Instant::now() < deadline, "it does not start");
+    loop {
+        let clusters = fs::read_dir(demo.folder.path()).unwrap().flatten();
+        let logs = clusters.map(|entry| entry.path().join("node-2/events.jsonl"));
+        let events: String = logs.flat_map(fs::read_to_string).collect();
+        if nodes_of(process).len() == 3 && events.contains("Q-1010") {
+            break;
+        }
+        if demo.process.try_wait().unwrap().is_some() || Instant::now() > deadline {
+            demo.process.kill().unwrap();
+            let said = std::io::read_to_string(demo.process.stderr.take().unwrap()).unwrap();
+            panic!("it does not start: {said:?}\n{events}");
+        }
         std::thread::sleep(Duration::from_millis(20));
     }
     std::thread::sleep(Duration::from_millis(200));
@@ -262,8 +265,8 @@ fn at_work(demo: &Demo) {
 #[test]
 fn demo_leaves_nothing_behind_when_interrupted() {
     for (signal, more) in [("INT", &[][..]), ("TERM", &[]), ("INT", &["--kill-leader"])] {
-        let demo = Demo::start(&[&["--commands", "1000000000"], more].concat());
-        at_work(&demo);
+        let mut demo = Demo::start(&[&["--commands", "1000000000"], more].concat());
+        at_work(&mut demo);
         send_signal(demo.process.id(), signal);
         let (output, process, folder) = demo.wait();
         assert_eq!(output.status.code(), Some(3), "{}", err(&output));
@@ -275,7 +278,7 @@ fn demo_leaves_nothing_behind_when_interrupted() {
 #[test]
 fn demo_that_is_killed_takes_its_nodes_along() {
     let mut demo = Demo::start(&["--commands", "1000000000"]);
-    at_work(&demo);
+    at_work(&mut demo);
     demo.process.kill().unwrap();
     let (_, process, _folder) = demo.wait();
     let deadline = Instant::now() + PATIENCE;
