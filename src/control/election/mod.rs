@@ -265,8 +265,8 @@ pub struct Election {
     announce_at: Nanos,
     leader_announce_at: Nanos,
     may_not_lead_reported: bool,
-    /// The voter that the last [`Event::VoterKeptData`] named.
-    blocking_voter: Option<NodeId>,
+    /// The member that the last [`Event::VoterKeptData`] named.
+    blocking_member: Option<NodeId>,
     heartbeat_ns: u64,
     hint: Option<CrashHint>,
     /// When the last control message of the followed leader arrived.
@@ -330,7 +330,7 @@ impl Election {
             announce_at: Nanos(0),
             leader_announce_at: Nanos(0),
             may_not_lead_reported: false,
-            blocking_voter: None,
+            blocking_member: None,
             heartbeat_ns: settings.leader_timeout_ns / HEARTBEATS_PER_TIMEOUT,
             hint: None,
             leader_message_at: Nanos(0),

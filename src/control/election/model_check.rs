@@ -69,7 +69,7 @@ impl Election {
         (self.predecessor_until, self.leader_message_at) = (Nanos(0), Nanos(0));
         self.failback = Failback::default();
         (self.seen_leader, self.may_not_lead_reported) = (true, true);
-        self.blocking_voter = None;
+        self.blocking_member = None;
         // Only a candidate needs the peers' instances, for its vote requests.
         let stands = matches!(
             self.phase,

@@ -191,19 +191,22 @@ pub fn can_elect(members: &[Member], responses: &[Option<PreVoteReply>]) -> bool
     (0..members.len()).any(|own| advice(own) != Advice::Wait)
 }
 
-/// The first voter with stored state, if all voters respond, `own` has no state, and nobody can be elected.
-fn blocking_voter(
+/// A member with stored state, voters first, if all voters respond, `own` has no state, and nobody can be elected.
+fn blocking_member(
     members: &[Member],
     own: usize,
     responses: &[Option<PreVoteReply>],
 ) -> Option<NodeId> {
     let is_stateless = |of: PreVoteReply| of.standing == VoterStatus::Stateless;
-    let mut voters = members.iter().zip(responses).filter(|(member, _)| member.voter);
+    let side = |voter| members.iter().zip(responses).filter(move |(it, _)| it.voter == voter);
     let is_stuck = members[own].voter
         && responses[own].is_some_and(is_stateless)
-        && voters.clone().all(|(_, of)| of.is_some_and(|of| !of.hears))
+        && side(true).all(|(_, of)| of.is_some_and(|of| !of.hears))
         && !can_elect(members, responses);
-    let kept = voters.find(|(_, of)| !of.is_some_and(is_stateless));
+    let newest = side(true).filter_map(|(_, of)| Some((*of)?.recency)).max();
+    let prevents_bootstrap = |of: PreVoteReply| is_of_group(&of) || Some(of.recency) > newest;
+    let voter = side(true).find(|(_, of)| !of.is_some_and(is_stateless));
+    let kept = voter.or_else(|| side(false).find(|(_, of)| of.is_some_and(prevents_bootstrap)));
     kept.filter(|_| is_stuck).map(|(member, _)| member.node)
 }
 
@@ -323,8 +326,8 @@ impl Election {
         let responses =
             discount_founders(members, &pre_candidate.responses, self.current_term.generation);
         let advice = advise(members, self.own, &responses, mutants);
-        if let Some(node) = blocking_voter(members, self.own, &responses)
-            && self.blocking_voter.replace(node) != Some(node)
+        if let Some(node) = blocking_member(members, self.own, &responses)
+            && self.blocking_member.replace(node) != Some(node)
         {
             self.outputs.push_back(Output::Event(Event::VoterKeptData { node }));
         }

@@ -131,7 +131,7 @@ pub enum Event {
     },
     /// Q-1112: no leader can be elected, because this node has no stored state and too few voters have.
     VoterKeptData {
-        /// A voter that has stored state.
+        /// A voter or observer that has stored state.
         node: NodeId,
     },
     /// Q-1113: the group was bootstrapped.

@@ -139,6 +139,7 @@ fn the_only_voter_that_lost_its_disk_founds_no_second_group_beside_an_observer_o
     rig.run(20_000);
     assert_eq!(rig.leaders, led);
     assert!(rig.nodes[0].events.contains(&Event::MayNotLead { stateless: true }), "and says so");
+    assert!(rig.nodes[0].events.contains(&Event::VoterKeptData { node: NodeId(1) }));
 }
 
 /// Only node 0 has the backup. It wins the bootstrap election, and fails before the others have copied it all.
