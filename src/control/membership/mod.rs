@@ -81,7 +81,9 @@ pub enum Refusal {
     #[error("node {0} already has this role or setting")]
     Already(NodeId),
     /// The node may have lost acknowledged entries.
-    #[error("node {0} may have lost acknowledged entries and has not been readmitted yet")]
+    #[error(
+        "node {0} has not been readmitted yet: it is not running, is still catching up, or may have lost acknowledged entries"
+    )]
     Provisional(NodeId),
     /// The node lacks committed entries.
     #[error("node {node} has not caught up: it has acknowledged position {promised} of {commit}")]
