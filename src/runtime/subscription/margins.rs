@@ -85,6 +85,11 @@ impl Margins {
         self.file.finish();
     }
 
+    /// Returns a problem with the file of positions, once.
+    pub(super) fn take_problem(&mut self) -> Option<String> {
+        self.file.problem.take()
+    }
+
     fn save(&mut self) {
         let returning = self.known.values().filter(|known| known.will_return);
         self.file.save(returning.map(|known| known.position));
@@ -163,5 +168,24 @@ impl Margins {
         for (_, label) in absent.iter().rev().skip(ABSENT_MAX) {
             self.known.remove(label);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn absent_subscriber_is_forgotten_a_day_after_its_loss_also_across_a_restart() {
+        let directory = tempfile::tempdir().unwrap();
+        let ago = |hours: u64| wall_time().0 - hours * 3600 * Nanos::SECOND;
+        let lines = [("old", ago(25)), ("recent", ago(23)), ("whole", 0)];
+        let lines = lines.map(|(stream, lost_at)| format!("{stream} 5 1.00000001 {lost_at}\n"));
+        std::fs::write(directory.path().join(".subscribers"), lines.concat()).unwrap();
+        let mut margins = Margins::open(directory.path());
+        margins.forget_absent(None, Nanos(1));
+        let mut left: Vec<_> = margins.known.keys().map(|label| label.1.to_string()).collect();
+        left.sort_unstable();
+        assert_eq!(left, ["recent", "whole"]);
     }
 }

@@ -9,7 +9,6 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::thread::{self, JoinHandle};
 
-use crate::terminal::complain;
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::text::escape;
 use quorate_base::types::{Generation, Timestamp};
@@ -70,17 +69,18 @@ pub(super) struct PositionFile {
     /// Another thread writes, so that a slow disk delays no subscriber.
     writer: Option<JoinHandle<io::Result<()>>>,
     is_failing: bool,
+    /// The latest problem that has not been reported yet.
+    pub(super) problem: Option<String>,
 }
 
 impl PositionFile {
-    /// Reports what it cannot read, and returns the rest.
+    /// Notes what it cannot read, and returns the rest.
     pub(super) fn open(directory: &Path) -> (Self, Vec<Position>) {
         let (path, mut bytes) = (directory.join(NAME), Vec::new());
-        let report = |why: &dyn std::fmt::Display| {
-            complain(&format_args!(
-                "{}: {why}; absent subscribers may go unnoticed",
-                escape::path(&path)
-            ));
+        let mut problem = None;
+        let mut report = |why: &dyn std::fmt::Display| {
+            let path = escape::path(&path);
+            problem = Some(format!("{path}: {why}; absent subscribers may go unnoticed"));
         };
         match fs::File::open(&path).and_then(|it| it.take(FILE_BYTES_MAX).read_to_end(&mut bytes)) {
             Err(error) if error.kind() != ErrorKind::NotFound => report(&error),
@@ -91,7 +91,8 @@ impl PositionFile {
         if let Some(index) = parsed.iter().position(Option::is_none) {
             report(&format_args!("line {} is damaged", index + 1));
         }
-        let file = Self { directory: directory.to_owned(), text, writer: None, is_failing: false };
+        let directory = directory.to_owned();
+        let file = Self { directory, text, writer: None, is_failing: false, problem };
         (file, parsed.into_iter().flatten().collect())
     }
 
@@ -131,7 +132,7 @@ impl PositionFile {
     fn note(&mut self, failure: Option<&io::Error>) {
         if let (Some(error), false) = (failure, self.is_failing) {
             let path = self.directory.join(NAME);
-            complain(&format_args!("cannot write {}: {error}; retrying", escape::path(&path)));
+            self.problem = Some(format!("cannot write {}: {error}; retrying", escape::path(&path)));
         }
         self.is_failing = failure.is_some();
     }

@@ -136,7 +136,7 @@ impl Server {
         let mold = settings.mold.as_ref().map(publish).transpose();
         let mold = mold.map_err(host("opening the socket of output.mold"))?;
         let (keys, checked) = (state.lock().keys.clone(), identities.read().registry.changed());
-        state.lock().shortage = capacity.shortage().filter(|_| listener.is_some());
+        state.lock().host_problem = capacity.shortage().filter(|_| listener.is_some());
         Ok(Self {
             settings,
             capacity,
@@ -259,6 +259,7 @@ impl Server {
         let (keys, outputs) = {
             let mut state = self.state.lock();
             state.counters.clone_from(&self.counters);
+            state.host_problem = state.host_problem.take().or_else(|| self.margins.take_problem());
             self.tls = state.tls.clone().filter(|_| self.settings.tls);
             self.currency.update(state.verdict, now);
             (state.keys.clone(), state.outputs.clone())

@@ -27,7 +27,7 @@ pub(crate) struct Counters {
     pub(crate) last_mold_failure: String,
 }
 
-/// The control thread writes all but the counters, the roster, the margins and the shortage.
+/// The control thread writes all but the counters, the roster, the margins and the host's problem.
 pub(crate) struct ServerState {
     pub(crate) keys: KeyPasswords,
     /// The node's current certificate, if it has one.
@@ -38,8 +38,8 @@ pub(crate) struct ServerState {
     pub(crate) counters: Counters,
     pub(crate) roster: super::roster::Roster,
     pub(crate) margins: Arc<[super::margins::Measured]>,
-    /// A lack of open files that has not been reported yet.
-    pub(crate) shortage: Option<String>,
+    /// A lack of open files, or a problem with the file of positions, that has not been reported yet.
+    pub(crate) host_problem: Option<String>,
 }
 
 /// Both threads hold the lock only to copy values.
@@ -56,7 +56,7 @@ impl SharedState {
             counters: Counters::default(),
             roster: super::roster::Roster::default(),
             margins: Arc::default(),
-            shortage: None,
+            host_problem: None,
         };
         Self(Arc::new(Mutex::new(state)))
     }

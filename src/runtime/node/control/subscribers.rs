@@ -64,12 +64,12 @@ impl SubscriberHandler {
         self.update_at = now.plus(UPDATE_NS);
         self.set_members(data_endpoints(members));
         let (passwords, tls) = (KeyPasswords::of(keys.guard.keys()), keys.certificates.tls());
-        let (counters, shortage) = {
+        let (counters, problem) = {
             let mut state = self.state.lock();
             (state.keys, state.tls, state.verdict) = (passwords, tls, verdict);
-            (state.counters.clone(), state.shortage.take())
+            (state.counters.clone(), state.host_problem.take())
         };
-        if let Some(text) = shortage {
+        if let Some(text) = problem {
             events.host_refused(text);
         }
         let mut is_due = |problem: usize, count| {

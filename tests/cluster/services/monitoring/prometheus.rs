@@ -243,7 +243,13 @@ fn margin_of_a_disconnected_subscriber_shrinks_across_a_crash_until_it_loses_mes
             .ok_or(text)
     });
     group.kill(0);
+    let file = group.data(0).join(".subscribers");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "cut sh").unwrap();
     group.start_node_with(0, &settings);
+    eventually("an event about the damage", || {
+        let events = group.events(0);
+        events.contains("is damaged; absent subscribers").then_some(()).ok_or(events)
+    });
     group.load(&mut caller, 42, 20_000);
     for stream in streams {
         wait_for_metric(&address, &series("margin_ratio", stream), |it| (0.1..0.25).contains(&it));
