@@ -68,6 +68,12 @@ pub(crate) fn run(
         Some(_) => delta_control::Modes::default(),
         None => delta_control::load(&settings).map_err(Failure::usage)?,
     };
+    if args.event_keys && handler.is_some() && drill.is_none() {
+        return Err(Failure::usage(
+            "--event-keys applies to printed events, but this program has a handler for them; \
+             `Program::on_keyed_event` gives a handler the keys",
+        ));
+    }
     let notify_socket = std::env::var_os("NOTIFY_SOCKET").filter(|_| drill.is_none());
     let stop = Arc::new(AtomicBool::new(false));
     stop_on_signals(&stop)?;

@@ -33,6 +33,18 @@ fn handler_is_retried_until_it_succeeds_even_across_a_crash() {
 }
 
 #[test]
+fn flag_for_printed_events_is_refused_beside_a_handler() {
+    let credit = Example("credit");
+    let mut group = credit.start(1, SMALL);
+    group.stop(0);
+    let mut node = Command::new("sh");
+    node.args(["-c", r#"exec "$0" "$@" --event-keys"#]).arg(credit.path());
+    group.start_node_as(0, node, &[]);
+    assert_eq!(group.wait_end(0).code(), Some(2));
+    assert!(group.told(0).contains("on_keyed_event"), "{}", group.told(0));
+}
+
+#[test]
 fn lines_that_the_reader_of_stdout_has_not_read_are_printed_again() {
     let mut group = LEDGER.start(1, SMALL);
     LEDGER.ok(&group, 0, &["send"], r#"{"Open":{"account":7,"balance":1}}"#);
