@@ -18,10 +18,12 @@ use quorate_journal::backup::{
     BackupError, ManifestError, Restored, Restoring, SET_ASIDE_MARK, read_manifest, restore,
 };
 use quorate_journal::snapshot::SnapshotReader;
+use quorate_journal::state::node_state::NodeState;
 use quorate_journal::state::recorded_end::newest_snapshot;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
 use quorate_runtime::admin::members::Member;
+use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
@@ -29,7 +31,7 @@ use quorate_runtime::terminal::complain;
 use super::backup::{PaceFlags, streams_at};
 use super::restore_plan;
 use super::restore_point::{self, PointFlags};
-use super::set_aside::{OldData, move_data};
+use super::set_aside::{OldData, move_data, state_in};
 use crate::cluster::recover::ask_operator;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
@@ -99,6 +101,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         check_fit(None)?;
         remove_staging(&disk).map_err(Failure::failed)?;
         let restored = restore(&from, &disk, &restoring, &mut args.pace.pace()).map_err(failed)?;
+        record_point(&disk, None);
         return Ok(report(args, &settings, &restored, None));
     }
 
@@ -136,14 +139,34 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         }
         .map_err(failed)
     };
-    let restored = if let Some(old) = old {
-        replace(&old.lock.map_err(Failure::failed)?, write)?
+    let last_state = state_in(directory);
+    let (restored, disk) = if let Some(old) = old {
+        let disk = old.lock.map_err(Failure::failed)?;
+        (replace(&disk, write)?, disk)
     } else {
         let disk = open()?;
         remove_staging(&disk).map_err(Failure::failed)?;
-        write(&disk)?
+        (write(&disk)?, disk)
     };
+    let undoes = args.point.names_a_point() && !restoring.as_new_group;
+    record_point(&disk, undoes.then_some((&plan, last_state)));
     Ok(report(args, &settings, &restored, Some(planned)))
+}
+
+/// Replaces the record by which the node notices that a restore to a point had no effect. The
+/// state is that of the node's old data.
+fn record_point(disk: &FileDisk, point: Option<(&Plan<'_, BesideDisk>, Option<NodeState>)>) {
+    let recorded = restored_point::forget(disk.directory()).and_then(|()| {
+        let Some((plan, state)) = point else { return Ok(()) };
+        let mut ended = vec![plan.contents.generation];
+        ended.extend(plan.undone.newer_log.as_ref().map(|log| log.generation));
+        ended.extend(state.map(|state| state.leadership.generation));
+        restored_point::record(disk, plan.contents.kept.sequence, &ended)
+    });
+    if let Err(error) = recorded {
+        let directory = escape::path(disk.directory());
+        complain(&format_args!("warning: cannot record the point in {directory}: {error}"));
+    }
 }
 
 /// Looks for a revival in a directory's newest snapshot. The directory's log may begin too late to show it.

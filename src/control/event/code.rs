@@ -161,7 +161,7 @@ catalogue! {
         "If it recurs, check the network cards and memory of both hosts.",
     1112 NODE_RECOVERING Warning
         "This node may have lost acknowledged entries: it has no state while others do, or lost power at durability `memory`. It waits for a leader to readmit it."
-        "If there is no leader, start all voters. To complete a restore, run `quorate set-aside` on a voter that has kept its data.",
+        "If there is no leader, start all voters. To complete a restore, run `quorate set-aside` on each node that has kept its data.",
     1113 GROUP_BOOTSTRAPPED Info "The cluster was bootstrapped." "",
     1114 CLOCK_JUMPED Warning "The wall clock jumped." "Check the host's time synchronization.",
     1115 TRANSFER_COMPLETED Info "A leadership transfer completed." "",
@@ -354,6 +354,9 @@ catalogue! {
     1232 LOSS_ACCEPTED Warning
         "An operator ran `quorate recover --accept-loss`. The event names the last entry that was kept."
         "Reconcile the later commands with the clients.",
+    1233 RESTORE_UNDONE Error
+        "This node was restored to a point, but has joined a leader that still has the later entries."
+        "To undo those entries, stop the cluster, restore again, and run `quorate set-aside` on every other node.",
     1240 EVENTS_DROPPED Warning
         "Events were dropped because an output was blocked or failing."
         "Check the named output. The other outputs may have the events.",

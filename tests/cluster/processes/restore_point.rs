@@ -147,6 +147,38 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
 }
 
 #[test]
+fn restore_that_the_other_nodes_undo_is_reported_and_a_complete_one_is_not() {
+    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let backup = back_up(&group, "backup");
+    let mut caller = group.client("trader");
+    let point = caller.call(b"good").sequence.to_string();
+    caller.call(b"mistake");
+    caller.close();
+    let restore = ["--from", &backup, "--to-entry", &point, "--yes"];
+    group.settle();
+    group.stop_all();
+    said(&group, 0, "restore", &restore, 0);
+    (0..3).for_each(|node| group.start_node(node));
+    group.wait_for_event(0, "Q-1233");
+    assert!(group.events(0).contains(&format!("restore to entry {point} had no effect")));
+
+    group.settle();
+    group.stop_all();
+    said(&group, 0, "restore", &restore, 0);
+    for node in [1, 2] {
+        said(&group, node, "set-aside", &["--yes"], 0);
+    }
+    let earlier = group.events_with(0, "Q-1233");
+    let mut group = group.start_all();
+    group.client("later").call(b"later");
+    group.settle();
+    group.stop_all();
+    assert_eq!(group.events_with(0, "Q-1233"), earlier);
+    assert!(!group.data(0).join(".restored-point").exists());
+    assert!(!has_command(group.data(0), "mistake"));
+}
+
+#[test]
 fn node_whose_data_was_set_aside_creates_no_empty_cluster() {
     let mut group = Group::start(1, "echo", &[SMALL, STEADY].concat());
     group.stop_all();

@@ -188,6 +188,11 @@ impl ControlThread {
 
     fn do_background_work(&mut self, now: Nanos) {
         self.report_lasting_problems(now);
+        let election = self.controller.election();
+        let has_leader = election.leader_of(election.promised()).is_some();
+        if let Some(restored) = self.storage.restored.take_if(|_| has_leader) {
+            restored.conclude(election.promised().generation, &mut self.events);
+        }
         self.cluster.members.audit_refusal(self.controller.members(), &mut self.events);
         let verdict = self.currency(now);
         let (keys, events) = (&mut self.security.keys, &mut self.events);

@@ -12,6 +12,7 @@ pub(super) mod poll;
 pub(crate) mod readdress;
 #[cfg(feature = "main")]
 pub mod rebuild;
+pub mod restored_point;
 pub(crate) mod skip_files;
 pub(crate) mod startup_repair;
 #[cfg(feature = "main")]

@@ -49,6 +49,7 @@ use crate::node::maintenance::retention::{
 use crate::node::maintenance::run_search::RunSearch;
 use crate::node::maintenance::scrub::{RepairHandler, scrubbing};
 use crate::node::maintenance::snapshots::SnapshotThread;
+use crate::node::recovery::restored_point::RestoredPoint;
 use crate::node::threads::checked_time::CheckedTime;
 use crate::node::threads::output::{OutputBells, output_threads};
 use crate::node::threads::panic_guard::PanicGuard;
@@ -239,6 +240,7 @@ pub(crate) fn wire(
         storage: NodeStorage {
             disk: control_disk,
             divergence: DivergenceRecord::default(),
+            restored: RestoredPoint::read(&settings.node.data_dir),
             snapshots,
             retention,
             recording,

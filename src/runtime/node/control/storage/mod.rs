@@ -13,6 +13,7 @@ use self::restart::DivergenceRecord;
 use crate::node::maintenance::recording::RecordingHandler;
 use crate::node::maintenance::retention::RetentionHandler;
 use crate::node::maintenance::snapshots::SnapshotHandler;
+use crate::node::recovery::restored_point::RestoredPoint;
 use crate::node::threads::disk_activity::DiskActivity;
 use crate::node::threads::output::OutputHandler;
 use crate::telemetry::event_sink::EventSink;
@@ -22,6 +23,7 @@ use quorate_journal::segment::allocator::AllocatorEvent;
 pub(crate) struct NodeStorage {
     pub(crate) disk: ControlDisk,
     pub(crate) divergence: DivergenceRecord,
+    pub(crate) restored: Option<RestoredPoint>,
     pub(crate) snapshots: SnapshotHandler,
     pub(crate) retention: RetentionHandler,
     pub(crate) recording: RecordingHandler,
