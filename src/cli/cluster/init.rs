@@ -2,8 +2,7 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
-use std::ops::Range;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -23,20 +22,13 @@ use quorate_runtime::{Authority, Endpoint, draw_key, draw_secret};
 use quorate_stream::auth::keys::{Encryption, KeyKind, Keyring};
 
 use super::delta_control;
+use super::free_ports::free_ports;
 use super::member_file::{self, ListedNode, MemberFileError};
 use crate::drill::start::recorded;
 use crate::failure::{Failure, Outcome};
 use crate::flags::{SetFlags, directory};
 use crate::program::is_custom;
 use crate::security::cert::DAYS;
-
-/// Port pairs to try before giving up.
-const PORT_TRIES: usize = 200;
-/// Ports for loopback clusters. They lie below Linux's ephemeral range (32,768 and up), so that no
-/// outgoing connection holds one when a node starts.
-const PORTS: Range<u16> = 20_000..32_000;
-/// Ports for edge listeners, apart from [`PORTS`], which a cluster that is not running yet may use.
-const EDGE_PORTS: Range<u16> = 16_000..20_000;
 
 /// Create the configuration files, keys and certificates of a new cluster
 ///
@@ -253,63 +245,6 @@ fn on_loopback(args: &Args) -> Result<(Vec<BootstrapMember>, u16), Failure> {
         }
         None => free_ports(args.nodes.expect("checked by the caller")),
     }
-}
-
-/// A random even port, so that clusters created at the same time rarely collide.
-fn first_port(ports: &Range<u16>) -> u16 {
-    ports.start + (random_u64() % u64::from(ports.end - ports.start)) as u16 / 2 * 2
-}
-
-/// Finds free loopback addresses for TCP listeners, such as those for edges.
-pub(crate) fn free_doors(count: u16) -> io::Result<Vec<SocketAddr>> {
-    let mut next = first_port(&EDGE_PORTS);
-    let bind = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port));
-    // All are held until the last one is known, so that they differ.
-    let held = (0..count).map(|_| hold(&mut next, &EDGE_PORTS, bind));
-    let held: Vec<_> = held.collect::<io::Result<_>>()?;
-    held.iter().map(TcpListener::local_addr).collect()
-}
-
-/// Ports that are free now on loopback. All are held until the last one is known, so that they differ.
-pub(crate) fn free_ports(nodes: u16) -> Result<(Vec<BootstrapMember>, u16), Failure> {
-    let fail =
-        |error: io::Error| Failure::failed(format!("cannot find free ports on loopback: {error}"));
-    let mut next = first_port(&PORTS);
-    let mut held = Vec::new();
-    let mut members = Vec::new();
-    let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    for _ in 0..nodes {
-        // Two in a row, the second one for UDP and TCP.
-        let pair = |port| {
-            let (data, control) = (at(port), at(port + 1));
-            let sockets = (UdpSocket::bind(data)?, UdpSocket::bind(control)?);
-            Ok((BootstrapMember { data, control }, (sockets, TcpListener::bind(control)?)))
-        };
-        let (member, sockets) = hold(&mut next, &PORTS, pair).map_err(fail)?;
-        members.push(member);
-        held.push(sockets);
-    }
-    let multicast = |port| UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port));
-    let multicast = hold(&mut next, &PORTS, multicast).map_err(fail)?;
-    Ok((members, multicast.local_addr().map_err(fail)?.port()))
-}
-
-/// Tries `bind` on even ports from `next` until it succeeds.
-fn hold<T>(
-    next: &mut u16,
-    ports: &Range<u16>,
-    bind: impl Fn(u16) -> io::Result<T>,
-) -> io::Result<T> {
-    let mut last = io::Error::from(io::ErrorKind::AddrInUse);
-    for _ in 0..PORT_TRIES {
-        let port = *next;
-        *next = if port + 2 < ports.end { port + 2 } else { ports.start };
-        match bind(port) {
-            Ok(held) => return Ok(held),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }
 
 /// Reads a member list. Multicast uses the port after the highest listed one.

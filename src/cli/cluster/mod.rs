@@ -9,6 +9,7 @@ mod delta_profile;
 pub(crate) mod discard;
 mod discard_running;
 pub(crate) mod doctor;
+pub(crate) mod free_ports;
 pub(crate) mod group_status;
 pub(crate) mod health;
 pub(crate) mod init;

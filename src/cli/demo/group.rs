@@ -15,8 +15,8 @@ use quorate_io::memory::hot_tier::{MEMORY_DIRECTORY, free_bytes};
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::status::Status;
 
-use super::ports::Ports;
 use super::{Args, check};
+use crate::cluster::free_ports::free_doors;
 use crate::cluster::status::request;
 use crate::failure::Failure;
 use crate::launcher::{self, Process, this_program};
@@ -31,7 +31,6 @@ const HOT_SEGMENTS: u64 = 5;
 /// A running cluster. Dropping it kills the nodes and removes their directories.
 pub(super) struct Group {
     nodes: Vec<Node>,
-    ports: Ports,
     folder: PathBuf,
     hot: PathBuf,
     keep: bool,
@@ -59,10 +58,10 @@ impl Group {
     ) -> Result<Self, Failure> {
         let mut group = Self::new(args, seed)?;
         let drivers = drivers(&group.folder).map_err(Failure::host("writing a file"))?;
-        if args.console {
-            group.consoles = group.ports.listeners(args.nodes..2 * args.nodes);
-        }
-        group.edges = Some((group.ports.listeners(0..args.nodes), drivers));
+        let doors = free_doors(if args.console { 2 * args.nodes } else { args.nodes });
+        let mut doors = doors.map_err(Failure::host("looking for free ports"))?;
+        group.consoles = doors.split_off(args.nodes.into());
+        group.edges = Some((doors, drivers));
         group.start_all(args)
     }
 
@@ -72,7 +71,6 @@ impl Group {
     }
 
     fn new(args: &Args, seed: u64) -> Result<Self, Failure> {
-        let ports = Ports::reserve().map_err(Failure::host("looking for free ports"))?;
         let name = format!("quorate-demo-{}-{seed:x}", std::process::id());
         let folder = args.keep.clone().unwrap_or_else(|| std::env::temp_dir().join(&name));
         fs::create_dir_all(&folder).map_err(|error| {
@@ -88,7 +86,7 @@ impl Group {
         fs::create_dir_all(&hot).map_err(|error| Failure::file(&hot, error))?;
         let keep = args.keep.is_some();
         let group =
-            Self { nodes: Vec::new(), ports, folder, hot, keep, edges: None, consoles: Vec::new() };
+            Self { nodes: Vec::new(), folder, hot, keep, edges: None, consoles: Vec::new() };
         group.write_configuration(args, seed)?;
         Ok(group)
     }
@@ -205,7 +203,6 @@ impl Group {
         command.args(["init", "--nodes", &args.nodes.to_string()]);
         command.args(["--observers", &args.observers.to_string()]);
         command.args(["--service", args.service.name(), "--transport", &args.transport]);
-        command.args(["--base-port", &self.ports.base().to_string()]);
         command.arg("--dir").arg(&self.folder);
         let (leader, follower) = args.durability();
         let mut set = vec![

@@ -6,7 +6,6 @@ mod edge;
 mod group;
 mod kill;
 mod load;
-mod ports;
 mod report;
 mod verify;
 

@@ -14,9 +14,8 @@ use quorate_stream::auth::keys::KeyKind;
 
 use super::directory::MARKER_NAME;
 use super::layout::Layout;
-use crate::cluster::init::{
-    KEY_FILE, free_doors, free_ports, member_key, new_secrets, path_setting, write_new,
-};
+use crate::cluster::free_ports::{free_doors, free_ports};
+use crate::cluster::init::{KEY_FILE, member_key, new_secrets, path_setting, write_new};
 use crate::failure::Failure;
 
 pub(super) const CLIENT_FILE: &str = "client.toml";

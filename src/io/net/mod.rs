@@ -10,6 +10,7 @@ pub mod peer;
 pub mod port;
 pub mod probe_socket;
 mod receive_ring;
+pub mod reservation;
 pub mod send_sockets;
 pub mod settings;
 mod socket_option;
