@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde_json::{Value, json};
 
 use quorate_base::error::{EXIT_FINDINGS, EXIT_USAGE};
-use quorate_base::frame::members::MemberRole;
+use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::text::escape;
 use quorate_base::types::GroupId;
 use quorate_host::config::Settings;
@@ -18,7 +18,6 @@ use quorate_journal::backup::{
     BackupError, ManifestError, Restored, Restoring, SET_ASIDE_MARK, read_manifest, restore,
 };
 use quorate_journal::snapshot::SnapshotReader;
-use quorate_journal::state::node_state::NodeState;
 use quorate_journal::state::recorded_end::newest_snapshot;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
@@ -139,7 +138,6 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         }
         .map_err(failed)
     };
-    let last_state = state_in(directory);
     let (restored, disk) = if let Some(old) = old {
         let disk = old.lock.map_err(Failure::failed)?;
         (replace(&disk, write)?, disk)
@@ -149,18 +147,19 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         (write(&disk)?, disk)
     };
     let undoes = args.point.names_a_point() && !restoring.as_new_group;
-    record_point(&disk, undoes.then_some((&plan, last_state)));
+    record_point(&disk, undoes.then_some(&plan));
     Ok(report(args, &settings, &restored, Some(planned)))
 }
 
-/// Replaces the record by which the node notices that a restore to a point had no effect. The
-/// state is that of the node's old data.
-fn record_point(disk: &FileDisk, point: Option<(&Plan<'_, BesideDisk>, Option<NodeState>)>) {
+/// Replaces the record by which the node notices that a restore to a point had no effect.
+fn record_point(disk: &FileDisk, plan: Option<&Plan<'_, BesideDisk>>) {
     let recorded = restored_point::forget(disk.directory()).and_then(|()| {
-        let Some((plan, state)) = point else { return Ok(()) };
+        let Some(plan) = plan else { return Ok(()) };
         let mut ended = vec![plan.contents.generation];
         ended.extend(plan.undone.newer_log.as_ref().map(|log| log.generation));
-        ended.extend(state.map(|state| state.leadership.generation));
+        let old_states = folders(disk.directory()).into_iter().filter_map(|it| state_in(&it));
+        let of_cluster = old_states.filter(|state| state.group == plan.backup.group);
+        ended.extend(of_cluster.map(|state| state.leadership.generation).max());
         restored_point::record(disk, plan.contents.kept.sequence, &ended)
     });
     if let Err(error) = recorded {
@@ -203,9 +202,13 @@ fn confirm(
         complain(&format_args!("warning: {warning}"));
     }
     restore_point::warn(&plan.log.flaws);
-    if let Some((_, members)) = &plan.contents.members
-        && members.find(settings.node.id).is_some_and(|own| !own.is_voter())
-    {
+    let votes = match &plan.contents.members {
+        Some((_, members)) if !members.is_empty() => {
+            members.find(settings.node.id).is_none_or(ListedMember::is_voter)
+        }
+        _ => settings.starts_as_voter(settings.own()),
+    };
+    if !votes {
         complain(&"warning: this node did not vote at that point, so it cannot start the cluster");
     }
     ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {

@@ -116,10 +116,11 @@ pub(super) fn print(
          sources lack.\nBefore you start it, stop all nodes, and run `quorate set-aside` on the others. \
          Otherwise they may bring\nthe entries back."
     )?;
-    if plan.appends() {
+    if !plan.is_prefix() {
+        let why = if plan.appends() { "the appended entries" } else { "a point inside a frame" };
         writeln!(
             out,
-            "With the appended entries, this node cannot rejoin a cluster that still runs. To rejoin, run\n\
+            "With {why}, this node cannot rejoin a cluster that still runs. To rejoin, run\n\
              `quorate set-aside` on this node, instead of this restore or after it."
         )?;
     }

@@ -17,6 +17,7 @@ use quorate_journal::Disk;
 use quorate_journal::backup::{RESTORE_MARK, SET_ASIDE_MARK};
 use quorate_journal::state::node_state::{NODE_STATE_NAME, NodeState};
 use quorate_journal::state::recorded_end::newest_state;
+use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::is_node_file;
 
 use crate::cluster::recover::ask_operator;
@@ -71,6 +72,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         }
         return Ok(EXIT_FINDINGS);
     }
+    restored_point::forget(directory).map_err(|error| Failure::file(directory, error))?;
     let folder = move_data(&disk, Successor::Nothing)?;
     let text = format!("{}: the old data is in {}", escape::path(directory), escape::path(&folder));
     Ok(if args.json { report(true, Some(&folder)) } else { print_line(text) })

@@ -355,8 +355,8 @@ catalogue! {
         "An operator ran `quorate recover --accept-loss`. The event names the last entry that was kept."
         "Reconcile the later commands with the clients.",
     1233 RESTORE_UNDONE Error
-        "This node was restored to a point, but has joined a leader that still has the later entries."
-        "To undo those entries, stop the cluster, restore again, and run `quorate set-aside` on every other node.",
+        "This node was restored to a point, but its leader still has the later entries. This node may be unable to catch up."
+        "To undo those entries, stop each node, restore again, and run `quorate set-aside` on every other node. To keep them, run `quorate set-aside` on this node.",
     1240 EVENTS_DROPPED Warning
         "Events were dropped because an output was blocked or failing."
         "Check the named output. The other outputs may have the events.",

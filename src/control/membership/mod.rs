@@ -82,7 +82,7 @@ pub enum Refusal {
     Already(NodeId),
     /// The node may have lost acknowledged entries.
     #[error(
-        "node {0} has not been readmitted yet: it is not running, is still catching up, or may have lost acknowledged entries"
+        "node {0} cannot vote yet: it is not running, is still catching up, or may have lost acknowledged entries"
     )]
     Provisional(NodeId),
     /// The node lacks committed entries.

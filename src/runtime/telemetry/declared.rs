@@ -176,8 +176,8 @@ events! {
         file: Option<&str>, superseded_segments: u64; what: &str)
         => LOSS_ACCEPTED "{by} accepted the loss of {what}";
     restore_undone(entry: Sequence) => RESTORE_UNDONE
-        "the restore to entry {entry} had no effect: other nodes have kept their data, and this \
-         node follows them, so the later entries stay";
+        "the restore to entry {entry} had no effect: other nodes have kept their data, and the \
+         cluster continues with the later entries";
     torn_write_truncated(from: Position, to: Position, entries: u64, file: &str) => TAIL_DISCARDED
         "truncated a torn write: {} from {from} to {to}; saved in {file}",
         counted(entries, "entry");

@@ -176,6 +176,43 @@ fn restore_that_the_other_nodes_undo_is_reported_and_a_complete_one_is_not() {
     assert_eq!(group.events_with(0, "Q-1233"), earlier);
     assert!(!group.data(0).join(".restored-point").exists());
     assert!(!has_command(group.data(0), "mistake"));
+
+    // Only the data that has been set aside knows the cluster's second generation.
+    said(&group, 0, "set-aside", &["--yes"], 0);
+    said(&group, 0, "restore", &restore, 0);
+    let record = group.data(0).join(".restored-point");
+    let line = fs::read_to_string(&record).unwrap();
+    said(&group, 0, "set-aside", &["--yes"], 0);
+    assert!(!record.exists(), "the restore is withdrawn");
+    said(&group, 0, "restore", &restore, 0);
+    assert_eq!(fs::read_to_string(&record).unwrap(), line);
+    (0..3).for_each(|node| group.start_node(node));
+    group.wait_for_event(0, "Q-1233");
+}
+
+#[test]
+fn plan_warns_of_an_observer_and_of_a_point_that_splits_a_frame() {
+    let mut group = Group::found_with(2, "echo", SMALL, |init, _| {
+        init.args(["--nodes", "2", "--observers", "1"]);
+        Vec::new()
+    })
+    .start_all();
+    let backup = back_up(&group, "backup");
+    let mut caller = group.client("trader");
+    let whole = caller.call(b"alone").sequence;
+    for _ in 0..4 {
+        caller.host.client.send(b"together").unwrap();
+    }
+    caller.drain();
+    caller.close();
+    group.settle();
+    group.stop_all();
+    let plan = |node, point: u64| {
+        said(&group, node, "restore", &["--from", &backup, "--to-entry", &point.to_string()], 1)
+    };
+    assert!(!plan(0, whole.0).contains("cannot"));
+    assert!(plan(0, whole.0 + 2).contains("cannot rejoin"));
+    assert!(plan(1, whole.0).contains("cannot start the cluster"));
 }
 
 #[test]
