@@ -1,7 +1,7 @@
 //! Service events are acknowledged only after their consumer has them.
 
 use std::fs;
-use std::io::Read;
+use std::io::{BufRead, BufReader, Read};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Command;
@@ -96,7 +96,7 @@ fn handler_and_stdout_get_a_key_that_a_crash_keeps_and_another_cluster_does_not_
     let mut group = LEDGER.start(1, SMALL);
     LEDGER.ok(&group, 0, &["send"], r#"{"Open":{"account":7,"balance":1}}"#);
     group.stop(0);
-    let ((mut reader, writer), mut node) = (std::io::pipe().unwrap(), Command::new("sh"));
+    let ((reader, writer), mut node) = (std::io::pipe().unwrap(), Command::new("sh"));
     node.args(["-c", r#"exec "$0" "$@" --event-keys >&0"#]).arg(LEDGER.path()).stdin(writer);
     group.start_node_as(0, node, &[]);
     LEDGER.ok(
@@ -105,8 +105,7 @@ fn handler_and_stdout_get_a_key_that_a_crash_keeps_and_another_cluster_does_not_
         &["send", "--timeout", "40"],
         r#"{"Hold":{"account":7,"amount":0,"millis":0}}"#,
     );
-    let mut line = [0; 35];
-    reader.read_exact(&mut line).unwrap();
-    assert_eq!(&line[16..], b"0000000000000001 7\n");
-    assert_ne!(&line[..16], b"0000000000000000");
+    let line = BufReader::new(reader).lines().next().unwrap().unwrap();
+    assert_eq!(line.get(16..), Some("0000000000000001 7"), "{line}");
+    assert_ne!(&line[..16], "0000000000000000");
 }
