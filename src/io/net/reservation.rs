@@ -1,7 +1,7 @@
 //! Reserves a loopback TCP port for a minute, beyond the end of this process.
 //!
-//! A closed connection keeps its port in the state `TIME_WAIT`. That fails the next reservation,
-//! which binds without `SO_REUSEADDR`, but not a server, which binds with it.
+//! A closed connection keeps its port in the state `TIME_WAIT`. The next reservation then fails,
+//! because it binds without `SO_REUSEADDR`. A server sets that option, so it can use the port.
 
 use std::io;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpStream};

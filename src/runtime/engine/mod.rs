@@ -513,7 +513,8 @@ impl<E: Environment> Engine<E> {
         self.node().stop();
     }
 
-    /// Closes the engine's session, stops the node, and waits for its threads to exit.
+    /// Closes the engine's session, stops the node, and waits for its threads to exit. A leader
+    /// first waits up to 10 seconds for the close to be applied.
     #[allow(clippy::must_use_candidate)] // many callers ignore how the node ended
     pub fn stop(mut self) -> Ended {
         self.end().expect("it has not been stopped before")

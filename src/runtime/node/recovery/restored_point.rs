@@ -1,7 +1,8 @@
 //! Notices that a restore to a point had no effect, because the other nodes have kept their data.
 //!
 //! `restore` leaves the line `ENTRY GENERATION…` in the data directory. A cluster that starts from the
-//! restored data opens a new generation, so a leader of a listed one still has the later entries.
+//! restored data opens a new generation, which the line does not list. A leader of a listed
+//! generation therefore belongs to the old cluster, and still has the later entries.
 
 use std::fs;
 use std::io::{self, Read};
