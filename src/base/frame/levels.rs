@@ -8,6 +8,7 @@
 //! | 4 | 0.1.2 | the leader has appended the switch |
 //! | 5 | 0.1.3 | an operator has finalized the upgrade |
 //! | 6 | 0.1.4 | an operator has finalized the upgrade |
+//! | 7 | 0.1.5 | an operator has finalized the upgrade |
 //!
 //! `control::cluster::feature_level` decides when a cluster switches.
 
@@ -53,20 +54,26 @@ pub const LEVEL_5: u64 = 5;
 /// Commands of several sessions in one frame.
 pub const MIXED_RUNS_LEVEL: u64 = LEVEL_5;
 
-/// All log records and messages that release 0.1.3 lacks. A new cluster starts at this level.
+/// All log records and messages that release 0.1.3 lacks.
 pub const LEVEL_6: u64 = 6;
+
+/// All log records and messages that release 0.1.4 lacks. A new cluster starts at this level.
+pub const LEVEL_7: u64 = 7;
 
 /// The highest level to which a leader switches without an operator.
 pub const AUTOMATIC_LEVEL: u64 = LEVEL_4;
 /// The highest level that this build understands.
-pub const NEWEST_LEVEL: u64 = LEVEL_6;
+pub const NEWEST_LEVEL: u64 = LEVEL_7;
 
 /// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
 pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";
 /// The same for [`LEVEL_6`].
 pub const LEVEL_6_MARKER: &str = "needs-newer-quorate-feature-level-6";
+/// The same for [`LEVEL_7`].
+pub const LEVEL_7_MARKER: &str = "needs-newer-quorate-feature-level-7";
 /// The markers that a backup can have, with their levels.
-pub const BACKUP_MARKERS: [(u64, &str); 2] = [(LEVEL_5, LEVEL_5_MARKER), (LEVEL_6, LEVEL_6_MARKER)];
+pub const BACKUP_MARKERS: [(u64, &str); 3] =
+    [(LEVEL_5, LEVEL_5_MARKER), (LEVEL_6, LEVEL_6_MARKER), (LEVEL_7, LEVEL_7_MARKER)];
 
 /// The level of a backup's marker with this name.
 #[must_use]
@@ -80,13 +87,16 @@ pub const IMAGE_MAGIC: [u8; 4] = *b"QSTA";
 pub const IMAGE_VERSION_AT_LEVEL_5: u32 = 9;
 /// The version of the state image at [`LEVEL_6`].
 pub const IMAGE_VERSION_AT_LEVEL_6: u32 = 11;
+/// The version of the state image at [`LEVEL_7`].
+pub const IMAGE_VERSION_AT_LEVEL_7: u32 = 12;
 
 /// The level of the state image that begins with these bytes, or 0 if that is below [`LEVEL_5`].
 #[must_use]
 pub fn finalized_level_of_image(start: &[u8]) -> u64 {
     let version = start.strip_prefix(&IMAGE_MAGIC).and_then(<[u8]>::first_chunk::<4>);
     match version.map_or(0, |version| u32::from_le_bytes(*version)) {
-        IMAGE_VERSION_AT_LEVEL_6.. => LEVEL_6,
+        IMAGE_VERSION_AT_LEVEL_7.. => LEVEL_7,
+        IMAGE_VERSION_AT_LEVEL_6 => LEVEL_6,
         IMAGE_VERSION_AT_LEVEL_5.. => LEVEL_5,
         _ => 0,
     }
@@ -113,6 +123,7 @@ pub const fn switched_level(level: u64) -> u64 {
         OUTPUT_LEVEL => OUTPUT_LEVEL,
         LEVEL_4 => LEVEL_4,
         LEVEL_5 => LEVEL_5,
-        LEVEL_6.. => LEVEL_6,
+        LEVEL_6 => LEVEL_6,
+        LEVEL_7.. => LEVEL_7,
     }
 }

@@ -1,4 +1,4 @@
-//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 5.
+//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 6.
 //!
 //! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In half of the other
 //! runs, a node whose disk is replaced comes back with one for a while.
@@ -14,7 +14,9 @@ use crate::check::Violation;
 use crate::host::machine::Machine;
 use crate::world::World;
 use crate::world::plan::Plan;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL};
+use quorate_base::frame::levels::{
+    LEVEL_4, LEVEL_5, LEVEL_6, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL,
+};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::Nanos;
 
@@ -25,12 +27,16 @@ impl Machine {
     /// The feature level of the node's release.
     pub(crate) fn feature_level(&self, plan: &Plan) -> u64 {
         let is_old = self.old_release_until.is_some() || (plan.upgrade && self.build < NEW_VERSION);
-        let is_from_level_5 = plan.seed % 5 == 4 && plan.mutant.is_none();
-        let previous = if is_from_level_5 { LEVEL_5 } else { LEVEL_4 };
+        let was_finalized = plan.seed % 5 == 4 && plan.mutant.is_none();
+        let previous = match plan.seed % 3 {
+            _ if !was_finalized => LEVEL_4,
+            0 => LEVEL_5,
+            _ => LEVEL_6,
+        };
         match (plan.seed % 3, self.node) {
             _ if self.finalizing.is_rolled_back() => previous,
             _ if !is_old || plan.guest.is_some() => NEWEST_LEVEL,
-            _ if plan.seed % 5 == 2 || is_from_level_5 => previous,
+            _ if plan.seed % 5 == 2 || was_finalized => previous,
             // Some runs mix two older releases, and may switch twice.
             (1, _) | (2, 0) => OUTPUT_LEVEL,
             _ => SERVICE_LEVEL,

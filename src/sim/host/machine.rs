@@ -27,7 +27,7 @@ use quorate_base::frame::Predecessor;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::identities::Change;
-use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER};
+use quorate_base::frame::levels::BACKUP_MARKERS;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::{
@@ -398,9 +398,8 @@ impl Machine {
         }
         settings.mutants = plan.mutants();
         settings.known_names =
-            [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER, LEVEL_5_MARKER, LEVEL_6_MARKER]
-                .map(str::to_owned)
-                .into();
+            [SNAPSHOT_FOLDER, INCOMING_FOLDER, OUTPUT_FOLDER].map(str::to_owned).into();
+        settings.known_names.extend(BACKUP_MARKERS.map(|(_, marker)| marker.to_owned()));
         settings
     }
 

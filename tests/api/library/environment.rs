@@ -59,11 +59,10 @@ fn one_node_keeps_its_log_where_the_program_says() {
     assert!(matches!(&refused, EngineError::Node(NodeError::Environment(_))), "{refused}");
 
     assert_eq!(engine.stop(), Ended::Orderly);
-    let markers = [3, 4, 5, 6].map(|level| format!("needs-newer-quorate-feature-level-{level}"));
-    assert_eq!(
-        files(folder.path()),
-        ["engine.toml", "events.jsonl", "lock", &markers[0], &markers[1], &markers[2], &markers[3]]
-    );
+    let markers = [3, 4, 5, 6, 7].map(|level| format!("needs-newer-quorate-feature-level-{level}"));
+    let names = files(folder.path());
+    assert_eq!(names[..3], ["engine.toml", "events.jsonl", "lock"]);
+    assert_eq!(names[3..], markers);
     assert!(memory.memory_disk().list().unwrap().contains(&"0000000000000000.qlog".to_owned()));
 
     // The log brings it back; a machine that lost its power has lost nothing either.

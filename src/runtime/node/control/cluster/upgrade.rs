@@ -8,7 +8,7 @@ use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::admin::status::Upgrade;
 use crate::admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 use crate::edge::leader::LocationHandler;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, NEWEST_LEVEL, OUTPUT_LEVEL};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NEWEST_LEVEL, OUTPUT_LEVEL};
 use quorate_base::link::{OldClientWords, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::cluster::feature_level::Obstacle;
@@ -23,6 +23,7 @@ const ENABLES: &[&str] = &[
     "FIX schedules, versions other than 4.4, operators' commands, and the new delivery rules",
 ];
 const ENABLES_AT_LEVEL_6: &str = "strict order for the commands that are in flight when the engine rejects one, and calls with recorded results";
+const ENABLES_AT_LEVEL_7: &str = "the formats of release 0.1.5, which earlier releases cannot read";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =
@@ -73,6 +74,7 @@ impl View<'_> {
         let enables = ENABLES.iter().chain((self.may_pack && !packs_runs).then_some(&ENABLES_RUNS));
         let enables = enables.chain(self.may_pack.then_some(&ENABLES_MIXED_RUNS));
         let enables = enables.filter(|_| feature_level < LEVEL_5).chain([&ENABLES_AT_LEVEL_6]);
+        let enables = enables.filter(|_| feature_level < LEVEL_6).chain([&ENABLES_AT_LEVEL_7]);
         let blockers = if is_open { self.blockers(state) } else { Vec::new() };
         UpgradeStatus {
             node: self.controller.members().own().0,
@@ -215,7 +217,8 @@ const fn release_of(level: u64) -> &'static str {
         OUTPUT_LEVEL => "0.1.1",
         LEVEL_4 => "0.1.2",
         LEVEL_5 => "0.1.3",
-        LEVEL_6.. => "0.1.4 or later",
+        LEVEL_6 => "0.1.4",
+        LEVEL_7.. => "0.1.5 or later",
     }
 }
 
