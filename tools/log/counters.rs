@@ -14,7 +14,7 @@ use quorate::text::escape;
 
 /// Show a node's positions, followers, threads and counters
 ///
-/// Reads the node's shared memory without contacting it. The last values of a node that has crashed remain readable until
+/// Reads the node's shared memory without contacting it. The last values of a stopped node remain readable until
 /// the host reboots.
 #[derive(clap::Args)]
 #[command(after_help = "\

@@ -16,6 +16,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::mapping::{MappedMemory, MappedView, map_segment};
+use super::shared_page::SHARED_WORDS_FILE;
 use super::spares::Spares;
 use super::tier_place::{FALLBACK_DIRECTORY, Place, choose, memory_directory, prepare};
 use crate::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place, usage};
@@ -171,6 +172,12 @@ impl MappedHotTier {
         let owner = Owner::of_node(&canonical);
         let Place { directory, warning, claim } = choose(settings, &canonical)?;
         let (lock, id, new) = identify(&directory, owner, crate::random::random_u64())?;
+        if new {
+            // A reader that still has the counters from before a clean stop also has the files of that
+            // time. It looks for the new ones only if no node runs on its page.
+            let counters = directory.join(SHARED_WORDS_FILE);
+            remove_if_present(&counters).map_err(host(&counters))?;
+        }
         let path_file = canonical.join(HOT_PATH_FILE);
         write_path(&path_file, &directory, &canonical, owner).map_err(host(&path_file))?;
         let tier = Self {
@@ -375,15 +382,45 @@ pub fn told_tier(data_directory: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Deletes the hot tier of a node that has stopped cleanly, and so has its whole log on disk. A
-/// directory that an operator or a program has chosen stays.
+/// What a clean stop deletes of the hot tier.
 #[doc(hidden)]
-pub fn free_default_tier(locked: &FileDisk) {
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Cleanup {
+    /// Tools can still read the node's last counters, which take a few pages.
+    AllButCounters,
+    All,
+}
+
+/// Frees the hot tier of a node that has stopped cleanly, and so has its whole log on disk. A
+/// directory that an operator or a program has chosen stays as it is.
+#[doc(hidden)]
+pub fn free_default_tier(locked: &FileDisk, cleanup: Cleanup) {
     let Ok(data) = locked.directory().canonicalize() else { return };
     let defaults = [memory_directory(MEMORY_DIRECTORY, &data), data.join(FALLBACK_DIRECTORY)];
     if let Some(tier) = told_tier(&data).ok().filter(|tier| defaults.contains(tier)) {
-        // Without its identity, the next start trusts nothing that remains.
-        let _ = fs::remove_file(tier.join(HOT_ID_FILE)).and_then(|()| fs::remove_dir_all(tier));
+        let _ = clean_up(&tier, cleanup); // the next start reuses or removes what remains
+    }
+}
+
+fn clean_up(tier: &Path, cleanup: Cleanup) -> io::Result<()> {
+    // The identity goes first, because without it the next start trusts nothing that remains.
+    fs::remove_file(tier.join(HOT_ID_FILE))?;
+    if cleanup == Cleanup::All {
+        return fs::remove_dir_all(tier);
+    }
+    for entry in fs::read_dir(tier)? {
+        let entry = entry?;
+        if entry.file_name() != SHARED_WORDS_FILE {
+            remove_if_present(&entry.path())?;
+        }
+    }
+    Ok(())
+}
+
+fn remove_if_present(file: &Path) -> io::Result<()> {
+    match fs::remove_file(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
     }
 }
 

@@ -43,6 +43,7 @@ pub use quorate_host::client::session::Executed;
 use quorate_host::client::session::{ConnectError, ConnectOptions, UdpClient};
 use quorate_host::config::{ConfigBuilder, ConfigErrors, Settings};
 use quorate_host::environment::{Environment, Host, Transport};
+use quorate_io::memory::hot_tier::Cleanup;
 use quorate_journal::recovery::AcceptedLoss;
 use quorate_machine::service::{Role, Service};
 
@@ -314,9 +315,14 @@ impl<E: Environment> EngineBuilder<E> {
             modules: start.modules,
             ..NodeOptions::default()
         };
+        let mut launcher = Launcher::new(settings.clone(), application, options, watch.is_some());
+        if matches!(start.base, Base::Folder(_)) {
+            // The program knows only its folder, so anything outside would leak when it deletes that.
+            launcher.handles.cleanup = Some(Cleanup::All);
+        }
         let node = Supervisor::start(
             &environment,
-            Launcher::new(settings.clone(), application, options, watch.is_some()),
+            launcher,
             watch.unwrap_or_else(|| Box::new(|_, node| node.wait())),
         );
         let node = Some(node.map_err(EngineError::Node)?);

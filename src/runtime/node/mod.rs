@@ -38,7 +38,7 @@ use quorate_host::config::Settings;
 pub use quorate_host::environment::error::NodeError;
 use quorate_host::environment::{Environment, Host};
 use quorate_io::disk::files::FileDisk;
-use quorate_io::memory::hot_tier::free_default_tier;
+use quorate_io::memory::hot_tier::{Cleanup, free_default_tier};
 use quorate_machine::service::Service;
 
 /// Options for starting a node, in addition to its configuration.
@@ -72,7 +72,7 @@ pub struct Node {
     others: Vec<JoinHandle<()>>,
     /// Keeps the data directory locked until [`Node::wait`] has freed the hot tier. `None` if the
     /// caller may never wait.
-    lock: Option<FileDisk>,
+    lock: Option<(FileDisk, Cleanup)>,
 }
 
 fn host(action: &'static str) -> impl FnOnce(io::Error) -> NodeError {
@@ -151,8 +151,8 @@ impl Node {
         let ended = self.control.join().unwrap_or(Ended::Halted);
         let all = self.others.into_iter().all(|thread| thread.join().is_ok());
         let ended = if all { ended } else { Ended::Halted };
-        if let Some(lock) = self.lock.as_ref().filter(|_| ended == Ended::Orderly) {
-            free_default_tier(lock);
+        if let Some((lock, cleanup)) = self.lock.as_ref().filter(|_| ended == Ended::Orderly) {
+            free_default_tier(lock, *cleanup);
         }
         ended
     }

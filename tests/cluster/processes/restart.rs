@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 use quorate::io::memory::hot_tier::told_tier;
+use quorate::log::{LogReader, ReadOptions};
 use serde_json::{Value, json};
 
 use crate::group::{Group, SMALL, err, out, quorate, quorate_at};
@@ -190,7 +191,7 @@ fn leader_stops_although_no_follower_answers() {
 }
 
 #[test]
-fn clean_stop_frees_the_hot_tier_and_a_crash_keeps_it() {
+fn clean_stop_frees_the_hot_tier_except_for_the_counters_and_a_crash_keeps_it() {
     let mut group = Group::found(1, "echo", SMALL);
     group.start_node_with(0, &["node.hot_dir=auto"]);
     group.client("one").load(10, 100);
@@ -202,9 +203,33 @@ fn clean_stop_frees_the_hot_tier_and_a_crash_keeps_it() {
         group.wait_until("it has replayed", |all| all[0]["sequence"].as_u64() >= Some(applied));
         assert!(group.run(0, "stop", &[]).status.success());
         assert!(group.wait_end(0).success());
-        assert!(!tier.exists());
+        let left: Vec<_> = fs::read_dir(&tier).unwrap().map(|it| it.unwrap().file_name()).collect();
+        assert_eq!(left, ["shared.words"]);
+        for report in ["counters", "info"] {
+            let mut log = std::process::Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+            let output = log.args([report, "--json"]).arg(group.data(0)).output().unwrap();
+            assert!(out(&output).contains(r#""running":false"#), "{output:?}");
+        }
     }
     assert_eq!(group.replay(0).commands.len(), 10);
+    fs::remove_dir_all(tier).unwrap();
+}
+
+#[test]
+fn reader_that_sleeps_through_a_clean_restart_gets_the_later_entries() {
+    let mut group = Group::found(1, "echo", SMALL);
+    let mut reader = None;
+    for command in [b"first", b"later"] {
+        group.start_node_with(0, &["node.hot_dir=auto"]);
+        group.client("one").call(command);
+        group.settle();
+        let open = || LogReader::open(group.data(0), ReadOptions::default()).unwrap();
+        let reader = reader.get_or_insert_with(open);
+        reader.keep_up().unwrap();
+        while !reader.next_frame().unwrap().unwrap().payload.ends_with(command) {}
+        group.stop(0);
+    }
+    fs::remove_dir_all(told_tier(group.data(0)).unwrap()).unwrap();
 }
 
 #[test]

@@ -120,7 +120,7 @@ impl Node {
         snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
         snapshotter.wait_for(output.store.floor());
         let newest = replayed.snapshot;
-        let lock = handles.is_awaited.then(|| opened.lock.clone());
+        let lock = handles.cleanup.map(|cleanup| (opened.lock.clone(), cleanup));
         let ready = Ready {
             opened,
             front,

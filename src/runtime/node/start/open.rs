@@ -25,7 +25,7 @@ use quorate_host::security::key_file::NUMBERS_NAME;
 use quorate_io::disk::archive::ArchiveFolder;
 use quorate_io::disk::files::{FileDisk, LOCK_NAME, boot_id};
 use quorate_io::disk::read_only::BesideDisk;
-use quorate_io::memory::hot_tier::HOT_PATH_FILE;
+use quorate_io::memory::hot_tier::{Cleanup, HOT_PATH_FILE};
 use quorate_journal::recovery::{Boot, Recovered, RecoveryError, RecoverySettings, Rollback};
 use quorate_journal::snapshot::incoming::{INCOMING_FOLDER, IncomingSettings, install};
 use quorate_journal::snapshot::{SNAPSHOT_FOLDER, SnapshotError, of_another_version};
@@ -62,8 +62,8 @@ pub struct Handles {
     pub(crate) monitoring: Arc<Monitoring>,
     /// `None` in a node that another program embeds.
     pub process: Option<Arc<OwnProcess>>,
-    /// The caller waits for the end of each node that it starts.
-    pub(crate) is_awaited: bool,
+    /// `None` unless the caller waits for the end of each node that it starts.
+    pub(crate) cleanup: Option<Cleanup>,
 }
 
 impl Handles {
@@ -76,7 +76,7 @@ impl Handles {
             forced: SharedForced::default(),
             monitoring: Arc::default(),
             process: None,
-            is_awaited: false,
+            cleanup: None,
         }
     }
 

@@ -11,6 +11,7 @@ use crate::node::recovery::force_new_cluster::take_over;
 use crate::node::recovery::ordered::Stopped;
 use crate::node::{Node, NodeError, NodeOptions};
 use quorate_host::config::Settings;
+use quorate_io::memory::hot_tier::Cleanup;
 
 /// Everything that starts a node, the first time and again.
 pub struct Launcher {
@@ -31,7 +32,7 @@ impl Launcher {
         restarts: bool,
     ) -> Self {
         let mut handles = Handles::new();
-        handles.is_awaited = true;
+        handles.cleanup = Some(Cleanup::AllButCounters);
         handles.forced.lock().modes.supervised = restarts;
         Self { settings, application, options, handles }
     }
