@@ -1,8 +1,7 @@
 //! A group of each release is upgraded to this build node by node, while a client of that release sends commands.
 //!
 //! Run it with `cargo test-upgrade`. It builds each release from Git, unless a variable names a folder with that release's
-//! `quorate`: `QUORATE_PROGRAMS_9E3CAC74`, `QUORATE_PROGRAMS_D5A20AE4`, `QUORATE_PROGRAMS_64D6FC3B`, and
-//! `QUORATE_PROGRAMS_F03A5C2` or `QUORATE_OLD_PROGRAMS`.
+//! `quorate`. The variable is named after the commit, as in `QUORATE_PROGRAMS_801528A2`.
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 
 #[path = "../support/group.rs"]
@@ -68,6 +67,14 @@ static RELEASE_0_1_3: Release = Release {
     version: "0.1.3",
     variables: &["QUORATE_PROGRAMS_9E3CAC74"],
     feature_level: 5,
+    program: OnceLock::new(),
+};
+
+static RELEASE_0_1_4: Release = Release {
+    commit: "801528a2",
+    version: "0.1.4",
+    variables: &["QUORATE_PROGRAMS_801528A2"],
+    feature_level: 6,
     program: OnceLock::new(),
 };
 
@@ -545,6 +552,11 @@ fn cluster_of_9e3cac74_upgrades_and_goes_back_under_load() {
     upgrade(&RELEASE_0_1_3, &[]);
 }
 
+#[test]
+fn cluster_of_801528a2_upgrades_and_goes_back_under_load() {
+    upgrade(&RELEASE_0_1_4, &[]);
+}
+
 /// Sends lines that a leader packs if it may.
 fn send_lines(group: &Group, mut program: Command, count: usize) {
     let file = group.path().join("lines");
@@ -584,6 +596,11 @@ fn release_9e3cac74_reads_the_backups_and_generated_files_of_an_upgraded_cluster
     assert_reads_backups_and_generated_files(&RELEASE_0_1_3);
 }
 
+#[test]
+fn release_801528a2_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
+    assert_reads_backups_and_generated_files(&RELEASE_0_1_4);
+}
+
 fn assert_reads_backups_and_generated_files(release: &Release) {
     let mut group = release.found(1, "sequencer", &[]);
     group.start_node_as(0, release.quorate(), &[]);
@@ -603,13 +620,22 @@ fn assert_reads_backups_and_generated_files(release: &Release) {
     succeeded(
         &release.quorate().args(["config", "check", "--config"]).arg(&shown).output().unwrap(),
     );
+    succeeded(&group.run(0, "upgrade finalize", &[]));
+    group.settle();
+    let finalized = group.path().join("finalized");
+    succeeded(&group.run(0, "backup", &["--to", finalized.to_str().unwrap()]));
     group.stop(0);
 
     fs::remove_dir_all(group.data(0)).unwrap();
     fs::remove_dir_all(group.hot(0)).unwrap();
-    let mut restore = release.quorate();
-    restore.args(["restore", "--config"]).arg(&config).arg("--from").arg(&backup);
-    succeeded(&restore.output().unwrap());
+    let restore = |from: &Path| {
+        let mut restore = release.quorate();
+        restore.args(["restore", "--config"]).arg(&config).arg("--from").arg(from);
+        restore.output().unwrap()
+    };
+    let refused = restore(&finalized);
+    assert!(!refused.status.success() && err(&refused).contains("backup format"), "{refused:?}");
+    succeeded(&restore(&backup));
     group.start_node_as(0, release.quorate(), &[]);
     send_lines(&group, release.quorate(), 1);
     group.stop(0);
