@@ -1,6 +1,6 @@
 //! The names that scripts, dashboards and configuration files use still exist. Each release has lists of them, one item a line.
 //!
-//! With `QUORATE_WRITE_LISTS=DIR`, the tests write the lists of this build to `DIR`, for a new release. Write `routes.txt` and
+//! With `QUORATE_WRITE_LISTS=DIR`, the tests write the unreleased lines to `DIR`, for a new release. Write `routes.txt` and
 //! `exit-codes.txt` by hand, and remove the status keys that depend on timing.
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use serde_json::Value;
 
 use crate::group::{Folder, Group, PATIENCE, SMALL, err, out, quorate_at};
 
-const RELEASES: &[&str] = &["64d6fc3b", "d5a20ae4", "9e3cac74"];
+const RELEASES: &[&str] = &["64d6fc3b", "d5a20ae4", "9e3cac74", "801528a2"];
 const PROGRAMS: &[(&str, &str)] = &[
     ("quorate", env!("CARGO_BIN_EXE_quorate")),
     ("quorate-log", env!("CARGO_BIN_EXE_quorate-log")),
@@ -40,6 +40,7 @@ const OPEN_LABELS: &[&str] = &[
     "name",
     "node",
     "service",
+    "stream",
     "version",
 ];
 /// Subcommands of `quorate` and of `quorate-log` whose JSON keys are listed.
@@ -167,7 +168,7 @@ fn released(name: &str) -> Lines {
 /// The released lines that this build lacks.
 pub(crate) fn missing(name: &str, current: &Lines) -> Lines {
     if let Some(folder) = std::env::var_os("QUORATE_WRITE_LISTS") {
-        let lines = current.iter().cloned().collect::<Vec<_>>().join("\n");
+        let lines = (current - &released(name)).into_iter().collect::<Vec<_>>().join("\n");
         let text = format!("# Checked by interfaces.rs. Never edit this file.\n{lines}\n");
         fs::write(Path::new(&folder).join(name), text).unwrap();
     }

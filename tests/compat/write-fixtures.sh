@@ -102,7 +102,7 @@ fill() {
   at "$1" send --set group.service=echo --input "$work/filler" > /dev/null 2>&1 || [ $? -eq 1 ]
 }
 
-# abandon NAME FIRST SECOND [FLAG...]: leaves NAME.session with a command that the node applied after its client had given up.
+# abandon NAME FIRST SECOND [FLAG...]: leaves NAME.session with the lines of SECOND, which the node applied after its client had given up.
 abandon() {
   local client input
   mkfifo "$work/$1"
@@ -118,7 +118,21 @@ abandon() {
   wait "$client" || [ $? -eq 3 ]
   kill -CONT "${nodes[0]}"
   rm "$work/replies"
-  eventually prints "$3" at 0 tail --no-follow
+  eventually prints "${3##*$'\n'}" at 0 tail --no-follow
+}
+
+# record_resumed: resumes both abandoned sessions in a copy of the stopped node, and records their replies.
+record_resumed() {
+  local fixture=$PWD
+  cp -a . "$work/resumed"
+  cd "$work/resumed"
+  start 0
+  eventually at 0 status --is-leader
+  at 0 send --json --input /dev/null --session alice.session --credential alice.credential > "$fixture/expected/alice.json"
+  at 0 send --json --input /dev/null --session anonymous.session > "$fixture/expected/anonymous.json"
+  at 0 stop
+  wait
+  cd "$fixture"
 }
 
 # sessions HOST: writes the fixture `sessions`, whose session files have commands without a reply.
@@ -134,16 +148,79 @@ sessions() {
   at 0 stop
   wait
   record 0 book
-  # The release resumes both sessions in a copy.
-  cp -a . "$work/resumed"
-  cd "$work/resumed"
+  record_resumed
+  pack
+}
+
+client_files() {
+  at 0 config client > client.toml
+  (umask 077; at 0 key clients > client.key)
+}
+
+# fix FIRST MESSAGE...: logs on as ALICE with the number FIRST, sends the messages, and prints the answer to each.
+fix() {
+  python3 - "$host" "$@" <<'END'
+import socket, sys, time
+
+link = socket.create_connection((sys.argv[1], 9106), 60)
+answers = link.makefile("rb")
+for number, message in enumerate(["A|98=0|108=0|554=secret", *sys.argv[3:]], int(sys.argv[2])):
+    kind, fields = message.split("|", 1)
+    now = time.strftime("%Y%m%d-%H:%M:%S", time.gmtime())
+    body = f"35={kind}|34={number}|49=ALICE|52={now}|56=VENUE|{fields}|"
+    text = f"8=FIX.4.4|9={len(body)}|{body}".replace("|", "\x01").encode()
+    link.sendall(text + b"10=%03d\x01" % (sum(text) % 256))
+    answer = b""
+    while answer[-8:-4] != b"\x0110=":
+        answer += answers.read(1) or sys.exit("the gateway has disconnected")
+    print(answer.decode().replace("\x01", "|"))
+END
+}
+
+# exchange_sessions HOST: writes the fixture `exchange`. Its FIX session has one unconfirmed report in the snapshot and one in the
+# log after it. An operator's commands for other counterparties are in the snapshot and in the log too.
+exchange_sessions() {
+  program=exchange
+  host=$1
+  create exchange '' 1 "$host" members.0.output="$host:9105" group.command_bytes_max=16384
   start 0
   eventually at 0 status --is-leader
-  at 0 send --json --input /dev/null --session alice.session --credential alice.credential > ../sessions/expected/alice.json
-  at 0 send --json --input /dev/null --session anonymous.session > ../sessions/expected/anonymous.json
+  at 0 identity issue operator alice bob carol
+  echo '{"List":"ACME"}' | at 0 send --credential operator.credential
+  client_files
+  cp "$compat/9e3cac74/examples/exchange/fix.xml" .
+  cat > fix.toml <<'END'
+client = "client.toml"
+comp_id = "VENUE"
+dictionary = "fix.xml"
+cluster_timeout_s = 60
+
+[[counterparty]]
+comp_id = "ALICE"
+credential = "alice.credential"
+password = "secret"
+throttle_rate = 100
+END
+  chmod 600 fix.toml
+  exchange fix-gateway --config fix.toml --listen "$host:9106" > "$work/gateway" &
+  gateway=$!
+  eventually test -s "$work/gateway"
+  order='55=ACME|54=1|60=20260101-00:00:00|38=5|40=2|44=1'
+  fix 1 "D|11=first|$order" > expected/fix.txt
+  at 0 fix suspend bob
+  at 0 fix set-numbers bob --inbound 1500 --outbound 3000
+  at 0 snapshot
+  fix 3 "D|11=second|$order" >> expected/fix.txt
+  at 0 fix kill carol
+  at 0 fix set-numbers carol --inbound 70 --outbound 90
+  at 0 fix resume carol
+  at 0 fix cancel carol
+  kill "$gateway"
+  wait "$gateway"
+  at 0 fix list --json > expected/sessions.json
   at 0 stop
   wait
-  cd ../sessions
+  at 0 replay --json > expected/node-0.json
   pack
 }
 

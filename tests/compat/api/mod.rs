@@ -12,3 +12,4 @@ include!("f03a5c2.rs.in");
 include!("64d6fc3b.rs.in");
 include!("d5a20ae4.rs.in");
 include!("9e3cac74.rs.in");
+include!("801528a2.rs.in");

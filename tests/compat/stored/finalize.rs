@@ -1,8 +1,6 @@
 //! A cluster that an earlier release has written waits for its operator to finalize the upgrade.
 
 use std::fs;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 
 use quorate::Engine;
 use quorate::admin::UpgradeState;
@@ -10,7 +8,7 @@ use quorate::config::Layers;
 use quorate::service::BuiltIn;
 use serde_json::{Value, json};
 
-use super::{Fixture, last_json, succeeded};
+use super::{Fixture, get, last_json, succeeded};
 use crate::group::{Group, PATIENCE, err};
 
 const RELEASE: &str = "64d6fc3b";
@@ -28,13 +26,6 @@ fn restored() -> Fixture {
     let fixture = Fixture::unpack(RELEASE, "backup", &["node-0.toml"]);
     fixture.restore_as_new_group();
     fixture
-}
-
-fn get(address: &str, path: &str) -> String {
-    let (mut stream, mut page) = (TcpStream::connect(address).unwrap(), String::new());
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").unwrap();
-    stream.read_to_string(&mut page).unwrap();
-    page
 }
 
 #[test]

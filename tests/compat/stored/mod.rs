@@ -5,9 +5,11 @@ mod release_0_1_0;
 mod release_0_1_1;
 mod release_0_1_2;
 mod release_0_1_3;
+mod release_0_1_4;
 
 use std::fs;
-use std::net::TcpListener;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, Output};
 use std::time::{Duration, Instant};
@@ -48,7 +50,11 @@ impl Fixture {
         succeeded(&tar.output().unwrap());
         let group = Group::of_files(folder, files);
         (0..files.len()).for_each(|node| forget_creation_time(group.data(node)));
-        let feature_level = if release == release_0_1_3::RELEASE { 5 } else { 4 };
+        let feature_level = match release {
+            release_0_1_4::RELEASE => 6,
+            release_0_1_3::RELEASE => 5,
+            _ => 4,
+        };
         let mut lock = group.nodes[0].settings.members[0].data;
         lock.set_port(lock.port() - 1);
         let deadline = Instant::now() + PATIENCE;
@@ -63,6 +69,22 @@ impl Fixture {
 
     fn expected(&self, name: &str) -> String {
         fs::read_to_string(self.group.path().join("expected").join(name)).unwrap()
+    }
+
+    fn read(&self, name: &str) -> String {
+        fs::read_to_string(self.group.path().join(name)).unwrap()
+    }
+
+    /// The version of the state image in each snapshot of `directory`, in ascending order.
+    fn image_versions(&self, directory: &str) -> Vec<u8> {
+        let files = fs::read_dir(self.group.path().join(directory).join("snapshots"));
+        let version = |entry: std::io::Result<fs::DirEntry>| {
+            let bytes = fs::read(entry.unwrap().path()).unwrap();
+            bytes.windows(5).find_map(|start| start.starts_with(b"QSTA").then_some(start[4]))
+        };
+        let mut versions: Vec<_> = files.into_iter().flatten().filter_map(version).collect();
+        versions.sort_unstable();
+        versions
     }
 
     /// `quorate-log`, run in the fixture's folder.
@@ -92,6 +114,30 @@ impl Fixture {
         let found = last_json(&succeeded(&replay.output().unwrap()));
         assert!(recorded["state_hash"].is_string());
         assert_contains(&found, &recorded, directory);
+    }
+
+    /// Checks that the example reaches the recorded state from its snapshot, and from the first entry.
+    #[cfg(feature = "fix")]
+    fn assert_example_replays(&self, example: crate::example::Example) {
+        let recorded = last_json(&self.expected("node-0.json"));
+        let replay = |flags: &[&str]| last_json(&example.ok(&self.group, 0, flags, ""));
+        assert_contains(&replay(&["replay", "--json"]), &recorded, "replay");
+        assert_eq!(
+            replay(&["replay", "--json", "--from-start"])["state_hash"],
+            recorded["state_hash"]
+        );
+    }
+
+    fn assert_sessions_resume(&self) {
+        let resume = "send --config node-0.toml --json --input /dev/null --timeout 40";
+        for (name, login) in [("alice", " --credential alice.credential"), ("anonymous", "")] {
+            let replies = self.stdout(&format!("{resume} --session {name}.session{login}"));
+            let recorded = json_lines(&self.expected(&format!("{name}.json")));
+            assert_lines(&json_lines(&replies), &recorded, name);
+        }
+        // A command would change the answer if it were applied twice.
+        assert_eq!(self.send(&["--query"], &self.expected("query")), self.expected("answer"));
+        self.assert_nothing_was_repaired();
     }
 
     /// Starts all nodes and checks that the service gives the recorded answer.
@@ -187,16 +233,7 @@ impl Fixture {
 fn assert_sessions_resume(release: &str) {
     let fixture = Fixture::unpack(release, "sessions", &["node-0.toml"]);
     fixture.assert_replays("node-0");
-    let fixture = fixture.start();
-    let resume = "send --config node-0.toml --json --input /dev/null --timeout 40";
-    for (name, login) in [("alice", " --credential alice.credential"), ("anonymous", "")] {
-        let replies = fixture.stdout(&format!("{resume} --session {name}.session{login}"));
-        let recorded = json_lines(&fixture.expected(&format!("{name}.json")));
-        assert_lines(&json_lines(&replies), &recorded, name);
-    }
-    // Either order would trade again if it were applied twice.
-    assert_eq!(fixture.send(&["--query"], &fixture.expected("query")), fixture.expected("answer"));
-    fixture.assert_nothing_was_repaired();
+    fixture.start().assert_sessions_resume();
 }
 
 /// Makes an unpacked data directory look like one that has stayed in place. From 0.1.2 on, a node
@@ -216,6 +253,15 @@ fn forget_creation_time(data: &Path) {
         slot[CRC_AT..].copy_from_slice(&crc.to_le_bytes());
     }
     fs::write(file, state).unwrap();
+}
+
+fn get(address: &str, path: &str) -> String {
+    let mut stream = TcpStream::connect(address).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").unwrap();
+    let mut page = String::new();
+    stream.read_to_string(&mut page).unwrap();
+    page
 }
 
 fn succeeded(output: &Output) -> String {

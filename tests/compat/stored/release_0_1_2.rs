@@ -170,7 +170,7 @@ fn stored_schema_decodes_the_commands_of_a_typed_service() {
 
 #[cfg(feature = "fix")]
 mod fix {
-    use std::io::{BufRead, BufReader, Read, Write};
+    use std::io::{BufRead, BufReader, Write};
     use std::net::TcpStream;
     use std::process::Stdio;
 
@@ -233,11 +233,11 @@ mod fix {
         expect(link, "35=8|34=6|150=4|41=first");
         fixture.assert_nothing_was_repaired();
 
-        let (mut http, mut page) =
-            (TcpStream::connect(lines.next().unwrap().unwrap()).unwrap(), String::new());
-        http.set_read_timeout(Some(PATIENCE)).unwrap();
-        http.write_all(b"GET /metrics HTTP/1.1\r\nHost: gateway\r\n\r\n").unwrap();
-        http.read_to_string(&mut page).unwrap();
+        let address = lines.next().unwrap().unwrap();
+        fixture.group.wait_until("the gateway is healthy", |_| {
+            crate::stored::get(&address, "/health").starts_with("HTTP/1.1 200")
+        });
+        let page = crate::stored::get(&address, "/metrics");
         assert_none(&missing("fix-metrics.txt", &metrics(&page)));
     }
 }

@@ -1,7 +1,5 @@
 //! The fixtures of `9e3cac74`.
 
-use std::fs;
-
 use quorate::Client;
 use quorate::client::ClientConfig;
 use quorate::frame::FrameHeader;
@@ -12,22 +10,6 @@ use crate::group::PATIENCE;
 
 pub(super) const RELEASE: &str = "9e3cac74";
 const DIRECTORIES: [&str; 3] = ["node-0", "node-1", "node-2"];
-
-fn read(fixture: &Fixture, name: &str) -> String {
-    fs::read_to_string(fixture.group.path().join(name)).unwrap()
-}
-
-/// The version of the state image in each snapshot of `directory`, in ascending order.
-fn image_versions(fixture: &Fixture, directory: &str) -> Vec<u8> {
-    let files = fs::read_dir(fixture.group.path().join(directory).join("snapshots"));
-    let version = |entry: std::io::Result<fs::DirEntry>| {
-        let bytes = fs::read(entry.unwrap().path()).unwrap();
-        bytes.windows(5).find_map(|start| start.starts_with(b"QSTA").then_some(start[4]))
-    };
-    let mut versions: Vec<_> = files.into_iter().flatten().filter_map(version).collect();
-    versions.sort_unstable();
-    versions
-}
 
 fn assert_limits_are_raised(fixture: &Fixture) {
     for node in 0..fixture.group.nodes.len() {
@@ -41,7 +23,7 @@ fn assert_limits_are_raised(fixture: &Fixture) {
 #[test]
 fn cluster_opens_from_state_images_9_and_10_with_its_state_limits_and_streams() {
     let fixture = Fixture::unpack(RELEASE, "cluster", &CLUSTER);
-    let versions = DIRECTORIES.map(|directory| image_versions(&fixture, directory));
+    let versions = DIRECTORIES.map(|directory| fixture.image_versions(directory));
     assert_eq!(versions, [vec![9, 10], vec![9], vec![]]);
     for directory in DIRECTORIES {
         fixture.assert_replays(directory);
@@ -79,7 +61,7 @@ fn sessions_that_were_taken_over_can_be_taken_over_again() {
     let mut config = ClientConfig::of(&fixture.group.nodes[0].settings);
     config.timeout = PATIENCE;
     for file in ["before-snapshots.ticket", "after-snapshots.ticket"] {
-        let ticket = read(&fixture, file).trim().parse().unwrap();
+        let ticket = fixture.read(file).trim().parse().unwrap();
         let (_client, takeover): (Client, _) =
             Client::take_over(config.clone(), ticket).wait().unwrap();
         // Each of the session's two clients sent three commands.
@@ -92,7 +74,7 @@ fn sessions_that_were_taken_over_can_be_taken_over_again() {
 #[test]
 fn backup_of_version_4_restores_with_its_limits_and_streams() {
     let fixture = Fixture::unpack(RELEASE, "backup-4", &["node-0.toml"]);
-    assert!(read(&fixture, "backup/backup.manifest").starts_with("quorate backup 4\n"));
+    assert!(fixture.read("backup/backup.manifest").starts_with("quorate backup 4\n"));
     fixture.assert_replays("backup");
     fixture.restore_as_new_group();
     let mut fixture = fixture.start();
@@ -113,8 +95,8 @@ fn saved_sessions_resume_and_get_the_replies_of_their_applied_commands() {
 }
 
 #[cfg(feature = "fix")]
-mod fix {
-    use std::io::{BufRead, BufReader, Read, Write};
+pub(super) mod fix {
+    use std::io::{BufRead, BufReader, Write};
     use std::net::TcpStream;
     use std::process::Stdio;
 
@@ -122,7 +104,7 @@ mod fix {
     use crate::example::Example;
     use crate::group::PATIENCE;
     use crate::interfaces::{assert_none, metrics, missing};
-    use crate::stored::{Fixture, Process, assert_contains, last_json};
+    use crate::stored::{Fixture, Process, assert_contains, get, last_json};
 
     const EXCHANGE: Example = Example("exchange");
 
@@ -145,14 +127,13 @@ mod fix {
 
     #[test]
     fn sessions_keep_their_unconfirmed_reports_and_the_effects_of_operator_commands() {
-        let mut fixture = Fixture::unpack(RELEASE, "exchange", &["node-0.toml"]);
-        let recorded = last_json(&fixture.expected("node-0.json"));
-        let replay = |flags: &[&str]| last_json(&EXCHANGE.ok(&fixture.group, 0, flags, ""));
-        assert_contains(&replay(&["replay", "--json"]), &recorded, "replay");
-        assert_eq!(
-            replay(&["replay", "--json", "--from-start"])["state_hash"],
-            recorded["state_hash"]
-        );
+        assert_exchange_continues(RELEASE, &["35=8|97=Y|11=first", "35=8|97=Y|11=second"]);
+    }
+
+    /// `after_reset` has the fields of each message that follows a Logon with a reset.
+    pub(crate) fn assert_exchange_continues(release: &str, after_reset: &[&str]) {
+        let mut fixture = Fixture::unpack(release, "exchange", &["node-0.toml"]);
+        fixture.assert_example_replays(EXCHANGE);
 
         let address = fixture.group.free_address();
         fixture.group.start_node_as(0, EXCHANGE.command(), &[&format!("http.listen={address}")]);
@@ -178,18 +159,14 @@ mod fix {
         // After a reset, only the copies in the replicated state can be sent again.
         send(link, "A", 1, "98=0|108=0|141=Y|554=secret");
         expect(link, "35=A|34=1");
-        expect(link, "35=8|34=2|97=Y|11=first");
-        expect(link, "35=8|34=3|97=Y|11=second");
+        for (number, fields) in (2..).zip(after_reset) {
+            expect(link, &format!("34={number}|{fields}"));
+        }
         send(link, "F", 2, "11=cancel|41=first|55=ACME|54=1|60=20260101-00:00:00");
-        expect(link, "35=8|34=4|150=4|41=first");
+        expect(link, &format!("35=8|34={}|150=4|41=first", 2 + after_reset.len()));
         fixture.assert_nothing_was_repaired();
 
-        let (mut http, mut page) = (TcpStream::connect(&address).unwrap(), String::new());
-        http.set_read_timeout(Some(PATIENCE)).unwrap();
-        write!(http, "GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")
-            .unwrap();
-        http.read_to_string(&mut page).unwrap();
-        let mut lines = metrics(&page);
+        let mut lines = metrics(&get(&address, "/metrics"));
         lines.retain(|line| line.starts_with("quorate_fix_"));
         assert_none(&missing("fix-session-metrics.txt", &lines));
     }

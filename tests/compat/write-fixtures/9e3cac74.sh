@@ -10,11 +10,6 @@ library() {
   done | library-client "$1" client.toml
 }
 
-client_files() {
-  at 0 config client > client.toml
-  (umask 077; at 0 key clients > client.key)
-}
-
 # Three nodes whose log has mixed runs, takeovers and raised limits. Node 0 starts from a state image of version 10,
 # node 1 from one of version 9, and node 2 from the first entry.
 host=127.0.28.10
@@ -52,67 +47,4 @@ pack
 # One node with two open sessions: an authenticated one in the snapshot, and an anonymous one in the log after it.
 sessions 127.0.28.12
 
-# fix FIRST MESSAGE...: logs on as ALICE with the number FIRST, sends the messages, and prints the answer to each.
-fix() {
-  python3 - $host "$@" <<'END'
-import socket, sys, time
-
-link = socket.create_connection((sys.argv[1], 9106), 60)
-answers = link.makefile("rb")
-for number, message in enumerate(["A|98=0|108=0|554=secret", *sys.argv[3:]], int(sys.argv[2])):
-    kind, fields = message.split("|", 1)
-    now = time.strftime("%Y%m%d-%H:%M:%S", time.gmtime())
-    body = f"35={kind}|34={number}|49=ALICE|52={now}|56=VENUE|{fields}|"
-    text = f"8=FIX.4.4|9={len(body)}|{body}".replace("|", "\x01").encode()
-    link.sendall(text + b"10=%03d\x01" % (sum(text) % 256))
-    answer = b""
-    while answer[-8:-4] != b"\x0110=":
-        answer += answers.read(1) or sys.exit("the gateway has disconnected")
-    print(answer.decode().replace("\x01", "|"))
-END
-}
-
-# A FIX session under the rules of feature level 5, with one unconfirmed report in the snapshot and one in the log after it.
-# An operator's commands for other counterparties are in the snapshot and in the log too.
-program=exchange
-host=127.0.28.13
-create exchange '' 1 $host members.0.output=$host:9105 group.command_bytes_max=16384
-start 0
-eventually at 0 status --is-leader
-at 0 identity issue operator alice bob carol
-echo '{"List":"ACME"}' | at 0 send --credential operator.credential
-client_files
-cp "$compat/9e3cac74/examples/exchange/fix.xml" .
-cat > fix.toml <<'END'
-client = "client.toml"
-comp_id = "VENUE"
-dictionary = "fix.xml"
-cluster_timeout_s = 60
-
-[[counterparty]]
-comp_id = "ALICE"
-credential = "alice.credential"
-password = "secret"
-throttle_rate = 100
-END
-chmod 600 fix.toml
-exchange fix-gateway --config fix.toml --listen $host:9106 > "$work/gateway" &
-gateway=$!
-eventually test -s "$work/gateway"
-order='55=ACME|54=1|60=20260101-00:00:00|38=5|40=2|44=1'
-fix 1 "D|11=first|$order" > expected/fix.txt
-at 0 fix suspend bob
-at 0 fix set-numbers bob --inbound 1500 --outbound 3000
-at 0 snapshot
-fix 3 "D|11=second|$order" >> expected/fix.txt
-at 0 fix kill carol
-at 0 fix set-numbers carol --inbound 70 --outbound 90
-at 0 fix resume carol
-at 0 fix cancel carol
-kill "$gateway"
-wait "$gateway"
-at 0 fix list --json > expected/sessions.json
-at 0 stop
-wait
-at 0 replay --json > expected/node-0.json
-pack
+exchange_sessions 127.0.28.13

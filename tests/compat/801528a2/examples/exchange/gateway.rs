@@ -1,0 +1,1 @@
+../../../d5a20ae4/examples/exchange/gateway.rs

@@ -1,0 +1,1 @@
+../../../../../9e3cac74/examples/exchange/market/fix/status.rs

@@ -1,0 +1,1 @@
+../../../../64d6fc3b/examples/exchange/market/itch.rs

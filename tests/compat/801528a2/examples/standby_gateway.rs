@@ -1,0 +1,60 @@
+//! A gateway that a standby can replace. Line N of standard input is the session's command N.
+
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::{fs, sync::mpsc, thread, time::Duration};
+
+use quorate::Client;
+use quorate::client::{ClientConfig, ClientError, Outcome};
+
+type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+const USAGE: &str = "usage: standby_gateway primary|standby CLIENT_FILE SESSION";
+
+/// Sends the orders that the session has not applied yet, and reports their results in order.
+pub(crate) fn forward(
+    arguments: &[String],
+    orders: impl Read + Send + 'static,
+    mut report: impl Write,
+) -> Result<()> {
+    let [role, client_file, name] = arguments else { return Err(USAGE.into()) };
+    let ("primary" | "standby") = role.as_str() else { return Err(USAGE.into()) };
+    let mut config = ClientConfig::load(client_file)?;
+    config.session_timeout = Duration::from_secs(30);
+    let (client, takeover): (Client, _) = Client::open_session(config, name).wait()?;
+    let done = usize::try_from(takeover.last_applied.0)?;
+    let used = format!("{client_file}.{name}.used");
+    if done == 0 && (role == "standby" || fs::exists(&used)?) {
+        return Err("the session has no orders and may have expired; check the journal".into());
+    }
+    fs::write(used, "")?;
+    for stored in takeover.replies {
+        let result = match stored.outcome {
+            Outcome::Applied => String::from_utf8_lossy(&stored.reply).into_owned(),
+            Outcome::Rejected { code: ..0xFF00 } => stored.outcome.to_string(),
+            halt => return Err(format!("order {}: {halt}", stored.number.0).into()),
+        };
+        writeln!(report, "{} {result} (stored)", stored.number.0)?;
+    }
+    let (sender, (in_flight, results)) = (client.clone(), mpsc::sync_channel(1024));
+    let reader = thread::spawn(move || -> io::Result<()> {
+        for order in BufReader::new(orders).lines().skip(done) {
+            let Ok(()) = in_flight.send(sender.send(order?.as_bytes())) else { break };
+        }
+        Ok(())
+    });
+    for (number, pending) in (done + 1..).zip(results) {
+        match pending.wait() {
+            Ok(reply) => writeln!(report, "{number} {}", String::from_utf8_lossy(&reply))?,
+            Err(rejected @ ClientError::Rejected(..)) => writeln!(report, "{number} {rejected}")?,
+            Err(error) => return Err(format!("order {number}: {error}").into()),
+        }
+    }
+    Ok(reader.join().expect("the reader does not panic")?)
+}
+
+fn main() {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    if let Err(error) = forward(&arguments, io::stdin(), io::stdout()) {
+        eprintln!("error: {error}");
+        std::process::exit(1);
+    }
+}
