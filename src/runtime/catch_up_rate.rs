@@ -1,8 +1,7 @@
 //! Serves durable log ranges to followers that catch up and to edges.
 //!
-//! The rate limit is shared by all readers, and each also gets what the log grows by meanwhile.
-//! The limit is therefore the rate at which they gain on the leader, so a low one is safe under
-//! any load.
+//! The rate limit is shared by all readers, and each also gets a multiple of what the log grows by meanwhile.
+//! They therefore gain on the leader at that rate or more, so a low one is safe under any load.
 
 use std::sync::Arc;
 
@@ -18,14 +17,14 @@ const BURST_NS: u64 = 10 * Nanos::MILLISECOND;
 const SERVED_NS: u64 = Nanos::SECOND;
 /// The most credit for log growth that accumulates for each reader.
 const SAVED_BYTES_MAX: u64 = 4 * LANE_AHEAD_BYTES;
-/// A thread that yields its CPU every few microseconds cannot reach this rate.
-const HURRIED_BYTES_PER_SECOND: u64 = 256 * 1024 * 1024;
 
 /// A rate limiter for readers that a `Who` identifies. Each send postpones the time at which the
 /// next one is allowed.
 #[derive(Clone, Debug)]
 pub(crate) struct Pace<Who> {
     bytes_per_second: u64,
+    /// How many times the log's growth each reader gets on top of that.
+    growth_factor: u64,
     /// The time at which the rate will have covered everything sent so far.
     paid_at: Nanos,
     /// The commit position at the last update.
@@ -39,7 +38,20 @@ pub(crate) struct Pace<Who> {
 impl<Who: PartialEq> Pace<Who> {
     pub(crate) fn new(bytes_per_second: u64) -> Self {
         let (bytes_per_second, served) = (bytes_per_second.max(1), Vec::new());
-        Self { bytes_per_second, paid_at: Nanos(0), end: Position(0), saved: 0, served }
+        Self {
+            bytes_per_second,
+            growth_factor: 1,
+            paid_at: Nanos(0),
+            end: Position(0),
+            saved: 0,
+            served,
+        }
+    }
+
+    /// A limiter for members, which get twice the growth. The cluster lacks a spare node until one has caught up,
+    /// and that then takes no longer than it was away, however fast the log grows.
+    pub(crate) fn for_members(bytes_per_second: u64) -> Self {
+        Self { growth_factor: 2, ..Self::new(bytes_per_second) }
     }
 
     /// Records the commit position, and credits its growth to each recent reader.
@@ -47,13 +59,9 @@ impl<Who: PartialEq> Pace<Who> {
         let grown = end.0.saturating_sub(self.end.0).min(SAVED_BYTES_MAX);
         self.served.retain(|(_, at)| now.since(*at) < SERVED_NS);
         let takers = self.served.len() as u64;
-        self.saved = (self.saved + takers * grown).min(takers * SAVED_BYTES_MAX);
+        self.saved =
+            (self.saved + takers * self.growth_factor * grown).min(takers * SAVED_BYTES_MAX);
         self.end = end;
-    }
-
-    /// Whether the rate is low enough to be reached by a thread that yields its CPU.
-    pub(crate) fn leaves_time(&self) -> bool {
-        self.bytes_per_second < HURRIED_BYTES_PER_SECOND
     }
 
     fn cost_ns(&self, bytes: u64) -> u64 {
@@ -151,5 +159,12 @@ mod tests {
             assert!(sent <= 2 * rate + burst, "{sent} of {rate}");
             assert!(sent >= 2 * rate / 10 * 9, "{sent} of {rate}");
         }
+    }
+
+    #[test]
+    fn member_gains_at_least_as_fast_as_it_fell_behind() {
+        const GROWTH: u64 = 200 << 20;
+        let closer = sent(&mut Pace::for_members(16 << 20), 100, 1, GROWTH) - 2 * GROWTH;
+        assert!(closer > 2 * GROWTH, "{closer}");
     }
 }

@@ -197,7 +197,7 @@ struct Transfer {
     last: Leadership,
     own: Option<Leadership>,
     timeouts: Timeouts,
-    /// The end position: fixed for a log sync, otherwise the latest that the source reported.
+    /// The end position: fixed for a log sync, otherwise following the source's until that is near.
     goal: Position,
     step: Step,
     /// When the divergence question is sent or resent.
@@ -264,6 +264,8 @@ struct Receiving {
     hold_until: Nanos,
     /// When the outstanding requests count as lost.
     lost_at: Nanos,
+    /// The transfer has come close to the end of the source's files, so its goal stays as it is.
+    is_finishing: bool,
 }
 
 impl Receiving {
@@ -281,6 +283,7 @@ impl Receiving {
             recovers: false,
             hold_until: now,
             lost_at: now,
+            is_finishing: false,
         }
     }
 
@@ -644,7 +647,18 @@ impl CatchUpMachine {
                 bytes = bytes[..wanted as usize].into();
             }
         } else {
-            pull.goal = pull.goal.max(end);
+            // Under load every answer names a later end, so a goal that always followed it would never be reached.
+            // The leader's stream supplies the last part, provided that it starts below the goal.
+            let is_short = receiving
+                .asks
+                .front()
+                .is_some_and(|to| from == receiving.next && from.plus(bytes.len() as u64) < *to);
+            receiving.is_finishing |= is_short || end <= from.plus(LANE_AHEAD_BYTES);
+            if !receiving.is_finishing
+                || self.behind.is_some_and(|behind| pull.goal < behind.lowest)
+            {
+                pull.goal = pull.goal.max(end);
+            }
         }
         let next = from == receiving.next;
         if !next || bytes.is_empty() || receiving.waiting.len() >= LANE_PIECES_MAX {

@@ -223,6 +223,42 @@ fn lagging_node_copies_from_a_follower_then_rejoins_the_stream() {
     assert!(!catch_up.is_behind() && catch_up.deadline() == Nanos(u64::MAX));
 }
 
+#[test]
+fn catch_up_ends_although_every_answer_names_a_later_end() {
+    // The second source has committed much more than it has synced, and serves only what it has synced.
+    for unsynced in [0, 3 * LANE_AHEAD_BYTES] {
+        let mut catch_up = new();
+        let mut now = Nanos(MS);
+        let mut synced = 40 * PIECE;
+        behind(&mut catch_up, now, 3 * PIECE);
+        let (number, _) = match_up(&mut catch_up, now, CATCH_UP(), 0, synced + unsynced);
+        let mut pending = VecDeque::from(stands(&mut catch_up, now, number, 0));
+        let mut tail = 0;
+        while catch_up.is_behind() {
+            assert!(synced < 2000 * PIECE, "it is still chasing the end");
+            let output = pending.pop_front();
+            pending.extend(match output {
+                Some(CatchUpOutput::Ask(_, CatchUpRequest::Range(range))) => {
+                    synced += PIECE / 2;
+                    let count = range.to.0.min(synced).saturating_sub(range.from.0);
+                    bytes(&mut catch_up, now, number, range.from.0, count, synced + unsynced)
+                }
+                Some(CatchUpOutput::Chunk(chunk)) => {
+                    tail += chunk.bytes.len() as u64;
+                    stands(&mut catch_up, now, number, tail)
+                }
+                Some(_) => Vec::new(),
+                None => {
+                    now = now.plus(RESEND_NS);
+                    catch_up.handle(now, CatchUpInput::Tick);
+                    outputs(&mut catch_up)
+                }
+            });
+        }
+        assert!(tail + LANE_AHEAD_BYTES >= synced, "it ended too early");
+    }
+}
+
 /// Followers that all end at the same position must not keep asking only each other.
 #[test]
 fn who_gets_nothing_of_followers_that_have_no_more_asks_the_leader() {

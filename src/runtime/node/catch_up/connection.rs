@@ -16,7 +16,6 @@ use quorate_control::catch_up::wire::{
 use quorate_control::catch_up::{RangeRequest, SnapshotRequest};
 use quorate_host::environment::catch_up::CatchUpStream;
 use quorate_host::environment::tls::{TlsFault, is_tls};
-use quorate_io::process::background;
 
 /// A node that connects must send its first frame within this many nanoseconds.
 const FIRST_WORD_NS: u64 = 3 * Nanos::SECOND;
@@ -188,8 +187,7 @@ impl Connection {
         let mut messages = Vec::new();
         self.more = true;
         for _ in 0..READS_MAX {
-            let piece = background::piece(self.input.len() - self.filled);
-            match self.stream.read(&mut self.input[self.filled..][..piece]) {
+            match self.stream.read(&mut self.input[self.filled..]) {
                 // A peer may answer and then close. The next call sees the end again.
                 Ok(0) if !messages.is_empty() => break,
                 Ok(0) if is_tls(&self.input[..self.filled]) => {
@@ -293,8 +291,7 @@ impl Connection {
     /// Sends queued bytes until the stream would block.
     pub(crate) fn flush(&mut self, now: Nanos) -> Result<(), Ending> {
         while self.sent < self.output.len() {
-            let piece = background::piece(self.output.len() - self.sent);
-            match self.stream.write(&self.output[self.sent..][..piece]) {
+            match self.stream.write(&self.output[self.sent..]) {
                 Ok(count) => {
                     self.sent += count;
                     self.moved = now;

@@ -2,7 +2,8 @@
 //!
 //! It makes no decisions. Requests come from the control thread, whose state machine ([`quorate_control::catch_up`]) gets the
 //! answers. Other nodes' requests are served from the durable files, under a rate limit. It is a separate thread so that a slow
-//! disk or a full socket cannot delay an election or the core.
+//! disk or a full socket cannot delay an election or the core. It does not yield its CPU: the rate limit makes it sleep
+//! between pieces under a light load, and under a heavy one it must outrun the log.
 //!
 //! The node that connects sends the requests. When a connection breaks, its requests are lost and the control thread is told. An
 //! invalid frame closes its connection. Every buffer is bounded and every wait has a deadline.
@@ -27,7 +28,7 @@ use super::stats::Refused;
 pub(crate) use super::stats::TransferCounts;
 use crate::catch_up_rate::{Pace, read_range};
 use quorate_base::limits::{LANE_PIECE_BYTES, NODES_MAX};
-use quorate_base::link::{CoreRole, Purpose, Shared, Wake};
+use quorate_base::link::{Purpose, Shared, Wake};
 use quorate_base::types::{Generation, GroupId, Nanos, NodeId, Position};
 use quorate_control::catch_up::wire::{CatchUpMessage, CatchUpNodes, ReadingEnd};
 use quorate_control::catch_up::{
@@ -37,7 +38,6 @@ use quorate_host::environment::catch_up::CatchUpNet;
 pub(crate) use quorate_host::environment::tls::TlsFault;
 use quorate_host::security::certificates::Credentials;
 use quorate_io::clock::SystemClock;
-use quorate_io::process::background;
 use quorate_journal::Disk;
 use quorate_journal::segment::files::LogFiles;
 use quorate_journal::snapshot::incoming::{Incoming, IncomingSettings, read_piece};
@@ -198,7 +198,7 @@ impl<D: Disk> CatchUpTransport<D> {
             unproven,
             passed,
         };
-        let pace = Pace::new(settings.bytes_per_second);
+        let pace = Pace::for_members(settings.bytes_per_second);
         let carrier = Self {
             incoming: Incoming::new(settings.incoming()),
             settings,
@@ -234,10 +234,6 @@ impl<D: Disk> CatchUpTransport<D> {
             // After a failed poll, the loop does its work anyway.
             let _ = self.poll.poll(&mut polled, Some(Duration::from_nanos(sleep)));
             let now = self.clock.now();
-            // A node without a role must not yield the CPU, because an election may be waiting for
-            // it.
-            let has_role = self.shared.words().role() != CoreRole::Idle;
-            background::enter_if(has_role && self.pace.leaves_time());
             self.pace.log_ends_at(now, Source::of(self.shared.words()).committed.0);
             for event in &polled {
                 if event.token() == LISTENER {
@@ -613,7 +609,6 @@ impl<D: Disk> CatchUpTransport<D> {
                     self.counts.could_not_read(read_to);
                 }
             }
-            background::give_way();
             connection.answer(now, &CatchUpMessage::Answer(answer), to, &nodes);
             connection.flush(now)?;
         }
