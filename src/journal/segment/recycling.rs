@@ -21,8 +21,8 @@ use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Nanos, Position};
 
 const SUFFIX: &str = ".spare";
-/// With the default sizes, retention frees 16 segments after each snapshot.
-const SPARES_MAX: usize = 32;
+/// With the default sizes, retention frees 16 segments after each snapshot, and over 32 while snapshots lag.
+const SPARES_MAX: usize = 64;
 /// Spares are deleted if none is added or used for this long. Such a slow log gains nothing.
 const UNUSED_NS: u64 = 15 * Nanos::SECOND;
 

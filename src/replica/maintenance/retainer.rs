@@ -158,6 +158,12 @@ impl<D: Disk> Retainer<D> {
         self.output = output;
     }
 
+    /// Makes the next step check, because a new snapshot may have freed segments. A fast log needs their files at once.
+    #[doc(hidden)]
+    pub fn check_now(&mut self) {
+        self.check_at = Nanos(0);
+    }
+
     /// Takes the oldest pending event.
     pub fn poll_event(&mut self) -> Option<RetentionEvent> {
         self.events.pop_front()

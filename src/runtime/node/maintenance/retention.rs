@@ -108,6 +108,10 @@ impl<D: Disk> RetentionWork<D> {
         }
         (done, moved)
     }
+
+    pub(crate) fn check_now(&mut self) {
+        self.machine.check_now();
+    }
 }
 
 impl RetentionHandler {

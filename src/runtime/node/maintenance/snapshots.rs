@@ -219,7 +219,10 @@ impl SnapshotThread {
                         self.scrub.suspect(position);
                     }
                 }
-                SnapshotEvent::Taken { .. } => self.backlog.set_failing(false),
+                SnapshotEvent::Taken { .. } => {
+                    self.backlog.set_failing(false);
+                    self.retention.check_now();
+                }
                 SnapshotEvent::Current { .. } | SnapshotEvent::Damaged { .. } => {}
             }
             release_free_memory();
