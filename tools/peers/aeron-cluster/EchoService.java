@@ -8,9 +8,12 @@ import io.aeron.cluster.service.ClusteredService;
 import io.aeron.logbuffer.Header;
 import org.agrona.DirectBuffer;
 
-/** Replies to each command with the command. It has no state. */
+/** Replies to each command with the command. Like Quorate's echo, it keeps a hash of their bytes. */
 final class EchoService implements ClusteredService {
+    private static final boolean HASHES = !Boolean.getBoolean("peer.no.hash");
+
     private Cluster cluster;
+    private long hash;
 
     @Override
     public void onStart(Cluster started, Image snapshot) {
@@ -25,6 +28,20 @@ final class EchoService implements ClusteredService {
             cluster.idleStrategy().idle();
             result = session.offer(buffer, offset, length);
         }
+        if (HASHES) {
+            addToHash(buffer, offset, length);
+        }
+    }
+
+    /** One wide multiplication for every 16 bytes, each of which waits for the one before. */
+    private void addToHash(DirectBuffer buffer, int offset, int length) {
+        long state = hash;
+        for (int at = offset; at + 16 <= offset + length; at += 16) {
+            long left = state ^ buffer.getLong(at) ^ 0x9E3779B97F4A7C15L;
+            long right = buffer.getLong(at + 8) ^ 0x6A09E667F3BCC909L;
+            state = (left * right) ^ Math.multiplyHigh(left, right);
+        }
+        hash = state;
     }
 
     @Override
