@@ -14,8 +14,11 @@ use quorate::limits::{
 use quorate::link::NoWake;
 use quorate::node::{CoreParts, test_settings};
 use quorate::replica::{CoreSettings, Now};
+use quorate::stream::channel::loans::Lent;
+use quorate::stream::channel::send::ChannelPath;
 use quorate::stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate::stream::transport::network::{Destination, Network};
+use quorate::stream::transport::pieces::Pieces;
 use quorate::types::{GroupId, Nanos, NodeId, Position, Timestamp};
 use zerocopy::IntoBytes;
 
@@ -74,13 +77,44 @@ fn address(end: u16) -> SocketAddr {
 }
 
 impl End {
-    fn post(&self, to: u16, parts: [&[u8]; 3]) {
+    /// Its copies stand for those of the kernel, and are recognised by its name.
+    #[inline(never)]
+    fn post(&self, to: u16, header: &DatagramHeader, prefix: &[u8], body: Pieces<'_>) {
         let letters = &mut self.boxes.borrow_mut()[usize::from(to)];
         letters.from.push(address(self.own));
-        for part in parts {
-            letters.bytes.extend_from_slice(part);
-        }
+        letters.bytes.extend_from_slice(header.as_bytes());
+        letters.bytes.extend_from_slice(prefix);
+        body.for_each(|piece| letters.bytes.extend_from_slice(piece));
         letters.ends.push(letters.bytes.len());
+    }
+
+    fn send_pieces(
+        &self,
+        to: Destination,
+        header: &DatagramHeader,
+        prefix: &[u8],
+        mut rest: Pieces<'_>,
+    ) {
+        let mut position = header.position;
+        loop {
+            let body = rest.split_front(self.body_bytes(prefix.len()));
+            let mut one = DatagramHeader { position, ..*header };
+            if !rest.is_empty() {
+                one.flags &= !FLAG_PADS;
+            }
+            position += body.len() as u64;
+            match to {
+                Destination::Members => {
+                    let others = (0..NODES).filter(|node| *node != self.own);
+                    others.for_each(|node| self.post(node, &one, prefix, body.clone()));
+                }
+                Destination::Node(node) => self.post(node.0, &one, prefix, body),
+                Destination::Address(address) => self.post(address.port() - 1, &one, prefix, body),
+            }
+            if rest.is_empty() {
+                return;
+            }
+        }
     }
 }
 
@@ -96,29 +130,24 @@ impl Network for End {
         let start = index.checked_sub(1).map_or(0, |before| self.batch.ends[before]);
         (self.batch.from[index], &self.batch.bytes[start..self.batch.ends[index]])
     }
+    fn lent(&self) -> Lent<'_> {
+        Lent::one(&self.batch.bytes)
+    }
+    /// Each poll takes all that has arrived.
+    fn poll_keeping(&mut self) -> Option<usize> {
+        self.boxes.borrow()[usize::from(self.own)].ends.is_empty().then_some(0)
+    }
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
-        let (mut header, mut rest) = (*header, bytes);
-        loop {
-            let (now, behind) = rest.split_at(self.body_bytes(prefix.len()).min(rest.len()));
-            let mut one = header;
-            if !behind.is_empty() {
-                one.flags &= !FLAG_PADS;
-            }
-            let parts = [one.as_bytes(), prefix, now];
-            match to {
-                Destination::Members => {
-                    let others = (0..NODES).filter(|node| *node != self.own);
-                    others.for_each(|node| self.post(node, parts));
-                }
-                Destination::Node(node) => self.post(node.0, parts),
-                Destination::Address(address) => self.post(address.port() - 1, parts),
-            }
-            header.position = (header.position.get() + now.len() as u64).into();
-            rest = behind;
-            if rest.is_empty() {
-                return;
-            }
-        }
+        self.send_pieces(to, header, prefix, Pieces::one(bytes));
+    }
+    fn send_on_channel(
+        &mut self,
+        path: &mut ChannelPath<'_>,
+        header: &DatagramHeader,
+        bytes: Pieces<'_>,
+        _: &mut [u8],
+    ) {
+        self.send_pieces(Destination::Address(path.peer), header, path.channel.as_bytes(), bytes);
     }
     fn body_bytes(&self, prefix: usize) -> usize {
         DATAGRAM_BYTES_DEFAULT - DATAGRAM_HEADER_BYTES - prefix
@@ -128,18 +157,18 @@ impl Network for End {
 impl Group {
     /// Node 0 leads, and the client is welcome.
     pub(crate) fn start() -> Self {
-        Self::new(false)
+        Self::new(&Numbering::default())
     }
 
     /// The same with a service that publishes each command.
     pub(crate) fn publishing() -> Self {
-        Self::new(true)
+        Self::new(&Numbering::new(true))
     }
 
-    fn new(publishes: bool) -> Self {
-        let (mut nodes, settings, end) = cluster(publishes, |settings| settings);
+    pub(crate) fn new(service: &Numbering) -> Self {
+        let (mut nodes, settings, end) = cluster(service, |settings| settings);
         let client = Client::new(settings, end);
-        let output = publishes.then(|| {
+        let output = service.publishes.then(|| {
             let settings = OutputSettings::new(GROUP, OutputRetention::default());
             let wakers = QueueWakers { core: Arc::new(NoWake), writer: Arc::new(NoWake) };
             let log = (SEGMENT_BYTES_DEFAULT, Position(0));
@@ -210,9 +239,15 @@ impl Group {
 }
 
 /// Sends `commands` through a gateway, one in each of `sessions` at a time. What `party` does for them counts.
-pub(crate) fn through_gateway(commands: u64, sessions: u64, party: Party) {
+pub(crate) fn through_gateway(
+    service: &Numbering,
+    command: &[u8],
+    commands: u64,
+    sessions: u64,
+    party: Party,
+) {
     assert!(commands.is_multiple_of(sessions), "whole rounds");
-    let (mut nodes, settings, end) = cluster(false, |settings| CoreSettings {
+    let (mut nodes, settings, end) = cluster(service, |settings| CoreSettings {
         lanes_max: sessions as usize + 1,
         lane_pool_bytes: LANE_POOL_BYTES_DEFAULT,
         ..settings
@@ -225,7 +260,7 @@ pub(crate) fn through_gateway(commands: u64, sessions: u64, party: Party) {
     for round in 0..commands / sessions + 2 {
         let party = (round > 1).then_some(party);
         for key in keys.iter().filter(|_| round > 0) {
-            let send = || gateway.send(*key, &[7; COMMAND_BYTES]).expect("it is open");
+            let send = || gateway.send(*key, command).expect("it is open");
             count_if(party == Some(Party::Client), send);
         }
         let mut events = 0;
@@ -244,7 +279,7 @@ pub(crate) fn through_gateway(commands: u64, sessions: u64, party: Party) {
 
 /// Three nodes of which node 0 leads, and the settings and the end of their client.
 fn cluster(
-    publishes: bool,
+    service: &Numbering,
     adjust: impl Fn(CoreSettings) -> CoreSettings,
 ) -> (Vec<Node>, ClientSettings, End) {
     let ends = usize::from(NODES) + 1;
@@ -253,8 +288,7 @@ fn cluster(
     let node = |node| {
         let settings = adjust(test_settings(GROUP, NodeId(node), (0..NODES).map(address)));
         // Nothing waits for a disk, and one segment is enough.
-        let parts =
-            CoreParts::empty(settings, Numbering::new(publishes), end(node), Some(Memory::new()));
+        let parts = CoreParts::empty(settings, service.clone(), end(node), Some(Memory::new()));
         parts.bootstrap(NodeId(node), NodeId(0));
         parts
     };

@@ -1,4 +1,5 @@
-//! Counts the instructions of the hottest operations and compares them with `docs/internals/instruction-counts.md`.
+//! Counts the instructions and the copied bytes of the hottest operations, and compares them with
+//! `docs/internals/instruction-counts.md`.
 //!
 //! `cargo count` prints the counts. `--check` exits with 1 if one exceeds its documented value by more than 3 %, and `--plant 10`
 //! exits with 1 if a 10 % increase would go unnoticed. Counts depend on the compiler, so with another one nothing is compared.
@@ -6,6 +7,7 @@
 //! Each operation runs in its own process under callgrind, which counts only inside [`counted`]. The operations use no clock,
 //! threads or randomness, so the counts are repeatable.
 
+mod copies;
 mod group;
 #[allow(dead_code, unused_imports, clippy::similar_names)] // without a harness, its tests are left out
 #[path = "../../tools/examples/exchange/market/mod.rs"]
@@ -21,6 +23,7 @@ use std::env;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
+use copies::COPYING;
 use operations::{OPERATIONS, Operation};
 
 /// How far a count may exceed the documented one, in percent. A lower count passes.
@@ -36,7 +39,8 @@ const USAGE: &str = "usage: cargo count [--check | --plant PERCENT | --run OPERA
 /// Everything that counts happens in here. Callgrind is told this name.
 #[inline(never)]
 fn counted<T>(work: impl FnOnce() -> T) -> T {
-    work()
+    // A tail call would remove this function from the stack, where DHAT looks for it.
+    std::hint::black_box(work())
 }
 
 fn main() -> ExitCode {
@@ -63,9 +67,13 @@ fn main() -> ExitCode {
     }
 }
 
+fn all_operations() -> impl Iterator<Item = &'static Operation> {
+    OPERATIONS.iter().chain(COPYING)
+}
+
 /// What callgrind runs: one operation, so many times.
 fn run(name: &str, times: &str) -> Result<(), String> {
-    let operation = OPERATIONS.iter().find(|operation| operation.name == name);
+    let operation = all_operations().find(|operation| operation.name == name);
     let operation = operation.ok_or_else(|| format!("unknown operation {name:?}"))?;
     (operation.run)(times.parse().map_err(|error| format!("{times:?}: {error}"))?);
     Ok(())
@@ -79,7 +87,10 @@ fn compare(planted: u64, good: &dyn Fn(f64) -> bool) -> Result<bool, String> {
     let compiler = compiler();
     println!("{COUNTED_WITH}{compiler}.\n\n| Operation | Instructions | Work |\n|---|---:|---|");
     let (mut all_good, mut changes) = (true, Vec::new());
-    for operation in OPERATIONS {
+    for operation in all_operations() {
+        if operation.name == COPYING[0].name {
+            println!("\n| Operation | Copied bytes | Work |\n|---|---:|---|");
+        }
         let count = operation.count(planted)?;
         println!("| `{}` | {count:.0} | {} |", operation.name, operation.what);
         let before = known.counts.get(operation.name);
@@ -92,8 +103,7 @@ fn compare(planted: u64, good: &dyn Fn(f64) -> bool) -> Result<bool, String> {
             }
         }
     }
-    if let Some(name) = known.counts.keys().find(|name| OPERATIONS.iter().all(|o| o.name != *name))
-    {
+    if let Some(name) = known.counts.keys().find(|name| all_operations().all(|o| o.name != *name)) {
         return Err(format!("{PAGE} has a row `{name}`, but there is no such operation"));
     }
     println!("\n{}", changes.join("\n"));
@@ -116,13 +126,12 @@ struct Known {
 }
 
 impl Known {
-    /// The line that names the compiler, and the rows of the table behind it.
+    /// The line that names the compiler, and the rows of the tables after it.
     fn parse(page: &str) -> Result<Self, String> {
         let mut lines = page.lines().skip_while(|line| !line.starts_with(COUNTED_WITH));
         let compiler = lines.next().and_then(|line| line.strip_prefix(COUNTED_WITH));
         let compiler = compiler.ok_or_else(|| format!("{PAGE} has no line {COUNTED_WITH:?}"))?;
-        let rows = lines.skip_while(|line| !line.starts_with('|'));
-        let rows = rows.take_while(|line| line.starts_with('|')).skip(2);
+        let rows = lines.filter(|line| line.starts_with("| `"));
         let row = |line: &str| {
             let mut cells = line.split('|').map(str::trim).skip(1);
             let name = cells.next()?.trim_matches('`').to_owned();
@@ -145,20 +154,31 @@ fn compiler() -> String {
 }
 
 impl Operation {
-    /// Instructions of one of them.
+    /// The instructions or the copied bytes of one of them.
     fn count(&self, planted: u64) -> Result<f64, String> {
         let program = env::current_exe().map_err(|error| error.to_string())?;
         let times = self.times + self.times * planted / 100;
-        let output = Command::new("valgrind")
-            .args(["--tool=callgrind", "--toggle-collect=*counted*"])
-            .arg("--callgrind-out-file=/dev/null")
+        let counts_bytes = COPYING.iter().any(|operation| operation.name == self.name);
+        let report = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
+        let mut valgrind = Command::new("valgrind");
+        if counts_bytes {
+            valgrind.args(["--tool=dhat", "--mode=copy", "--num-callers=30"]);
+            valgrind.arg(format!("--dhat-out-file={}", report.path().display()));
+        } else {
+            valgrind.args(["--tool=callgrind", "--toggle-collect=*counted*"]);
+            valgrind.arg("--callgrind-out-file=/dev/null");
+        }
+        let output = valgrind
             .arg(&program)
             .args(["--run", self.name, &times.to_string()])
             .output()
             .map_err(|error| format!("valgrind (Debian: valgrind) does not start: {error}"))?;
         let said = String::from_utf8_lossy(&output.stderr);
-        let collected =
-            said.lines().find_map(|line| line.split_once("Collected : ")?.1.parse().ok());
+        let collected = if counts_bytes {
+            copies::counted_bytes(report.path())
+        } else {
+            said.lines().find_map(|line| line.split_once("Collected : ")?.1.parse().ok())
+        };
         let collected: Option<f64> = collected.filter(|&count| count > 0.0);
         match collected.filter(|_| output.status.success()) {
             Some(collected) => Ok(collected / self.times as f64),

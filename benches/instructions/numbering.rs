@@ -7,17 +7,22 @@ use quorate::service::{Context, Rejection, Reply, Service, StreamName, read_word
 pub(crate) const STREAM: StreamName = StreamName::public("commands");
 
 /// Replies with the entry's sequence number.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Numbering {
     last: u64,
     before: u64,
-    publishes: bool,
+    pub(crate) publishes: bool,
+    echoes: bool,
 }
 
 impl Numbering {
     /// If it `publishes`, each command is also a message.
     pub(crate) fn new(publishes: bool) -> Self {
         Self { publishes, ..Self::default() }
+    }
+    /// Replies with the command instead.
+    pub(crate) fn echoing() -> Self {
+        Self { echoes: true, ..Self::default() }
     }
 }
 
@@ -43,6 +48,9 @@ impl Service for Numbering {
             context.publish(STREAM, command)?;
         }
         self.last = context.sequence.0;
+        if self.echoes {
+            return reply.write(command);
+        }
         reply.write(&self.last.to_le_bytes())
     }
     fn query(&self, _: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {

@@ -147,7 +147,9 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         name: "leader, gateway",
         what: "Leader, per command of a gateway whose 500 sessions have one in flight each",
         times: 5_000,
-        run: |times| through_gateway(times, 500, Party::Leader),
+        run: |times| {
+            through_gateway(&Numbering::default(), &[7; COMMAND_BYTES], times, 500, Party::Leader);
+        },
     },
     Operation {
         name: "leader, 288 bytes",

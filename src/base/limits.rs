@@ -138,6 +138,8 @@ pub const LANE_MESSAGE_BYTES_MAX: usize =
     (LANE_MESSAGE_HEADER_BYTES + COMMAND_BYTES_MAX).next_multiple_of(LANE_MESSAGE_ALIGNMENT);
 /// Default window of a channel, each way, in bytes.
 pub const LANE_WINDOW_BYTES_DEFAULT: u64 = 64 * 1024;
+/// The window of a busy client channel, if its receiver has the memory for it.
+pub const CHANNEL_WINDOW_BYTES_MAX: u64 = 256 * 1024;
 /// Separate gaps kept track of per channel.
 pub const LANE_GAPS_MAX: usize = 12;
 /// Repairs kept waiting per channel.

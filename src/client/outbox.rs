@@ -17,6 +17,10 @@ use quorate_stream::channel::lazy_buffer::Room;
 use quorate_stream::channel::message::{RequestHeader, message_span};
 use quorate_stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 
+/// The ring wraps before its end once its start has this much room beyond the bytes in use. A busy client then
+/// keeps writing to memory that is in the cache.
+const EARLY_WRAP_BYTES: usize = 256 * 1024;
+
 /// There is no room for a message now.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct OutboxFull;
@@ -104,13 +108,29 @@ impl Outbox {
         let at_end = self.memory.size() - end;
         // The messages are either contiguous, with free space after and before them, or wrap around it.
         let offset = if self.records.is_empty() || first < end {
-            if at_end >= span { Some(end) } else { (first >= span).then_some(0) }
+            // Only in the first half, so that `undo_wrap` has room.
+            let wraps_early = first >= EARLY_WRAP_BYTES + (end - first) + span && end <= at_end;
+            if at_end >= span && !wraps_early { Some(end) } else { (first >= span).then_some(0) }
+        } else if first - end >= span {
+            Some(end)
         } else {
-            (first - end >= span).then_some(end)
+            self.undo_wrap(first, end, span)
         };
         let offset = offset.ok_or(OutboxFull)?;
         self.memory.part(offset..offset + span); // from now on it can be read
         Ok(Place { start: offset + HEADER_BYTES, end: offset + length as usize })
+    }
+    /// Undoes an early wrap, which must not cost capacity when the answers stop: moves the messages below `end` after
+    /// those from `first` on. Returns the offset for `span` more bytes.
+    #[cold]
+    fn undo_wrap(&mut self, first: usize, end: usize, span: usize) -> Option<usize> {
+        let older = self.records.partition_point(|record| record.offset >= first);
+        let last_older = self.records[older - 1];
+        let shift = last_older.offset + last_older.span;
+        let at_end = self.memory.size().checked_sub(shift + end)?;
+        self.memory.part(0..shift + end).copy_within(..end, shift);
+        self.records.range_mut(older..).for_each(|record| record.offset += shift);
+        if at_end >= span { Some(shift + end) } else { (first >= span).then_some(0) }
     }
     /// Lets more commands join the one that was just pushed at `place`, until [`Outbox::seal`].
     #[inline(always)]
@@ -381,6 +401,29 @@ mod tests {
                     at += message_span(length as u32) as usize;
                 }
                 prop_assert_eq!(at, all.len());
+            }
+        }
+    }
+
+    #[test]
+    fn busy_ring_stays_small_and_keeps_its_capacity() {
+        const SPAN: usize = 16 * 1024;
+        let payload = |number: u64| vec![number as u8; SPAN - HEADER_BYTES];
+        // The answers stop at each place of a lap.
+        for last in 40..60 {
+            let mut outbox = Outbox::new(128 * SPAN, 1_000);
+            for number in 1..=last {
+                assert!(put(&mut outbox, number, &payload(number)));
+                outbox.answer(Request::Command(ClientSequence(number.saturating_sub(2))));
+                outbox.release(outbox.tail());
+            }
+            assert!(outbox.memory.len() <= 22 * SPAN);
+            let more =
+                (last + 1..1_000).take_while(|&number| put(&mut outbox, number, &payload(number)));
+            assert_eq!(more.count(), 126);
+            let all = read(&mut outbox, Position((last - 2) * SPAN as u64));
+            for (number, message) in (last - 1..).zip(all.chunks(SPAN)) {
+                assert_eq!(message[HEADER_BYTES..], payload(number));
             }
         }
     }

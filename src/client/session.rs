@@ -25,6 +25,7 @@ use quorate_base::prng::Prng;
 use quorate_base::types::{ClientSequence, Leadership, Nanos};
 use quorate_stream::ChannelEnd;
 use quorate_stream::channel::lazy_buffer::Room;
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::channel::message::{RequestHeader, RequestKind, message_length};
 use quorate_stream::channel::pool::Pool;
 use quorate_stream::channel::redirect::parse_redirect;
@@ -311,7 +312,7 @@ impl Session {
             _ => {
                 let acknowledged = self.end.acknowledged();
                 let received = self.end.receiver().received();
-                self.end.on_datagram(now, header, kind, body, &mut self.pool).ok()?;
+                self.end.receive(now, header, kind, body, &mut self.pool, &Lent::NONE).ok()?;
                 if header.flags & FLAG_RUNS != 0 {
                     // The group may have reached level 4 since the welcome.
                     self.packs = true;

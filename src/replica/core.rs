@@ -482,7 +482,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn receive(&mut self, now: Now) -> usize {
         let mut received = 0;
         for _ in 0..RECEIVE_BATCHES_MAX {
-            let batch = self.network.poll();
+            let batch = self.poll_network();
             for index in 0..batch {
                 self.on_datagram(index, now);
             }
@@ -493,6 +493,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.counters.datagrams_received += received as u64;
         received
+    }
+
+    /// Receives a batch, without overwriting commands that are still waiting in the network's memory.
+    #[inline(always)]
+    fn poll_network(&mut self) -> usize {
+        if self.clients.channels.borrows_input() {
+            if let Some(batch) = self.network.poll_keeping() {
+                return batch;
+            }
+            self.clients.channels.recall_input(&self.network.lent());
+        }
+        self.network.poll()
     }
 
     #[inline(never)]
@@ -509,8 +521,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return self.pass_on(now, from, &header);
             }
             let counters = &mut self.counters;
-            let taken =
-                self.clients.on_channel_datagram(now.at, from, &header, kind, body, counters);
+            let taken = self.clients.on_channel_datagram(
+                now.at,
+                from,
+                &header,
+                kind,
+                body,
+                &self.network.lent(),
+                counters,
+            );
             return self.after_channel_datagram(now, from, taken);
         }
         if kind == DatagramKind::Hello {

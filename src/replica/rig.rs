@@ -25,6 +25,7 @@ use quorate_base::types::{
 use quorate_journal::HotTier;
 use quorate_journal::storage::heap::{HeapHotTier, HeapMemory, HeapView};
 use quorate_machine::service::built_in::echo::Echo;
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate_stream::transport::network::{Destination, Network};
 
@@ -100,17 +101,39 @@ pub(crate) struct TestNetwork {
     pub(crate) own: SocketAddr,
     pub(crate) members: Vec<(NodeId, SocketAddr)>,
     pub(crate) wire: Rc<RefCell<Wire>>,
-    pub(crate) batch: Vec<(SocketAddr, Vec<u8>)>,
+    pub(crate) batch: Batch,
+}
+
+/// The datagrams of the last poll, after the bytes that are kept from earlier ones.
+#[derive(Default)]
+pub(crate) struct Batch {
+    datagrams: Vec<(SocketAddr, core::ops::Range<usize>)>,
+    bytes: Vec<u8>,
 }
 
 impl Network for TestNetwork {
     fn poll(&mut self) -> usize {
-        self.batch = self.wire.borrow_mut().arrived(self.own).into();
-        self.batch.len()
+        self.batch.bytes.clear();
+        self.poll_keeping().expect("nothing is kept")
+    }
+    fn poll_keeping(&mut self) -> Option<usize> {
+        let Batch { datagrams, bytes } = &mut self.batch;
+        if bytes.len() > 8 * 1024 {
+            return None;
+        }
+        datagrams.clear();
+        for (from, datagram) in self.wire.borrow_mut().arrived(self.own) {
+            datagrams.push((from, bytes.len()..bytes.len() + datagram.len()));
+            bytes.extend_from_slice(&datagram);
+        }
+        Some(datagrams.len())
+    }
+    fn lent(&self) -> Lent<'_> {
+        Lent::one(&self.batch.bytes)
     }
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
-        let (from, bytes) = &self.batch[index];
-        (*from, bytes)
+        let (from, place) = &self.batch.datagrams[index];
+        (*from, &self.batch.bytes[place.clone()])
     }
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {
         let mut wire = self.wire.borrow_mut();
@@ -311,7 +334,7 @@ impl Node {
     pub(crate) fn new(settings: CoreSettings, wire: &Rc<RefCell<Wire>>) -> Self {
         let own = address(settings.identity.node.0);
         let members = settings.peers.iter().map(|peer| (peer.node, peer.address)).collect();
-        let network = TestNetwork { own, members, wire: Rc::clone(wire), batch: Vec::new() };
+        let network = TestNetwork { own, members, wire: Rc::clone(wire), batch: Batch::default() };
         let CoreParts { core, control, sync, allocator, shared } =
             CoreParts::empty(settings, Echo::new(), network, None);
         let tier = HeapHotTier::new(SEGMENT_BYTES, 1);

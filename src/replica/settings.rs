@@ -66,6 +66,11 @@ pub struct CoreSettings {
 }
 
 impl CoreSettings {
+    /// A limit on the commands of one frame, so that the replication window holds several frames.
+    pub(crate) const fn run_bytes_max(&self) -> usize {
+        self.window_bytes as usize / 4
+    }
+
     /// Index of this node among [`CoreSettings::peers`].
     ///
     /// # Panics

@@ -86,7 +86,7 @@ pub(crate) struct CapacityArgs {
     /// Carry all sessions on one gateway channel instead of a socket each
     #[arg(long)]
     gateway: bool,
-    /// Size of all datagrams, in bytes [default: 1408, which also allows jumbo frames between nodes]
+    /// Size of all datagrams, in bytes [default: 1408, which also allows larger ones where they arrive]
     #[arg(long, value_name = "BYTES")]
     datagram_bytes: Option<usize>,
     /// Skip the unpacked and the packed baseline

@@ -33,6 +33,16 @@ const HEAD_BYTES: usize = FRAME_HEADER_BYTES + COMMAND_PREFIX_BYTES;
 pub const INNER_REACH: u64 = 2 * RUN_COMMANDS_MAX as u64;
 const _: () = assert!(super::span((HEAD_BYTES + RUN_BYTES_MAX) as u32) < UNPACKED as u64);
 
+/// Where a reply's length starts in its word.
+pub const REPLY_LENGTH_SHIFT: u32 = 17;
+
+/// The word before a reply in a run of replies. `answer` is 0, or the rejection code with bit 16 set.
+#[inline(always)]
+#[must_use]
+pub fn reply_word(length: u32, answer: u32) -> [u8; LENGTH_BYTES] {
+    (length << REPLY_LENGTH_SHIFT | answer).to_le_bytes()
+}
+
 /// Whether `position` can only be that of a command inside a run.
 #[inline]
 #[must_use]

@@ -339,7 +339,7 @@ impl Carried {
             return;
         }
         if self.mac.as_mut().is_some_and(|mac| {
-            !mac.verify_message(header.as_bytes(), reply, envelope.sequence.get())
+            !mac.verify_message(header.as_bytes(), [reply], envelope.sequence.get())
         }) {
             return self.retry(now);
         }

@@ -6,6 +6,7 @@ use crate::outbox::Outbox;
 use quorate_base::limits::LANE_MESSAGE_BYTES_MAX;
 use quorate_base::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
 use quorate_base::types::Nanos;
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::channel::message::{AnswerHeader, RequestHeader};
 
 impl Session {
@@ -65,7 +66,7 @@ impl Session {
     ) {
         while self.is_open() && self.end.has_message() {
             let mut bytes = 0;
-            let valid = self.end.messages(&self.pool).all(|message| {
+            let valid = self.end.messages(&self.pool, &Lent::NONE).all(|message| {
                 bytes += message.span();
                 take(&message.answer(), self.reply.contiguous(message.payload))
             });

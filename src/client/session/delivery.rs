@@ -4,6 +4,7 @@ use super::{Phase, Session};
 use crate::answers::{RunAnswers, Verdict, judge};
 use crate::{Answer, CloseCause, Outcome, Request};
 use quorate_base::types::{ClientSequence, Nanos};
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::channel::message::AnswerKind;
 use quorate_stream::channel::packed::ANSWER_RUN;
 
@@ -45,7 +46,7 @@ impl Session {
     ) -> Option<Verdict> {
         let acknowledged = self.end.acknowledged();
         let (mut bytes, mut last) = (0, None);
-        for message in self.end.messages(&self.pool) {
+        for message in self.end.messages(&self.pool, &Lent::NONE) {
             let header = message.answer();
             if header.outcome == ANSWER_RUN {
                 last = Some(Verdict::Run);
@@ -84,7 +85,7 @@ impl Session {
     /// Delivers the packed replies at the front of the channel.
     #[inline(never)]
     fn deliver_packed(&mut self, now: Nanos, handler: &mut impl FnMut(Answer<'_>)) {
-        let Some(message) = self.end.messages(&self.pool).next() else { return };
+        let Some(message) = self.end.messages(&self.pool, &Lent::NONE).next() else { return };
         let (header, bytes) = (message.answer(), message.span());
         let mut answers = RunAnswers::new(&header, self.reply.contiguous(message.payload));
         while let Some(request) = answers.peek() {
@@ -118,7 +119,7 @@ impl Session {
             ClientSequence(waits.unwrap_or(self.protocol.next_command).0 - 1);
         self.waits_since = now;
         self.gather.release();
-        self.end.consume_burst(now, &mut self.pool, bytes);
+        self.end.consume_burst(now, &mut self.pool, &Lent::NONE, bytes);
         if let Some(asked) = self.asked_at.take() {
             self.reply_time.sample(now.since(asked));
             self.end.set_reply_time(self.reply_time);

@@ -406,7 +406,7 @@ pub const KEYS: &[Key] = &[
         "transport.datagram_bytes",
         bytes(DATAGRAM_BYTES_MIN as u64, DATAGRAM_BYTES_MAX as u64),
         Default::Number(DATAGRAM_BYTES_DEFAULT as u64),
-        "Largest UDP payload that the node or client sends, header included. Smaller datagrams are used on a path that drops these. With the default size, the leader also sends 8,448 bytes to each member that jumbo frames reach by unicast. Any size is received.",
+        "Largest UDP payload that the node or client sends, header included. Smaller datagrams are used on a path that drops these. With the default size, unicast paths that carry 8,448 or 65,472 bytes use that size. Any size is received.",
     ),
     key(
         "transport.socket_buffer_bytes",
@@ -538,7 +538,7 @@ pub const KEYS: &[Key] = &[
         "catch_up.bytes_per_second",
         bytes(1 << 20, 1 << 40),
         Default::Number(CATCH_UP_BYTES_PER_SECOND_DEFAULT),
-        "Rate limit for sending log segments and snapshots to lagging nodes, in total, on top of the log's growth. Does not apply to a node that is about to lead.",
+        "Rate limit for sending log segments and snapshots to lagging nodes, in total. Each also gets twice the log's growth. Does not apply to a node that is about to lead.",
     ),
     key(
         "edge.listen",

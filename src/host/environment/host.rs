@@ -16,7 +16,7 @@ use crate::client::session::{ConnectError, ConnectOptions};
 use crate::config::Settings;
 use crate::environment::tls::TlsCatchUp;
 use crate::security::certificates::Credentials;
-use quorate_base::limits::{DATAGRAM_BYTES_DEFAULT, HOT_WINDOWS_MIN};
+use quorate_base::limits::HOT_WINDOWS_MIN;
 use quorate_base::link::{Shared, Wake};
 use quorate_base::types::{GroupId, Nanos};
 use quorate_io::disk::files::FileDisk;
@@ -41,7 +41,7 @@ impl Transport for Host {
 
     fn network(&self, settings: &Settings, _: Arc<dyn Wake>) -> Result<UdpNetwork, NodeError> {
         let (udp, auto) = udp_settings(settings, settings.transport.kind);
-        let mut network = match auto.as_ref().map(UdpNetwork::open) {
+        let network = match auto.as_ref().map(UdpNetwork::open) {
             None => UdpNetwork::open(&udp).map_err(NodeError::Network)?,
             Some(Ok(mut network)) => {
                 network.make_multicast_optional();
@@ -54,9 +54,6 @@ impl Transport for Host {
                 network
             }
         };
-        if settings.transport.datagram_bytes == DATAGRAM_BYTES_DEFAULT {
-            network.allow_jumbo();
-        }
         Ok(network)
     }
 

@@ -83,6 +83,13 @@ impl Files {
         directories.iter().filter_map(lowest).min().filter(|&first| first > position)
     }
 
+    /// Whether a hot segment holds `position`, and no frame is published there. Stale bytes may follow.
+    pub(super) fn hot_log_ends_at(&self, position: Position) -> bool {
+        let mut word = [u8::MAX; 4];
+        let is_unpublished = self.read(position, &mut word).is_ok() && word == [0; 4];
+        is_unpublished && matches!(*self.open.borrow(), Some((_, _, Tier::Hot)))
+    }
+
     /// Time of the frame at a segment's start.
     pub(super) fn time_at(&self, position: Position) -> Option<Timestamp> {
         let mut bytes = [0; FRAME_HEADER_BYTES];
@@ -120,7 +127,7 @@ impl LogBytes for Files {
 }
 
 /// Whether the node may have recycled a hot file during the last read. The node either truncates
-/// such a file from its end, or zeroes it starting with the header page.
+/// such a file from its end, or zeroes its header page before it reuses it.
 fn was_given_back(file: &File, base: Position, was_short: bool) -> io::Result<bool> {
     fence(Ordering::SeqCst);
     Ok((was_short && file.metadata()?.nlink() == 0) || !is_entered(file, base)?)

@@ -473,6 +473,9 @@ impl LogReader {
     /// stale bytes of a recycled file are not data. Unreadable bytes are.
     #[must_use]
     pub fn has_data_from(&self, position: Position) -> bool {
+        if self.walker.source().hot_log_ends_at(position) {
+            return false;
+        }
         let end = position.segment_base(self.segment_bytes()).plus(self.segment_bytes());
         Remainder::of(self.walker.source(), position..end, position).data_end.is_some()
     }

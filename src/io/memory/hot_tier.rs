@@ -15,6 +15,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
+use super::huge_pages;
 use super::mapping::{MappedMemory, MappedView, map_segment};
 use super::shared_page::SHARED_WORDS_FILE;
 use super::spares::Spares;
@@ -150,7 +151,7 @@ pub struct MappedHotTier {
     new: bool,
     spares: Spares,
     /// The most recently created segment, if it is a recycled spare that has not been opened yet.
-    /// It is already zeroed and mapped.
+    /// It is already mapped.
     wiped: Option<(Position, (MappedMemory, MappedView))>,
     /// Declared after `spares`, so that the tier stays locked until they have been removed.
     lock: Held,
@@ -220,6 +221,17 @@ impl MappedHotTier {
         SEGMENT_HEADER_BYTES as u64 + self.segment_bytes
     }
 
+    /// Turns a spare into the segment at `base`, with `wiped_bytes` of its payload zeroed.
+    fn take_spare(&mut self, base: Position, wiped_bytes: u64) -> bool {
+        let path = self.path(base);
+        if !matches!(path.try_exists(), Ok(false)) {
+            return false;
+        }
+        let Some(mapped) = self.spares.take(&path, wiped_bytes) else { return false };
+        self.wiped = Some((base, mapped));
+        true
+    }
+
     fn take_wiped(&mut self, base: Position) -> Option<(MappedMemory, MappedView)> {
         self.wiped.take_if(|(of, _)| *of == base).map(|(_, mapped)| mapped)
     }
@@ -230,18 +242,21 @@ impl HotTier for MappedHotTier {
     type View = MappedView;
 
     fn create(&mut self, base: Position) -> io::Result<()> {
-        let path = self.path(base);
-        if !path.try_exists()?
-            && let Some(mapped) = self.spares.take(&path)
-        {
-            self.wiped = Some((base, mapped));
+        if self.take_spare(base, self.segment_bytes) {
             return Ok(());
         }
-        let file = self.owner.create(File::options().write(true), &path, 0o600)?;
+        let file =
+            self.owner.create(File::options().read(true).write(true), &self.path(base), 0o600)?;
         overwrite_in_place(&file);
-        file.set_len(self.file_bytes())
+        file.set_len(self.file_bytes())?;
+        if is_in_memory(&file) {
+            let _ = huge_pages::allocate(&file, self.file_bytes() as usize); // `populate` allocates the rest
+        }
+        Ok(())
     }
-
+    fn reuse(&mut self, base: Position) -> bool {
+        self.take_spare(base, size_of::<u32>() as u64)
+    }
     fn populate(&mut self, base: Position, offset: u64, length: u64) -> io::Result<()> {
         let end = offset.checked_add(length).filter(|&end| end <= self.file_bytes());
         let end = end.ok_or(io::ErrorKind::InvalidInput)?;

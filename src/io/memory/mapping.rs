@@ -9,14 +9,13 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::sync::{Arc, Weak};
 
-use memmap2::{MmapOptions, MmapRaw};
-
+use super::huge_pages::AlignedMap;
 use crate::process::background;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_journal::{SegmentMemory, SegmentView};
 
 /// Page tables are filled in pieces of this many bytes, so that the kernel's lock on them is never held for long.
-const POPULATE_BYTES: usize = 4 * background::PIECE_BYTES;
+const POPULATE_BYTES: usize = 64 * 1024;
 /// The memory of a removed file is released in pieces of this many bytes.
 const RELEASE_BYTES: usize = 2 * POPULATE_BYTES;
 /// Smallest page of any host this runs on.
@@ -73,54 +72,31 @@ impl Retired {
         Arc::get_mut(&mut self.0).is_some()
     }
 
-    /// Zeroes the segment, starting with the header page.
+    /// Zeroes the header page, and then the first `bytes` of the payload.
     ///
     /// # Errors
     /// The kernel cannot supply some of its pages.
-    pub(crate) fn wipe(mut self) -> io::Result<(MappedMemory, MappedView)> {
+    pub(crate) fn wipe(mut self, bytes: u64) -> io::Result<(MappedMemory, MappedView)> {
         assert!(self.is_alone(), "nobody sees a segment change");
         populate(&self.0.raw, &self.0.file)?;
         let (mut memory, view) = share(self.0);
         memory.header_mut().fill(0);
         fence(Ordering::SeqCst);
         let mut at = 0;
-        while at < memory.payload_bytes() {
-            let length = background::piece((memory.payload_bytes() - at) as usize);
-            zero_past_cache(memory.bytes_mut(at, length));
+        while at < bytes {
+            let length = background::piece((bytes - at) as usize);
+            memory.bytes_mut(at, length).fill(0);
             at += length as u64;
         }
         Ok((memory, view))
     }
 }
 
-/// Zeroes `bytes` with streaming stores, which neither read them nor evict the core's cached data.
-#[cfg(target_arch = "x86_64")]
-fn zero_past_cache(bytes: &mut [u8]) {
-    use core::arch::x86_64::{__m128i, _mm_sfence, _mm_stream_si128};
-    // SAFETY: any 16 bytes are a valid vector.
-    let (before, vectors, after) = unsafe { bytes.align_to_mut::<__m128i>() };
-    before.fill(0);
-    after.fill(0);
-    // SAFETY: as above.
-    let zero: __m128i = unsafe { core::mem::zeroed() };
-    for vector in vectors {
-        // SAFETY: the reference is aligned and exclusive, and the fence precedes any other access.
-        unsafe { _mm_stream_si128(vector, zero) };
-    }
-    // SAFETY: every x86-64 processor has this instruction.
-    unsafe { _mm_sfence() };
-}
-
-#[cfg(not(target_arch = "x86_64"))]
-fn zero_past_cache(bytes: &mut [u8]) {
-    bytes.fill(0);
-}
-
 /// A mapped segment file. If the file has been removed, dropping this frees its memory in pieces,
 /// because freeing it all at once would occupy a CPU for milliseconds.
 #[derive(Debug)]
 struct Mapping {
-    raw: MmapRaw,
+    raw: AlignedMap,
     file: File,
 }
 
@@ -164,7 +140,7 @@ pub(crate) fn map_segment(
     payload_bytes: u64,
 ) -> io::Result<(MappedMemory, MappedView)> {
     let length = SEGMENT_HEADER_BYTES + payload_bytes as usize;
-    let raw = MmapOptions::new().len(length).map_raw(file)?;
+    let raw = AlignedMap::new(file, length)?;
     populate(&raw, file)?;
     Ok(share(Arc::new(Mapping { raw, file: file.try_clone()? })))
 }
@@ -180,7 +156,7 @@ fn share(mapping: Arc<Mapping>) -> (MappedMemory, MappedView) {
     (memory, MappedView { payload, mapping })
 }
 
-fn populate(raw: &MmapRaw, file: &File) -> io::Result<()> {
+fn populate(raw: &AlignedMap, file: &File) -> io::Result<()> {
     for offset in (0..raw.len()).step_by(POPULATE_BYTES) {
         let length = POPULATE_BYTES.min(raw.len() - offset);
         background::give_way();
@@ -198,7 +174,7 @@ fn populate(raw: &MmapRaw, file: &File) -> io::Result<()> {
 }
 
 /// Provokes the write fault of every page without changing a byte.
-fn touch(raw: &MmapRaw, file: &File) -> io::Result<()> {
+fn touch(raw: &AlignedMap, file: &File) -> io::Result<()> {
     if file.metadata()?.blocks() * 512 < raw.len() as u64 {
         return Err(io::Error::new(io::ErrorKind::StorageFull, "the segment file has holes"));
     }
@@ -354,7 +330,7 @@ mod tests {
         let directory = TestDirectory::new("touch");
         let file = segment(&directory);
         file.write_all_at(&[5; 5000], 3000).unwrap();
-        let raw = MmapOptions::new().map_raw(&file).unwrap();
+        let raw = AlignedMap::new(&file, SEGMENT_HEADER_BYTES + PAYLOAD as usize).unwrap();
         touch(&raw, &file).unwrap();
         let mut read = [0; 5000];
         file.read_exact_at(&mut read, 3000).unwrap();
@@ -362,7 +338,7 @@ mod tests {
         let path = directory.path().join("sparse");
         let sparse = File::options().read(true).write(true).create_new(true).open(path).unwrap();
         sparse.set_len(SEGMENT_HEADER_BYTES as u64 + PAYLOAD).unwrap();
-        let raw = MmapOptions::new().map_raw(&sparse).unwrap();
+        let raw = AlignedMap::new(&sparse, SEGMENT_HEADER_BYTES + PAYLOAD as usize).unwrap();
         assert_eq!(touch(&raw, &sparse).unwrap_err().kind(), io::ErrorKind::StorageFull);
     }
 

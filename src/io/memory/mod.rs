@@ -3,6 +3,7 @@
 pub mod bus_error;
 pub mod heap;
 pub mod hot_tier;
+mod huge_pages;
 pub mod mapping;
 pub mod reserve;
 pub mod shared_page;

@@ -1,9 +1,9 @@
 //! Recycles hot segments that the log no longer needs.
 //!
-//! Allocating, mapping, unmapping and freeing a segment takes many times as long as zeroing it, and
-//! each unmapping interrupts the core thread. So a released file is renamed to a spare at once, and
-//! zeroed when no thread of this process holds it. It gets a segment's name again only after that,
-//! so a crash never leaves old bytes under a new name.
+//! Allocating, mapping, unmapping and freeing a segment takes milliseconds, and each unmapping
+//! interrupts the core thread. So a released file is renamed to a spare at once, and reused when no
+//! thread of this process holds it. It gets a segment's name only after its header page and its first
+//! publish word are zero, so a crash never leaves readable old frames under a new name.
 //!
 //! Readers in other processes may still have the file open. Its header page is zeroed first, and
 //! they check that page after each read.
@@ -74,16 +74,20 @@ impl Spares {
         slot.held.is_some()
     }
 
-    /// Zeroes an unused spare and renames it to `path`. Any other unused spare is left over from a
+    /// Zeroes the start of an unused spare and renames it to `path`. Any other unused spare is left over from a
     /// backlog, and is removed.
-    pub(super) fn take(&mut self, path: &Path) -> Option<(MappedMemory, MappedView)> {
+    pub(super) fn take(
+        &mut self,
+        path: &Path,
+        wiped_bytes: u64,
+    ) -> Option<(MappedMemory, MappedView)> {
         let mut taken = None;
         for slot in &mut self.slots {
             if !slot.held.as_mut().is_some_and(Retired::is_alone) {
                 continue;
             }
             if taken.is_none() {
-                let wiped = slot.held.take().and_then(|retired| retired.wipe().ok());
+                let wiped = slot.held.take().and_then(|retired| retired.wipe(wiped_bytes).ok());
                 taken = wiped.filter(|_| fs::rename(&slot.path, path).is_ok());
             }
             slot.clear();
@@ -201,5 +205,19 @@ mod tests {
         assert_eq!(spares(&directory), 0);
         fs::write(directory.join(SPARE_NAMES[1]), "of a process that was killed").unwrap();
         assert_eq!(spares(open(&data).directory()), 0);
+    }
+
+    #[test]
+    fn reused_segment_shows_no_frame_and_is_not_zeroed() {
+        let data = TestDirectory::new("spare-stale");
+        let mut tier = open(&data);
+        let (view, _) = used(&mut tier, 0);
+        tier.remove(Position(0)).unwrap();
+        assert!(!tier.reuse(Position(SEGMENT)), "a reader still holds it");
+        drop(view);
+        assert!(tier.reuse(Position(SEGMENT)));
+        let (mut memory, _) = tier.open(Position(SEGMENT)).unwrap();
+        assert_eq!(memory.header_mut(), [0; 4096]);
+        assert_eq!(memory.bytes(0, 8), [0, 0, 0, 0, 7, 7, 7, 7]);
     }
 }

@@ -7,31 +7,33 @@
 use core::ops::Range;
 use std::io::{self, IoSlice};
 
+use arrayvec::ArrayVec;
 use socket2::{MsgHdr, SockAddr, Socket};
-use zerocopy::little_endian::U64;
 use zerocopy::{Immutable, IntoBytes};
 
 use super::cipher::{Cipher, OVERHEAD_BYTES};
 use super::udp::NetworkCounters;
-use quorate_base::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
+use super::unsent::Unsent;
+use quorate_base::limits::DATAGRAM_BYTES_MAX;
 use quorate_stream::auth::authenticator::Authenticator;
 use quorate_stream::auth::keys::KeyKind;
-use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
+use quorate_stream::transport::datagram::DatagramHeader;
+use quorate_stream::transport::pieces::{PIECES_MAX, Pieces};
 
 /// The most datagrams in one train: `UDP_MAX_SEGMENTS` of the oldest kernels that support GSO.
 pub(super) const TRAIN_DATAGRAMS_MAX: usize = 64;
 /// Bytes of one train, at most: the largest UDP payload over IPv6.
 const TRAIN_BYTES_MAX: usize = 65_487;
-/// Slices per datagram: header, prefix, body, tag.
-const SLICES: usize = 4;
+/// The most slices of one call. Each datagram adds its head, and may split a piece.
+const SLICES_MAX: usize = PIECES_MAX + 2 * TRAIN_DATAGRAMS_MAX;
 /// `UDP_SEGMENT`, the option and its control message (`linux/udp.h`).
 const UDP_SEGMENT: i32 = 103;
 
 /// The sending half of a socket.
 #[derive(Debug)]
 pub(super) struct Batcher {
-    headers: Box<[DatagramHeader]>,
-    tags: Box<[U64]>,
+    /// The datagrams of a train without their bodies, back to back. One slice thus holds a MAC and the next head.
+    seams: Box<[u8]>,
     /// The datagrams of an encrypted train, back to back.
     ciphertext: Box<[u8]>,
     offload: bool,
@@ -51,30 +53,10 @@ struct SegmentControl {
     rest: [u8; 6],
 }
 
-/// The rest of a message that is being cut into datagrams.
-pub(super) struct Unsent<'a> {
-    /// Repeated in every datagram, after the header.
-    pub(super) prefix: &'a [u8],
-    /// The most of `bytes` that one datagram carries.
-    pub(super) each: usize,
-    /// The datagrams exceed the configured size, so they are lost rather than fragmented.
-    pub(super) is_jumbo: bool,
-    pub(super) bytes: &'a [u8],
-    /// How many bytes came before `bytes`.
-    pub(super) offset: u64,
-}
-
-impl<'a> Unsent<'a> {
-    /// One datagram of the usual size.
-    pub(super) fn whole(prefix: &'a [u8], bytes: &'a [u8]) -> Unsent<'a> {
-        Unsent { prefix, each: bytes.len(), is_jumbo: false, bytes, offset: 0 }
-    }
-}
-
 /// Datagrams that are ready to send. Their headers and MACs are stored in the `Batcher`.
 pub(super) struct Train<'a> {
-    prefix: &'a [u8],
-    bytes: &'a [u8],
+    bytes: Pieces<'a>,
+    head_bytes: usize,
     /// Bytes that the MAC or the encryption adds to each datagram.
     tag_bytes: usize,
     encrypted: bool,
@@ -86,10 +68,9 @@ pub(super) struct Train<'a> {
 
 impl Batcher {
     /// With `offload`, trains go out in one call.
-    pub(super) fn new(template: DatagramHeader, offload: bool) -> Self {
+    pub(super) fn new(offload: bool) -> Self {
         Self {
-            headers: vec![template; TRAIN_DATAGRAMS_MAX].into_boxed_slice(),
-            tags: vec![U64::new(0); TRAIN_DATAGRAMS_MAX].into_boxed_slice(),
+            seams: vec![0; DATAGRAM_BYTES_MAX].into_boxed_slice(),
             ciphertext: vec![0; DATAGRAM_BYTES_MAX].into_boxed_slice(),
             offload,
             errno: None,
@@ -120,11 +101,13 @@ impl Batcher {
         header: &DatagramHeader,
         unsent: &mut Unsent<'a>,
     ) -> Train<'a> {
-        let tag_bytes = guard.tag_bytes();
-        let train = self.number_train(guard, header, unsent, tag_bytes);
-        if guard.is_keyed() {
-            for (n, place) in self.tags[..train.datagrams].iter_mut().enumerate() {
-                *place = guard.tag(&self.headers[n], [train.prefix, train.body(n)]);
+        let train = self.plan_train(unsent, guard.tag_bytes());
+        let seams = self.seams.chunks_exact_mut(train.head_bytes + train.tag_bytes);
+        for seam in seams.take(train.datagrams) {
+            let (head, tag) = seam.split_at_mut(train.head_bytes);
+            let (numbered, body) = unsent.take(guard, header, train.each, head);
+            if guard.is_keyed() {
+                tag.copy_from_slice(guard.tag_pieces(&numbered, head, body).as_bytes());
             }
         }
         train
@@ -139,39 +122,56 @@ impl Batcher {
         header: &DatagramHeader,
         unsent: &mut Unsent<'a>,
     ) -> Train<'a> {
-        let train = self.number_train(guard, header, unsent, OVERHEAD_BYTES);
-        let kind = KeyKind::of(header);
-        for (n, numbered) in self.headers[..train.datagrams].iter().enumerate() {
-            let parts = [numbered.as_bytes(), train.prefix, train.body(n)];
-            cipher.encrypt(kind, &parts, &mut self.ciphertext[train.place(n)]);
+        let train = self.plan_train(unsent, OVERHEAD_BYTES);
+        let head = &mut self.seams[..train.head_bytes];
+        for datagram in self.ciphertext[..train.total_bytes()].chunks_mut(train.segment_bytes()) {
+            let (_, body) = unsent.take(guard, header, train.each, head);
+            cipher.encrypt_pieces(
+                KeyKind::of(header),
+                core::iter::once(&*head).chain(body),
+                datagram,
+            );
         }
         Train { encrypted: true, ..train }
     }
 
     #[inline(always)]
-    fn number_train<'a>(
-        &mut self,
-        guard: &mut Authenticator,
-        header: &DatagramHeader,
-        unsent: &mut Unsent<'a>,
-        tag_bytes: usize,
-    ) -> Train<'a> {
-        let Unsent { prefix, each, is_jumbo, bytes, offset } = *unsent;
-        let datagram = DATAGRAM_HEADER_BYTES + prefix.len() + each + tag_bytes;
-        let most =
-            if self.offload { (TRAIN_BYTES_MAX / datagram).min(TRAIN_DATAGRAMS_MAX) } else { 1 };
-        let datagrams = bytes.len().div_ceil(each).clamp(1, most.max(1));
-        let (body, rest) = bytes.split_at(bytes.len().min(datagrams * each));
-        (unsent.bytes, unsent.offset) = (rest, offset + body.len() as u64);
-        for (n, place) in self.headers[..datagrams].iter_mut().enumerate() {
-            *place = *header;
-            place.position.set(header.position.get() + offset + (n * each) as u64);
-            if n + 1 < datagrams || !rest.is_empty() {
-                place.flags &= !FLAG_PADS;
-            }
-            guard.number(place);
+    fn plan_train<'a>(&self, unsent: &Unsent<'a>, tag_bytes: usize) -> Train<'a> {
+        let Unsent { each, is_jumbo, .. } = *unsent;
+        let head_bytes = unsent.head_bytes();
+        let fitting = TRAIN_BYTES_MAX / (head_bytes + each + tag_bytes);
+        let most = if self.offload { fitting.clamp(1, TRAIN_DATAGRAMS_MAX) } else { 1 };
+        let datagrams = unsent.bytes.len().div_ceil(each).clamp(1, most);
+        let bytes = unsent.bytes.clone().split_front(datagrams * each);
+        Train { bytes, head_bytes, tag_bytes, encrypted: false, is_jumbo, each, datagrams }
+    }
+
+    /// Passes `send` the bytes of some consecutive datagrams of the train.
+    fn with_slices<T>(
+        &self,
+        train: &Train<'_>,
+        datagrams: Range<usize>,
+        send: impl FnOnce(&[IoSlice<'_>]) -> T,
+    ) -> T {
+        if train.encrypted {
+            let start = datagrams.start * train.segment_bytes();
+            let end = train.total_bytes().min(datagrams.end * train.segment_bytes());
+            return send(&[IoSlice::new(&self.ciphertext[start..end])]);
         }
-        Train { prefix, bytes: body, tag_bytes, encrypted: false, is_jumbo, each, datagrams }
+        let seam_bytes = train.head_bytes + train.tag_bytes;
+        let seams = &self.seams[datagrams.start * seam_bytes..datagrams.end * seam_bytes];
+        let (head, mut seams) = seams.split_at(train.head_bytes);
+        let mut bytes = train.bytes.clone();
+        let _earlier = bytes.split_front(datagrams.start * train.each);
+        let mut slices = ArrayVec::<_, SLICES_MAX>::new();
+        slices.push(IoSlice::new(head));
+        for _ in datagrams {
+            let (seam, later) = seams.split_at(seam_bytes.min(seams.len()));
+            slices.extend(bytes.split_front(train.each).map(IoSlice::new));
+            slices.push(IoSlice::new(seam));
+            seams = later;
+        }
+        send(&slices)
     }
 
     /// Sends the train to one address. Returns whether the socket's buffer was full.
@@ -194,32 +194,17 @@ impl Batcher {
         train: &Train<'_>,
         counters: &mut NetworkCounters,
     ) -> io::Result<()> {
-        let (headers, tags, ciphertext) = (&self.headers, &self.tags, &self.ciphertext);
-        let slices_of = |n: usize| {
-            if train.encrypted {
-                let whole: [&[u8]; SLICES] = [&ciphertext[train.place(n)], &[], &[], &[]];
-                whole.map(IoSlice::new)
-            } else {
-                train.slices(&headers[n], &tags[n], n)
-            }
-        };
-        if train.datagrams == 1 && !train.is_jumbo {
-            return send_one(socket, to, &slices_of(0), counters);
-        }
-        let mut slices = [IoSlice::new(&[]); SLICES * TRAIN_DATAGRAMS_MAX];
-        for (n, place) in slices.chunks_exact_mut(SLICES).take(train.datagrams).enumerate() {
-            place.copy_from_slice(&slices_of(n));
-        }
-        let slices = &slices[..SLICES * train.datagrams];
-        if self.offload {
-            let segment = DATAGRAM_HEADER_BYTES + train.prefix.len() + train.each + train.tag_bytes;
-            self.control.segment = segment as u16;
-            let message = MsgHdr::new()
-                .with_addr(to)
-                .with_buffers(slices)
-                .with_control(self.control.as_bytes());
+        if self.offload && (train.datagrams > 1 || train.is_jumbo) {
+            self.control.segment = train.segment_bytes() as u16;
             counters.send_calls += 1;
-            match retry(|| socket.sendmsg(&message, 0)) {
+            let sent = self.with_slices(train, 0..train.datagrams, |slices| {
+                let message = MsgHdr::new()
+                    .with_addr(to)
+                    .with_buffers(slices)
+                    .with_control(self.control.as_bytes());
+                retry(|| socket.sendmsg(&message, 0))
+            });
+            match sent {
                 Ok(bytes) => {
                     counters.sent(train.datagrams, bytes);
                     return Ok(());
@@ -245,38 +230,23 @@ impl Batcher {
             return Ok(());
         }
         let mut result = Ok(());
-        for datagram in slices.chunks_exact(SLICES) {
-            result = send_one(socket, to, datagram, counters).and(result);
+        for n in 0..train.datagrams {
+            let sent =
+                self.with_slices(train, n..n + 1, |slices| send_one(socket, to, slices, counters));
+            result = sent.and(result);
         }
         result
     }
 }
 
 impl Train<'_> {
-    fn body(&self, n: usize) -> &[u8] {
-        let start = n * self.each;
-        &self.bytes[start..self.bytes.len().min(start + self.each)]
+    /// The size of every datagram except the last.
+    fn segment_bytes(&self) -> usize {
+        self.head_bytes + self.each + self.tag_bytes
     }
 
-    /// Where a datagram lies if all are written back to back.
-    fn place(&self, n: usize) -> Range<usize> {
-        let around = DATAGRAM_HEADER_BYTES + self.prefix.len() + self.tag_bytes;
-        let start = n * (around + self.each);
-        start..start + around + self.body(n).len()
-    }
-
-    fn slices<'b>(
-        &'b self,
-        header: &'b DatagramHeader,
-        tag: &'b U64,
-        n: usize,
-    ) -> [IoSlice<'b>; SLICES] {
-        [
-            IoSlice::new(header.as_bytes()),
-            IoSlice::new(self.prefix),
-            IoSlice::new(self.body(n)),
-            IoSlice::new(&tag.as_bytes()[..self.tag_bytes]),
-        ]
+    fn total_bytes(&self) -> usize {
+        self.bytes.len() + self.datagrams * (self.head_bytes + self.tag_bytes)
     }
 }
 
@@ -313,8 +283,10 @@ fn retry(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<usize> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use quorate_base::limits::DATAGRAM_HEADER_BYTES;
     use quorate_base::types::{GroupId, Leadership};
-    use quorate_stream::transport::datagram::{DatagramKind, FLAG_REPAIR};
+    use quorate_stream::transport::datagram::{DatagramKind, FLAG_PADS, FLAG_REPAIR};
+    use zerocopy::FromBytes;
 
     fn header() -> DatagramHeader {
         let mut header =
@@ -336,12 +308,14 @@ mod tests {
             each in 1_usize..66_000,
             prefix in 0_usize..64,
             offload: bool,
+            pieces in 1..=PIECES_MAX,
         ) {
             let length = length.min(each * 300);
             let bytes: Vec<u8> = (0..length).map(|n| (n % 251) as u8).collect();
             let prefix = vec![9; prefix];
-            let (mut batcher, mut guard) = (Batcher::new(header(), offload), Authenticator::default());
-            let mut unsent = Unsent { prefix: &prefix, each, is_jumbo: false, bytes: &bytes, offset: 0 };
+            let (mut batcher, mut guard) = (Batcher::new(offload), Authenticator::default());
+            let pieces: Vec<_> = bytes.chunks(length / pieces + 1).collect();
+            let mut unsent = Unsent { each, bytes: Pieces::new(&pieces), ..Unsent::whole(&prefix, &[]) };
             let (mut position, mut counter) = (1_000, 0);
             loop {
                 let train = batcher.next_train(&mut guard, &header(), &mut unsent);
@@ -349,16 +323,18 @@ mod tests {
                 prop_assert!(train.datagrams <= TRAIN_DATAGRAMS_MAX);
                 let size = DATAGRAM_HEADER_BYTES + prefix.len() + each;
                 prop_assert!(train.datagrams == 1 || train.datagrams * size <= TRAIN_BYTES_MAX);
-                for (n, sent) in batcher.headers[..train.datagrams].iter().enumerate() {
-                    let [head, before, body, tag] = train.slices(sent, &batcher.tags[n], n);
-                    prop_assert!(tag.is_empty());
-                    prop_assert_eq!(&head[..], sent.as_bytes());
-                    prop_assert_eq!(&before[..], &prefix[..]);
+                let join = |slices: &[IoSlice<'_>]| slices.iter().map(|it| &it[..]).collect::<Vec<_>>().concat();
+                let whole = batcher.with_slices(&train, 0..train.datagrams, join);
+                for (n, datagram) in whole.chunks(size).enumerate() {
+                    prop_assert_eq!(datagram, batcher.with_slices(&train, n..n + 1, join));
+                    let (sent, rest) = DatagramHeader::ref_from_prefix(datagram).unwrap();
+                    let (before, body) = rest.split_at(prefix.len());
+                    prop_assert_eq!(before, &prefix[..]);
                     prop_assert_eq!(sent.position.get(), position);
                     counter += 1;
                     prop_assert_eq!(sent.counter.get(), counter);
                     let start = (position - 1_000) as usize;
-                    prop_assert_eq!(&body[..], &bytes[start..start + body.len()]);
+                    prop_assert_eq!(body, &bytes[start..start + body.len()]);
                     position += body.len() as u64;
                     let last = position == 1_000 + length as u64;
                     prop_assert!(body.len() == each || last);

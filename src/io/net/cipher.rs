@@ -215,6 +215,15 @@ impl Cipher {
     /// Fills `datagram` with the encryption of the concatenated `parts`, which must be
     /// [`OVERHEAD_BYTES`] shorter. Without a key of this kind it fills in zeros.
     pub fn encrypt(&mut self, kind: KeyKind, parts: &[&[u8]], datagram: &mut [u8]) {
+        self.encrypt_pieces(kind, parts.iter().copied(), datagram);
+    }
+
+    pub(super) fn encrypt_pieces<'a>(
+        &mut self,
+        kind: KeyKind,
+        parts: impl IntoIterator<Item = &'a [u8]>,
+        datagram: &mut [u8],
+    ) {
         self.counter = self.counter.checked_add(1).expect("2^64 datagrams take centuries");
         let (counter, epoch) = (self.counter, self.counter >> EPOCH_BITS);
         let sending = &mut self.sending[kind as usize];

@@ -12,9 +12,10 @@ use std::collections::BinaryHeap;
 use super::error::NetworkError;
 use quorate_base::prng::{Prng, Share};
 use quorate_base::types::{Nanos, NodeId};
+use quorate_stream::auth::keys::ENCRYPTION_BYTES;
 use quorate_stream::transport::datagram::DatagramHeader;
 use quorate_stream::transport::network::{Destination, Network};
-use quorate_stream::transport::path_mtu::DATAGRAM_BYTES_JUMBO;
+use quorate_stream::transport::path_mtu::JUMBO_SIZES;
 
 /// The most datagrams, and bytes, that can be delayed at once. Further datagrams pass immediately
 /// and are counted.
@@ -266,9 +267,12 @@ impl FaultLayer {
     }
 
     fn arrive(&mut self, inner: &impl Arrivals, index: usize, now: Nanos) {
-        // No slot could delay a jumbo datagram. Without its probe, the leader keeps to the usual size.
+        // No slot could delay a jumbo datagram. Without its probe, the sender keeps to the usual size.
         let length = inner.arrived(index).1.len();
-        if length == DATAGRAM_BYTES_JUMBO && length > self.slot_bytes {
+        // The probe of a channel with its own MAC leaves room for encryption.
+        let is_probe =
+            JUMBO_SIZES.iter().any(|&size| (size - ENCRYPTION_BYTES..=size).contains(&length));
+        if is_probe && length > self.slot_bytes {
             return;
         }
         if self.prng.chance(self.loss) {

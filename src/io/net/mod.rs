@@ -15,3 +15,4 @@ pub mod send_sockets;
 pub mod settings;
 mod socket_option;
 pub mod udp;
+pub(crate) mod unsent;

@@ -23,6 +23,8 @@ pub(super) const TRAIN_BYTES: usize = 65_536;
 const TRAIN_DATAGRAMS_MAX: usize = 128;
 /// Added to the stride of the buffers, so that their first bytes do not all compete for the same cache sets.
 const STRIDE_SKEW_BYTES: usize = 192;
+/// One call receives about this many bytes at most, so that they are still in the cache when they are read.
+const CALL_BYTES: usize = 2 * TRAIN_BYTES;
 /// Room for one control message with an `int`: the length of a train's datagrams.
 const CONTROL_BYTES: usize = 24;
 /// `UDP_GRO`, the option and its control message (`linux/udp.h`).
@@ -36,8 +38,11 @@ pub(super) struct Ring {
     names: Heap<libc::sockaddr_in6>,
     controls: Heap<Control>,
     headers: Heap<libc::mmsghdr>,
-    // Keeps alive what `headers` points to.
-    _vectors: Heap<libc::iovec>,
+    vectors: Heap<libc::iovec>,
+    /// Where the buffers of the last call start in `bytes`. Earlier batches may be kept below that.
+    start: usize,
+    /// Where its last datagram ends.
+    end: usize,
     sources: Box<[SocketAddr]>,
     pieces: Vec<Piece>,
     /// Headers that the last call used, and that must be reset before the next.
@@ -98,7 +103,9 @@ impl Ring {
             names,
             controls,
             headers: Heap::new(headers),
-            _vectors: vectors,
+            vectors,
+            start: 0,
+            end: 0,
             sources: vec![nowhere; slots].into_boxed_slice(),
             pieces: Vec::with_capacity(slots * if offload { TRAIN_DATAGRAMS_MAX } else { 1 }),
             used: slots,
@@ -133,23 +140,36 @@ impl Ring {
     /// Like [`Ring::datagram`], to decrypt it in place.
     pub(super) fn datagram_mut(&mut self, index: usize) -> (SocketAddr, &mut [u8]) {
         let piece = self.pieces[index];
-        let start = piece.slot as usize * self.stride + piece.offset as usize;
+        let start = self.start + piece.slot as usize * self.stride + piece.offset as usize;
         (self.sources[piece.slot as usize], self.bytes.slice_mut(start, piece.length as usize))
     }
 
+    /// All buffers.
+    #[inline(always)]
+    pub(super) fn memory(&self) -> &[u8] {
+        self.bytes.slice(0, self.bytes.length)
+    }
+
+    /// Whether another batch fits after the last one.
+    pub(super) fn can_keep(&self) -> bool {
+        self.end + self.stride <= self.bytes.length
+    }
+
     /// Receives the datagrams that are waiting in `socket`. Those from the node `own` are
-    /// looped-back multicast, and are dropped.
+    /// looped-back multicast, and are dropped. With `keeps`, the bytes of the earlier batches stay.
     pub(super) fn receive(
         &mut self,
         socket: BorrowedFd<'_>,
+        keeps: bool,
         own: Option<NodeId>,
         counters: &mut NetworkCounters,
     ) -> usize {
         self.after_silence = self.used == 0;
         self.reset();
+        self.place_buffers(keeps);
         counters.receive_calls += 1;
         // SAFETY: the headers, and all that they point to, are owned by `self`, live as long as it and are not borrowed now;
-        // their lengths were set by `new` and `reset`.
+        // their lengths were set by `new` and `reset`, and `place_buffers` has checked where the buffers end.
         let received = unsafe {
             libc::recvmmsg(
                 socket.as_raw_fd(),
@@ -166,11 +186,30 @@ impl Ring {
         };
         self.used = filled;
         let full = filled == self.offered;
-        self.offered = if full { (4 * filled).min(self.headers.length) } else { 1 };
+        let mut longest = 1;
         for slot in 0..filled {
             self.index(slot, own, counters);
+            let length = self.headers.get(slot).msg_len as usize;
+            longest = longest.max(length);
+            self.end = (self.start + slot * self.stride + length).next_multiple_of(64);
         }
+        self.offered =
+            if full { (4 * filled).min(self.headers.length).min(CALL_BYTES / longest) } else { 1 };
         self.pieces.len()
+    }
+
+    fn place_buffers(&mut self, keeps: bool) {
+        if keeps {
+            self.offered = self.offered.min((self.bytes.length - self.end) / self.stride);
+        } else {
+            self.end = 0;
+        }
+        self.start = self.end;
+        assert!(self.start + self.offered * self.stride <= self.bytes.length);
+        for slot in 0..self.offered {
+            self.vectors.get_mut(slot).iov_base =
+                self.bytes.pointer(self.start + slot * self.stride).cast();
+        }
     }
 
     fn reset(&mut self) {
@@ -235,7 +274,7 @@ impl Ring {
     }
 
     fn slice(&self, piece: Piece) -> &[u8] {
-        let start = piece.slot as usize * self.stride + piece.offset as usize;
+        let start = self.start + piece.slot as usize * self.stride + piece.offset as usize;
         self.bytes.slice(start, piece.length as usize)
     }
 }
@@ -349,17 +388,17 @@ mod tests {
     fn what_waits_comes_in_order_and_no_more_than_the_ring_holds() {
         let (from, to) = pair();
         let (mut ring, mut counters) = (Ring::new(3, false), NetworkCounters::default());
-        assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 0);
+        assert_eq!(ring.receive(to.as_fd(), false, None, &mut counters), 0);
         for n in 0..5_u8 {
             from.send(&vec![n; usize::from(n) * 10]).unwrap();
         }
-        assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 1);
+        assert_eq!(ring.receive(to.as_fd(), false, None, &mut counters), 1);
         assert_eq!(ring.datagram(0), (from.local_addr().unwrap(), &[][..]));
-        assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 3);
+        assert_eq!(ring.receive(to.as_fd(), false, None, &mut counters), 3);
         assert_eq!(ring.datagram(1).1, [2; 20]);
-        assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 1);
+        assert_eq!(ring.receive(to.as_fd(), false, None, &mut counters), 1);
         assert_eq!(ring.datagram(0).1, [4; 40]);
-        assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 0);
+        assert_eq!(ring.receive(to.as_fd(), false, None, &mut counters), 0);
         assert_eq!((ring.len(), counters.datagrams_received, counters.bytes_received), (0, 5, 100));
     }
 
@@ -369,7 +408,7 @@ mod tests {
         let (mut ring, mut counters) = (Ring::new(2, false), NetworkCounters::default());
         let largest = vec![1; quorate_base::limits::DATAGRAM_BYTES_MAX];
         from.send(&largest).unwrap();
-        assert_eq!(ring.receive(to.as_fd(), None, &mut counters), 1);
+        assert_eq!(ring.receive(to.as_fd(), false, None, &mut counters), 1);
         assert_eq!((ring.datagram(0).1, counters.truncated), (&largest[..], 0));
     }
 
@@ -386,9 +425,26 @@ mod tests {
             );
             from.send(header.as_bytes()).unwrap();
         }
-        assert_eq!(ring.receive(to.as_fd(), Some(NodeId(1)), &mut counters), 0);
-        assert_eq!(ring.receive(to.as_fd(), Some(NodeId(1)), &mut counters), 1);
+        assert_eq!(ring.receive(to.as_fd(), false, Some(NodeId(1)), &mut counters), 0);
+        assert_eq!(ring.receive(to.as_fd(), false, Some(NodeId(1)), &mut counters), 1);
         assert_eq!(counters.own_dropped, 2);
         assert_eq!(DatagramHeader::ref_from_bytes(ring.datagram(0).1).unwrap().node.get(), 2);
+    }
+
+    #[test]
+    fn kept_batches_stay_in_place_until_there_is_no_room() {
+        let (from, to) = pair();
+        let mut ring = Ring::new(2, false);
+        let mut offsets = Vec::new();
+        while ring.can_keep() {
+            from.send(&[offsets.len() as u8; 5000]).unwrap();
+            assert_eq!(ring.receive(to.as_fd(), true, None, &mut NetworkCounters::default()), 1);
+            offsets.push(ring.datagram(0).1.as_ptr().addr() - ring.memory().as_ptr().addr());
+            assert!(offsets.len() < 20);
+        }
+        assert!(offsets.len() > 10);
+        for (n, offset) in offsets.into_iter().enumerate() {
+            assert_eq!(ring.memory()[offset..][..5000], [n as u8; 5000]);
+        }
     }
 }

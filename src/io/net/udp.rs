@@ -4,6 +4,8 @@
 //! come back to it. A node also has send-only sockets on the same address (see `send_sockets`) and,
 //! with multicast, a socket that receives the group.
 
+#[cfg(test)]
+mod channel_tests;
 mod encryption;
 mod shared_memory;
 
@@ -16,7 +18,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use self::encryption::Protection;
 use self::shared_memory::SharedMemory;
-use super::batch::{self, Batcher, Train, Unsent};
+use super::batch::{self, Batcher, Train};
 use super::cipher::OVERHEAD_BYTES;
 use super::error::{NetworkError, SocketOwner};
 use super::faults::{Arrivals, FaultCounters, FaultLayer};
@@ -24,20 +26,26 @@ use super::multicast::{self, Joined};
 use super::receive_ring::{Ring, UDP_GRO};
 use super::send_sockets::SendSockets;
 pub use super::settings::{Gso, Transport, UdpSettings};
+use super::unsent::Unsent;
 use super::{port, socket_option};
 use crate::clock::SystemClock;
 use crate::process::cpu::Refused;
 use crate::shm::Inbox;
 use quorate_base::limits::{
-    DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES, NODES_MAX,
+    DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DATAGRAM_HEADER_BYTES,
+    LANE_WINDOW_BYTES_DEFAULT, NODES_MAX,
 };
 use quorate_base::types::{GroupId, Leadership, Nanos, NodeId};
 use quorate_stream::auth::authenticator::{Authenticator, KeyRefusals};
+use quorate_stream::auth::channel_mac::ChannelMac;
+use quorate_stream::channel::loans::Lent;
+use quorate_stream::channel::send::ChannelPath;
 use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_LANE, HelloBody, REFUSE_BAD_KEY, RefuseBody,
 };
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
-use quorate_stream::transport::path_mtu::DATAGRAM_BYTES_JUMBO;
+use quorate_stream::transport::path_mtu::JUMBO_SIZES;
+use quorate_stream::transport::pieces::Pieces;
 
 /// Least time between two replies to requests with a bad key, in nanoseconds.
 const BAD_KEY_REPLY_NS: u64 = 10 * Nanos::MILLISECOND;
@@ -113,7 +121,7 @@ struct Sockets {
     to_members: SendSockets,
     to_clients: SendSockets,
     datagram_bytes: usize,
-    has_jumbo: bool,
+
     /// The current send is on a path for jumbo frames, whatever its own size.
     is_on_jumbo_path: bool,
     unicast: Endpoint,
@@ -130,6 +138,8 @@ struct Sockets {
 struct Endpoint {
     socket: Socket,
     ring: Ring,
+    /// The size of the receive buffer that the kernel has granted.
+    buffer_bytes: usize,
 }
 
 impl UdpNetwork {
@@ -163,13 +173,6 @@ impl UdpNetwork {
     /// Leaves the choice between multicast and unicast to the leader, per member.
     pub fn make_multicast_optional(&mut self) {
         self.sockets.optional_multicast = self.sockets.group.is_some();
-    }
-
-    /// Lets the leader use jumbo frames on the paths that carry them. That needs segmentation offload,
-    /// with which the kernel refuses a datagram that it would otherwise fragment.
-    #[doc(hidden)]
-    pub fn allow_jumbo(&mut self) {
-        self.sockets.has_jumbo = self.offloads();
     }
 
     /// Adds to [`UdpNetwork::refused`].
@@ -305,10 +308,11 @@ impl UdpNetwork {
     }
 }
 
-impl Network for UdpNetwork {
-    fn poll(&mut self) -> usize {
+impl UdpNetwork {
+    /// Receives and authenticates a batch. With `keeps`, the bytes of the earlier ones stay.
+    fn receive(&mut self, keeps: bool) -> usize {
         let Self { sockets, faults, guard, admitted, clock, shared_memory, .. } = self;
-        let mut received = if shared_memory.skips_socket() { 0 } else { sockets.poll() };
+        let mut received = if shared_memory.skips_socket() { 0 } else { sockets.poll(keeps) };
         if let Some(faults) = faults {
             received = faults.filter(sockets, received, clock.now());
         }
@@ -339,7 +343,7 @@ impl Network for UdpNetwork {
                 None => refused = Some(index),
             }
         }
-        let count = admitted.len() + shared_memory.poll(guard, admitted.len());
+        let count = admitted.len() + shared_memory.poll(guard, admitted.len(), keeps);
         if sockets.protection.has_notices() {
             sockets.send_notices(guard);
         }
@@ -348,6 +352,81 @@ impl Network for UdpNetwork {
         }
         count
     }
+    /// Sends in datagrams of `datagram_bytes`, as far as that is a size which this network offers.
+    fn send_pieces(
+        &mut self,
+        to: Recipients<'_>,
+        datagram_bytes: usize,
+        header: &DatagramHeader,
+        prefix: &[u8],
+        mac: Option<&mut ChannelMac>,
+        bytes: Pieces<'_>,
+    ) {
+        let usual = self.sockets.datagram_bytes;
+        let usual_body = if mac.is_some() {
+            ChannelMac::body_bytes(usual)
+        } else {
+            self.body_bytes(prefix.len())
+        };
+        self.sockets.is_on_jumbo_path =
+            self.sockets.has_jumbo() && JUMBO_SIZES.contains(&datagram_bytes);
+        let is_jumbo = self.sockets.is_on_jumbo_path && bytes.len() > usual_body;
+        let size = if is_jumbo { datagram_bytes } else { datagram_bytes.min(usual) };
+        let each = (usual_body + size).saturating_sub(usual);
+        assert!(each > 0, "a prefix that leaves no room for a body");
+        let mut unsent = Unsent { prefix, mac, each, is_jumbo, bytes, offset: 0 };
+        if let Recipients::Destination(Destination::Address(peer)) = to
+            && self.send_through_rings(peer, header, &mut unsent)
+        {
+            return;
+        }
+        self.sockets.send(&mut self.guard, to, header, unsent);
+    }
+}
+
+impl Network for UdpNetwork {
+    fn poll(&mut self) -> usize {
+        self.receive(false)
+    }
+
+    fn poll_keeping(&mut self) -> Option<usize> {
+        let has_room = self.sockets.unicast.ring.can_keep()
+            && self.shared_memory.inbox().is_none_or(Inbox::has_room);
+        has_room.then(|| self.receive(true))
+    }
+
+    #[inline(always)]
+    fn lent(&self) -> Lent<'_> {
+        let shared = self.shared_memory.inbox().map_or(&[][..], Inbox::memory);
+        Lent([self.sockets.unicast.ring.memory(), shared])
+    }
+
+    fn window_bytes(&mut self, peer: SocketAddr) -> u64 {
+        if self.shared_memory.reaches(peer) {
+            return LANE_WINDOW_BYTES_DEFAULT; // a ring holds no more
+        }
+        // The kernel charges small datagrams twice their size, and several channels share the buffer.
+        self.sockets.unicast.buffer_bytes as u64 / 8
+    }
+
+    fn send_on_channel(
+        &mut self,
+        path: &mut ChannelPath<'_>,
+        header: &DatagramHeader,
+        bytes: Pieces<'_>,
+        _scratch: &mut [u8],
+    ) {
+        let to = Recipients::Destination(Destination::Address(path.peer));
+        self.send_pieces(
+            to,
+            path.datagram_bytes,
+            header,
+            path.channel.as_bytes(),
+            path.mac.as_deref_mut(),
+            bytes,
+        );
+    }
+
     fn expects_more(&self) -> bool {
         let Sockets { unicast, multicast, .. } = &self.sockets;
         unicast.ring.expects_more()
@@ -370,7 +449,7 @@ impl Network for UdpNetwork {
     fn path_options(&self) -> Option<PathOptions> {
         Some(
             PathOptions::new(self.sockets.datagram_bytes, self.sockets.optional_multicast)
-                .with_jumbo(self.sockets.has_jumbo),
+                .with_jumbo(self.sockets.has_jumbo()),
         )
     }
     fn send_on_path(
@@ -380,30 +459,9 @@ impl Network for UdpNetwork {
         prefix: &[u8],
         bytes: &[u8],
     ) {
-        let (mut header, mut bytes) = (header, bytes);
-        let mut rest;
-        if let Recipients::Destination(Destination::Address(peer)) = to {
-            let Some(offset) = self.send_through_rings(peer, header, prefix, bytes) else { return };
-            if offset > 0 {
-                rest = *header;
-                rest.position += offset as u64;
-                (header, bytes) = (&rest, &bytes[offset..]);
-            }
-        }
-        let (usual, body) = (self.sockets.datagram_bytes, self.body_bytes(prefix.len()));
-        self.sockets.is_on_jumbo_path =
-            self.sockets.has_jumbo && datagram_bytes == DATAGRAM_BYTES_JUMBO;
-        let is_jumbo = self.sockets.is_on_jumbo_path && bytes.len() > body;
-        let size = if is_jumbo { datagram_bytes } else { datagram_bytes.min(usual) };
-        let each = (body + size).saturating_sub(usual);
-        assert!(each > 0, "a prefix that leaves no room for a body");
-        self.sockets.send(
-            &mut self.guard,
-            to,
-            header,
-            Unsent { prefix, each, is_jumbo, bytes, offset: 0 },
-        );
+        self.send_pieces(to, datagram_bytes, header, prefix, None, Pieces::one(bytes));
     }
+
     fn set_members(&mut self, members: &mut dyn Iterator<Item = (NodeId, SocketAddr)>) {
         self.sockets.set_members(members);
     }
@@ -454,8 +512,6 @@ impl Sockets {
             joined = multi.source_specific.then(|| Joined::new(multi.group, &interface));
         }
         let offload = settings.gso == Gso::Auto && batch::offload_known(&unicast);
-        let template =
-            DatagramHeader::new(DatagramKind::Data, GroupId(0), None, Leadership::default());
         let mut members = Vec::with_capacity(NODES_MAX + 1); // no allocation when they change
         members.extend(settings.members.iter().map(|&(node, at)| (node, SockAddr::from(at))));
         let unicast = Endpoint::new(unicast, settings, refused);
@@ -481,11 +537,11 @@ impl Sockets {
             joined,
             group,
             datagram_bytes: settings.datagram_bytes,
-            has_jumbo: false,
+
             is_on_jumbo_path: false,
             unicast,
             multicast: multicast.map(|socket| Endpoint::new(socket, settings, refused)),
-            batcher: Batcher::new(template, offload),
+            batcher: Batcher::new(offload),
             protection: Protection::default(),
             counters: NetworkCounters::default(),
         })
@@ -503,11 +559,18 @@ impl Arrivals for Sockets {
 }
 
 impl Sockets {
-    fn poll(&mut self) -> usize {
+    /// Whether paths may use larger datagrams than the default. That needs segmentation offload, with which the kernel
+    /// refuses a datagram that it would otherwise fragment.
+    fn has_jumbo(&self) -> bool {
+        self.datagram_bytes == DATAGRAM_BYTES_DEFAULT && self.batcher.offload()
+    }
+
+    fn poll(&mut self, keeps: bool) -> usize {
         let unicast = &mut self.unicast;
-        let received = unicast.ring.receive(unicast.socket.as_fd(), None, &mut self.counters);
+        let received =
+            unicast.ring.receive(unicast.socket.as_fd(), keeps, None, &mut self.counters);
         let Some(group) = &mut self.multicast else { return received };
-        received + group.ring.receive(group.socket.as_fd(), self.node, &mut self.counters)
+        received + group.ring.receive(group.socket.as_fd(), false, self.node, &mut self.counters)
     }
 
     /// Datagrams that one poll hands on, at most.
@@ -627,7 +690,8 @@ impl Endpoint {
             }
         }
         let ring = Ring::new(settings.receive_batch, receive_offload(&socket, settings));
-        Self { socket, ring }
+        let buffer_bytes = socket.recv_buffer_size().unwrap_or(0);
+        Self { socket, ring, buffer_bytes }
     }
 }
 

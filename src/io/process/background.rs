@@ -20,11 +20,14 @@ use crate::clock::SystemClock;
 use quorate_base::types::{Nanos, Position};
 
 /// Rule 1: the length of a burst, ns, and the most bytes in one read or write.
-const TIME_SLICE_NS: u64 = 10 * Nanos::MICROSECOND;
-pub(crate) const PIECE_BYTES: usize = 16 * 1024;
+const TIME_SLICE_NS: u64 = 100 * Nanos::MICROSECOND;
+pub(crate) const PIECE_BYTES: usize = 256 * 1024;
+/// Rule 1 for a guest, which need not keep up with the log.
+const GUEST_TIME_SLICE_NS: u64 = 10 * Nanos::MICROSECOND;
+const GUEST_PIECE_BYTES: usize = 16 * 1024;
 /// Rule 2: two yields in a row that take longer than this have met a CPU-bound thread, ns. A guest has the lowest priority, so
 /// its yields take longer next to any thread.
-const BUSY_NS: u64 = 200 * Nanos::MICROSECOND;
+const BUSY_NS: u64 = 500 * Nanos::MICROSECOND;
 const BUSY_FOR_GUEST_NS: u64 = Nanos::MILLISECOND;
 /// Rule 2: the longest burst, ns.
 const TIME_SLICE_NS_MAX: u64 = 8 * Nanos::MILLISECOND;
@@ -94,15 +97,20 @@ impl TimeSlice {
         Self { until: now.plus(TIME_SLICE_NS), is_long: false, away_ns: 0, company: None }
     }
 
+    /// The length of a burst that is not long.
+    const fn short_ns(&self) -> u64 {
+        if self.company.is_some() { GUEST_TIME_SLICE_NS } else { TIME_SLICE_NS }
+    }
+
     fn next(self, left: Nanos, back: Nanos) -> Self {
         let away_ns = back.since(left);
         let busy_ns = if self.company.is_some() { BUSY_FOR_GUEST_NS } else { BUSY_NS };
         // The scheduler answers a long burst with a long wait next to any thread, so only a short burst is evidence.
         let twice_ns = if self.is_long { 0 } else { away_ns.min(self.away_ns) };
-        let ns = twice_ns.saturating_sub(busy_ns).clamp(TIME_SLICE_NS, TIME_SLICE_NS_MAX);
+        let ns = twice_ns.saturating_sub(busy_ns).clamp(self.short_ns(), TIME_SLICE_NS_MAX);
         let has_met_polling = (ALONE_NS..busy_ns).contains(&away_ns);
         let company = self.company.map(|company| company.after_yield(has_met_polling));
-        Self { until: back.plus(ns), is_long: ns > TIME_SLICE_NS, away_ns, company }
+        Self { until: back.plus(ns), is_long: ns > self.short_ns(), away_ns, company }
     }
 }
 
@@ -168,8 +176,11 @@ pub fn enter_if(nobody_waits: bool) {
 /// Begins a new burst after a sleep of any length.
 #[doc(hidden)]
 pub fn has_waited(_ns: u64) {
-    let restart =
-        |slice| TimeSlice { until: SystemClock.now().plus(TIME_SLICE_NS), is_long: false, ..slice };
+    let restart = |slice: TimeSlice| TimeSlice {
+        until: SystemClock.now().plus(slice.short_ns()),
+        is_long: false,
+        ..slice
+    };
     TIME_SLICE.set(TIME_SLICE.get().map(restart));
 }
 
@@ -192,7 +203,8 @@ pub fn give_way() {
     }
     if let company @ Some(_) = slice.company.and_then(Company::after_rest) {
         thread::sleep(Duration::from_nanos(GUEST_REST_NS));
-        slice = TimeSlice { until: SystemClock.now().plus(2 * TIME_SLICE_NS), company, ..slice };
+        slice =
+            TimeSlice { until: SystemClock.now().plus(2 * GUEST_TIME_SLICE_NS), company, ..slice };
     }
     TIME_SLICE.set(Some(slice));
 }
@@ -218,7 +230,11 @@ impl Pace {
 #[must_use]
 pub fn piece(bytes: usize) -> usize {
     give_way();
-    if is_entered() { bytes.min(PIECE_BYTES) } else { bytes }
+    match TIME_SLICE.get() {
+        None => bytes,
+        Some(TimeSlice { company: None, .. }) => bytes.min(PIECE_BYTES),
+        Some(_) => bytes.min(GUEST_PIECE_BYTES),
+    }
 }
 
 #[cfg(test)]
@@ -281,7 +297,7 @@ mod tests {
                 slice.until.since(back)
             });
         assert_eq!(lengths[..4], [TIME_SLICE_NS; 4]);
-        assert_eq!(lengths[4..], [1_800_000, TIME_SLICE_NS, TIME_SLICE_NS_MAX]);
+        assert_eq!(lengths[4..], [1_500_000, TIME_SLICE_NS, TIME_SLICE_NS_MAX]);
     }
 
     #[test]

@@ -62,7 +62,7 @@ pub(crate) struct ClientSide {
 impl ClientSide {
     pub(crate) fn new(port: u16) -> Self {
         Self {
-            inbox: Inbox::new(),
+            inbox: Inbox::new(1),
             port,
             state: State::Udp,
             node: None,
@@ -142,7 +142,7 @@ impl ClientSide {
 
     /// Refills the inbox. `socket_busy` says whether this poll has received anything by UDP.
     pub(crate) fn poll(&mut self, guard: &mut Authenticator, socket_busy: bool) {
-        self.inbox.clear();
+        self.inbox.begin(false);
         let (State::Attached { rings, .. }, Some((node, _))) = (&mut self.state, self.node) else {
             return;
         };

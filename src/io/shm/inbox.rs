@@ -26,9 +26,10 @@ pub(crate) struct Inbox {
 }
 
 impl Inbox {
-    pub(super) fn new() -> Self {
+    /// It has room for the content of `rings` full rings.
+    pub(super) fn new(rings: usize) -> Self {
         Self {
-            bytes: vec![0; RING_BYTES].into_boxed_slice(),
+            bytes: vec![0; rings * RING_BYTES].into_boxed_slice(),
             used: 0,
             datagrams: Vec::with_capacity(DATAGRAMS_MAX),
             datagrams_received: 0,
@@ -37,9 +38,19 @@ impl Inbox {
         }
     }
 
-    pub(super) fn clear(&mut self) {
+    /// Starts a batch. With `keeps`, it follows the bytes of the earlier ones.
+    pub(super) fn begin(&mut self, keeps: bool) {
         self.datagrams.clear();
-        self.used = 0;
+        if !keeps {
+            self.used = 0;
+        }
+    }
+    #[inline]
+    pub(crate) fn memory(&self) -> &[u8] {
+        &self.bytes
+    }
+    pub(crate) fn has_room(&self) -> bool {
+        self.used + DATAGRAM_BYTES_MAX <= self.bytes.len()
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -51,7 +62,7 @@ impl Inbox {
     }
 
     pub(crate) fn is_full(&self) -> bool {
-        self.datagrams.len() == DATAGRAMS_MAX || self.used + DATAGRAM_BYTES_MAX > self.bytes.len()
+        self.datagrams.len() == DATAGRAMS_MAX || !self.has_room()
     }
 
     pub(crate) fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {

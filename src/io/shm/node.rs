@@ -53,7 +53,8 @@ impl NodeSide {
     /// Starts the broker thread, which wakes the core with `wake`.
     pub(crate) fn start(group: GroupId, wake: Arc<dyn Wake>) -> io::Result<Self> {
         Ok(Self {
-            inbox: Inbox::new(),
+            // Commands stay there until the leader has appended them.
+            inbox: Inbox::new(4),
             group,
             broker: Broker::start(wake)?,
             clients: [const { None }; CLIENTS_MAX],
@@ -97,8 +98,8 @@ impl NodeSide {
 
     /// Refills the inbox.
     #[inline]
-    pub(crate) fn poll(&mut self, guard: &mut Authenticator) {
-        self.inbox.clear();
+    pub(crate) fn poll(&mut self, guard: &mut Authenticator, keeps: bool) {
+        self.inbox.begin(keeps);
         if !self.broker.notices.is_empty() {
             self.take_notices();
         }

@@ -14,7 +14,8 @@ use memmap2::{Advice, MmapOptions, MmapRaw};
 use zerocopy::IntoBytes;
 
 use crate::net::udp::NetworkCounters;
-use quorate_base::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES};
+use crate::net::unsent::Unsent;
+use quorate_base::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN};
 use quorate_stream::auth::authenticator::Authenticator;
 use quorate_stream::transport::datagram::DatagramHeader;
 
@@ -129,55 +130,59 @@ impl Rings {
         self.peer(WRITTEN).load(Ordering::Acquire) != self.read
     }
 
-    /// Splits `bytes` into datagrams as `Network::send` does, and writes them. If the ring fills up, returns the offset of the
-    /// first byte that was not written.
-    ///
-    /// Whatever UDP could send as one datagram stays whole, because an authenticated channel's MAC covers all of it.
+    /// Writes as much of `unsent` as fits. Returns whether that was all.
     pub(crate) fn send(
         &mut self,
         guard: &mut Authenticator,
-        header: &DatagramHeader,
-        prefix: &[u8],
-        bytes: &[u8],
+        template: &DatagramHeader,
+        unsent: &mut Unsent<'_>,
         counters: &mut NetworkCounters,
-    ) -> Option<usize> {
-        let overhead = DATAGRAM_HEADER_BYTES + prefix.len() + guard.tag_bytes();
-        let mut offset = 0;
+    ) -> bool {
+        let mut head = [0; DATAGRAM_BYTES_MIN];
+        let Some(head) = head.get_mut(..unsent.head_bytes()) else { return false };
+        let overhead = head.len() + guard.tag_bytes();
+        // A follower may forward a datagram by UDP, and cannot split one that has a seal.
+        let each = if unsent.mac.is_some() { unsent.each } else { DATAGRAM_BYTES_MAX - overhead };
         loop {
-            let body = &bytes[offset..bytes.len().min(offset + DATAGRAM_BYTES_MAX - overhead)];
-            let mut header = *header;
-            header.position.set(header.position.get() + offset as u64);
-            guard.number(&mut header);
-            let tag = guard.tag(&header, [prefix, body]);
-            let tag = &tag.as_bytes()[..guard.tag_bytes()];
-            if !self.write([header.as_bytes(), prefix, body, tag]) {
-                return Some(offset);
+            let length = overhead + each.min(unsent.bytes.len());
+            if !self.has_room(length) {
+                return false;
             }
-            counters.sent(1, overhead + body.len());
-            offset += body.len();
-            if offset == bytes.len() {
-                return None;
+            let (header, body) = unsent.take(guard, template, each, head);
+            let tag = guard.tag_pieces(&header, head, body.clone());
+            let tag = &tag.as_bytes()[..guard.tag_bytes()];
+            self.publish(length, core::iter::once(&*head).chain(body).chain([tag]));
+            counters.sent(1, length);
+            if unsent.bytes.is_empty() {
+                return true;
             }
         }
     }
 
-    /// Appends one datagram. Returns false if it does not fit.
-    pub(super) fn write<const PARTS: usize>(&mut self, parts: [&[u8]; PARTS]) -> bool {
-        let length: usize = parts.iter().map(|part| part.len()).sum();
+    /// Writes a datagram, unless the ring is full.
+    #[cfg(test)]
+    pub(super) fn write(&mut self, datagram: &[u8]) -> bool {
+        let fits = self.has_room(datagram.len());
+        if fits {
+            self.publish(datagram.len(), core::iter::once(datagram));
+        }
+        fits
+    }
+
+    fn has_room(&mut self, length: usize) -> bool {
         let end = self.written + (LENGTH_BYTES + length) as u64;
         let fits = |peer_read: u64| end.wrapping_sub(peer_read) <= RING_BYTES as u64;
         if !fits(self.peer_read) {
             self.peer_read = self.peer(READ).load(Ordering::Acquire);
-            if !fits(self.peer_read) {
-                return false;
-            }
         }
+        fits(self.peer_read)
+    }
+
+    /// Writes a datagram of `length` bytes, for which there is room.
+    fn publish<'a>(&mut self, length: usize, parts: impl Iterator<Item = &'a [u8]>) {
         self.copy_in(&(length as u32).to_le_bytes());
-        for part in parts {
-            self.copy_in(part);
-        }
+        parts.for_each(|part| self.copy_in(part));
         self.own(WRITTEN).store(self.written, Ordering::Release);
-        true
     }
 
     /// Copies the next datagram to the start of `buffer`, which holds at least [`DATAGRAM_BYTES_MAX`], and returns its length.
@@ -290,7 +295,7 @@ mod tests {
         let datagram = |n: usize| vec![n as u8; n * 997 % (DATAGRAM_BYTES_MAX + 1)];
         let (mut sent, mut received, mut buffer) = (0, 0, vec![0; DATAGRAM_BYTES_MAX]);
         for _ in 0..20 {
-            while client.write([&datagram(sent)[..]]) {
+            while client.write(&datagram(sent)) {
                 sent += 1;
             }
             while let Some(length) = node.read(&mut buffer).unwrap() {
@@ -326,7 +331,7 @@ mod tests {
             let near = node.written.wrapping_add(prng.below(20_000)).wrapping_sub(10_000);
             let position = if round % 2 == 0 { prng.next_u64() } else { near };
             client.own(READ).store(position, Ordering::Release);
-            accepted += u32::from(node.write([&[0xff; 5_000][..]]));
+            accepted += u32::from(node.write(&[0xff; 5_000]));
         }
         assert!(accepted > 100 && !node.has_input() && !node.has_peer());
     }

@@ -287,7 +287,7 @@ fn anything_but_an_authentic_channel_datagram_closes_the_rings() {
     let no_channel = signed(KEY, header(DatagramKind::Hello, 0), b"x");
     for garbage in [wrong_key, no_channel, vec![0xff; 3], vec![0xff; DATAGRAM_BYTES_MAX + 1]] {
         let (mut rings, connection) = Manual::new().attach(&mut node);
-        assert!(rings.write([&garbage[..]]));
+        assert!(rings.write(&garbage));
         assert_eq!((node.poll(), node.shared_memory().peers), (0, 1));
         until("the client is told", || handshake::has_ended(&connection));
     }
@@ -306,7 +306,7 @@ fn a_flooding_client_does_not_starve_another() {
     send(&mut quiet, &node, b"quiet");
     let mut received = Vec::new();
     for _ in 0..2 {
-        while flooder.write([&flood[..]]) {}
+        while flooder.write(&flood) {}
         received.extend(receive(&mut node));
     }
     assert!(received.len() > 256 && received.contains(&(0, b"quiet".to_vec())));

@@ -70,26 +70,6 @@ impl Burst<'_> {
         payload_bytes: usize,
         fill: impl FnOnce(&mut [u8]),
     ) -> bool {
-        self.push_frame(kind, further, payload_bytes, fill, |header| header)
-    }
-
-    /// As [`Burst::push_packed`], for commands of several sessions.
-    #[inline]
-    pub fn push_mixed(&mut self, further: u8, payload: &[u8]) -> bool {
-        let fill = |room: &mut [u8]| room.copy_from_slice(payload);
-        let mixed = |header: FrameHeader| header.with_mixed_commands(further);
-        self.push_frame(Kind::Command, further, payload.len(), fill, mixed)
-    }
-
-    #[inline(always)]
-    fn push_frame(
-        &mut self,
-        kind: Kind,
-        further: u8,
-        payload_bytes: usize,
-        fill: impl FnOnce(&mut [u8]),
-        finish: impl FnOnce(FrameHeader) -> FrameHeader,
-    ) -> bool {
         let before = self.tail;
         if payload_bytes > self.payload_bytes_max || before.position >= self.step_at {
             return false;
@@ -108,7 +88,7 @@ impl Burst<'_> {
         let last = Sequence(before.sequence.next().0 + u64::from(further));
         let mut header = FrameHeader::new(length, kind, before.term, last, self.timestamp);
         header.flags = further;
-        self.tail = write_header(frame, &finish(header), before);
+        self.tail = write_header(frame, &header, before);
         if self.first == 0 {
             self.first = length;
         } else {
@@ -193,6 +173,41 @@ impl<M: SegmentMemory> HotLog<M> {
         memory.publish_run(offset, first, tail.position.since(start));
         self.advance(tail);
         Ok(())
+    }
+
+    /// The rest of the current segment, from where the next payload starts. A caller that writes there must next call
+    /// [`HotLog::append_mixed`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn unwritten(&mut self) -> &mut [u8] {
+        let start = self.tail.position.plus(FRAME_HEADER_BYTES as u64);
+        if start >= self.here.room_end {
+            return &mut [];
+        }
+        let length = self.payload_bytes_max.min(self.here.room_end.since(start) as usize);
+        let offset = self.offset(start);
+        self.slot().memory.bytes_mut(offset, length)
+    }
+    /// Appends the commands of several sessions that were written to [`HotLog::unwritten`].
+    #[doc(hidden)]
+    pub fn append_mixed(
+        &mut self,
+        term: Term,
+        timestamp: Timestamp,
+        further: u8,
+        payload_bytes: usize,
+    ) {
+        assert!(term >= self.tail.term);
+        self.drop_claim();
+        let length = (FRAME_HEADER_BYTES + payload_bytes) as u32;
+        // The alignment fill, and the next publish word if the segment has one.
+        let offset = self.offset(self.tail.position);
+        let from = offset + u64::from(length);
+        let to = self.segments.bytes().min(offset + span(length) + WORD_BYTES as u64);
+        self.slot().memory.bytes_mut(from, (to - from) as usize).fill(0);
+        let last = Sequence(self.tail.sequence.next().0 + u64::from(further));
+        let header = FrameHeader::new(length, Kind::Command, term, last, timestamp);
+        self.seal(header.with_mixed_commands(further), payload_bytes);
     }
 
     /// The largest payload in bytes, limited by both the frame size and the segment size.
@@ -306,14 +321,13 @@ impl<M: SegmentMemory> HotLog<M> {
         self.seal(FrameHeader::new(left as u32, Kind::Padding, term, sequence, timestamp), 0);
     }
 
-    /// Zeroes the dirty bytes in the body of a padding frame at the tail.
+    /// Zeroes the body of a padding frame at the tail. It is shorter than the frame that did not fit.
     pub(super) fn clear_padding_body(&mut self) {
         let body = self.offset(self.tail.position) + FRAME_HEADER_BYTES as u64;
+        let length = (self.segments.bytes() - body) as usize;
         let slot = self.slot();
-        if slot.dirty_end > body {
-            slot.memory.bytes_mut(body, (slot.dirty_end - body) as usize).fill(0);
-            slot.dirty_end = body;
-        }
+        slot.memory.bytes_mut(body, length).fill(0);
+        slot.dirty_end = slot.dirty_end.min(body);
     }
 
     /// Writes the header and checksum in front of a payload that is in place, and publishes the frame.

@@ -91,7 +91,7 @@ impl<M: SegmentMemory> HotLog<M> {
     /// Adds the next segment. The first one may start anywhere at or below the tail's segment.
     ///
     /// A segment that starts below the tail must hold the log up to the tail; its bytes above the tail are
-    /// zeroed here. Any other segment must be zero-filled, so an existing one has to be recreated.
+    /// zeroed here. In any other segment, the header page and the first publish word must be zero.
     ///
     /// # Errors
     /// [`AddRefusal`], with the memory; nothing has changed.
@@ -213,7 +213,7 @@ impl<M: SegmentMemory> HotLog<M> {
         Ok(())
     }
 
-    /// Zeroes every byte above the tail: data received out of order, and abandoned claims.
+    /// Zeroes what this log has written above the tail: data received out of order, and abandoned claims.
     pub fn forget_above_tail(&mut self) {
         self.frontier = [0; 4];
         self.drop_claim();

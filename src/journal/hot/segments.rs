@@ -33,7 +33,8 @@ struct Entry<M> {
 pub(super) struct Slot<M> {
     pub(super) base: Position,
     pub(super) memory: M,
-    /// Above this offset every byte is zero, unless it lies below the tail.
+    /// This log has written nothing above both this offset and the tail. A reused segment has stale bytes there,
+    /// which no reader reaches, because the publish word at the tail is 0.
     pub(super) dirty_end: u64,
     /// The offset of its padding frame.
     pub(super) pad: Option<u64>,

@@ -27,6 +27,7 @@ use crate::state::node_state::{
 use crate::storage::{Disk, HotTier, SegmentMemory};
 use crate::sync::truncate::quarantine;
 use quorate_base::frame::Predecessor;
+use quorate_base::frame::span;
 use quorate_base::types::{CutEpoch, Generation, Position, Sequence};
 
 /// The result of recovering a log and stopping its node cleanly.
@@ -297,12 +298,15 @@ impl<'a, D: Disk, M: SegmentMemory> Suffix<'a, D, M> {
         Ok(Self { hot_end: suffix.find_hot_end(at.position), ..suffix })
     }
 
-    /// The end of the last non-zero byte above `at` in the hot tier.
+    /// The end of the published frames above `at` in the hot tier. Stale bytes may follow them.
     fn find_hot_end(&self, at: Position) -> Option<Position> {
         self.hot.iter().rev().find_map(|(&base, memory)| {
-            let bytes = memory.bytes(0, self.segment_bytes as usize);
-            let end = base.plus(bytes.iter().rposition(|&byte| byte != 0)? as u64 + 1);
-            (end > at).then_some(end)
+            let mut offset = 0;
+            while offset < self.segment_bytes && memory.published(offset) != 0 {
+                offset += span(memory.published(offset));
+            }
+            let end = base.plus(offset.min(self.segment_bytes));
+            (offset > 0 && end > at).then_some(end)
         })
     }
 }

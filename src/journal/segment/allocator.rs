@@ -2,7 +2,7 @@
 //! that the core has retired.
 //!
 //! A segment is two files. The one on disk is recycled, zero-filled or reserved, and then synced.
-//! The hot one is created, populated and mapped. Both are prepared one piece per step, so that the
+//! The hot one is reused, or created and mapped. Both are prepared one piece per step, so that the
 //! sync thread is not starved of disk time. Because space is allocated here, appends never meet a
 //! full disk or memory. On failure the allocator reports it, removes the partial file and retries.
 //!
@@ -24,6 +24,7 @@ use std::io;
 use super::file::{file_bytes, write_zeroes};
 use super::recycling;
 use crate::storage::{Disk, DurableFile, HotTier, segment_name};
+use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::limits::HOT_SEGMENTS_MAX;
 use quorate_base::link::{AllocatorLink, SegmentOpened, SegmentReady, Shared, mail};
 use quorate_base::mutants::Mutants;
@@ -380,14 +381,19 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
     }
 
     fn populate(&mut self, offset: u64) -> io::Result<Stage<D::File, H::Memory, H::View>> {
-        if offset == 0 {
-            self.create_hot()?;
-        }
-        let bytes = file_bytes(self.settings.segment_bytes);
-        let end = bytes.min(offset + self.settings.piece_bytes);
-        self.hot.populate(self.next, offset, end - offset)?;
-        if end < bytes {
-            return Ok(Stage::Hot(end));
+        // The tools of older releases take any byte after the end of a hot segment's frames for damage.
+        let allows_stale = self.shared.words().feature_level.load(Ordering::Relaxed) >= LEVEL_7;
+        let is_reused = offset == 0 && allows_stale && self.hot.reuse(self.next);
+        if !is_reused {
+            if offset == 0 {
+                self.create_hot()?;
+            }
+            let bytes = file_bytes(self.settings.segment_bytes);
+            let end = bytes.min(offset + self.settings.piece_bytes);
+            self.hot.populate(self.next, offset, end - offset)?;
+            if end < bytes {
+                return Ok(Stage::Hot(end));
+            }
         }
         let (memory, view) = self.hot.open(self.next)?;
         if self.blocked.take().is_some() {

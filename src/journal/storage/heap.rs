@@ -77,6 +77,23 @@ impl HotTier for HeapHotTier {
         Ok(())
     }
 
+    /// The stale bytes are a copy of the oldest segment, with no zeros after its frames. So every segment has some.
+    fn reuse(&mut self, base: Position) -> bool {
+        let mut files = lock(&self.files);
+        let Some(oldest) = files.values().next().filter(|_| !files.contains_key(&base)) else {
+            return false;
+        };
+        let mut bytes = lock(&oldest.bytes).clone();
+        for block in bytes.as_chunks_mut::<512>().0.iter_mut().filter(|block| **block == [0; 512]) {
+            *block = [0xA5; 512];
+        }
+        bytes[..SEGMENT_HEADER_BYTES + size_of::<u32>()].fill(0);
+        files.insert(
+            base,
+            File { bytes: Arc::new(Mutex::new(bytes)), populated: self.file_bytes() },
+        );
+        true
+    }
     fn populate(&mut self, base: Position, offset: u64, length: u64) -> io::Result<()> {
         let mut files = lock(&self.files);
         let file = files.get_mut(&base).ok_or(io::ErrorKind::NotFound)?;

@@ -11,7 +11,7 @@ use quorate_base::frame::span;
 use quorate_base::limits::LOG_MAX;
 use quorate_base::types::Position;
 
-/// The writable memory of one hot segment: a 4,096-byte header page and a zero-filled payload.
+/// The writable memory of one hot segment: a 4,096-byte header page and a payload.
 ///
 /// The core thread owns it, so no method may block or allocate. It writes only after the published
 /// frames. Other threads read published frames through a [`SegmentView`].
@@ -67,6 +67,12 @@ pub trait HotTier {
     /// # Errors
     /// `AlreadyExists` if the segment exists, or any I/O error.
     fn create(&mut self, base: Position) -> io::Result<()>;
+    /// Turns a removed segment into the one at `base`, in place of `create` and `populate`. Only its header page and
+    /// its first publish word need be zero. Returns false if it has none to reuse.
+    #[doc(hidden)]
+    fn reuse(&mut self, _base: Position) -> bool {
+        false
+    }
     /// Allocates and zeroes `length` bytes from `offset`, which counts the header page.
     ///
     /// # Errors

@@ -425,12 +425,19 @@ impl<'a> Reply<'a> {
     pub fn new(buffer: &'a mut [u8]) -> Self {
         Self { buffer, length: 0, rejection_bytes: 0, excess: 0 }
     }
-    /// Appends `length` bytes and returns them to be filled in place.
+    /// Appends `length` zeros and returns them to be filled in place.
     ///
     /// # Errors
     /// [`Rejection::REPLY_TOO_LONG`] if they do not fit.
     #[inline]
     pub fn claim(&mut self, length: usize) -> Result<&mut [u8], Rejection> {
+        // What the buffer held before differs between nodes, and a service may leave padding unwritten.
+        let place = self.extend(length)?;
+        place.fill(0);
+        Ok(place)
+    }
+    #[inline]
+    fn extend(&mut self, length: usize) -> Result<&mut [u8], Rejection> {
         let end = self.length.checked_add(length).filter(|&end| end <= self.buffer.len());
         let Some(end) = end else { return Err(self.overflow(length)) };
         let start = core::mem::replace(&mut self.length, end);
@@ -442,7 +449,7 @@ impl<'a> Reply<'a> {
     /// [`Rejection::REPLY_TOO_LONG`] if they do not fit.
     #[inline(always)]
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), Rejection> {
-        self.claim(bytes.len())?.copy_from_slice(bytes);
+        self.extend(bytes.len())?.copy_from_slice(bytes);
         Ok(())
     }
     /// Appends what `write` writes, preceded by its length as a little-endian `u32`.
@@ -454,7 +461,7 @@ impl<'a> Reply<'a> {
         write: impl FnOnce(&mut Reply<'_>) -> Result<(), Rejection>,
     ) -> Result<(), Rejection> {
         let start = self.length;
-        let front = self.claim(size_of::<u32>())?.len();
+        let front = self.extend(size_of::<u32>())?.len();
         let mut inner = Reply::new(&mut self.buffer[start + front..]);
         if let Err(rejection) = write(&mut inner) {
             let bytes = inner.rejection_bytes();
@@ -494,10 +501,9 @@ impl<'a> Reply<'a> {
             self.rejection_bytes = self.length;
         }
     }
-    /// The whole buffer, and the length of the reply at its start.
     #[inline(always)]
-    pub(crate) fn parts(&self) -> (&[u8], usize) {
-        (self.buffer, self.length)
+    pub(crate) fn length(&self) -> usize {
+        self.length
     }
     #[inline]
     #[doc(hidden)]

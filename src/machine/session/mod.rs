@@ -18,12 +18,14 @@
 //!   A batch that is rejected has the code of the command that was, and no reply.
 
 mod checkpoints;
+mod chunk_store;
 mod digest;
 mod locations;
 #[cfg(test)]
 mod output_tests;
 mod pages;
 mod replies;
+mod reply_ring;
 mod schema;
 mod snapshot;
 mod state;
@@ -34,7 +36,8 @@ mod tests;
 mod version_tests;
 
 pub use checkpoints::Checkpoint;
-pub use digest::command_digest;
+use digest::command_digest;
+pub use digest::possible_digests;
 pub use locations::{Locations, RecordRefusal};
 pub use replies::{Answer, Chunks, StoredReply};
 pub use replies::{Kept, SHORT_BYTES};

@@ -28,6 +28,10 @@ fn place(table: &[u32], command: u64) -> usize {
 
 impl Pages {
     pub(super) fn new(count: usize) -> Self {
+        assert!(
+            (count as u64) < u64::from(u32::MAX) / PAGE_REPLIES,
+            "descriptors have 32-bit numbers"
+        );
         Self { words: vec![0; count * PAGE_WORDS].into(), free: (0..count as u32).rev().collect() }
     }
 
@@ -72,6 +76,14 @@ impl Pages {
         page.map_or(0, |words| words[first] ^ words[first + WORDS - 1])
     }
 
+    /// The number of a command's descriptor among all, given its page.
+    #[inline(always)]
+    pub(super) fn number(page: u32, command: u64) -> u32 {
+        page.wrapping_mul(PAGE_REPLIES as u32) | (command % PAGE_REPLIES) as u32
+    }
+    pub(super) fn numbered(&mut self, number: u32) -> &mut Kept {
+        &mut self.in_page_mut(number / PAGE_REPLIES as u32, number.into())[0]
+    }
     /// As [`Pages::starting_at_mut`], for a command whose page is known.
     #[inline(always)]
     pub(super) fn in_page_mut(&mut self, page: u32, command: u64) -> &mut [Kept] {

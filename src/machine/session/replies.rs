@@ -1,17 +1,26 @@
 //! Kept replies: a descriptor for each, which holds a short reply itself, and a shared arena for longer ones.
+//! A long reply starts in the arena's [ring](super::reply_ring), and moves to its chunks if it stays for long.
+
+use core::ops::Range;
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
+use super::chunk_store::ChunkStore;
+use super::digest::level_7_digest;
+use super::pages::Pages;
+use super::reply_ring::ReplyRing;
 use crate::service::Rejection;
 use crate::service::hash::{Fingerprint, mix};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_7};
+use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::limits::REPLY_CHUNK_BYTES;
 use quorate_base::types::Sequence;
 
-/// No chunk.
-const NONE: u32 = u32::MAX;
 /// The longest reply that its descriptor holds. It still counts as a chunk.
 pub const SHORT_BYTES: usize = 32;
-/// From feature level 4, a reply of this length or more is hashed in four lanes.
+/// Set in `Kept::first` if the rest of it is an offset in the ring.
+const IN_RING: u32 = 1 << 31;
+/// At feature levels 4 to 6, a reply of this length or more is hashed in four lanes.
 const LONG_BYTES: usize = 256;
 
 /// What became of a command.
@@ -59,12 +68,7 @@ pub struct StoredReply<'a> {
 impl StoredReply<'_> {
     /// Copies the reply to the start of `target`; returns its length, or `None` when `target` is too small.
     pub fn copy_to(&self, target: &mut [u8]) -> Option<usize> {
-        let mut rest = target.get_mut(..self.length)?;
-        for chunk in self.chunks.clone() {
-            let (front, behind) = rest.split_at_mut(chunk.len());
-            front.copy_from_slice(chunk);
-            rest = behind;
-        }
+        self.chunks.clone().copy_to(target.get_mut(..self.length)?);
         Some(self.length)
     }
 }
@@ -72,10 +76,21 @@ impl StoredReply<'_> {
 /// The bytes of a reply in pieces: each but the last is a whole chunk.
 #[derive(Clone, Debug)]
 pub struct Chunks<'a> {
-    arena: &'a Arena,
-    short: Option<&'a [u8]>,
+    store: &'a ChunkStore,
+    /// The reply, unless it is in chunks.
+    whole: Option<&'a [u8]>,
     next: u32,
     left: usize,
+}
+
+impl Chunks<'_> {
+    fn copy_to(self, mut target: &mut [u8]) {
+        for piece in self {
+            let (front, rest) = target.split_at_mut(piece.len());
+            front.copy_from_slice(piece);
+            target = rest;
+        }
+    }
 }
 
 impl<'a> Iterator for Chunks<'a> {
@@ -85,15 +100,15 @@ impl<'a> Iterator for Chunks<'a> {
         if self.left == 0 {
             return None;
         }
-        if self.short.is_some() {
+        if self.whole.is_some() {
             self.left = 0;
-            return self.short;
+            return self.whole;
         }
         let length = self.left.min(REPLY_CHUNK_BYTES);
-        let chunk = &self.arena.memory[self.next as usize].0[..length];
-        self.next = self.arena.links[self.next as usize];
+        let (chunk, next) = self.store.get(self.next);
+        self.next = next;
         self.left -= length;
-        Some(chunk)
+        Some(&chunk[..length])
     }
 }
 
@@ -108,6 +123,7 @@ pub struct Kept {
     pub answer: u32,
     /// See [`command_digest`](super::command_digest).
     pub(super) command: u32,
+    /// The first chunk of a long reply, or its offset with [`IN_RING`].
     first: u32,
     /// Starts with the reply if that [is short](Self::is_short), and otherwise with its last chunk's number.
     pub short: [u8; SHORT_BYTES],
@@ -120,15 +136,24 @@ impl Kept {
         self.length as usize <= SHORT_BYTES
     }
 
-    /// The last chunk of a reply that is not short.
+    /// Where a reply that is not short lies in [`Sessions::reply_ring`](super::Sessions::reply_ring), with its word.
+    #[inline(always)]
+    #[must_use]
+    pub fn in_ring(&self) -> Option<Range<usize>> {
+        let start = self.first.checked_sub(IN_RING)? as usize;
+        Some(start..start + LENGTH_BYTES + self.length as usize)
+    }
+    /// The last chunk of a reply that is in chunks.
     #[inline(always)]
     fn last(&self) -> u32 {
         u32::from_le_bytes(self.short.as_chunks().0[0])
     }
 
-    #[inline(always)]
-    fn set_last(&mut self, chunk: u32) {
-        self.short.as_chunks_mut().0[0] = chunk.to_le_bytes();
+    /// Copies the bytes of this long reply into chunks.
+    fn store_in(&mut self, store: &mut ChunkStore, bytes: &[u8]) {
+        let (first, last) = store.put(bytes);
+        self.first = first;
+        self.short.as_chunks_mut().0[0] = last.to_le_bytes();
     }
 
     /// The digest of a short reply that starts `bytes`. The bytes after it do not count.
@@ -159,151 +184,129 @@ pub(super) const fn chunks_of(length: usize) -> usize {
     length.wrapping_add(REPLY_CHUNK_BYTES - 1) / REPLY_CHUNK_BYTES
 }
 
-/// It fills one cache line.
+/// The bytes of all long replies. Where they lie is of no consequence: only how many chunks they are charged for is.
 #[derive(Clone, Debug)]
-#[repr(align(64))]
-struct Chunk([u8; REPLY_CHUNK_BYTES]);
-
-/// Chunks for the bytes of all replies. Which chunk holds what is of no consequence: only how many are free is.
-#[derive(Debug)]
 pub(super) struct Arena {
-    /// One chunk after the other. Both vectors are allocated in full, but a chunk is initialised only
-    /// at its first use: each snapshot creates two arenas, and clearing them would be wasted work.
-    memory: Vec<Chunk>,
-    links: Vec<u32>,
-    /// Released chunks, the last released first: still in the cache.
-    released: u32,
-    /// Chunks from here on were never used.
-    untouched: u32,
+    pub(super) ring: ReplyRing,
+    /// It has room for every reply, so one can always leave the ring.
+    store: ChunkStore,
     /// The most chunks that replies may be charged for.
     limit: usize,
     /// Chunks that no reply is charged for. Whoever keeps a reply deducts them.
     pub(super) free: usize,
-    /// Counts the replies that were stored in chunks. It wraps.
+    /// Counts the replies that were not short. It wraps.
     pub(super) long_replies: u32,
-    /// Whether replies get the cheaper digests of feature level 4.
-    pub(super) level_4: bool,
-}
-
-/// A derived copy would lose the spare capacity, which is the arena's room.
-impl Clone for Arena {
-    fn clone(&self) -> Self {
-        let Self { mut memory, mut links, .. } =
-            Self::new(self.links.capacity() * REPLY_CHUNK_BYTES);
-        memory.extend_from_slice(&self.memory);
-        links.extend_from_slice(&self.links);
-        Self { memory, links, ..*self }
-    }
+    /// The feature level, which selects the digests.
+    pub(super) level: u64,
 }
 
 impl Arena {
+    /// An arena without a ring.
     pub(super) fn new(bytes: usize) -> Self {
         let count = bytes / REPLY_CHUNK_BYTES;
-        assert!(count < NONE as usize, "chunks are numbered with 32 bits");
+        assert!(count < IN_RING as usize, "chunks are numbered with 31 bits");
         Self {
-            memory: Vec::with_capacity(count),
-            links: Vec::with_capacity(count),
-            released: NONE,
-            untouched: 0,
+            ring: ReplyRing::default(),
+            store: ChunkStore::new(count),
             limit: count,
             free: count,
             long_replies: 0,
-            level_4: false,
+            level: 0,
         }
     }
-    /// Frees all chunks.
+    /// Frees all replies.
     pub(super) fn clear(&mut self) {
-        (self.released, self.untouched, self.free) = (NONE, 0, self.limit);
+        self.ring.release_all();
+        self.store.clear();
+        self.free = self.limit;
     }
     /// Sets how much of the memory replies may use. It must hold those that are kept.
     pub(super) fn set_limit(&mut self, bytes: usize) {
         let limit = bytes / REPLY_CHUNK_BYTES;
-        assert!(limit <= self.links.capacity(), "a limit stays within the room");
+        assert!(limit <= self.store.capacity(), "a limit stays within the room");
         (self.free, self.limit) = (limit - self.charged(), limit);
     }
     /// The chunks that replies are charged for.
     pub(super) fn charged(&self) -> usize {
         self.limit - self.free
     }
-    /// Stores the first `kept.length` bytes of `buffer` as the reply to `command`, and sets and returns
-    /// its digest.
+    /// Keeps the reply to `command` that the service has written in the ring, and sets and returns its digest.
+    /// `descriptor` is the number of `kept`.
     #[inline(always)]
-    pub(super) fn keep(&mut self, kept: &mut Kept, command: u64, buffer: &[u8]) -> u64 {
-        if self.level_4
+    pub(super) fn keep_written(&mut self, kept: &mut Kept, descriptor: u32, command: u64) -> u64 {
+        if self.level >= LEVEL_4
             && kept.is_short()
-            && let Some(front) = buffer.first_chunk()
+            && let Some(front) = self.ring.written().first_chunk()
         {
             let digest = kept.short_digest(command, front);
-            (kept.digest, kept.short) = (digest, *front);
+            kept.digest = digest;
+            kept.short = *front;
             digest
         } else {
-            self.keep_any(kept, command, &buffer[..kept.length as usize]);
+            self.keep_any(kept, descriptor, command);
             kept.digest
         }
     }
     #[inline(never)]
-    fn keep_any(&mut self, kept: &mut Kept, command: u64, bytes: &[u8]) {
-        match kept.short.get_mut(..bytes.len()) {
-            Some(short) => short.copy_from_slice(bytes),
-            None => self.keep_long(kept, bytes),
+    fn keep_any(&mut self, kept: &mut Kept, descriptor: u32, command: u64) {
+        let length = kept.length as usize;
+        if kept.is_short() {
+            kept.short.copy_from_slice(&self.ring.written()[..SHORT_BYTES]);
+        }
+        kept.digest = self.digest(kept, command, &self.ring.written()[..length]);
+        if !kept.is_short() {
+            self.long_replies = self.long_replies.wrapping_add(1);
+            match self.ring.keep(descriptor, kept.length, kept.answer) {
+                Some(offset) => kept.first = IN_RING | offset,
+                None => kept.store_in(&mut self.store, &self.ring.written()[..length]),
+            }
+        }
+    }
+    /// As [`Arena::keep_written`], for a reply from elsewhere, such as a snapshot.
+    pub(super) fn keep(&mut self, kept: &mut Kept, command: u64, bytes: &[u8]) -> u64 {
+        if let Some(short) = kept.short.get_mut(..bytes.len()) {
+            short.copy_from_slice(bytes);
+        } else {
+            self.long_replies = self.long_replies.wrapping_add(1);
+            kept.store_in(&mut self.store, bytes);
         }
         kept.digest = self.digest(kept, command, bytes);
+        kept.digest
     }
     /// The digest of a stored reply, of which `bytes` is a copy.
     #[inline(always)]
     pub(super) fn digest(&self, kept: &Kept, command: u64, bytes: &[u8]) -> u64 {
         let start = || Fingerprint::new(command).pair(kept.sequence, kept.answer.into());
-        match (self.level_4, bytes.len()) {
-            (true, ..=SHORT_BYTES) => kept.short_digest(command, &kept.short),
-            (true, LONG_BYTES..) => start().long_bytes(bytes).finish(),
+        match (self.level, bytes.len()) {
+            (LEVEL_4.., ..=SHORT_BYTES) => kept.short_digest(command, &kept.short),
+            (LEVEL_7.., _) => start().word(level_7_digest(bytes)).finish(),
+            (LEVEL_4.., LONG_BYTES..) => start().long_bytes(bytes).finish(),
             _ => start().bytes(bytes).finish(),
         }
     }
-    #[inline(never)]
-    fn keep_long(&mut self, kept: &mut Kept, bytes: &[u8]) {
-        self.long_replies = self.long_replies.wrapping_add(1);
-        // Apart from the rest, whole chunks are copied without a call.
-        let (whole, rest) = bytes.as_chunks::<REPLY_CHUNK_BYTES>();
-        if self.released == NONE {
-            self.released = self.take_untouched();
-        }
-        // The reply takes the front of the list, whose links it can keep.
-        let mut last = self.released;
-        kept.first = last;
-        for (index, piece) in whole.iter().enumerate() {
-            if index > 0 {
-                last = self.follow(last);
-            }
-            self.memory[last as usize].0 = *piece;
-        }
-        if !rest.is_empty() {
-            if !whole.is_empty() {
-                last = self.follow(last);
-            }
-            self.memory[last as usize].0[..rest.len()].copy_from_slice(rest);
-        }
-        kept.set_last(last);
-        self.released = self.links[last as usize];
-    }
-    /// The next chunk of the released ones. An untouched one extends their list.
-    #[inline(always)]
-    fn follow(&mut self, chunk: u32) -> u32 {
-        if self.links[chunk as usize] == NONE {
-            self.links[chunk as usize] = self.take_untouched();
-        }
-        self.links[chunk as usize]
+    /// See [`ReplyRing::advance`].
+    #[cold]
+    pub(super) fn advance_ring(&mut self, pages: &mut Pages) -> Range<usize> {
+        self.ring.advance(|descriptor, ring| {
+            let kept = pages.numbered(descriptor);
+            let place = kept.in_ring().expect("a released reply has no owner");
+            kept.store_in(&mut self.store, &ring[place][LENGTH_BYTES..]);
+        })
     }
     /// Frees replies. Returns their chunks and the sum of their digests.
     #[inline(always)]
     pub(super) fn release(&mut self, replies: &[Kept]) -> (usize, u64) {
-        let (mut chunks, mut digests) = (0_usize, 0_u64);
+        let mut chunks = 0_usize;
+        let mut digests = 0_u64;
         // Backwards, so that later replies get the chunks in this order, which the processor prefetches.
         for kept in replies.iter().rev() {
-            (chunks, digests) =
-                (chunks.wrapping_add(kept.chunks()), digests.wrapping_add(kept.digest));
+            chunks = chunks.wrapping_add(kept.chunks());
+            digests = digests.wrapping_add(kept.digest);
             if !kept.is_short() {
-                self.links[kept.last() as usize] = self.released;
-                self.released = kept.first;
+                match kept.in_ring() {
+                    Some(place) => self.ring.release(place.start),
+                    None => self.store.release(kept.first, kept.last()),
+                }
             }
         }
         self.free = self.free.wrapping_add(chunks);
@@ -312,35 +315,18 @@ impl Arena {
     /// The bytes of a kept reply.
     pub(super) fn bytes<'a>(&'a self, kept: &'a Kept) -> Chunks<'a> {
         let left = kept.length as usize;
-        Chunks { arena: self, short: kept.short.get(..left), next: kept.first, left }
+        let in_ring = || Some(&self.ring.memory()[kept.in_ring()?][LENGTH_BYTES..]);
+        Chunks {
+            store: &self.store,
+            whole: kept.short.get(..left).or_else(in_ring),
+            next: kept.first,
+            left,
+        }
     }
     /// Copies a reply to the start of `target`, which must hold it.
     #[inline(never)]
     pub(super) fn copy(&self, kept: &Kept, target: &mut [u8]) {
-        let target = &mut target[..kept.length as usize];
-        if let Some(short) = kept.short.get(..target.len()) {
-            return target.copy_from_slice(short);
-        }
-        let ((whole, rest), mut chunk) = (target.as_chunks_mut(), kept.first as usize);
-        for piece in whole {
-            (*piece, chunk) = (self.memory[chunk].0, self.links[chunk] as usize);
-        }
-        if !rest.is_empty() {
-            rest.copy_from_slice(&self.memory[chunk].0[..rest.len()]);
-        }
-    }
-
-    /// Does not allocate, because replies are charged against a limit within the capacity.
-    #[cold]
-    #[inline(never)]
-    fn take_untouched(&mut self) -> u32 {
-        if self.untouched as usize == self.links.len() {
-            self.memory.push(Chunk([0; REPLY_CHUNK_BYTES]));
-            self.links.push(NONE);
-        }
-        self.links[self.untouched as usize] = NONE;
-        self.untouched += 1;
-        self.untouched - 1
+        self.bytes(kept).copy_to(target);
     }
 }
 
@@ -373,18 +359,6 @@ mod tests {
             arena.release(&[kept]);
             assert_eq!(arena.free, 100);
         }
-    }
-
-    #[test]
-    fn only_used_chunks_are_initialised_and_the_memory_never_moves() {
-        let mut arena = Arena::new(64 * 8);
-        let start = (arena.memory.as_ptr(), arena.links.as_ptr());
-        keep(&mut arena, &[1; 100]);
-        assert_eq!(arena.memory.len(), 2);
-        arena.clear();
-        let full = keep(&mut arena, &[2; 512]);
-        assert_eq!(joined(&arena, &full), [2; 512]);
-        assert_eq!((arena.memory.as_ptr(), arena.links.as_ptr()), start);
     }
 
     #[test]

@@ -115,13 +115,13 @@ impl Sessions {
                 .ok_or(ImageError::Field { name: "answer", found: u64::from(answer) })?;
             open.record(1, info.active, |replies| {
                 require(
-                    length <= REPLY_BYTES_MAX && replies.fits(length),
+                    length <= REPLY_BYTES_MAX.min(replies.spare_bytes()),
                     "reply length",
                     length as u64,
                 )?;
                 bytes.resize(length, 0);
                 reader.read_exact(bytes)?;
-                replies.push(ClientSequence(command), Sequence(sequence), 0, answer, bytes, length);
+                replies.push(ClientSequence(command), Sequence(sequence), answer, bytes);
                 io::Result::Ok(())
             })?;
         }

@@ -248,8 +248,9 @@ pub struct State<S> {
     /// Not in snapshots or the state hash: it is known before the entries that say so are applied.
     skipped: Skipped,
     timer_failures: TimerFailures,
+    /// Room for the longest reply, for those that no session keeps.
     scratch: Box<[u8]>,
-    /// The length of the reply that the last applied command left in `scratch`.
+    /// The length of the last applied command's reply.
     reply_bytes: usize,
     /// The next entry of a partly applied run, and the offset of its length among the commands.
     run_next: (Sequence, usize),
@@ -292,6 +293,7 @@ impl<S: Service> State<S> {
             run_next: Default::default(),
             mutants: Mutants::NONE,
         };
+        state.sessions.add_reply_ring(limits.reply_bytes_max);
         state.update_type_rules();
         state
     }
@@ -618,6 +620,8 @@ impl<S: Service> State<S> {
     /// Advances the sequence and the time to an entry. Returns whether it is skipped.
     #[inline(always)]
     fn start_entry(&mut self, kind: Kind, header: &FrameHeader) -> bool {
+        // A leader, whose channels refer to replies, has done this already.
+        self.sessions.make_reply_room(|_, _| {});
         self.output.get_mut().start_entry();
         if kind != Kind::Padding {
             let sequence = header.sequence();
@@ -632,7 +636,7 @@ impl<S: Service> State<S> {
     /// The reply of the last applied entry, if its outcome was [`Outcome::Replied`].
     #[inline(always)]
     pub fn last_reply(&self) -> &[u8] {
-        &self.scratch[..self.reply_bytes]
+        self.sessions.last_reply(self.reply_bytes)
     }
     #[inline(never)]
     fn apply_engine_entry(
@@ -839,7 +843,7 @@ impl<S: Service> State<S> {
             PerLimit::default()
         };
         self.restore_limits(raised, checks_build)?;
-        self.sessions.use_level_4(self.feature_level >= LEVEL_4, &mut self.scratch);
+        self.sessions.use_level(self.feature_level, &mut self.scratch);
         self.sessions.restore(reader)?;
         if self.feature_level >= LEVEL_5 {
             self.sessions.restore_takeovers(reader)?;
@@ -970,7 +974,10 @@ impl<S: Service> State<S> {
         if before < LEVEL_4 && self.feature_level >= LEVEL_4 {
             let entry = self.stamp();
             self.output.get_mut().start_lineage(entry);
-            self.sessions.use_level_4(true, &mut self.scratch);
+        }
+        if [LEVEL_4, LEVEL_7].iter().any(|level| (before + 1..=self.feature_level).contains(level))
+        {
+            self.sessions.use_level(self.feature_level, &mut self.scratch);
         }
         if before < LEVEL_5 && self.feature_level >= LEVEL_5 {
             self.sessions.start_digests();

@@ -310,7 +310,7 @@ impl Sessions {
         assert!(session.expects(command), "commands are recorded in their order");
         session.make_room();
         session.record(1, time, |replies| {
-            replies.push(command, sequence, 0, answer, bytes, bytes.len());
+            replies.push(command, sequence, answer, bytes);
         });
     }
     /// The client has every reply through `command`: they are dropped. What is not answered yet stays.

@@ -36,7 +36,7 @@ use quorate_machine::session::{Outcome, Reach, State};
 use quorate_stream::transport::network::Network;
 
 /// Maximum entries applied in one duty cycle. [`Batch`] also ends them by time.
-const APPLY_ENTRIES_MAX: usize = RUN_COMMANDS_MAX;
+const APPLY_ENTRIES_MAX: usize = 4 * RUN_COMMANDS_MAX;
 
 /// The consumers of applied entries, and the pause that holds applying back.
 #[derive(Debug, Default)]
@@ -90,6 +90,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         while let Some((position, header, payload)) = frames.next() {
             let kind = header.kind().expect("only verified frames are applied");
             let frame_end = position.plus(header.frame_span());
+            self.clients.make_reply_room(self.state.sessions_mut());
             let (replied, count) = if header.is_run() {
                 let before = self.state.sequence();
                 if applied + (header.sequence().0 - before.0) as usize > APPLY_ENTRIES_MAX {

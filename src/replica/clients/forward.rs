@@ -22,8 +22,8 @@ use quorate_machine::service::Service;
 use quorate_stream::channel::claimant::ClaimKind;
 use quorate_stream::channel::routes::Routes;
 use quorate_stream::transport::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, HelloBody, REFUSE_LOW_EPOCH,
-    REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FORWARD, FLAG_MTU_PROBE, HelloBody,
+    REFUSE_LOW_EPOCH, REFUSE_REPLACED, RefuseBody, RefuseReason, WelcomeBody, parse,
 };
 use quorate_stream::transport::network::{Destination, Network};
 
@@ -171,7 +171,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Forwards a client-channel datagram that reached a follower, or redirects or refuses its client.
     /// The caller has copied the body with `Forwarding::take`.
     pub(crate) fn pass_on(&mut self, now: Now, from: SocketAddr, header: &DatagramHeader) {
-        if !matches!(self.work, Work::Follower(_)) {
+        // The size that a probe finds would hold for only one of the two hops.
+        if !matches!(self.work, Work::Follower(_)) || header.flags & FLAG_MTU_PROBE != 0 {
             return;
         }
         let Ok((channel, _)) = ChannelHeader::read_from_prefix(self.serving.forwarding.bytes())

@@ -7,6 +7,7 @@ use zerocopy::FromZeros;
 
 use super::Clients;
 use crate::core::{Core, HelloBytes, Now};
+use quorate_base::frame::run::mixed::Mixer;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -64,16 +65,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         loop {
             let is_first = may_append && !self.clients.channels.last_ready_is_carried();
             let allowance = if is_first { self.mixing_allowance(now) } else { None };
-            let Clients { channels, ingress, mixer, .. } = &mut self.clients;
+            let Clients { channels, ingress, .. } = &mut self.clients;
+            let room = if allowance.is_some() { self.log.unwritten() } else { &mut [] };
+            let mut mixer = Mixer::new(room, self.settings.run_bytes_max());
+            let lent = self.network.lent();
             let sessions = self.state.sessions_mut();
-            let unpacked = channels.unpack(now.at, channel, |index, request, payload| {
+            let unpacked = channels.unpack(now.at, channel, &lent, |index, request, payload| {
                 let ingress = &mut ingress[index.0 as usize];
                 if request.kind == RequestKind::KeepAlive as u8 {
                     ingress.confirmed = ClientSequence(request.received_through.get());
                 }
                 let Some(allowance) = &allowance else { return Offer::Declined };
                 let applied = sessions.hear_command(ingress.session, now.at);
-                allowance.offer(mixer, applied, ingress, request, payload)
+                allowance.offer(&mut mixer, applied, ingress, request, payload)
             });
             let hello = match unpacked {
                 None => return appended,
@@ -86,8 +90,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 }
                 Some(Unpacked::Nothing) => None,
             };
-            if allowance.is_some() {
-                appended += self.append_mixed(now);
+            if let Some((further, bytes)) = mixer.finish() {
+                appended += self.append_mixed(now, further, bytes);
             }
             // The channel rejects replays, so only a credential's proof needs an invitation.
             if let Some((from, hello)) = &hello

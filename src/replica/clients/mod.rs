@@ -26,6 +26,7 @@ mod order;
 pub mod queries;
 mod release;
 mod replies;
+mod reply_run;
 mod resent;
 mod text;
 
@@ -45,6 +46,7 @@ use self::identities::IdentityState;
 use self::invitations::Invitations;
 use self::local_reads::Locals;
 use self::queries::{Asked, Queries};
+use self::reply_run::ReplyRun;
 use self::resent::Comparison;
 use self::text::Text;
 use super::core::{Core, HelloBytes, Now, Work};
@@ -55,9 +57,8 @@ use super::settings::CoreSettings;
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::{LEVEL_5, RUNS_LEVEL};
 use quorate_base::frame::payload::SessionOpen;
-use quorate_base::frame::run::mixed::Mixer;
 use quorate_base::limits::{
-    LANE_MESSAGE_BYTES_MAX, LANE_WINDOW_BYTES_DEFAULT, PIPELINE_MAX, REPLY_BYTES_MAX, RUN_BYTES_MAX,
+    CHANNEL_WINDOW_BYTES_MAX, LANE_MESSAGE_BYTES_MAX, PIPELINE_MAX, REPLY_BYTES_MAX,
 };
 use quorate_base::link::QueryId;
 use quorate_base::mutants::Mutant;
@@ -70,6 +71,7 @@ use quorate_stream::auth::proof::WelcomeProof;
 use quorate_stream::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
 use quorate_stream::channel::endpoint::{ChannelError, EndSettings};
 use quorate_stream::channel::lazy_buffer::Room;
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
 use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 use quorate_stream::transport::datagram::{
@@ -135,15 +137,11 @@ pub(super) struct Clients {
     scratch: Box<[u8]>,
     /// Where a resent command is put together, to compare it.
     resent: Room,
-    /// The run of commands that is being admitted. That can write replies, which have their own buffer.
-    pub(super) run: Box<[u8]>,
-    /// The mixed run that is being admitted.
-    pub(super) mixer: Mixer,
     /// The gateways whose channels have received datagrams in this duty cycle.
     gateways: Vec<ChannelIndex>,
     /// Whether the commands of a run may share a frame.
     pub(super) pack_runs: bool,
-    reply_run: Box<[u8; RUN_BYTES_MAX]>,
+    reply_run: ReplyRun,
     expiry_at: Nanos,
     /// The channels from this one on may have strict clients that were welcomed below feature level 6.
     unrecorded_from: Option<ChannelIndex>,
@@ -217,7 +215,7 @@ impl Clients {
         let channels = ChannelTable::new(&ChannelTableSettings {
             lanes: settings.lanes_max,
             pool_bytes: settings.lane_pool_bytes,
-            buffer_bytes: 4 * LANE_WINDOW_BYTES_DEFAULT,
+            buffer_bytes: 2 * CHANNEL_WINDOW_BYTES_MAX,
             end,
             seed: settings.seed,
             ..ChannelTableSettings::default()
@@ -236,12 +234,9 @@ impl Clients {
             owing: VecDeque::with_capacity(settings.lanes_max),
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
             resent: Room::new(LANE_MESSAGE_BYTES_MAX),
-            run: vec![0; RUN_BYTES_MAX].into(),
-            // The replication window must hold several frames.
-            mixer: Mixer::new(settings.window_bytes as usize / 4),
             gateways: Vec::with_capacity(GATEWAYS_WAITING_MAX),
             pack_runs: true,
-            reply_run: Box::new([0; RUN_BYTES_MAX]),
+            reply_run: ReplyRun::new(),
             expiry_at: Nanos(0),
             unrecorded_from: None,
             release_cursor: 0,
@@ -272,6 +267,7 @@ impl Clients {
 
     /// Handles a datagram of a client channel, and returns the channel. The error has the channel's
     /// header if the session has no channel here.
+    #[allow(clippy::too_many_arguments)] // the caller borrows them from different parts of the core
     pub(super) fn on_channel_datagram(
         &mut self,
         now: Nanos,
@@ -279,9 +275,10 @@ impl Clients {
         header: &DatagramHeader,
         kind: DatagramKind,
         body: &[u8],
+        lent: &Lent<'_>,
         counters: &mut Counters,
     ) -> Result<ChannelIndex, Option<ChannelHeader>> {
-        match self.channels.on_datagram(now, from, header, kind, body) {
+        match self.channels.receive(now, from, header, kind, body, lent) {
             Ok(channel) => Ok(channel),
             Err(ChannelError::UnknownSession { .. }) => {
                 counters.dropped_stale += 1;
@@ -713,14 +710,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut work = self.notify_clients_of_no_quorum(now);
         while work < MESSAGES_MAX {
             let Some(channel) = self.clients.channels.next_ready() else { break };
-            let Ok(Some(message)) = self.clients.channels.message(channel) else { continue };
-            let number = message.request().client_sequence();
+            let Some(request) = self.front_request(channel) else { continue };
+            let number = request.client_sequence();
             if !self.notify_client(channel, AnswerKind::NoQuorum, number) {
                 self.clients.channels.put_back(channel);
                 break;
             }
             work += 1;
-            self.clients.channels.consume(now.at, channel);
+            self.consume_request(now, channel);
         }
         work
     }
@@ -775,8 +772,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Work::Leader(leading) => leading.read_index(self.commit),
             _ => self.commit.0,
         };
-        let message = self.clients.channels.message(channel).ok().flatten();
-        let number = message.map(|message| message.request().client_sequence());
+        let number = self.front_request(channel).map(|request| request.client_sequence());
         let is_kept = self.has_kept_answer(|| Some(self.query_id(channel, session, number?)));
         let query = PendingQuery { is_kept, channel, session, since: now.at, commit };
         if is_kept {
@@ -811,7 +807,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             self.clients.queries.pop_front();
             self.clients.ingress[query.channel.0 as usize].queries = false;
-            self.clients.channels.consume(now.at, query.channel);
+            self.consume_request(now, query.channel);
         }
     }
 
@@ -828,7 +824,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn answer_query(&mut self, now: Now, channel: ChannelIndex, session: SessionId) -> bool {
         let (at, id) = ((now.at, self.seen()), self.query_id(channel, session, ClientSequence(0)));
         let Clients { channels, scratch, .. } = &mut self.clients;
-        let Ok(Some(message)) = channels.message(channel) else { return true };
+        let Some(message) = channels.messages(channel, &self.network.lent()).next() else {
+            return true;
+        };
         let number = message.request().client_sequence();
         let half = scratch.len() / 2;
         let (question, space) = scratch.split_at_mut(message.payload.len().min(half));
@@ -865,7 +863,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.clients.channels.close(channel); // no later request on it can be valid
             self.clients.untracked_end = self.log.tail().position;
         } else {
-            self.clients.channels.consume(now.at, channel);
+            self.consume_request(now, channel);
         }
         true
     }

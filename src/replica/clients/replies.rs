@@ -4,17 +4,19 @@ use core::hint::black_box;
 
 use super::{CHANNELS_MAX, Clients};
 use crate::core::{Core, Now};
-use quorate_base::frame::run::{LENGTH_BYTES, mixed};
-use quorate_base::limits::{REPLY_CHUNK_BYTES, RUN_BYTES_MAX, RUN_COMMANDS_MAX};
+use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::run::mixed;
+use quorate_base::limits::{RUN_BYTES_MAX, RUN_COMMANDS_MAX};
 use quorate_base::types::{ClientSequence, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_machine::session::{Answer, Kept, Outcome, SHORT_BYTES, Sessions, State, Verdict};
+use quorate_machine::session::{Answer, Outcome, Sessions, State, Verdict};
 use quorate_stream::channel::endpoint::ChannelEnd;
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::channel::message::{AnswerHeader, AnswerKind};
-use quorate_stream::channel::packed::{ANSWER_RUN, PACKED_BYTES_MAX, reply_word};
+use quorate_stream::channel::packed::ANSWER_RUN;
 use quorate_stream::channel::table::ChannelIndex;
-use quorate_stream::transport::datagram::DatagramKind;
+use quorate_stream::transport::datagram::{DatagramKind, FLAG_PROBES};
 use quorate_stream::transport::network::Network;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -30,9 +32,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn transmit_due_channels(&mut self, now: Now) -> usize {
         let mut template = self.header(DatagramKind::Data, now);
         template.flags = self.level_flag();
+        if self.state.feature_level() >= LEVEL_7 {
+            template.flags |= FLAG_PROBES;
+        }
+        let lent = Lent::one(self.state.sessions().reply_ring());
         let Self { clients, network, stages, shared, .. } = self;
         let sent = |channel: &ChannelEnd| stages.sent(channel, shared);
-        clients.channels.transmit_telling(now.at, network, &template, CHANNELS_MAX, sent)
+        clients.channels.transmit_due(now.at, network, &template, &lent, CHANNELS_MAX, sent)
     }
 }
 
@@ -82,7 +88,15 @@ impl Clients {
         }));
     }
 
-    /// Sends the reply of the command that was just applied, straight from the service's buffer.
+    /// Makes room for the replies of the next frame. The state would do that by itself, but the channels must first
+    /// copy the old replies that they still refer to.
+    #[inline(always)]
+    pub(crate) fn make_reply_room(&mut self, sessions: &mut Sessions) {
+        sessions
+            .make_reply_room(|ring, reused| self.channels.recall_output(&Lent::one(ring), reused));
+    }
+
+    /// Sends the reply of the command that was just applied, from where the service wrote it.
     /// Returns the channel if the reply is now its last message.
     #[inline(always)]
     pub(crate) fn reply<S: Service>(
@@ -96,7 +110,15 @@ impl Clients {
         let answered = &mut self.ingress[channel.0 as usize].answered;
         let header = answer_header(answer, command, state.sequence());
         if *answered == Some(ClientSequence(command.0 - 1))
-            && self.channels.answer(channel, header, &[state.last_reply()]).is_ok()
+            && self
+                .channels
+                .answer_in_place(
+                    channel,
+                    header,
+                    &[state.last_reply()],
+                    &Lent::one(state.sessions().filled_reply_ring()),
+                )
+                .is_ok()
         {
             *answered = Some(command);
             return Some(channel);
@@ -142,19 +164,22 @@ impl Clients {
         command: ClientSequence,
     ) -> bool {
         let session = self.ingress[channel.0 as usize].session;
-        let Some(mut reply) = state.sessions().reply(session, command) else {
+        let Some(reply) = state.sessions().reply(session, command) else {
             let header = AnswerHeader::new(AnswerKind::Forgotten, command, Sequence(0));
             return self.channels.answer(channel, header, &[]).is_ok();
         };
         let header = answer_header(reply.answer, command, reply.sequence);
-        let bytes = if reply.length <= REPLY_CHUNK_BYTES {
-            reply.chunks.next().unwrap_or(&[])
+        let first = reply.chunks.clone().next().unwrap_or(&[]);
+        let bytes = if first.len() == reply.length {
+            first
         } else {
             let length =
                 reply.copy_to(&mut self.scratch).expect("no reply is longer than any may be");
             &self.scratch[..length]
         };
-        self.channels.answer(channel, header, &[bytes]).is_ok()
+        self.channels
+            .answer_in_place(channel, header, &[bytes], &Lent::one(state.sessions().reply_ring()))
+            .is_ok()
     }
 
     /// Writes stored replies from `first` on as one run. Returns their number, or `None` without room.
@@ -171,22 +196,25 @@ impl Clients {
         let session = self.ingress[channel.0 as usize].session;
         let mut replies = sessions.replies_from(session, first.0);
         let start = replies.first().map_or(0, |kept| kept.sequence);
-        let (mut next, mut bytes) = (start, 0);
+        let mut next = start;
+        self.reply_run.clear();
         while !replies.is_empty() {
-            let count;
-            (count, bytes) = pack(replies, next, sessions, &mut self.reply_run, bytes);
+            let count = self.reply_run.extend(replies, next, sessions);
             next += count as u64;
             if count < replies.len() {
                 break;
             }
             replies = sessions.replies_from(session, first.0 + (next - start));
         }
-        if bytes > 0 {
+        if next > start {
             let header = AnswerHeader {
                 outcome: ANSWER_RUN,
                 ..AnswerHeader::new(AnswerKind::Applied, first, Sequence(start))
             };
-            self.channels.answer(channel, header, &[&self.reply_run[..bytes]]).ok()?;
+            let ring = sessions.reply_ring();
+            self.channels
+                .answer_in_place(channel, header, &self.reply_run.parts(ring), &Lent::one(ring))
+                .ok()?;
         }
         Some(next - start)
     }
@@ -209,33 +237,4 @@ fn refusal(why: Verdict) -> AnswerKind {
         Verdict::UnknownSession => AnswerKind::UnknownSession,
         Verdict::Apply | Verdict::Stored => unreachable!("these are not refusals"),
     }
-}
-
-/// Appends replies at `end` while they fit and their sequences count up from `first`. Returns their
-/// number and the new end.
-#[inline(never)]
-fn pack(
-    replies: &[Kept],
-    first: u64,
-    sessions: &Sessions,
-    run: &mut [u8; RUN_BYTES_MAX],
-    mut end: usize,
-) -> (usize, usize) {
-    let mut next = first;
-    for kept in replies {
-        if kept.sequence != next || end > RUN_BYTES_MAX - LENGTH_BYTES - SHORT_BYTES {
-            break;
-        }
-        let (length, start) = (kept.length as usize, end + LENGTH_BYTES);
-        run[end..start].copy_from_slice(&reply_word(kept.length, kept.answer));
-        if kept.is_short() {
-            run[start..start + SHORT_BYTES].copy_from_slice(&kept.short);
-        } else if length <= PACKED_BYTES_MAX && start + length <= RUN_BYTES_MAX {
-            sessions.copy_reply(kept, &mut run[start..]);
-        } else {
-            break;
-        }
-        (next, end) = (next.wrapping_add(1), start + length);
-    }
-    ((next - first) as usize, end)
 }

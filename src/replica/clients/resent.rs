@@ -11,14 +11,14 @@
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::LEVEL_5;
-use quorate_base::frame::run::Items;
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{ClientSequence, Sequence};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::{CloseReason, Rejection, Service};
-use quorate_machine::session::command_digest;
+use quorate_machine::session::possible_digests;
 use quorate_stream::channel::message::{AnswerHeader, AnswerKind, Request, RequestHeader};
+use quorate_stream::channel::packed::Commands;
 use quorate_stream::channel::table::ChannelIndex;
 use quorate_stream::transport::network::Network;
 
@@ -48,7 +48,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         channel: ChannelIndex,
         request: &RequestHeader,
     ) -> bool {
-        let mut digests = [0; RUN_COMMANDS_MAX];
+        let mut digests = [[0; 2]; RUN_COMMANDS_MAX];
         let Some(count) = self.digest_request(channel, request, &mut digests) else { return false };
         let ingress = &mut self.clients.ingress[channel.0 as usize];
         let (session, first) = (ingress.session, request.client_sequence.get());
@@ -59,7 +59,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if first.saturating_sub(1) > comparison.through {
             self.notify_client(channel, AnswerKind::Gap, ClientSequence(first));
-            self.clients.channels.consume(now.at, channel);
+            self.consume_request(now, channel);
             return true;
         }
         for (number, &digest) in (first..=u64::MAX).zip(&digests[..count]) {
@@ -69,7 +69,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let applied = self.state.sessions().digest_of(session, ClientSequence(number));
             let rejection = if number <= comparison.last {
                 applied
-                    .filter(|applied| *applied != digest && !self.planted(Mutant::ReplyUncompared))
+                    .filter(|applied| {
+                        !digest.contains(applied) && !self.planted(Mutant::ReplyUncompared)
+                    })
                     .map(|_| Rejection::COMMAND_MISMATCH)
             } else if comparison.mismatched {
                 Some(Rejection::AFTER_MISMATCH)
@@ -93,7 +95,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.clients.ingress[channel.0 as usize].comparison = continues.then_some(comparison);
         self.clients.settle(channel, &self.state);
         if comparison.mismatched {
-            self.clients.channels.consume(now.at, channel);
+            self.consume_request(now, channel);
         }
         comparison.mismatched
     }
@@ -104,22 +106,22 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         &mut self,
         channel: ChannelIndex,
         request: &RequestHeader,
-        digests: &mut [u32; RUN_COMMANDS_MAX],
+        digests: &mut [[u32; 2]; RUN_COMMANDS_MAX],
     ) -> Option<usize> {
+        let payload = self.clients.channels.front_payload(channel, &self.network.lent(), request);
         let kind = match request.decode() {
             Request::Command => Kind::Command,
             Request::Batch => Kind::CommandBatch,
-            Request::Packed => {
-                let bytes = self.load_packed(channel, request)?;
-                for (digest, command) in digests.iter_mut().zip(Items(&self.clients.run[..bytes])) {
-                    *digest = command_digest(Kind::Command, command);
+            Request::Packed if self.is_valid_run(channel, request) => {
+                for (digest, command) in digests.iter_mut().zip(Commands::new(request, payload)) {
+                    *digest =
+                        possible_digests(Kind::Command, self.clients.resent.contiguous(command));
                 }
                 return Some(request.run_commands() as usize);
             }
             _ => return None,
         };
-        let payload = self.clients.channels.messages(channel).next()?.payload;
-        digests[0] = command_digest(kind, self.clients.resent.contiguous(payload));
+        digests[0] = possible_digests(kind, self.clients.resent.contiguous(payload));
         Some(1)
     }
 
@@ -155,7 +157,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             (ingress.answered, ingress.comparison) = (Some(info.forgotten_through), None);
             self.clients.settle(channel, &self.state);
         }
-        self.clients.channels.consume(now.at, channel);
+        self.consume_request(now, channel);
         true
     }
 }

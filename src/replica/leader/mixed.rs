@@ -4,7 +4,7 @@
 //! such as a resent command or one that must be refused, is left to `requests.rs`.
 //!
 //! A command counts as appended once it has joined. So a run is appended before the function that
-//! began it does anything else, and that cannot fail: the log's room is checked first.
+//! began it does anything else, and that cannot fail: it is built in the log itself.
 
 use crate::clients::{Clients, Ingress};
 use crate::core::{Core, Now, Work};
@@ -35,7 +35,7 @@ impl Allowance {
     #[inline(always)]
     pub(crate) fn offer(
         &self,
-        mixer: &mut Mixer,
+        mixer: &mut Mixer<'_>,
         applied: Option<ClientSequence>,
         ingress: &mut Ingress,
         request: &RequestHeader,
@@ -75,8 +75,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let may_begin = self.clients.pack_runs
             && self.state.feature_level() >= MIXED_RUNS_LEVEL
             && commands > 0
-            && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at))
-            && self.log.room_for(self.clients.mixer.payload_bytes_max());
+            && matches!(&self.work, Work::Leader(leading) if leading.accepts(now.at));
         may_begin.then(|| Allowance {
             commands,
             pipeline_depth: self.pipeline_depth(),
@@ -104,14 +103,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// ready ones in turn. Returns their number, or `None` if `first` has none that can join.
     fn take_carried(&mut self, now: Now, first: ChannelIndex) -> Option<usize> {
         let allowance = self.mixing_allowance(now)?;
-        let Clients { channels, ingress, mixer, .. } = &mut self.clients;
+        let Clients { channels, ingress, .. } = &mut self.clients;
+        let lent = self.network.lent();
+        let mut mixer = Mixer::new(self.log.unwritten(), self.settings.run_bytes_max());
         let mut next = Some(first);
         while let Some(channel) = next {
-            let front = channels.messages(channel).next().filter(|_| channels.is_carried(channel));
+            let front =
+                channels.messages(channel, &lent).next().filter(|_| channels.is_carried(channel));
             let offer = front.map_or(Offer::Declined, |message| {
                 let (ingress, request) = (&mut ingress[channel.0 as usize], message.request());
                 let applied = self.state.sessions().info(ingress.session).map(|info| info.last);
-                allowance.offer(mixer, applied, ingress, &request, message.payload)
+                allowance.offer(&mut mixer, applied, ingress, &request, message.payload)
             });
             if offer == Offer::Declined {
                 if mixer.count() == 0 {
@@ -120,21 +122,18 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 channels.put_back(channel);
                 break;
             }
-            channels.consume(now.at, channel);
+            channels.consume_front(now.at, channel, &lent);
             next = if offer == Offer::Taken { channels.next_ready() } else { None };
         }
-        Some(self.append_mixed(now))
+        let (further, bytes) = mixer.finish()?;
+        Some(self.append_mixed(now, further, bytes))
     }
 
     /// Appends the commands that have joined the run. Returns their number.
-    pub(crate) fn append_mixed(&mut self, now: Now) -> usize {
-        let (before, time) = (self.log.tail(), self.cluster_time(now));
-        let Some((further, payload)) = self.clients.mixer.finish() else { return 0 };
-        self.log
-            .append_burst(self.fence.term, time, payload.len(), |frames| {
-                frames.push_mixed(further, payload);
-            })
-            .expect("the log had room for the longest run");
+    pub(crate) fn append_mixed(&mut self, now: Now, further: u8, payload_bytes: usize) -> usize {
+        let before = self.log.tail();
+        let time = self.cluster_time(now);
+        self.log.append_mixed(self.fence.term, time, further, payload_bytes);
         self.frames_joined(before, now);
         usize::from(further) + 1
     }

@@ -56,7 +56,7 @@ use quorate_stream::transport::network::{Destination, Network};
 use quorate_stream::{Report, Sender, SenderSettings, Transmit};
 
 /// Maximum bytes in one send: as many datagrams as segmentation offload takes at once.
-const SEND_BYTES_MAX: usize = 60 * 1024;
+const SEND_BYTES_MAX: usize = 256 * 1024;
 /// Maximum sends in one duty cycle, so that sending never starves receiving.
 const SENDS_MAX: usize = 16;
 

@@ -8,17 +8,20 @@
 use zerocopy::IntoBytes;
 
 use super::requests::NotAppended;
+use crate::clients::Clients;
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
 use quorate_base::frame::payload::CommandPrefix;
-use quorate_base::frame::run::{Items, LENGTH_BYTES};
+use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::limits::{COMMAND_PREFIX_BYTES, LOG_MAX};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::{CloseReason, Service};
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::channel::message::RequestHeader;
-use quorate_stream::channel::packed::holds_commands;
+use quorate_stream::channel::packed::Commands;
+use quorate_stream::channel::pool::Parts;
 use quorate_stream::channel::table::ChannelIndex;
 use quorate_stream::transport::network::Network;
 
@@ -37,9 +40,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         channel: ChannelIndex,
         request: &RequestHeader,
     ) -> Option<usize> {
-        let Some(bytes) = self.load_packed(channel, request) else {
+        if !self.is_valid_run(channel, request) {
             return self.close_session(now, channel, CloseReason::Protocol).then_some(1);
-        };
+        }
         if self.has_given_up(channel, request.received_through.get()) {
             return self.close_session(now, channel, CloseReason::GivenUp).then_some(1);
         }
@@ -60,9 +63,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             start = if self.planted(Mutant::RepeatRunPrefix) { first } else { start };
             let room = room.min(self.event_room());
             if self.packs() {
-                self.append_packed(now, channel, request, bytes, start, room)
+                self.append_packed(now, channel, request, start, room)
             } else {
-                self.append_singly(now, channel, request, bytes, start, room)
+                self.append_singly(now, channel, request, start, room)
             }
         });
         let count = match appended {
@@ -75,63 +78,54 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             assert!(!self.clients.ingress[channel.0 as usize].closing, "none follows the close");
         }
         if start + count > last {
-            self.clients.channels.consume(now.at, channel);
+            self.consume_request(now, channel);
         } else {
             self.clients.channels.put_back(channel);
         }
         Some(count as usize)
     }
 
-    /// Copies the commands into `Clients::run`, as a frame holds them. Returns their size, or
-    /// `None` if the request is malformed.
-    pub(crate) fn load_packed(
-        &mut self,
-        channel: ChannelIndex,
-        request: &RequestHeader,
-    ) -> Option<usize> {
-        let payload = self.clients.channels.messages(channel).next()?.payload;
-        let items = self.clients.run.get_mut(..LENGTH_BYTES + payload.len())?;
-        items[..LENGTH_BYTES].copy_from_slice(&request.first_command_bytes().to_le_bytes());
-        payload.copy_to(&mut items[LENGTH_BYTES..]);
-        let valid = (1..LOG_MAX).contains(&request.client_sequence.get())
-            && holds_commands(items, request.run_commands(), self.settings.command_bytes_max);
-        valid.then_some(items.len())
+    /// Whether the run at the front of a channel holds the commands that its header announces.
+    pub(crate) fn is_valid_run(&self, channel: ChannelIndex, request: &RequestHeader) -> bool {
+        let commands = self.clients.packed(channel, &self.network.lent(), request, 0);
+        (1..LOG_MAX).contains(&request.client_sequence.get())
+            && commands.are_exactly(request.run_commands(), self.settings.command_bytes_max)
     }
 
-    /// Appends up to `room` of the loaded commands, from number `start` on. Returns how many.
+    /// Appends up to `room` of the commands, from number `start` on. Returns how many.
     fn append_packed(
         &mut self,
         now: Now,
         channel: ChannelIndex,
         request: &RequestHeader,
-        bytes: usize,
         start: u64,
         room: u64,
     ) -> Result<u64, NotAppended> {
         let known = start - request.client_sequence.get();
-        let mut items = Items(&self.clients.run[..bytes]);
-        items.by_ref().take(known as usize).for_each(drop);
-        let (mut count, mut body) = (request.run_commands() - known, items.0);
-        // The replication window must hold several frames.
-        let bytes_max = self.settings.window_bytes as usize / 4;
-        if count > room || body.len() > bytes_max {
-            (count, body) = first_commands(body, room, bytes_max);
+        let commands = self.clients.packed(channel, &self.network.lent(), request, known);
+        let mut count = request.run_commands() - known;
+        let mut bytes = commands.stored_bytes();
+        let bytes_max = self.settings.run_bytes_max();
+        if count > room || bytes > bytes_max {
+            (count, bytes) = first_commands(commands.clone(), room, bytes_max);
         }
-        if count == 1 {
-            body = &body[LENGTH_BYTES..];
-        }
+        // A single command is no run, and has no length before it.
+        let single = if count == 1 { commands.clone().next() } else { None };
         let prefix = CommandPrefix {
             session: self.clients.ingress[channel.0 as usize].session.0.into(),
             client_sequence: start.into(),
             received_through: request.received_through,
         };
         let (before, time) = (self.log.tail(), self.cluster_time(now));
-        let length = COMMAND_PREFIX_BYTES + body.len();
+        let length = COMMAND_PREFIX_BYTES + single.as_ref().map_or(bytes, Parts::len);
         let appended = self.log.append_burst(self.fence.term, time, length, |frames| {
             frames.push_packed(Kind::Command, (count - 1) as u8, length, |payload| {
                 let (front, rest) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
                 front.copy_from_slice(prefix.as_bytes());
-                rest.copy_from_slice(body);
+                match single {
+                    Some(command) => command.copy_to(rest),
+                    None => commands.copy_to(rest),
+                }
             });
         });
         appended.map_err(|_| self.no_room())?;
@@ -147,13 +141,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         now: Now,
         channel: ChannelIndex,
         request: &RequestHeader,
-        bytes: usize,
         start: u64,
         room: u64,
     ) -> Result<u64, NotAppended> {
-        let mut commands = Items(&self.clients.run[..bytes]);
-        commands.by_ref().take((start - request.client_sequence.get()) as usize).for_each(drop);
-        let first_bytes = COMMAND_PREFIX_BYTES + commands.clone().next().map_or(0, <[u8]>::len);
+        let known = start - request.client_sequence.get();
+        let commands = self.clients.packed(channel, &self.network.lent(), request, known);
+        let first_bytes = COMMAND_PREFIX_BYTES + commands.clone().next().map_or(0, |it| it.len());
         let session = self.clients.ingress[channel.0 as usize].session.0.into();
         let received_through = request.received_through;
         let (before, time) = (self.log.tail(), self.cluster_time(now));
@@ -162,12 +155,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             for command in commands.take(room as usize) {
                 let prefix =
                     CommandPrefix { session, client_sequence: next.into(), received_through };
+                let length = COMMAND_PREFIX_BYTES + command.len();
                 let write = |payload: &mut [u8]| {
                     let (front, rest) = payload.split_at_mut(COMMAND_PREFIX_BYTES);
                     front.copy_from_slice(prefix.as_bytes());
-                    rest.copy_from_slice(command);
+                    command.copy_to(rest);
                 };
-                if !frames.push(Kind::Command, COMMAND_PREFIX_BYTES + command.len(), write) {
+                if !frames.push(Kind::Command, length, write) {
                     break;
                 }
                 next += 1;
@@ -180,15 +174,31 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 }
 
+impl Clients {
+    /// The commands of the complete run at the front of a channel, after the first `skipped`.
+    pub(crate) fn packed<'a>(
+        &'a self,
+        channel: ChannelIndex,
+        lent: &Lent<'a>,
+        request: &RequestHeader,
+        skipped: u64,
+    ) -> Commands<'a> {
+        let mut commands =
+            Commands::new(request, self.channels.front_payload(channel, lent, request));
+        commands.by_ref().take(skipped as usize).for_each(drop);
+        commands
+    }
+}
+
 /// The number and the bytes of the first commands within both limits. There is at least one.
-fn first_commands(items: &[u8], count_max: u64, bytes_max: usize) -> (u64, &[u8]) {
+fn first_commands(commands: Commands<'_>, count_max: u64, bytes_max: usize) -> (u64, usize) {
     let (mut count, mut bytes) = (0, 0);
-    for item in Items(items) {
+    for item in commands {
         let end = bytes + LENGTH_BYTES + item.len();
         if count > 0 && (count >= count_max || end > bytes_max) {
             break;
         }
         (count, bytes) = (count + 1, end);
     }
-    (count, &items[..bytes])
+    (count, bytes)
 }

@@ -7,7 +7,7 @@ use core::sync::atomic::Ordering::Relaxed;
 
 use crate::core::{Core, Now, Work};
 use crate::settings::CoreSettings;
-use quorate_base::limits::{DATAGRAM_BYTES_MAX, NODES_MAX};
+use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{Nanos, NodeId, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -17,12 +17,7 @@ use quorate_stream::transport::datagram::{
 };
 use quorate_stream::transport::multicast_trust::MulticastTrust;
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
-use quorate_stream::transport::path_mtu::PathMtu;
-
-/// How often a path is probed for a larger datagram size, in nanoseconds.
-const MTU_PROBE_NS: u64 = Nanos::SECOND;
-/// The body of an MTU probe.
-static PADDING: [u8; DATAGRAM_BYTES_MAX] = [0; DATAGRAM_BYTES_MAX];
+use quorate_stream::transport::path_mtu::{PADDING, PROBE_INTERVAL_NS, PathMtu};
 
 #[derive(Clone, Copy, Debug)]
 struct Path {
@@ -153,7 +148,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (own, interval_ns) = (self.settings.identity.node, self.as_leader.paths.interval_ns);
         let probes_mtu = now.at >= self.as_leader.paths.mtu_probe_at;
         if probes_mtu {
-            self.as_leader.paths.mtu_probe_at = now.at.plus(MTU_PROBE_NS);
+            self.as_leader.paths.mtu_probe_at = now.at.plus(PROBE_INTERVAL_NS);
         }
         let header = self.heartbeat(now, self.as_leader.sender.next());
         let (mut probed, mut count, mut wait_ns) = ([own; NODES_MAX], 0, interval_ns);
@@ -220,6 +215,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         if status.flags.get() & STATUS_MTU_PROBED != 0 {
             path.mtu.on_probed();
+            // The next size need not wait.
+            self.as_leader.paths.mtu_probe_at = now.at;
             changed = true;
         }
         if changed {

@@ -29,8 +29,8 @@ use quorate_stream::transport::network::Network;
 
 /// A duty cycle starts no further burst after this many bursts, requests or bytes of log.
 const BURSTS_MAX: usize = 256;
-const REQUESTS_MAX: usize = 1024;
-const BYTES_MAX: u64 = 256 * 1024;
+const REQUESTS_MAX: usize = 4096;
+const BYTES_MAX: u64 = 512 * 1024;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes requests from the ready channels in turn. Returns their number.
@@ -61,10 +61,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// requests, or `None` if there is no room for the request or its answer now.
     #[inline(never)]
     fn take_front(&mut self, now: Now, channel: ChannelIndex) -> Option<usize> {
-        let Some(request) =
-            self.clients.channels.messages(channel).next().map(|first| first.request())
-        else {
-            let malformed = self.clients.channels.message(channel).is_err();
+        let Some(request) = self.front_request(channel) else {
+            let malformed = self.clients.channels.is_malformed(channel);
             return (!malformed || self.close_session(now, channel, CloseReason::Protocol))
                 .then_some(1);
         };
@@ -91,7 +89,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             Request::KeepAlive => {
                 self.clients.ingress[channel.0 as usize].confirmed =
                     ClientSequence(request.received_through.get());
-                self.clients.channels.consume(now.at, channel);
+                self.consume_request(now, channel);
                 true
             }
             Request::Recall => self.take_recall(now, channel),
@@ -103,6 +101,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         };
         taken.then_some(1)
+    }
+
+    /// The header of a channel's first request, if all of that has arrived.
+    #[inline(always)]
+    pub(crate) fn front_request(&self, channel: ChannelIndex) -> Option<RequestHeader> {
+        self.clients.channels.front_request(channel, &self.network.lent())
+    }
+
+    /// Removes a channel's first request.
+    pub(crate) fn consume_request(&mut self, now: Now, channel: ChannelIndex) {
+        self.clients.channels.consume_front(now.at, channel, &self.network.lent());
     }
 
     /// Whether the client has replies to commands that this leader lacks although its term is open.
@@ -145,7 +154,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.notify_client(channel, why, request.client_sequence()).then_some(())?;
             }
         }
-        self.clients.channels.consume(now.at, channel);
+        self.consume_request(now, channel);
         Some(1)
     }
 
@@ -211,7 +220,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let (start, longest) = (first.client_sequence.get(), self.settings.command_bytes_max);
         let (mut next, end, mut bytes) = (start, start + room, 0);
         let time = self.cluster_time(now);
-        let messages = self.clients.channels.messages(channel);
+        let messages = self.clients.channels.messages(channel, &self.network.lent());
         let first_bytes = COMMAND_PREFIX_BYTES + payload_bytes(first);
         let appended = self.log.append_burst(self.fence.term, time, first_bytes, |burst| {
             for message in messages {
@@ -248,7 +257,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.joined(now);
         self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
-        self.clients.channels.consume_burst(now.at, channel, bytes);
+        self.clients.channels.consume_burst(now.at, channel, &self.network.lent(), bytes);
         Ok((next - start) as usize)
     }
 

@@ -163,7 +163,12 @@ fn a_client_whose_last_acknowledgement_is_lost_closes_all_the_same() {
 /// A client's endpoint on the simulated network.
 pub(super) fn network(world: &World) -> TestNetwork {
     let members = (0..world.nodes.len() as u16).map(|n| (NodeId(n), address(n))).collect();
-    TestNetwork { own: address(1000), members, wire: Rc::clone(&world.wire), batch: vec![] }
+    TestNetwork {
+        own: address(1000),
+        members,
+        wire: Rc::clone(&world.wire),
+        batch: crate::rig::Batch::default(),
+    }
 }
 
 /// A client with a hand-built channel, which can number its commands arbitrarily. It assumes no loss.

@@ -62,7 +62,7 @@ impl User {
 fn network(world: &World, number: u16) -> TestNetwork {
     let members = (0..world.nodes.len() as u16).map(|n| (NodeId(n), address(n))).collect();
     let own = address(CLIENTS + number);
-    TestNetwork { own, members, wire: Rc::clone(&world.wire), batch: vec![] }
+    TestNetwork { own, members, wire: Rc::clone(&world.wire), batch: crate::rig::Batch::default() }
 }
 
 /// Partitions a client from these nodes.
@@ -200,7 +200,7 @@ fn datagrams_of_a_deposed_leader_are_not_forwarded() {
         let before = forwarded(world, 2);
         let members = (0..3).map(|n| (NodeId(n), address(n))).collect();
         let (own, wire) = (address(from), Rc::clone(&world.wire));
-        let mut network = TestNetwork { own, members, wire, batch: vec![] };
+        let mut network = TestNetwork { own, members, wire, batch: crate::rig::Batch::default() };
         let node = Some(NodeId(from));
         let mut header = DatagramHeader::new(DatagramKind::Data, GROUP, node, leadership(term));
         header.flags = FLAG_LANE;

@@ -30,7 +30,12 @@ type Flying = (Nanos, u64, SocketAddr, SocketAddr, Vec<u8>);
 
 fn network(world: &World, port: u16) -> TestNetwork {
     let members = (0..world.nodes.len() as u16).map(|n| (NodeId(n), address(n))).collect();
-    TestNetwork { own: address(port), members, wire: Rc::clone(&world.wire), batch: vec![] }
+    TestNetwork {
+        own: address(port),
+        members,
+        wire: Rc::clone(&world.wire),
+        batch: crate::rig::Batch::default(),
+    }
 }
 
 pub(super) fn reader(world: &World) -> Reader<TestNetwork> {

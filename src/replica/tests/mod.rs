@@ -7,6 +7,7 @@ mod forward;
 mod gateway;
 mod gather;
 mod generations;
+mod in_place;
 mod local_reads;
 mod losses;
 mod matching;

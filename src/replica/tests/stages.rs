@@ -51,7 +51,8 @@ fn a_command_is_followed_from_its_arrival_to_its_reply_on_every_node() {
     let members: Vec<_> = (0..3).map(|node| (NodeId(node), address(node))).collect();
     let addresses = members.iter().map(|(_, address)| *address).collect();
     let wire = Rc::clone(&world.wire);
-    let network = TestNetwork { own: address(1000), members, wire, batch: vec![] };
+    let network =
+        TestNetwork { own: address(1000), members, wire, batch: crate::rig::Batch::default() };
     let mut client = Client::new(ClientSettings::new(GROUP, addresses, 7), network).unwrap();
     let mut answers = Vec::new();
     assert!(run(&mut world, 20_000, |world| {

@@ -7,7 +7,7 @@ use super::plan::Plan;
 use super::wire::Endpoint;
 use quorate_base::prng::Prng;
 use quorate_base::types::Nanos;
-use quorate_stream::transport::datagram::{DatagramHeader, FLAG_MULTICAST};
+use quorate_stream::transport::datagram::{DatagramHeader, FLAG_LANE, FLAG_MULTICAST};
 use zerocopy::FromBytes;
 
 /// How long intermittent multicast works, and then how long it does not, in nanoseconds.
@@ -66,6 +66,8 @@ impl OddNetwork {
             Multicast::Never => false,
             Multicast::Intermittent => (now.0 / MULTICAST_PHASE_NS).is_multiple_of(2),
         };
-        (header.flags & FLAG_MULTICAST != 0 && !reaches).then_some("multicast-not-delivered")
+        // On a client channel the flag has another meaning.
+        let is_multicast = header.flags & (FLAG_MULTICAST | FLAG_LANE) == FLAG_MULTICAST;
+        (is_multicast && !reaches).then_some("multicast-not-delivered")
     }
 }

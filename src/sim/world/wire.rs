@@ -11,6 +11,7 @@ use super::keyed::Witness;
 use super::plan::Plan;
 use quorate_base::types::NodeId;
 use quorate_stream::auth::authenticator::Authenticator;
+use quorate_stream::channel::loans::Lent;
 use quorate_stream::transport::datagram::{DatagramHeader, FLAG_PADS};
 use quorate_stream::transport::network::{Destination, Network, PathOptions, Recipients};
 
@@ -97,8 +98,9 @@ pub(crate) struct SimNetwork {
     port: SharedPort,
     guard: Authenticator,
     options: Option<PathOptions>,
-    /// The last polled datagrams: sender, bytes, and length without the MAC.
-    batch: Vec<(SocketAddr, Rc<[u8]>, usize)>,
+    /// The last polled datagrams: the sender, and the bytes in `received`, without the MAC.
+    batch: Vec<(SocketAddr, core::ops::Range<usize>)>,
+    received: Vec<u8>,
     /// Scratch buffer for assembling a datagram.
     joined: Vec<u8>,
 }
@@ -109,12 +111,34 @@ impl SimNetwork {
         let members = (0..plan.nodes).map(Endpoint::Node).collect();
         let options = PathOptions::new(DATAGRAM_BYTES, matches!(own, Endpoint::Node(_)));
         let options = plan.odd_network.is_some().then_some(options);
-        Self { own, members, port, guard, options, batch: Vec::new(), joined: Vec::new() }
+        Self {
+            own,
+            members,
+            port,
+            guard,
+            options,
+            batch: Vec::new(),
+            received: Vec::new(),
+            joined: Vec::new(),
+        }
     }
 }
 
 impl Network for SimNetwork {
     fn poll(&mut self) -> usize {
+        self.received.clear();
+        self.poll_keeping().expect("the buffer is empty")
+    }
+
+    fn lent(&self) -> Lent<'_> {
+        Lent::one(&self.received)
+    }
+
+    fn poll_keeping(&mut self) -> Option<usize> {
+        // The buffer is small, so that a leader often has to copy waiting commands out of it.
+        if self.received.len() > 2 * DATAGRAM_BYTES {
+            return None;
+        }
         let mut port = self.port.borrow_mut();
         self.batch.clear();
         while self.batch.len() < BATCH_MAX
@@ -123,15 +147,17 @@ impl Network for SimNetwork {
             port.inbox_bytes -= bytes.len();
             if let Some(length) = self.guard.admit(&bytes, |_| false) {
                 port.witness.datagram(&bytes);
-                self.batch.push((from, bytes, length));
+                let start = self.received.len();
+                self.received.extend_from_slice(&bytes[..length]);
+                self.batch.push((from, start..start + length));
             }
         }
-        self.batch.len()
+        Some(self.batch.len())
     }
 
     fn datagram(&self, index: usize) -> (SocketAddr, &[u8]) {
-        let (from, bytes, length) = &self.batch[index];
-        (*from, &bytes[..*length])
+        let (from, place) = &self.batch[index];
+        (*from, &self.received[place.clone()])
     }
 
     fn send(&mut self, to: Destination, header: &DatagramHeader, prefix: &[u8], bytes: &[u8]) {

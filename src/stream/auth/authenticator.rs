@@ -19,6 +19,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 use super::keys::{KeyKind, Keyring, TAG_BYTES};
 use super::replay::NodeWindow;
 use crate::transport::datagram::{DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader};
+use crate::transport::pieces::Pieces;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{GroupId, NodeId};
@@ -188,6 +189,15 @@ impl Authenticator {
         let keys = self.keys.as_ref();
         let key = keys.and_then(|keys| keys.find(KeyKind::of(header), header.key_id));
         U64::new(key.map_or(0, |key| key.tag(&[header.as_bytes(), parts[0], parts[1]])))
+    }
+
+    /// As [`Authenticator::tag`], for the bytes of `head`, which start with the header, and then `body`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tag_pieces(&self, header: &DatagramHeader, head: &[u8], body: Pieces<'_>) -> U64 {
+        let keys = self.keys.as_ref();
+        let key = keys.and_then(|keys| keys.find(KeyKind::of(header), header.key_id));
+        U64::new(key.map_or(0, |key| key.tag_of(core::iter::once(head).chain(body))))
     }
 
     /// Authenticates an incoming datagram. Returns its length without the MAC, or counts a refusal.

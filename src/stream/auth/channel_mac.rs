@@ -15,11 +15,17 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::keys::ENCRYPTION_BYTES;
 use crate::transport::datagram::{ChannelHeader, DatagramHeader, WelcomeBody};
-use crate::transport::network::{Destination, Network};
+use crate::transport::pieces::Pieces;
+
+/// The counter and the MAC, which follow the channel header.
+pub type Seal = [U64; 2];
+/// The bytes between a datagram's header and its body.
+pub(crate) const SEALED_PREFIX_BYTES: usize = size_of::<ChannelHeader>() + size_of::<Seal>();
 
 /// An end of a channel. It is part of each MAC, so that a datagram cannot be sent back to its sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Side {
+#[doc(hidden)]
+pub enum Side {
     Client = 1,
     Leader = 2,
 }
@@ -47,7 +53,9 @@ impl fmt::Debug for ChannelMac {
 }
 
 impl ChannelMac {
-    pub(crate) fn new(key: [u8; 32], side: Side, invitation: u64) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(key: [u8; 32], side: Side, invitation: u64) -> Self {
         let (words, _) = key.as_chunks::<8>();
         let key = core::array::from_fn(|n| u64::from_le_bytes(words[n]));
         Self { key, side, invitation, sent: 0, received: 0 }
@@ -59,61 +67,50 @@ impl ChannelMac {
     }
 
     pub(crate) fn welcome_mac(&self, welcome: &WelcomeBody) -> u64 {
-        self.tag(&[&[WELCOME][..], welcome.as_bytes()])
+        self.tag(&[&[WELCOME]], [welcome.as_bytes()])
     }
 
     /// The MAC of the next message of a carried session. It covers the message's place in the order.
     pub fn sign_message(&mut self, header: &[u8], payload: &[&[u8]]) -> u64 {
         self.sent += 1;
-        self.message_mac(self.side, self.sent, header, payload)
+        self.message_mac(self.side, self.sent, header, payload.iter().copied())
     }
 
     /// Whether `tag` is the other end's MAC of its next message.
-    pub fn verify_message(&mut self, header: &[u8], payload: &[u8], tag: u64) -> bool {
+    pub fn verify_message<'a>(
+        &mut self,
+        header: &[u8],
+        payload: impl IntoIterator<Item = &'a [u8]>,
+        tag: u64,
+    ) -> bool {
         self.received += 1;
         let sender = if self.side == Side::Client { Side::Leader } else { Side::Client };
-        self.message_mac(sender, self.received, header, &[payload]) == tag
+        self.message_mac(sender, self.received, header, payload) == tag
     }
 
-    fn message_mac(&self, sender: Side, number: u64, header: &[u8], payload: &[&[u8]]) -> u64 {
-        self.tag(
-            [&[MESSAGE, sender as u8][..], &number.to_le_bytes(), header].iter().chain(payload),
-        )
+    fn message_mac<'a>(
+        &self,
+        sender: Side,
+        number: u64,
+        header: &[u8],
+        payload: impl IntoIterator<Item = &'a [u8]>,
+    ) -> u64 {
+        self.tag(&[&[MESSAGE, sender as u8], &number.to_le_bytes(), header], payload)
     }
 
-    /// As [`Network::send`], in datagrams of at most `datagram_bytes` that each have a MAC.
-    #[inline(never)]
-    pub(crate) fn send(
-        &mut self,
-        network: &mut impl Network,
-        to: Destination,
-        datagram_bytes: usize,
-        header: &DatagramHeader,
-        channel: &ChannelHeader,
-        mut bytes: &[u8],
-    ) {
-        let room = match network.path_options() {
-            // A forwarding follower may encrypt the datagram. A split there would break the MAC.
-            Some(path) => {
-                let around = size_of::<DatagramHeader>() + size_of::<[U64; 4]>() + ENCRYPTION_BYTES;
-                path.datagram_bytes.min(datagram_bytes).saturating_sub(around)
-            }
-            None => usize::MAX,
-        };
-        let room = room.min(network.body_bytes(size_of::<[U64; 4]>())).max(1);
-        let mut header = *header;
-        loop {
-            let (part, rest) = bytes.split_at(bytes.len().min(room));
-            self.sent += 1;
-            let tag = self.datagram_mac(self.side, &header, self.sent.into(), part);
-            let prefix = [channel.session, channel.epoch, self.sent.into(), tag.into()];
-            network.send(to, &header, prefix.as_bytes(), part);
-            if rest.is_empty() {
-                return;
-            }
-            header.position = header.position().plus(part.len() as u64).0.into();
-            bytes = rest;
-        }
+    /// How many bytes of the stream fit in a datagram of this size. It leaves room for a forwarding follower to
+    /// encrypt the datagram, because a split there would break the MAC.
+    #[must_use]
+    pub const fn body_bytes(datagram_bytes: usize) -> usize {
+        datagram_bytes
+            .saturating_sub(size_of::<DatagramHeader>() + SEALED_PREFIX_BYTES + ENCRYPTION_BYTES)
+    }
+
+    /// Numbers and signs the next datagram.
+    pub fn seal(&mut self, header: &DatagramHeader, bytes: Pieces<'_>) -> Seal {
+        self.sent += 1;
+        let counter = self.sent.into();
+        [counter, self.datagram_mac(self.side, header, counter, bytes).into()]
     }
 
     /// Verifies the bytes after the channel header. Returns the counter and the remaining bytes.
@@ -123,9 +120,9 @@ impl ChannelMac {
         header: &DatagramHeader,
         body: &'a [u8],
     ) -> Option<(u64, &'a [u8])> {
-        let ([counter, tag], bytes) = <[U64; 2]>::read_from_prefix(body).ok()?;
+        let ([counter, tag], bytes) = Seal::read_from_prefix(body).ok()?;
         let sender = if self.side == Side::Client { Side::Leader } else { Side::Client };
-        let valid = self.datagram_mac(sender, header, counter, bytes) == tag.get();
+        let valid = self.datagram_mac(sender, header, counter, Pieces::one(bytes)) == tag.get();
         valid.then_some((counter.get(), bytes))
     }
 
@@ -135,14 +132,17 @@ impl ChannelMac {
         sender: Side,
         header: &DatagramHeader,
         counter: U64,
-        bytes: &[u8],
+        bytes: Pieces<'_>,
     ) -> u64 {
         let header = DatagramHeader { key_id: 0, counter, ..*header };
-        self.tag(&[&[sender as u8][..], header.as_bytes(), bytes])
+        self.tag(&[&[sender as u8], header.as_bytes()], bytes)
     }
 
-    fn tag<'a>(&self, parts: impl IntoIterator<Item = &'a &'a [u8]>) -> u64 {
+    fn tag<'a>(&self, head: &[&[u8]], parts: impl IntoIterator<Item = &'a [u8]>) -> u64 {
         let mut hasher = HighwayHasher::new(highway::Key(self.key));
+        for part in head {
+            hasher.append(part);
+        }
         for part in parts {
             hasher.append(part);
         }
@@ -159,10 +159,10 @@ mod tests {
         let end = |side| ChannelMac::new([7; 32], side, 1);
         let tag = end(Side::Client).sign_message(b"head", &[b"bo", b"dy"]);
         let mut leader = end(Side::Leader);
-        assert!(leader.verify_message(b"head", b"body", tag));
-        assert!(!leader.verify_message(b"head", b"body", tag));
-        assert!(!end(Side::Leader).verify_message(b"head", b"bodx", tag));
-        assert!(!end(Side::Leader).verify_message(b"heax", b"body", tag));
-        assert!(!end(Side::Client).verify_message(b"head", b"body", tag));
+        assert!(leader.verify_message(b"head", [&b"body"[..]], tag));
+        assert!(!leader.verify_message(b"head", [&b"body"[..]], tag));
+        assert!(!end(Side::Leader).verify_message(b"head", [&b"bodx"[..]], tag));
+        assert!(!end(Side::Leader).verify_message(b"heax", [&b"body"[..]], tag));
+        assert!(!end(Side::Client).verify_message(b"head", [&b"body"[..]], tag));
     }
 }

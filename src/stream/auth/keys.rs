@@ -122,6 +122,10 @@ impl Key {
     /// The MAC of the concatenated `parts`.
     #[must_use]
     pub fn tag(&self, parts: &[&[u8]]) -> u64 {
+        self.tag_of(parts.iter().copied())
+    }
+    #[inline(always)]
+    pub(super) fn tag_of<'a>(&self, parts: impl Iterator<Item = &'a [u8]>) -> u64 {
         let mut hasher = self.hasher.clone();
         for part in parts {
             hasher.append(part);

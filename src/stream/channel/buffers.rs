@@ -3,6 +3,7 @@
 
 use zerocopy::IntoBytes;
 
+use super::loans::Lent;
 use super::message::{
     AnswerHeader, RequestHeader, is_message_length, message_length, message_span,
 };
@@ -12,6 +13,9 @@ use quorate_base::types::Position;
 
 #[doc(hidden)]
 pub use self::{ChannelInput as LaneIn, ChannelOutput as LaneOut, ChannelRefusal as LaneRefusal};
+
+/// A shorter part of an answer is copied, which costs less than sending it as a piece of its own.
+const BORROWED_BYTES_MIN: usize = 256;
 
 /// Why a message was refused. None of it was written.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -72,6 +76,17 @@ impl Message<'_> {
 /// or an impossible length.
 #[derive(Clone, Debug)]
 pub struct Messages<'p>(Parts<'p>);
+
+impl Messages<'_> {
+    /// The header of the next message. Unlike `next`, it does not walk over the payload.
+    #[inline(always)]
+    pub(super) fn peek(&self) -> Option<RequestHeader> {
+        let request: RequestHeader = zerocopy::transmute!(self.0.first_bytes::<HEADER_BYTES>()?);
+        let length = request.length.get();
+        (is_message_length(length) && message_span(length) <= self.0.len() as u64)
+            .then_some(request)
+    }
+}
 
 impl<'p> Iterator for Messages<'p> {
     type Item = Message<'p>;
@@ -140,18 +155,28 @@ impl ChannelInput {
         self.covered = to;
         Ok(())
     }
-    /// Copies in bytes that the receiver has reported as new.
+    /// Takes bytes that the receiver has reported as new. They are copied unless they are lent.
     #[inline]
-    pub fn place(&mut self, pool: &mut Pool, at: Position, bytes: &[u8]) {
-        self.chain.write(pool, at, bytes);
+    pub(crate) fn store(&mut self, pool: &mut Pool, lent: &Lent<'_>, at: Position, bytes: &[u8]) {
+        self.chain.borrow_or_write(pool, self.channel, lent, at, bytes);
+    }
+    /// Copies the borrowed bytes into the pool.
+    pub(crate) fn recall(&mut self, pool: &mut Pool, lent: &Lent<'_>) {
+        self.chain.recall(pool, lent, self.consumed);
     }
     /// Reads the first message's length from the contiguous bytes up to `received`, and returns its
     /// end if known. The window must extend that far, or the message could never complete.
     #[inline]
-    pub fn look(&mut self, pool: &Pool, received: Position) -> Option<Position> {
+    pub(crate) fn front_end(
+        &mut self,
+        pool: &Pool,
+        lent: &Lent<'_>,
+        received: Position,
+    ) -> Option<Position> {
         if self.front.is_none()
             && received.since(self.consumed) >= HEADER_BYTES as u64
-            && let Some(length) = self.chain.parts(pool, self.consumed, received).first_bytes()
+            && let Some(length) =
+                self.chain.parts(pool, lent, self.consumed, received).first_bytes()
         {
             let length = u32::from_le_bytes(length);
             self.front = Some(if is_message_length(length) {
@@ -175,7 +200,7 @@ impl ChannelInput {
             None => false,
         }
     }
-    /// The first unconsumed message, if it is complete.
+    /// The first unconsumed message, if it is complete, of a buffer that has borrowed nothing.
     ///
     /// # Errors
     /// Its length is invalid, so the rest of the stream cannot be parsed.
@@ -187,18 +212,34 @@ impl ChannelInput {
     ) -> Result<Option<Message<'p>>, BadMessage> {
         match self.front {
             Some(Front::Bad(bad)) => Err(bad),
-            Some(Front::Ends(_)) => Ok(self.messages(pool, received).next()),
+            Some(Front::Ends(_)) => Ok(self.messages(pool, &Lent::NONE, received).next()),
             None => Ok(None),
         }
     }
     /// Iterates over the complete messages, in order.
     #[inline(always)]
-    pub(crate) fn messages<'p>(&self, pool: &'p Pool, received: Position) -> Messages<'p> {
-        Messages(self.chain.parts(pool, self.consumed, received))
+    pub(crate) fn messages<'p>(
+        &self,
+        pool: &'p Pool,
+        lent: &Lent<'p>,
+        received: Position,
+    ) -> Messages<'p> {
+        Messages(self.chain.parts(pool, lent, self.consumed, received))
     }
-    /// Consumes the first message, which must be complete.
-    pub fn consume(&mut self, pool: &mut Pool, received: Position) {
-        self.consume_burst(pool, received, self.front_span());
+    /// Whether the first message has an invalid length, so that the rest of the stream cannot be parsed.
+    pub(crate) fn is_malformed(&self) -> bool {
+        matches!(self.front, Some(Front::Bad(_)))
+    }
+    /// The payload of the first message, which is complete and has this length.
+    #[inline(always)]
+    pub(super) fn front_payload<'p>(
+        &self,
+        pool: &'p Pool,
+        lent: &Lent<'p>,
+        length: u32,
+    ) -> Parts<'p> {
+        let start = self.consumed;
+        self.chain.parts(pool, lent, start.plus(HEADER_BYTES as u64), start.plus(length.into()))
     }
     /// The span of the message at the front, whose length has arrived.
     pub(crate) fn front_span(&self) -> u64 {
@@ -207,7 +248,13 @@ impl ChannelInput {
     }
     /// Consumes several messages. `bytes` is the sum of their spans.
     #[inline]
-    pub(crate) fn consume_burst(&mut self, pool: &mut Pool, received: Position, bytes: u64) {
+    pub(crate) fn consume_burst(
+        &mut self,
+        pool: &mut Pool,
+        lent: &Lent<'_>,
+        received: Position,
+        bytes: u64,
+    ) {
         let end = self.consumed.plus(bytes);
         assert!(end <= received, "only whole messages are taken");
         (self.consumed, self.front) = (end, None);
@@ -217,7 +264,7 @@ impl ChannelInput {
             self.chain.release(pool, end);
         }
         pool.return_permit(self.channel);
-        self.look(pool, received);
+        self.front_end(pool, lent, received);
     }
     /// End of the consumed messages.
     #[must_use]
@@ -265,9 +312,10 @@ impl ChannelOutput {
     /// # Errors
     /// [`ChannelRefusal`]: nothing was written. Unless the message is too long, a retry may succeed.
     #[inline(always)]
-    pub fn write(
+    pub(crate) fn push(
         &mut self,
         pool: &mut Pool,
+        lent: &Lent<'_>,
         header: AnswerHeader,
         parts: &[&[u8]],
     ) -> Result<Position, ChannelRefusal> {
@@ -278,7 +326,7 @@ impl ChannelOutput {
             return Err(ChannelRefusal::LaneFull);
         }
         self.reserve(pool, message_span(length))?;
-        Ok(self.append(pool, AnswerHeader { length: length.into(), ..header }, parts))
+        Ok(self.append(pool, lent, AnswerHeader { length: length.into(), ..header }, parts))
     }
     /// The bytes that are written and not acknowledged.
     #[inline(always)]
@@ -302,14 +350,17 @@ impl ChannelOutput {
     pub(crate) fn append(
         &mut self,
         pool: &mut Pool,
+        lent: &Lent<'_>,
         header: AnswerHeader,
         parts: &[&[u8]],
     ) -> Position {
         let span = message_span(header.length.get()) as usize;
-        if let Some(room) = self.chain.slice_mut(pool, self.written, span) {
+        if span < HEADER_BYTES + BORROWED_BYTES_MIN
+            && let Some(room) = self.chain.slice_mut(pool, self.written, span)
+        {
             write_message(room, &header, parts);
         } else {
-            self.write_across_chunks(pool, header, parts);
+            self.write_in_parts(pool, lent, header, parts);
         }
         self.written = self.written.plus(span as u64);
         self.written
@@ -319,34 +370,64 @@ impl ChannelOutput {
     pub(crate) fn append_enveloped(
         &mut self,
         pool: &mut Pool,
+        lent: &Lent<'_>,
         [envelope, header]: [AnswerHeader; 2],
         parts: &[&[u8]],
     ) -> Position {
         let span = message_span(header.length.get());
-        let room = self.chain.slice_mut(pool, self.written, HEADER_BYTES + span as usize);
-        if let Some((front, room)) = room.map(|room| room.split_at_mut(HEADER_BYTES)) {
+        if (span as usize) < HEADER_BYTES + BORROWED_BYTES_MIN
+            && let Some(room) =
+                self.chain.slice_mut(pool, self.written, HEADER_BYTES + span as usize)
+        {
+            let (front, room) = room.split_at_mut(HEADER_BYTES);
             front.copy_from_slice(envelope.as_bytes());
             write_message(room, &header, parts);
             self.written = self.written.plus(HEADER_BYTES as u64 + span);
         } else {
-            self.write_across_chunks(pool, envelope, &[]);
+            self.chain.write(pool, self.written, envelope.as_bytes());
             self.written = self.written.plus(HEADER_BYTES as u64);
-            self.write_across_chunks(pool, header, parts);
+            self.write_in_parts(pool, lent, header, parts);
             self.written = self.written.plus(span);
         }
         self.written
     }
     #[inline(never)]
-    fn write_across_chunks(&mut self, pool: &mut Pool, header: AnswerHeader, parts: &[&[u8]]) {
+    fn write_in_parts(
+        &mut self,
+        pool: &mut Pool,
+        lent: &Lent<'_>,
+        header: AnswerHeader,
+        parts: &[&[u8]],
+    ) {
         let length = header.length.get();
         let fill = [0_u8; LANE_MESSAGE_ALIGNMENT];
         let fill = &fill[..(message_span(length) - u64::from(length)) as usize];
-        let mut at = self.written;
-        for bytes in core::iter::once(header.as_bytes()).chain(parts.iter().copied()).chain([fill])
-        {
-            self.chain.write(pool, at, bytes);
+        self.chain.write(pool, self.written, header.as_bytes());
+        let mut at = self.written.plus(HEADER_BYTES as u64);
+        for bytes in parts {
+            if bytes.len() < BORROWED_BYTES_MIN {
+                self.chain.write(pool, at, bytes);
+            } else {
+                self.chain.borrow_or_write(pool, self.channel, lent, at, bytes);
+            }
             at = at.plus(bytes.len() as u64);
         }
+        self.chain.write(pool, at, fill);
+    }
+    /// Copies the borrowed bytes into the pool.
+    pub(crate) fn recall(&mut self, pool: &mut Pool, lent: &Lent<'_>) {
+        self.chain.recall(pool, lent, self.acknowledged);
+    }
+    /// The bytes `from..to`, which are written and not acknowledged.
+    #[inline(always)]
+    pub(crate) fn parts<'p>(
+        &self,
+        pool: &'p Pool,
+        lent: &Lent<'p>,
+        from: Position,
+        to: Position,
+    ) -> Parts<'p> {
+        self.chain.parts(pool, lent, from, to)
     }
     /// End of what was written.
     #[must_use]
@@ -372,24 +453,6 @@ impl ChannelOutput {
     #[must_use]
     pub fn acknowledged(&self) -> Position {
         self.acknowledged
-    }
-    /// A prefix of `from..to`: in place if possible, otherwise copied into `scratch`, as much as fits.
-    #[inline]
-    pub fn chunk<'a>(
-        &mut self,
-        pool: &'a Pool,
-        from: Position,
-        to: Position,
-        scratch: &'a mut [u8],
-    ) -> &'a [u8] {
-        let slice = self.chain.slice(pool, from, to);
-        if slice.len() as u64 == to.since(from) || slice.len() >= scratch.len() {
-            return slice;
-        }
-        let to = to.min(from.plus(scratch.len() as u64));
-        let length = to.since(from) as usize;
-        self.chain.parts(pool, from, to).copy_to(scratch);
-        &scratch[..length]
     }
     /// Frees all chunks and restarts at position 0.
     pub fn clear(&mut self, pool: &mut Pool) {
@@ -524,16 +587,16 @@ mod tests {
             }
             carry(&mut pool, &mut out, &mut lane_in, Position(0), piece);
             let end = out.written();
-            let run: Vec<Vec<u8>> = (lane_in.messages(&pool, end))
+            let run: Vec<Vec<u8>> = (lane_in.messages(&pool, &Lent::NONE, end))
                 .map(|message| message.payload.flatten().copied().collect())
                 .collect();
             let sent: Vec<_> = (0..).zip(&sizes).map(|(number, &size)| vec![number; size]).collect();
             prop_assert_eq!(run, sent);
-            let cut_short = lane_in.messages(&pool, Position(end.0 - 1));
+            let cut_short = lane_in.messages(&pool, &Lent::NONE, Position(end.0 - 1));
             prop_assert_eq!(cut_short.count(), sizes.len() - 1);
             let half = sizes.len() / 2;
-            let bytes = lane_in.messages(&pool, end).take(half).map(|message| message.span()).sum();
-            lane_in.consume_burst(&mut pool, end, bytes);
+            let bytes = lane_in.messages(&pool, &Lent::NONE, end).take(half).map(|message| message.span()).sum();
+            lane_in.consume_burst(&mut pool, &Lent::NONE, end, bytes);
             for (number, &size) in sizes.iter().enumerate().skip(half) {
                 let message = lane_in.message(&pool, end).expect("good").expect("whole");
                 prop_assert_eq!(message.answer().client_sequence().0, number as u64);

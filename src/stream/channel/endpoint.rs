@@ -6,25 +6,34 @@
 //! status is needed only if nothing else is sent soon, if the window has grown by half its size, or
 //! periodically to measure the round trip.
 
+mod growth;
+
 use core::net::SocketAddr;
 
 use zerocopy::{FromBytes, IntoBytes};
 
+use self::growth::Growth;
 use super::buffers::{BadMessage, ChannelInput, Message, Messages};
+use super::loans::Lent;
 use super::pool::Pool;
 use super::reply_time::ReplyTime;
+use super::send::{ChannelPath, Source};
 use crate::auth::channel_mac::ChannelMac;
 use crate::auth::replay::ChannelWindow;
 use crate::transport::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, FLAG_REPAIR, NakRange, StatusBody,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, FLAG_MTU_PROBE, FLAG_PROBES,
+    FLAG_REPAIR, NakRange, STATUS_MTU_PROBED, StatusBody,
 };
 use crate::transport::flow::{Pace, Report};
 use crate::transport::nak::Medium;
-use crate::transport::network::{Destination, Network, Recipients};
+use crate::transport::network::Network;
 use crate::transport::path_mtu::PathMtu;
+use crate::transport::pieces::Pieces;
 use crate::transport::receiver::{DataOutcome, Receiver, ReceiverOutput, ReceiverSettings};
 use crate::transport::sender::{Sender, SenderSettings, Transmit};
-use quorate_base::limits::{LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT};
+use quorate_base::limits::{
+    CHANNEL_WINDOW_BYTES_MAX, LANE_GAPS_MAX, LANE_REPAIRS_MAX, LANE_WINDOW_BYTES_DEFAULT,
+};
 use quorate_base::types::{Nanos, Position, Received, SessionId};
 
 #[doc(hidden)]
@@ -44,6 +53,7 @@ const NEARBY_NS: u64 = 10 * Nanos::MILLISECOND;
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct EndSettings {
     /// Receive window beyond the consumed position, in bytes. The peer's is assumed to be the same.
+    /// The default grows while the channel is busy.
     pub window_bytes: u64,
     /// How long an acknowledgement may wait to be piggybacked on another datagram, in nanoseconds.
     pub status_delay_ns: u64,
@@ -112,6 +122,7 @@ pub struct ChannelEnd {
     input: ChannelInput,
     sender: Sender,
     path: PathMtu,
+    growth: Growth,
     /// When the last valid datagram arrived.
     last_received: Nanos,
     /// The peer's newest send stamp, and when it arrived.
@@ -141,7 +152,7 @@ impl ChannelEnd {
             receivers: 1,
             pace: Pace::All,
             window_bytes: settings.window_bytes,
-            burst_bytes: settings.window_bytes,
+            burst_bytes: settings.window_bytes.max(CHANNEL_WINDOW_BYTES_MAX),
             heartbeat_ns: settings.heartbeat_ns,
             idle_heartbeat_ns: settings.keep_alive_ns,
             round_trip_ns: settings.round_trip_ns,
@@ -161,6 +172,7 @@ impl ChannelEnd {
             input: ChannelInput::new(channel),
             sender: Sender::new(sender, Position(0)),
             path: PathMtu::new(usize::MAX),
+            growth: Growth::new(settings.window_bytes),
             last_received: Nanos(0),
             echo: (Nanos(0), Nanos(0)),
             status_due: Nanos(u64::MAX),
@@ -180,7 +192,13 @@ impl ChannelEnd {
                 self.receiver.forget_round_trip(initial_ns);
             }
         }
+        if self.path.is_jumbo() {
+            // The same peer may now forward the channel, on a path for smaller datagrams.
+            self.path = PathMtu::new(usize::MAX);
+        }
         self.path.restart();
+        self.growth = Growth::new(self.window_bytes);
+        self.receiver.set_window_bytes(now, self.window_bytes);
         (self.session, self.epoch, self.peer) = (session, epoch, peer);
         (self.came, self.mac) = (ChannelWindow::default(), None);
         self.receiver.restart(Position(0));
@@ -226,12 +244,21 @@ impl ChannelEnd {
         &mut self,
         now: Nanos,
         pool: &mut Pool,
+        lent: &Lent<'_>,
         bytes: &[u8],
     ) -> Result<(), ChannelError> {
         // The first piece extends the window to the end of a long message.
         bytes.chunks((self.window_bytes as usize).div_ceil(2)).try_for_each(|piece| {
-            self.on_data(now, self.receiver.received().position(), 0, piece, pool)
+            self.on_data(now, self.receiver.received().position(), 0, piece, pool, lent)
         })
+    }
+    #[inline(always)]
+    pub(super) fn input(&self) -> &ChannelInput {
+        &self.input
+    }
+    /// Copies the input's borrowed bytes into the pool.
+    pub(super) fn recall(&mut self, pool: &mut Pool, lent: &Lent<'_>) {
+        self.input.recall(pool, lent);
     }
     /// Returns the input buffer's chunks to the pool.
     pub fn clear_input(&mut self, pool: &mut Pool) {
@@ -249,13 +276,14 @@ impl ChannelEnd {
     ///
     /// # Errors
     /// Why it was dropped. After `NoRoom` or `PoolEmpty`, its acknowledgement still takes effect.
-    pub fn on_datagram(
+    pub fn receive(
         &mut self,
         now: Nanos,
         header: &DatagramHeader,
         kind: DatagramKind,
         body: &[u8],
         pool: &mut Pool,
+        lent: &Lent<'_>,
     ) -> Result<(), ChannelError> {
         let (is_new, body) = match &self.mac {
             None => (self.came.take_datagram(header), body),
@@ -271,9 +299,12 @@ impl ChannelEnd {
             return Err(ChannelError::Future);
         }
         let outcome = match kind {
-            DatagramKind::Data => self.on_data(now, header.position(), header.flags, body, pool),
+            DatagramKind::Data => {
+                self.on_data(now, header.position(), header.flags, body, pool, lent)
+            }
             DatagramKind::Heartbeat => {
                 self.receiver.on_tail(now, header.position());
+                self.growth.is_probed |= header.flags & FLAG_MTU_PROBE != 0;
                 // This may be a window probe: the last window update may have been lost.
                 self.advertised_window_end = Position(0);
                 self.status_due = now;
@@ -284,6 +315,9 @@ impl ChannelEnd {
                 let (status, _) =
                     StatusBody::ref_from_prefix(body).map_err(|_| ChannelError::Body)?;
                 self.path.on_status(header.commit(), Nanos(status.echo.get()));
+                if status.flags.get() & STATUS_MTU_PROBED != 0 {
+                    self.on_probe_answered();
+                }
                 self.on_report(now, &Report::from(status))
             }
             _ => return Err(ChannelError::Kind),
@@ -293,13 +327,14 @@ impl ChannelEnd {
         }
         self.on_report(now, &Report::received(Received(header.commit())))?;
         self.last_received = now;
+        self.growth.peer_flags = header.flags & FLAG_PROBES;
         if header.stamp() > self.echo.0 {
             self.echo = (header.stamp(), now);
         }
         outcome
     }
 
-    /// The first unconsumed message, if it is complete.
+    /// The first unconsumed message, if it is complete, of a channel that has borrowed nothing.
     ///
     /// # Errors
     /// The peer sent an invalid message length.
@@ -313,20 +348,16 @@ impl ChannelEnd {
     pub fn has_message(&self) -> bool {
         self.input.has_message(self.receiver.received().position())
     }
-    /// Consumes the first message, which must be complete.
-    pub fn consume(&mut self, now: Nanos, pool: &mut Pool) {
-        self.consume_burst(now, pool, self.input.front_span());
-    }
     /// Iterates over the complete messages, in order.
     #[inline(always)]
     #[must_use]
-    pub fn messages<'p>(&self, pool: &'p Pool) -> Messages<'p> {
-        self.input.messages(pool, self.receiver.received().position())
+    pub fn messages<'p>(&self, pool: &'p Pool, lent: &Lent<'p>) -> Messages<'p> {
+        self.input.messages(pool, lent, self.receiver.received().position())
     }
     /// Consumes several messages. `bytes` is the sum of their spans.
-    pub fn consume_burst(&mut self, now: Nanos, pool: &mut Pool, bytes: u64) {
-        self.input.consume_burst(pool, self.receiver.received().position(), bytes);
-        self.move_window(now, pool);
+    pub fn consume_burst(&mut self, now: Nanos, pool: &mut Pool, lent: &Lent<'_>, bytes: u64) {
+        self.input.consume_burst(pool, lent, self.receiver.received().position(), bytes);
+        self.move_window(now, pool, lent);
     }
 
     /// Makes the bytes up to `tail` available for sending.
@@ -360,24 +391,33 @@ impl ChannelEnd {
         template: &DatagramHeader,
         output: &mut impl Outgoing,
     ) -> usize {
-        let channel = ChannelHeader { session: self.session.0.into(), epoch: self.epoch.into() };
-        let to = Destination::Address(self.peer);
+        self.transmit_from(now, network, template, output)
+    }
+    #[inline(always)]
+    pub(super) fn transmit_from<N: Network>(
+        &mut self,
+        now: Nanos,
+        network: &mut N,
+        template: &DatagramHeader,
+        output: &mut impl Source,
+    ) -> usize {
         let mut header = *template;
-        header.flags |= FLAG_LANE;
+        header.flags |= FLAG_LANE | self.growth.peer_flags;
         header.stamp = now.0.into();
         header.commit = self.receiver.received().position().0.into();
+        if self.may_grow() {
+            self.grow(now, network, &header);
+        }
         let plain = header.flags;
         let mut calls = 0;
-        let limit = self.path.datagram_bytes();
-        let mut send = |header: &DatagramHeader, bytes: &[u8]| {
-            if let Some(mac) = &mut self.mac {
-                mac.send(network, to, limit, header, &channel, bytes);
-            } else if limit == usize::MAX {
-                network.send(to, header, channel.as_bytes(), bytes);
-            } else {
-                let path = (Recipients::Destination(to), limit);
-                network.send_on_path(path, header, channel.as_bytes(), bytes);
-            }
+        let mut path = ChannelPath {
+            peer: self.peer,
+            datagram_bytes: self.path.datagram_bytes(),
+            channel: self.channel_header(),
+            mac: self.mac.as_mut(),
+        };
+        let mut send = |header: &DatagramHeader, bytes: Pieces<'_>, scratch: &mut [u8]| {
+            network.send_on_channel(&mut path, header, bytes, scratch);
             calls += 1;
         };
         while let Some(transmit) = self.sender.poll(now) {
@@ -387,24 +427,25 @@ impl ChannelEnd {
                 Transmit::Heartbeat { tail } => {
                     (header.kind, header.flags) = (DatagramKind::Heartbeat as u8, plain);
                     header.position = tail.0.into();
-                    send(&header, &[]);
+                    send(&header, Pieces::one(&[]), &mut []);
                     continue;
                 }
             };
             (header.kind, header.flags) = (DatagramKind::Data as u8, flags);
             let mut at = from;
             while at < to {
-                let bytes = output.bytes(at, to);
                 header.position = at.0.into();
-                send(&header, bytes);
-                at = at.plus(bytes.len() as u64);
+                output.read(at, to, |bytes, scratch| {
+                    at = at.plus(bytes.len() as u64);
+                    send(&header, bytes, scratch);
+                });
             }
         }
         header.flags = plain;
         while let Some(ReceiverOutput::Nak(ranges)) = self.receiver.poll(now) {
             header.kind = DatagramKind::Nak as u8;
             header.position = 0.into();
-            send(&header, ranges.as_bytes());
+            send(&header, Pieces::one(ranges.as_bytes()), &mut []);
         }
         if self.status_due == Nanos(u64::MAX) {
             return calls;
@@ -417,10 +458,8 @@ impl ChannelEnd {
             header.kind = DatagramKind::Status as u8;
             header.position = header.commit;
             let (status, window_end) = self.status(now);
-            match &mut self.mac {
-                Some(mac) => mac.send(network, to, limit, &header, &channel, status.as_bytes()),
-                None => network.send(to, &header, channel.as_bytes(), status.as_bytes()),
-            }
+            self.send_one(network, self.path.datagram_bytes(), &header, status.as_bytes());
+            self.growth.is_probed = false;
             calls += 1;
             (self.status_sent, self.advertised_window_end) = (now, window_end);
             self.status_in = STATUS_EVERY_SENDS;
@@ -449,8 +488,8 @@ impl ChannelEnd {
     pub fn peer(&self) -> SocketAddr {
         self.peer
     }
-    /// Largest datagram that the path to the other end is known to carry; `usize::MAX` if it has
-    /// dropped none.
+    /// Largest datagram that the path to the other end is known to carry; `usize::MAX` if neither
+    /// a loss nor a probe has shown it.
     #[must_use]
     pub fn datagram_bytes(&self) -> usize {
         self.path.datagram_bytes()
@@ -477,6 +516,7 @@ impl ChannelEnd {
         flags: u8,
         body: &[u8],
         pool: &mut Pool,
+        lent: &Lent<'_>,
     ) -> Result<(), ChannelError> {
         // Acknowledge duplicates too, or the peer would retransmit them forever.
         self.status_due = self.status_due.min(now.plus(self.status_delay_ns));
@@ -492,16 +532,34 @@ impl ChannelEnd {
         let input = &mut self.input;
         let outcome = self.receiver.on_data(now, from, to, repair, |start, end| {
             let bytes = &body[start.since(from) as usize..end.since(from) as usize];
-            input.place(pool, start, bytes);
+            input.store(pool, lent, start, bytes);
         });
         match outcome {
-            DataOutcome::Placed { .. } => self.move_window(now, pool),
+            DataOutcome::Placed { .. } => self.move_window(now, pool, lent),
             DataOutcome::Duplicate => {}
             DataOutcome::BeyondWindow | DataOutcome::TooManyGaps => {
                 return Err(ChannelError::NoRoom);
             }
         }
         Ok(())
+    }
+
+    #[inline(always)]
+    fn channel_header(&self) -> ChannelHeader {
+        ChannelHeader { session: self.session.0.into(), epoch: self.epoch.into() }
+    }
+
+    fn send_one(
+        &mut self,
+        network: &mut impl Network,
+        datagram_bytes: usize,
+        header: &DatagramHeader,
+        body: &[u8],
+    ) {
+        let channel = self.channel_header();
+        let mut path =
+            ChannelPath { peer: self.peer, datagram_bytes, channel, mac: self.mac.as_mut() };
+        network.send_on_channel(&mut path, header, Pieces::one(body), &mut []);
     }
 
     fn on_nak(&mut self, now: Nanos, received: Position, body: &[u8]) -> Result<(), ChannelError> {
@@ -527,10 +585,13 @@ impl ChannelEnd {
 
     /// Advances the window to `window_bytes` after the consumed position. It extends further if the
     /// first message is larger than that, so that the message can complete.
-    fn move_window(&mut self, now: Nanos, pool: &Pool) {
+    fn move_window(&mut self, now: Nanos, pool: &Pool, lent: &Lent<'_>) {
         let received = self.receiver.received().position();
-        let front = self.input.look(pool, received).unwrap_or(Position(0));
-        let room = self.input.consumed().plus(self.window_bytes);
+        let front = self.input.front_end(pool, lent, received).unwrap_or(Position(0));
+        // Many channels with grown windows would exhaust the pool.
+        let window_bytes =
+            if pool.is_roomy() { self.growth.window_bytes } else { self.window_bytes };
+        let room = self.input.consumed().plus(window_bytes);
         self.receiver.set_limit(now, room.max(front));
         if self.window_update_is_due() {
             self.status_due = self.status_due.min(now);
@@ -560,7 +621,7 @@ impl ChannelEnd {
             window_end: window_end.0.into(),
             echo: self.echo.0.0.into(),
             held: now.since(self.echo.1).into(),
-            flags: 0.into(),
+            flags: if self.growth.is_probed { STATUS_MTU_PROBED.into() } else { 0.into() },
             reserved: 0.into(),
         };
         (body, window_end)

@@ -2,16 +2,20 @@
 
 pub mod buffers;
 pub mod claimant;
+mod compat;
 mod deadlines;
 pub mod endpoint;
 pub mod gateway;
 mod index;
 pub mod lazy_buffer;
+pub mod loans;
 pub mod local_read;
 pub mod message;
 pub mod packed;
+mod parts;
 pub mod pool;
 pub mod redirect;
 pub mod reply_time;
 pub mod routes;
+pub mod send;
 pub mod table;

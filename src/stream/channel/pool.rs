@@ -11,9 +11,10 @@
 //! * A reserve for one message of the maximum size is exempt from that limit. One channel at a time
 //!   may use it, so that partly received messages cannot deadlock.
 
-use core::ops::Range;
-
 use super::lazy_buffer::Room;
+use super::loans::{Borrowed, Lent, Loans};
+use super::parts::Cursor;
+pub use super::parts::Parts;
 use quorate_base::limits::LANE_MESSAGE_BYTES_MAX;
 use quorate_base::types::Position;
 
@@ -29,7 +30,8 @@ pub struct PoolEmpty;
 pub struct Pool {
     memory: Room,
     /// For each chunk, the next one in its chain or in the free list.
-    links: Box<[u32]>,
+    pub(super) links: Box<[u32]>,
+    pub(super) loans: Loans,
     chunk_bytes: usize,
     /// The base-2 logarithm of `chunk_bytes`.
     chunk_shift: u32,
@@ -64,6 +66,7 @@ impl Pool {
         Self {
             memory: Room::new(count * chunk_bytes),
             links,
+            loans: Loans::new(count),
             chunk_bytes,
             chunk_shift: chunk_bytes.trailing_zeros(),
             free: 0,
@@ -82,8 +85,15 @@ impl Pool {
         self.links.len()
     }
     #[must_use]
+    #[inline]
     pub fn chunk_bytes(&self) -> usize {
         self.chunk_bytes
+    }
+
+    /// Whether at least half of the chunks are free.
+    #[inline]
+    pub(super) fn is_roomy(&self) -> bool {
+        self.free_count >= self.links.len() / 2
     }
 
     /// Whether a chain that holds `held` chunks may have `more`.
@@ -108,7 +118,7 @@ impl Pool {
     }
     /// `length` bytes of a chunk from `offset`. The caller keeps the range inside the chunk.
     #[inline(always)]
-    fn part(&self, chunk: u32, offset: usize, length: usize) -> &[u8] {
+    pub(super) fn part(&self, chunk: u32, offset: usize, length: usize) -> &[u8] {
         &self.memory[self.start(chunk, offset)..][..length]
     }
     #[inline(always)]
@@ -139,13 +149,21 @@ pub(crate) struct Chain {
     count: usize,
     /// Index in the chain and id of the last chunk used. Access is mostly sequential.
     recent: (usize, u32),
+    borrowed: Borrowed,
 }
 
 impl Chain {
     /// An empty chain at `start`.
     #[inline]
     pub(crate) fn new(start: Position) -> Self {
-        Self { base: start, first: NONE, last: NONE, count: 0, recent: (0, NONE) }
+        Self {
+            base: start,
+            first: NONE,
+            last: NONE,
+            count: 0,
+            recent: (0, NONE),
+            borrowed: Borrowed::NOTHING,
+        }
     }
     /// Allocates chunks for all positions below `to`, or none on failure.
     #[inline(always)]
@@ -196,6 +214,28 @@ impl Chain {
             bytes = rest;
         }
     }
+    /// As [`Chain::write`], but only refers to `bytes` if they are lent.
+    #[inline]
+    pub(crate) fn borrow_or_write(
+        &mut self,
+        pool: &mut Pool,
+        channel: u32,
+        lent: &Lent<'_>,
+        at: Position,
+        bytes: &[u8],
+    ) {
+        if !pool.loans.borrow(&mut self.borrowed, channel, lent, at, bytes) {
+            self.write(pool, at, bytes);
+        }
+    }
+    /// Ends all loans, and copies their bytes from position `needed` on into the chunks.
+    pub(crate) fn recall(&mut self, pool: &mut Pool, lent: &Lent<'_>, needed: Position) {
+        let region = lent.region(self.borrowed.is_in_second_region);
+        while let Some(loan) = pool.loans.end_first(&mut self.borrowed, Position(u64::MAX)) {
+            let at = loan.from.max(needed);
+            self.write(pool, at, loan.bytes(region, at));
+        }
+    }
     /// The `length` bytes at `at`, to be written, if one chunk holds them all.
     #[inline(always)]
     pub(crate) fn slice_mut<'p>(
@@ -210,25 +250,23 @@ impl Chain {
         }
         Some(pool.part_mut(chunk, offset, length))
     }
-    /// The longest prefix of `from..to` that is in one chunk.
-    #[inline]
-    pub(crate) fn slice<'p>(&mut self, pool: &'p Pool, from: Position, to: Position) -> &'p [u8] {
-        let (chunk, offset) = self.find(pool, from);
-        pool.part(chunk, offset, (pool.chunk_bytes - offset).min(to.since(from) as usize))
-    }
     /// All bytes of `from..to`, piece by piece.
     #[inline(always)]
-    pub(crate) fn parts<'p>(&self, pool: &'p Pool, from: Position, to: Position) -> Parts<'p> {
-        if from == to {
-            return Parts { pool, front: &[], chunk: NONE, later: 0 };
-        }
-        let (_, chunk, offset) = self.locate(pool, from);
-        let length = to.since(from) as usize;
-        let front = pool.part(chunk, offset, length.min(pool.chunk_bytes.wrapping_sub(offset)));
-        Parts { pool, front, chunk, later: length - front.len() }
+    pub(crate) fn parts<'p>(
+        &self,
+        pool: &'p Pool,
+        lent: &Lent<'p>,
+        from: Position,
+        to: Position,
+    ) -> Parts<'p> {
+        let cursor =
+            Cursor { at: from, chunk_at: self.base, chunk: self.first, loan: self.borrowed.first };
+        let region = lent.region(self.borrowed.is_in_second_region);
+        Parts::new(pool, region, cursor, to.since(from) as usize)
     }
     /// Frees the chunks that are entirely below `position`.
     pub(crate) fn release(&mut self, pool: &mut Pool, position: Position) {
+        while pool.loans.end_first(&mut self.borrowed, position).is_some() {}
         let chunk_bytes = pool.chunk_bytes as u64;
         while self.count > 0 && self.base.plus(chunk_bytes) <= position {
             let chunk = self.first;
@@ -248,6 +286,7 @@ impl Chain {
     /// Frees all chunks and restarts at `start`.
     #[inline]
     pub(crate) fn clear(&mut self, pool: &mut Pool, start: Position) {
+        while pool.loans.end_first(&mut self.borrowed, Position(u64::MAX)).is_some() {}
         while self.count > 0 {
             let next = pool.links[self.first as usize];
             pool.give_back(self.first);
@@ -276,122 +315,6 @@ impl Chain {
         assert!(index < self.count, "the chain has no chunk {index}");
         let (at, chunk) = if index < self.recent.0 { (0, self.first) } else { self.recent };
         (at..index).fold(chunk, |chunk, _| pool.links[chunk as usize])
-    }
-}
-
-/// The bytes of a message, piece by piece, in order.
-#[derive(Clone, Debug)]
-pub struct Parts<'p> {
-    pool: &'p Pool,
-    /// The first piece. It is empty only if `later` is 0.
-    front: &'p [u8],
-    /// The chunk that holds `front`.
-    chunk: u32,
-    /// Bytes in the following chunks.
-    later: usize,
-}
-
-impl<'p> Parts<'p> {
-    /// Bytes left.
-    #[inline]
-    #[must_use]
-    pub fn len(&self) -> usize {
-        self.front.len().wrapping_add(self.later)
-    }
-    /// Whether none are left.
-    #[inline]
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.front.is_empty()
-    }
-    /// The remaining bytes as one slice, if they are in one chunk.
-    #[inline]
-    #[must_use]
-    pub fn contiguous(&self) -> Option<&'p [u8]> {
-        (self.later == 0).then_some(self.front)
-    }
-    /// Copies the remaining bytes to the start of `buffer`, which must be large enough.
-    #[inline(always)]
-    pub fn copy_to(self, buffer: &mut [u8]) {
-        let (front, rest) = buffer.split_at_mut(self.front.len());
-        front.copy_from_slice(self.front);
-        if self.later > 0 {
-            copy_after(self.pool, self.chunk, &mut rest[..self.later]);
-        }
-    }
-    /// A copy of the first `N` bytes, or `None` if there are fewer. `N` is at most the chunk size.
-    #[inline(always)]
-    pub(crate) fn first_bytes<const N: usize>(&self) -> Option<[u8; N]> {
-        // The branches yield a reference. A value would pass through the stack at an odd offset, and
-        // reading it back from there stalls the processor.
-        let gathered: [u8; N];
-        let bytes: &[u8; N] = match self.front.first_chunk() {
-            Some(bytes) => bytes,
-            None if self.later == 0 => return None,
-            None => {
-                gathered = self.clone().gather()?;
-                &gathered
-            }
-        };
-        Some(*bytes)
-    }
-    #[cold]
-    fn gather<const N: usize>(self) -> Option<[u8; N]> {
-        let mut bytes = [0; N];
-        self.split_across(N, 0..N)?.0.copy_to(&mut bytes);
-        Some(bytes)
-    }
-    /// Removes the first `length` bytes and returns the range `part` of them; `None` if there are fewer.
-    #[inline(always)]
-    pub(crate) fn split_front(&mut self, length: usize, part: Range<usize>) -> Option<Self> {
-        if length < self.front.len() || (length == self.front.len() && self.later == 0) {
-            let (taken, rest) = self.front.split_at(length);
-            self.front = rest;
-            return Some(Self { front: &taken[part], later: 0, ..*self });
-        }
-        let (part, rest) = self.clone().split_across(length, part)?;
-        *self = rest;
-        Some(part)
-    }
-    /// Returns the range `part`, and the bytes after the first `length`.
-    #[inline(never)]
-    fn split_across(mut self, length: usize, part: Range<usize>) -> Option<(Self, Self)> {
-        if length > self.len() {
-            return None;
-        }
-        self.advance(part.start);
-        let front = &self.front[..part.len().min(self.front.len())];
-        let taken = Self { front, later: part.len() - front.len(), ..self };
-        self.advance(length - part.start);
-        Some((taken, self))
-    }
-    /// Skips `length` bytes, which must not exceed the remaining length.
-    fn advance(&mut self, mut length: usize) {
-        while length >= self.front.len() && self.later > 0 {
-            length -= self.front.len();
-            self.chunk = self.pool.links[self.chunk as usize];
-            self.front = self.pool.part(self.chunk, 0, self.later.min(self.pool.chunk_bytes));
-            self.later -= self.front.len();
-        }
-        self.front = &self.front[length..];
-    }
-}
-
-/// Fills `buffer` from the chunks that follow `chunk`.
-fn copy_after(pool: &Pool, mut chunk: u32, buffer: &mut [u8]) {
-    for piece in buffer.chunks_mut(pool.chunk_bytes) {
-        chunk = pool.links[chunk as usize];
-        piece.copy_from_slice(pool.part(chunk, 0, piece.len()));
-    }
-}
-
-impl<'p> Iterator for Parts<'p> {
-    type Item = &'p [u8];
-
-    fn next(&mut self) -> Option<&'p [u8]> {
-        let part = Some(self.front).filter(|front| !front.is_empty())?;
-        self.advance(part.len());
-        Some(part)
     }
 }
 
@@ -465,7 +388,7 @@ mod tests {
                     chain.release(&mut pool, Position(base));
                 }
                 let end = base + model.len() as u64;
-                let parts = chain.parts(&pool, Position(base), Position(end));
+                let parts = chain.parts(&pool, &Lent::NONE, Position(base), Position(end));
                 prop_assert_eq!(parts.len(), model.len());
                 let mut copy = vec![0; model.len()];
                 parts.copy_to(&mut copy);
@@ -473,7 +396,7 @@ mod tests {
                 if !model.is_empty() {
                     let middle = model.len() / 2;
                     let from = Position(base + middle as u64);
-                    let slice = chain.slice(&pool, from, Position(end));
+                    let slice = chain.parts(&pool, &Lent::NONE, from, Position(end)).front();
                     prop_assert_eq!(slice, &model[middle..middle + slice.len()]);
                 }
             }

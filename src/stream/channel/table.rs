@@ -2,7 +2,7 @@
 //! or whose deadline has passed.
 //!
 //! ```text
-//! datagram -> on_datagram -> ready list -> message / consume    (commands to the log)
+//! datagram -> receive     -> ready list -> messages / consume   (commands to the log)
 //! reply    -> answer      -> dirty list -> transmit             (datagrams to the clients)
 //!                            deadlines  /
 //! ```
@@ -10,20 +10,23 @@
 mod carried;
 
 use core::net::SocketAddr;
+use core::ops::Range;
 use std::collections::VecDeque;
 
 use zerocopy::FromBytes;
 
 use self::carried::Route;
 pub use self::carried::{Offer, Unpacked, Via};
-use super::buffers::{BadMessage, ChannelOutput, ChannelRefusal, Message, Messages};
+use super::buffers::{ChannelOutput, ChannelRefusal, Messages};
 use super::deadlines::Deadlines;
-use super::endpoint::{ChannelEnd, ChannelError, EndSettings, Outgoing};
+use super::endpoint::{ChannelEnd, ChannelError, EndSettings};
 use super::index::SessionIndex;
 use super::lazy_buffer::Room;
-use super::message::AnswerHeader;
-use super::pool::Pool;
+use super::loans::Lent;
+use super::message::{AnswerHeader, RequestHeader};
+use super::pool::{Parts, Pool};
 use super::reply_time::ReplyTime;
+use super::send::Answers;
 use crate::auth::channel_mac::ChannelMac;
 use crate::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
 use crate::transport::network::Network;
@@ -31,14 +34,14 @@ use quorate_base::limits::{
     LANE_CHUNK_BYTES_DEFAULT, LANE_MESSAGE_BYTES_MAX, LANE_POOL_BYTES_DEFAULT,
     LANE_WINDOW_BYTES_DEFAULT, SESSIONS_MAX,
 };
-use quorate_base::types::{Nanos, Position, SessionId};
+use quorate_base::types::{Nanos, SessionId};
 
 #[doc(hidden)]
 pub use self::{
     ChannelIndex as LaneIndex, ChannelTable as NodeLanes, ChannelTableSettings as LanesSettings,
 };
 
-/// Size of the buffer that joins non-contiguous chunks for sending.
+/// Size of the buffer that joins the pieces of a send, for a network that cannot gather them.
 const SCRATCH_BYTES: usize = 60 * 1024;
 
 /// Settings of [`ChannelTable`].
@@ -231,7 +234,7 @@ impl ChannelTable {
         }
         self.free.push(channel.0);
     }
-    /// Closes a channel after the next [`ChannelTable::transmit`], which acknowledges the client's close
+    /// Closes a channel after the next [`ChannelTable::transmit_due`], which acknowledges the client's close
     /// request. If that acknowledgement is lost, the client's retry is refused as an unknown session.
     pub fn close_after_last_word(&mut self, channel: ChannelIndex) {
         let slot = &mut self.channels[channel.0 as usize];
@@ -297,13 +300,14 @@ impl ChannelTable {
     /// # Errors
     /// Why it was dropped. The caller should answer [`ChannelError::UnknownSession`], so that the client
     /// sends a new hello.
-    pub fn on_datagram(
+    pub fn receive(
         &mut self,
         now: Nanos,
         from: SocketAddr,
         header: &DatagramHeader,
         kind: DatagramKind,
         body: &[u8],
+        lent: &Lent<'_>,
     ) -> Result<ChannelIndex, ChannelError> {
         if header.flags & FLAG_LANE == 0 {
             return Err(ChannelError::Kind);
@@ -321,7 +325,7 @@ impl ChannelTable {
         }
         slot.end.set_reply_time(self.reply_time);
         slot.end.set_status_delay(self.status_delay_ns.max(self.reply_time.long_ns()));
-        let outcome = slot.end.on_datagram(now, header, kind, body, &mut self.input_pool);
+        let outcome = slot.end.receive(now, header, kind, body, &mut self.input_pool, lent);
         slot.output.acknowledge(&mut self.output_pool, slot.end.acknowledged());
         if slot.end.has_message() && !slot.ready {
             slot.ready = true;
@@ -331,13 +335,36 @@ impl ChannelTable {
         outcome.map(|()| channel)
     }
 
+    /// Whether a channel refers to received bytes in the network's memory.
+    #[inline(always)]
+    #[must_use]
+    pub fn borrows_input(&self) -> bool {
+        !self.input_pool.loans.is_empty()
+    }
+    /// Copies those bytes into the pool, so that the network may overwrite them.
+    pub fn recall_input(&mut self, lent: &Lent<'_>) {
+        let mut searched = 0;
+        while let Some(channel) =
+            self.input_pool.loans.next_borrower(&(0..usize::MAX), &mut searched)
+        {
+            self.channels[channel as usize].end.recall(&mut self.input_pool, lent);
+        }
+    }
+    /// Copies the borrowed replies that start within `offsets` into the pool, so that they may be overwritten.
+    pub fn recall_output(&mut self, lent: &Lent<'_>, offsets: &Range<usize>) {
+        let mut searched = 0;
+        while let Some(channel) = self.output_pool.loans.next_borrower(offsets, &mut searched) {
+            self.channels[channel as usize].output.recall(&mut self.output_pool, lent);
+        }
+    }
+
     /// Records the time from a command's append to its reply.
     #[inline(always)]
     pub fn reply_took(&mut self, took_ns: u64) {
         self.reply_time.sample(took_ns);
     }
 
-    /// Pops the next channel with a complete message, round-robin. [`ChannelTable::consume`] queues it
+    /// Pops the next channel with a complete message, round-robin. [`ChannelTable::consume_front`] queues it
     /// again if it has another message, and so does [`ChannelTable::put_back`].
     #[inline]
     pub fn next_ready(&mut self) -> Option<ChannelIndex> {
@@ -358,27 +385,48 @@ impl ChannelTable {
             self.ready.push_front(channel.0);
         }
     }
-    /// The channel's first unconsumed message, if it is complete.
-    ///
-    /// # Errors
-    /// The client has violated the protocol. The caller should close its session.
-    pub fn message(&self, channel: ChannelIndex) -> Result<Option<Message<'_>>, BadMessage> {
-        self.slot(channel).end.message(&self.input_pool)
+    /// The header of the channel's first message, if that is complete.
+    #[inline(always)]
+    #[must_use]
+    pub fn front_request(&self, channel: ChannelIndex, lent: &Lent<'_>) -> Option<RequestHeader> {
+        self.messages(channel, lent).peek()
     }
-    /// Consumes the channel's first message.
-    pub fn consume(&mut self, now: Nanos, channel: ChannelIndex) {
-        self.channels[channel.0 as usize].end.consume(now, &mut self.input_pool);
-        self.after_consume(now, channel);
+    /// The payload of that message, whose header is `request`.
+    #[inline(always)]
+    #[must_use]
+    pub fn front_payload<'p>(
+        &'p self,
+        channel: ChannelIndex,
+        lent: &Lent<'p>,
+        request: &RequestHeader,
+    ) -> Parts<'p> {
+        self.slot(channel).end.input().front_payload(&self.input_pool, lent, request.length.get())
+    }
+    /// Whether the channel's first message has an invalid length. The caller should close the session.
+    #[must_use]
+    pub fn is_malformed(&self, channel: ChannelIndex) -> bool {
+        self.slot(channel).end.input().is_malformed()
+    }
+    /// Consumes the channel's first message, which must be complete.
+    pub fn consume_front(&mut self, now: Nanos, channel: ChannelIndex, lent: &Lent<'_>) {
+        let bytes = self.channels[channel.0 as usize].end.input().front_span();
+        self.consume_burst(now, channel, lent, bytes);
     }
     /// Iterates over the channel's complete messages, in order.
     #[inline(always)]
     #[must_use]
-    pub fn messages(&self, channel: ChannelIndex) -> Messages<'_> {
-        self.slot(channel).end.messages(&self.input_pool)
+    pub fn messages<'p>(&'p self, channel: ChannelIndex, lent: &Lent<'p>) -> Messages<'p> {
+        self.slot(channel).end.messages(&self.input_pool, lent)
     }
     /// Consumes several messages of a channel. `bytes` is the sum of their spans.
-    pub fn consume_burst(&mut self, now: Nanos, channel: ChannelIndex, bytes: u64) {
-        self.channels[channel.0 as usize].end.consume_burst(now, &mut self.input_pool, bytes);
+    pub fn consume_burst(
+        &mut self,
+        now: Nanos,
+        channel: ChannelIndex,
+        lent: &Lent<'_>,
+        bytes: u64,
+    ) {
+        self.channels[channel.0 as usize].end.consume_burst(now, &mut self.input_pool, lent, bytes);
         self.after_consume(now, channel);
     }
     #[inline]
@@ -404,11 +452,22 @@ impl ChannelTable {
         header: AnswerHeader,
         parts: &[&[u8]],
     ) -> Result<(), ChannelRefusal> {
+        self.answer_in_place(channel, header, parts, &Lent::NONE)
+    }
+    /// As [`ChannelTable::answer`], but long parts that are `lent` are sent from where they are.
+    #[inline(always)]
+    pub fn answer_in_place(
+        &mut self,
+        channel: ChannelIndex,
+        header: AnswerHeader,
+        parts: &[&[u8]],
+        lent: &Lent<'_>,
+    ) -> Result<(), ChannelRefusal> {
         let slot = &mut self.channels[channel.0 as usize];
         if slot.route.is_carried() {
-            return self.answer_carried(channel, header, parts);
+            return self.answer_carried(channel, header, parts, lent);
         }
-        let tail = slot.output.write(&mut self.output_pool, header, parts)?;
+        let tail = slot.output.push(&mut self.output_pool, lent, header, parts)?;
         slot.end.set_tail(tail);
         if !slot.dirty {
             slot.dirty = true;
@@ -419,22 +478,13 @@ impl ChannelTable {
 
     /// Sends what is due on at most `lanes_max` channels, and returns how many it served. `template`
     /// supplies the header's group, node, leadership and incarnation.
-    pub fn transmit<N: Network>(
+    /// `sent` is called right after each channel is served.
+    pub fn transmit_due<N: Network>(
         &mut self,
         now: Nanos,
         network: &mut N,
         template: &DatagramHeader,
-        lanes_max: usize,
-    ) -> usize {
-        self.transmit_telling(now, network, template, lanes_max, |_| ())
-    }
-
-    /// As [`ChannelTable::transmit`], and calls `sent` right after serving each channel.
-    pub fn transmit_telling<N: Network>(
-        &mut self,
-        now: Nanos,
-        network: &mut N,
-        template: &DatagramHeader,
+        lent: &Lent<'_>,
         lanes_max: usize,
         mut sent: impl FnMut(&ChannelEnd),
     ) -> usize {
@@ -443,8 +493,6 @@ impl ChannelTable {
             let Some(number) = self.deadlines.pop(now) else { break };
             self.reschedule(now, ChannelIndex(number));
         }
-        let body_bytes = network.body_bytes(size_of::<ChannelHeader>()).max(1);
-        let whole = (SCRATCH_BYTES / body_bytes).max(1) * body_bytes;
         let mut done = 0;
         while done < lanes_max {
             let Some(number) = self.dirty.pop_front() else { break };
@@ -457,9 +505,9 @@ impl ChannelTable {
                 }
                 continue;
             }
-            let scratch = &mut self.scratch[..whole.min(SCRATCH_BYTES)];
-            let mut bytes = PoolBytes { output, pool: &self.output_pool, scratch };
-            end.transmit(now, network, template, &mut bytes);
+            let mut answers =
+                Answers { output, pool: &self.output_pool, lent, scratch: &mut self.scratch };
+            end.transmit_from(now, network, template, &mut answers);
             sent(end);
             done += 1;
             if *state == ChannelState::Closing {
@@ -470,7 +518,7 @@ impl ChannelTable {
         }
         done
     }
-    /// When [`ChannelTable::transmit`] next has work; 0 means now, and `None` not before another event.
+    /// When [`ChannelTable::transmit_due`] next has work; 0 means now, and `None` not before another event.
     #[must_use]
     #[inline]
     pub fn deadline(&self) -> Option<Nanos> {
@@ -504,18 +552,5 @@ impl ChannelTable {
             slot.dirty = true;
             self.dirty.push_back(channel.0);
         }
-    }
-}
-
-/// The bytes of one channel in the pool.
-struct PoolBytes<'a> {
-    output: &'a mut ChannelOutput,
-    pool: &'a Pool,
-    scratch: &'a mut [u8],
-}
-
-impl Outgoing for PoolBytes<'_> {
-    fn bytes(&mut self, from: Position, to: Position) -> &[u8] {
-        self.output.chunk(self.pool, from, to, self.scratch)
     }
 }

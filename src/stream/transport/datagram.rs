@@ -35,6 +35,9 @@ pub const FLAG_WHOLE: u8 = 8;
 /// Welcome, client channel: the group is at feature level 4, so it takes runs and gateway messages.
 pub const FLAG_RUNS: u8 = 8;
 
+/// Client channel: the sender answers MTU probes. A leader sets it from feature level 7, and a client echoes it.
+pub const FLAG_PROBES: u8 = 32;
+
 /// Welcome: the log names this client as the session's holder.
 pub const FLAG_FENCED: u8 = 2;
 

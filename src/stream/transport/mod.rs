@@ -7,6 +7,7 @@ pub mod multicast_trust;
 pub mod nak;
 pub mod network;
 pub mod path_mtu;
+pub mod pieces;
 pub mod receiver;
 pub mod round_trip;
 pub mod sender;

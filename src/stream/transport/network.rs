@@ -3,6 +3,10 @@
 use core::net::SocketAddr;
 
 use super::datagram::DatagramHeader;
+use super::pieces::Pieces;
+use crate::channel::loans::Lent;
+use crate::channel::send::ChannelPath;
+use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
 use quorate_base::types::NodeId;
 
 /// The receivers of [`Network::send`].
@@ -25,7 +29,7 @@ pub struct PathOptions {
     /// [`Recipients::Group`] multicasts, while [`Destination::Members`] does not. The leader then
     /// uses multicast for the members that confirm receiving it.
     pub optional_multicast: bool,
-    /// [`Network::send_on_path`] also takes the size of a jumbo frame, for a member that a probe of that size
+    /// [`Network::send_on_path`] also takes the sizes of jumbo datagrams, for a peer that a probe of that size
     /// has reached.
     #[doc(hidden)]
     pub has_jumbo: bool,
@@ -103,5 +107,35 @@ pub trait Network {
                 }
             }
         }
+    }
+
+    /// The memory that holds the received datagrams. A leader refers to commands there, and does not copy them.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn lent(&self) -> Lent<'_> {
+        Lent::NONE
+    }
+    /// As [`Network::poll`], but the bytes of the batches since that call stay where they are in [`Network::lent`].
+    /// Returns `None`, and changes nothing, if that leaves no room.
+    #[doc(hidden)]
+    fn poll_keeping(&mut self) -> Option<usize> {
+        None
+    }
+    /// How many bytes the channel from `peer` may have in flight without overflowing this network's buffers.
+    #[doc(hidden)]
+    fn window_bytes(&mut self, _peer: SocketAddr) -> u64 {
+        LANE_WINDOW_BYTES_DEFAULT
+    }
+    /// As [`Network::send`], for a client channel. The default joins several pieces in `scratch`.
+    #[doc(hidden)]
+    #[inline(always)]
+    fn send_on_channel(
+        &mut self,
+        path: &mut ChannelPath<'_>,
+        header: &DatagramHeader,
+        bytes: Pieces<'_>,
+        scratch: &mut [u8],
+    ) {
+        path.send(self, header, bytes, scratch);
     }
 }

@@ -6,13 +6,18 @@
 
 use super::datagram::NakRange;
 use super::network::PathOptions;
-use quorate_base::limits::DATAGRAM_BYTES_DEFAULT;
+use quorate_base::limits::{DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_MAX};
 use quorate_base::types::{Nanos, Position};
 
 /// UDP payload that fits the minimum MTU of IPv6, and so nearly every tunnel.
 pub const DATAGRAM_BYTES_SAFE: usize = 1200;
-/// UDP payload that fits the jumbo frames of switches and clouds, whose smallest MTU is 8,500 bytes.
-pub const DATAGRAM_BYTES_JUMBO: usize = 8448;
+/// The UDP payloads to try, smallest first. One fits the jumbo frames of switches and clouds, whose smallest MTU
+/// is 8,500 bytes, and the other fits loopback.
+pub const JUMBO_SIZES: [usize; 2] = [8448, 65_472];
+/// How long to wait after a probe that got no answer, in nanoseconds.
+pub const PROBE_INTERVAL_NS: u64 = Nanos::SECOND;
+/// The body of a probe.
+pub static PADDING: [u8; DATAGRAM_BYTES_MAX] = [0; DATAGRAM_BYTES_MAX];
 /// Sizes to fall back to, largest first. The last one fits the minimum of IPv4.
 const STEPS: [usize; 3] = [DATAGRAM_BYTES_DEFAULT, DATAGRAM_BYTES_SAFE, 512];
 /// Most bytes that header, channel header, channel MAC and encryption add to the bytes of a stream.
@@ -50,17 +55,35 @@ impl PathMtu {
 
     /// Returns the size of a probe to send, if the path might carry more than it does.
     pub fn probe(&mut self, options: PathOptions) -> Option<usize> {
-        let is_reduced = self.datagram_bytes < options.datagram_bytes;
-        let tries_jumbo = options.has_jumbo && !is_reduced && !self.has_lost_jumbo;
-        let bytes = if tries_jumbo { DATAGRAM_BYTES_JUMBO } else { options.datagram_bytes };
-        self.probed_bytes = if bytes > self.datagram_bytes { bytes as u16 } else { 0 };
-        (self.probed_bytes > 0).then_some(bytes)
+        // A channel starts without a size of its own, and then uses the network's.
+        let size = if self.datagram_bytes == usize::MAX {
+            options.datagram_bytes
+        } else {
+            self.datagram_bytes
+        };
+        let bytes = if size < options.datagram_bytes {
+            Some(options.datagram_bytes)
+        } else if options.has_jumbo && !self.has_lost_jumbo {
+            JUMBO_SIZES.into_iter().find(|jumbo| *jumbo > size)
+        } else {
+            None
+        };
+        self.probed_bytes = bytes.unwrap_or(0) as u16;
+        bytes
     }
 
     /// The receiver has got a probe.
     pub fn on_probed(&mut self) {
-        let bytes = core::mem::take(&mut self.probed_bytes).into();
-        (self.datagram_bytes, self.gap) = (self.datagram_bytes.max(bytes), None);
+        if self.probed_bytes > 0 {
+            self.datagram_bytes = core::mem::take(&mut self.probed_bytes).into();
+        }
+        self.gap = None;
+    }
+
+    /// Whether a probe has raised the size above the network's own.
+    #[must_use]
+    pub fn is_jumbo(&self) -> bool {
+        JUMBO_SIZES.contains(&self.datagram_bytes)
     }
 
     /// Largest datagram to send on this path.
@@ -97,7 +120,7 @@ impl PathMtu {
         }
         let lost_bytes = self.datagram_bytes.min(gap.bytes.saturating_add(OVERHEAD_BYTES));
         let Some(smaller) = STEPS.into_iter().find(|step| *step < lost_bytes) else { return false };
-        let has_lost_jumbo = self.has_lost_jumbo || self.datagram_bytes == DATAGRAM_BYTES_JUMBO;
+        let has_lost_jumbo = self.has_lost_jumbo || self.is_jumbo();
         *self = Self { has_lost_jumbo, ..Self::new(smaller) };
         true
     }
@@ -137,8 +160,9 @@ mod tests {
         };
         let jumbo = plain.with_jumbo(true);
         assert_eq!(sizes(PathMtu::new(512), plain), [Some(1408), None, None]);
-        assert_eq!(sizes(PathMtu::new(512), jumbo), [Some(1408), Some(DATAGRAM_BYTES_JUMBO), None]);
-        let mut path = asked(DATAGRAM_BYTES_JUMBO, 10_000, NAKS_MIN);
+        assert_eq!(sizes(PathMtu::new(512), jumbo), [1408, 8448, 65_472].map(Some));
+        assert_eq!(sizes(PathMtu::new(usize::MAX), jumbo), [Some(8448), Some(65_472), None]);
+        let mut path = asked(JUMBO_SIZES[1], 10_000, NAKS_MIN);
         assert!(path.on_status(AT, Nanos(STUCK_NS)));
         path.on_probed();
         assert_eq!((path.datagram_bytes(), sizes(path, jumbo)), (1408, [None; 3]));

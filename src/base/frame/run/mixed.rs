@@ -52,43 +52,36 @@ pub fn sessions(payload: &[u8]) -> impl Iterator<Item = SessionId> {
         .map_while(|item| Some(SessionId(u64::from_le_bytes(*item.first_chunk()?))))
 }
 
-/// Builds the payload of a mixed run.
+/// Builds the payload of a mixed run in place. A single command is no run, and gets the payload of an ordinary frame.
 #[derive(Debug)]
-pub struct Mixer {
-    payload: Box<[u8]>,
+pub struct Mixer<'a> {
+    payload: &'a mut [u8],
+    /// The end of the commands, in the layout of a run.
     end: usize,
     count: usize,
     first_session: u64,
 }
 
-impl Mixer {
-    /// `bytes_max` limits the lengths, prefixes and commands of one run.
+impl<'a> Mixer<'a> {
+    /// Starts a payload at the start of `room`. `bytes_max` limits the lengths, prefixes and commands.
+    #[inline]
     #[must_use]
-    pub fn new(bytes_max: usize) -> Self {
-        let payload = vec![0; COMMAND_PREFIX_BYTES + bytes_max.min(RUN_BYTES_MAX)].into();
-        Self { payload, end: COMMAND_PREFIX_BYTES, count: 0, first_session: 0 }
+    pub fn new(room: &'a mut [u8], bytes_max: usize) -> Self {
+        let length = room.len().min(COMMAND_PREFIX_BYTES + bytes_max.min(RUN_BYTES_MAX));
+        Self { payload: &mut room[..length], end: COMMAND_PREFIX_BYTES, count: 0, first_session: 0 }
     }
-
-    /// The size of the longest payload that it builds.
-    #[must_use]
-    pub fn payload_bytes_max(&self) -> usize {
-        self.payload.len()
-    }
-
     /// The number of commands so far.
     #[inline]
     #[must_use]
     pub fn count(&self) -> usize {
         self.count
     }
-
     /// Whether there is room for one more command of `bytes`.
     #[inline]
     #[must_use]
     pub fn has_room(&self, bytes: usize) -> bool {
         self.count < RUN_COMMANDS_MAX && self.end + ITEM_HEAD_BYTES + bytes <= self.payload.len()
     }
-
     /// Adds a command of `bytes`, and returns the place to which the caller must copy it. Returns
     /// `None` if the command cannot join this run.
     #[inline]
@@ -97,24 +90,38 @@ impl Mixer {
         if !self.has_room(bytes) || (self.count == 1 && session == self.first_session) {
             return None;
         }
+        let length = COMMAND_PREFIX_BYTES + bytes;
+        let mut start = 0;
         if self.count == 0 {
             self.first_session = session;
+        } else {
+            if self.count == 1 {
+                self.become_run();
+            }
+            start = self.end + LENGTH_BYTES;
+            self.payload[self.end..start].copy_from_slice(&(length as u32).to_le_bytes());
         }
-        let item = &mut self.payload[self.end..][..ITEM_HEAD_BYTES + bytes];
-        (self.end, self.count) = (self.end + item.len(), self.count + 1);
-        let (head, command) = item.split_at_mut(ITEM_HEAD_BYTES);
-        let length = (COMMAND_PREFIX_BYTES + bytes) as u32;
-        head[..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
-        head[LENGTH_BYTES..].copy_from_slice(prefix.as_bytes());
+        self.end += LENGTH_BYTES + length;
+        self.count += 1;
+        let (head, command) = self.payload[start..][..length].split_at_mut(COMMAND_PREFIX_BYTES);
+        head.copy_from_slice(prefix.as_bytes());
         Some(command)
     }
+    /// Returns the number of commands after the first, and the size of the payload. `None` without a command.
+    #[inline]
+    #[must_use]
+    pub fn finish(self) -> Option<(u8, usize)> {
+        let further = self.count.checked_sub(1)?;
+        Some((further as u8, if further == 0 { self.end - FIRST_PREFIX } else { self.end }))
+    }
 
-    /// Ends the run. Returns its number of commands after the first, and its payload. A single
-    /// command is no run, and gets the payload of an ordinary frame.
-    pub fn finish(&mut self) -> Option<(u8, &[u8])> {
-        let further = core::mem::take(&mut self.count).checked_sub(1)?;
-        let end = core::mem::replace(&mut self.end, COMMAND_PREFIX_BYTES);
-        Some((further as u8, &self.payload[if further == 0 { FIRST_PREFIX } else { 0 }..end]))
+    /// Moves the first command to its place in a run.
+    fn become_run(&mut self) {
+        let length = self.end - FIRST_PREFIX;
+        self.payload.copy_within(..length, FIRST_PREFIX);
+        self.payload[..COMMAND_PREFIX_BYTES].fill(0);
+        self.payload[COMMAND_PREFIX_BYTES..FIRST_PREFIX]
+            .copy_from_slice(&(length as u32).to_le_bytes());
     }
 }
 

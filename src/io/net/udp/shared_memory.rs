@@ -13,7 +13,9 @@ use crate::shm::{ClientSide, DOORBELL, Inbox, NodeSide, Offer, Route, SharedMemo
 use quorate_base::link::Wake;
 use quorate_base::types::GroupId;
 use quorate_stream::auth::authenticator::Authenticator;
-use quorate_stream::transport::datagram::{ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE};
+use quorate_stream::transport::datagram::{
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_LANE, FLAG_MTU_PROBE,
+};
 use quorate_stream::transport::network::{Destination, Recipients};
 
 #[derive(Debug)]
@@ -78,13 +80,27 @@ impl SharedMemory {
 
     /// Ends a poll that has received `from_socket` datagrams by UDP. Returns how many came through the rings.
     #[inline]
-    pub(super) fn poll(&mut self, guard: &mut Authenticator, from_socket: usize) -> usize {
+    pub(super) fn poll(
+        &mut self,
+        guard: &mut Authenticator,
+        from_socket: usize,
+        keeps: bool,
+    ) -> usize {
         match self {
             Self::Off => {}
-            Self::Node(node) => node.poll(guard),
+            Self::Node(node) => node.poll(guard, keeps),
             Self::Client(client) => client.poll(guard, from_socket > 0),
         }
         self.inbox().map_or(0, Inbox::len)
+    }
+
+    /// Whether rings carry the channel of `peer`.
+    pub(super) fn reaches(&mut self, peer: SocketAddr) -> bool {
+        match self {
+            Self::Off => false,
+            Self::Node(node) => node.rings_to(peer).is_some(),
+            Self::Client(client) => client.is_attached(),
+        }
     }
 
     pub(super) fn descriptor(&self) -> Option<BorrowedFd<'_>> {
@@ -149,16 +165,17 @@ impl UdpNetwork {
         if let SharedMemory::Node(node) = &self.shared_memory { node.scanned() } else { 0 }
     }
 
-    /// Sends as much as possible through rings. Returns the offset in `bytes` from which UDP must take over, if it must.
+    /// Sends as much as possible through rings. Returns whether that was all.
     pub(super) fn send_through_rings(
         &mut self,
         to: SocketAddr,
         header: &DatagramHeader,
-        prefix: &[u8],
-        bytes: &[u8],
-    ) -> Option<usize> {
+        unsent: &mut Unsent<'_>,
+    ) -> bool {
         let Self { shared_memory, sockets, guard, .. } = self;
         let route = match shared_memory {
+            // The probe is about the UDP path, which takes over when a ring is full.
+            _ if header.flags & FLAG_MTU_PROBE != 0 => Route::Udp,
             SharedMemory::Client(client) => client.route(to, header),
             SharedMemory::Node(node) if header.flags & FLAG_LANE != 0 => {
                 node.rings_to(to).map_or(Route::Udp, Route::Rings)
@@ -166,23 +183,24 @@ impl UdpNetwork {
             _ => Route::Udp,
         };
         match route {
-            Route::Udp => Some(0),
+            Route::Udp => false,
             Route::Offer(offer) => {
                 // A node of version 0.1.0 ignores a heartbeat at position 0.
                 let mut header = *header;
                 (header.kind, header.flags) = (DatagramKind::Heartbeat as u8, FLAG_LANE);
                 header.position.set(0);
+                let prefix = unsent.prefix;
                 let (lane, body) = (prefix.get(..size_of::<ChannelHeader>()), offer.as_bytes());
                 let to = Recipients::Destination(Destination::Address(to));
                 sockets.send(guard, to, &header, Unsent::whole(lane.unwrap_or(prefix), body));
-                Some(0)
+                false
             }
             Route::Rings(rings) => {
-                let rest = rings.send(guard, header, prefix, bytes, &mut sockets.counters);
+                let is_sent = rings.send(guard, header, unsent, &mut sockets.counters);
                 if rings.peer_sleeps() {
                     sockets.ring_doorbell(to);
                 }
-                rest
+                is_sent
             }
         }
     }

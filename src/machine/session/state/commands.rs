@@ -12,7 +12,7 @@ use crate::service::output::{COLLECTED_BYTES_MAX, Output};
 use crate::service::{Context, Rejection, Reply, Service};
 use crate::session::table::OpenSession;
 use crate::session::{Answer, Verdict, command_digest};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_7};
 use quorate_base::frame::payload::{CommandPrefix, batch_items};
 use quorate_base::frame::run::Items;
 use quorate_base::frame::{FrameHeader, Kind};
@@ -239,8 +239,7 @@ impl<S: Service> State<S> {
             return self.out_of_turn(prefix, kind, bytes, other);
         };
         open.forget_through(ClientSequence(received));
-        // Borrowed once, so that the loop does not load and check its length for each command.
-        let scratch = &mut *self.scratch;
+        let has_level_7 = self.feature_level >= LEVEL_7;
         loop {
             let most = open.make_room().min(reach.through.0.saturating_sub(sequence.0) + 1);
             let flow = open.record(
@@ -255,22 +254,30 @@ impl<S: Service> State<S> {
                         .with(&self.effects)
                         .publishing(&self.output)
                         .identifying(&self.identities);
-                    let mut reply = Reply::new(scratch);
+                    let spare_bytes = replies.spare_bytes();
+                    let mut reply = Reply::new(replies.next_place());
                     let result = if let Some(why) = skip {
                         Err(why)
                     } else {
-                        let fits = |length| replies.fits(length);
-                        transaction(&mut self.service, kind, bytes, &context, &mut reply, fits)
+                        transaction(
+                            &mut self.service,
+                            kind,
+                            bytes,
+                            &context,
+                            &mut reply,
+                            spare_bytes,
+                        )
                     };
+                    let length;
                     let answer = match result {
                         Ok(()) => {
-                            let (buffer, length) = reply.parts();
-                            replies.push(
+                            length = reply.length();
+                            let digest = command_digest(kind, bytes, has_level_7);
+                            replies.push_written(
                                 client_sequence,
                                 sequence,
-                                command_digest(kind, bytes),
+                                digest,
                                 Answer::Applied,
-                                buffer,
                                 length,
                             );
                             Answer::Applied
@@ -287,13 +294,12 @@ impl<S: Service> State<S> {
                                 *other = Outcome::None;
                                 return Break(Stop::Undecided);
                             }
-                            let digest = command_digest(kind, bytes);
+                            let digest = command_digest(kind, bytes, has_level_7);
                             // The payload is optional: without room for it, the code alone is stored.
                             let bytes = reply.rejection_bytes();
-                            reply.truncate(if replies.fits(bytes) { bytes } else { 0 });
-                            let (answer, (buffer, length)) =
-                                (Answer::Rejected(rejection), reply.parts());
-                            replies.push(client_sequence, sequence, digest, answer, buffer, length);
+                            length = if bytes <= spare_bytes { bytes } else { 0 };
+                            let answer = Answer::Rejected(rejection);
+                            replies.push_written(client_sequence, sequence, digest, answer, length);
                             if self.schema.is_refusal(rejection) {
                                 self.effects.get_mut().keep();
                                 self.reply_bytes = length;
@@ -308,7 +314,7 @@ impl<S: Service> State<S> {
                     let Some(command) = (if stops { None } else { fetch(next) }) else {
                         // For the commands before the last, the next `begin` has done this.
                         self.effects.get_mut().keep();
-                        self.reply_bytes = reply.parts().1;
+                        self.reply_bytes = length;
                         return Break(Stop::Replied(client_sequence, answer));
                     };
                     output.next_entry();
@@ -412,7 +418,7 @@ fn roll_back_output(output: &mut Output, mutants: Mutants) {
     }
 }
 
-/// Has the service apply a command or batch, and keeps its changes if the reply `fits`.
+/// Has the service apply a command or batch, and keeps its changes if the reply fits in `spare_bytes`.
 #[inline(always)]
 fn transaction<S: Service>(
     service: &mut S,
@@ -420,15 +426,15 @@ fn transaction<S: Service>(
     bytes: &[u8],
     context: &Context<'_>,
     reply: &mut Reply<'_>,
-    fits: impl FnOnce(usize) -> bool,
+    spare_bytes: usize,
 ) -> Result<(), Rejection> {
     service.begin();
     let result = match kind {
         Kind::CommandBatch => apply_batch(service, context, bytes, reply),
         _ => service.apply(context, bytes, reply),
     };
-    let result =
-        result.and_then(|()| fits(reply.parts().1).then_some(()).ok_or(Rejection::REPLY_SPACE));
+    let result = result
+        .and_then(|()| (reply.length() <= spare_bytes).then_some(()).ok_or(Rejection::REPLY_SPACE));
     match result {
         Ok(()) => service.keep(),
         Err(_) => service.roll_back(),

@@ -1,8 +1,12 @@
 //! Which replies the table keeps, and how a session's replies are added, read and dropped.
 
+use core::ops::Range;
+
 use super::{SessionLimits, Sessions, Slot};
 use crate::session::pages::{PAGE_REPLIES, Pages, pages_for};
 use crate::session::replies::{Answer, Arena, Kept, chunks_of};
+use crate::session::reply_ring::ReplyRing;
+use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::limits::{
     PIPELINE_MAX, REPLY_BYTES_MAX, REPLY_CHUNK_BYTES, SESSION_IN_FLIGHT_MAX,
 };
@@ -64,7 +68,8 @@ impl Store {
     /// Changes the limits, which must be within those that the store was created with.
     pub(super) fn set_limits(&mut self, limits: &SessionLimits) {
         self.arena.set_limit(limits.reply_bytes_total);
-        self.deep_replies = if self.arena.level_4 { limits.deep_replies() as u64 } else { 0 };
+        self.deep_replies =
+            if self.arena.level >= LEVEL_4 { limits.deep_replies() as u64 } else { 0 };
         self.in_flight_max = limits.in_flight_max as u64;
         self.session_chunks = limits.session_reply_bytes / REPLY_CHUNK_BYTES;
     }
@@ -134,39 +139,70 @@ impl Slot {
 /// Keeps a session's next replies. The table's totals are updated once, afterwards.
 pub(in crate::session) struct Recorder<'a> {
     places: core::slice::IterMut<'a, Kept>,
+    /// The page that holds `places`.
+    page: u32,
     arena: &'a mut Arena,
     spare_chunks: usize,
     digests: u64,
 }
 
-impl Recorder<'_> {
+impl<'a> Recorder<'a> {
     #[inline(always)]
     pub(in crate::session) fn is_full(&self) -> bool {
         self.places.len() == 0
     }
 
-    /// Whether there is space for a reply of `length` bytes, at most [`REPLY_BYTES_MAX`].
+    /// The size of the longest reply for which there is space.
     #[inline(always)]
-    pub(in crate::session) fn fits(&self, length: usize) -> bool {
-        chunks_of(length) <= self.spare_chunks
+    pub(in crate::session) fn spare_bytes(&self) -> usize {
+        self.spare_chunks.wrapping_mul(REPLY_CHUNK_BYTES)
     }
-
-    /// Keeps the first `length` bytes of `buffer`, which [fit](Self::fits), as the next reply.
+    /// Where the service writes the next reply.
     #[inline(always)]
-    pub(in crate::session) fn push(
+    pub(in crate::session) fn next_place(&mut self) -> &mut [u8] {
+        self.arena.ring.next_place()
+    }
+    /// Keeps the first `length` bytes of that place, for which there is space, as the next reply.
+    #[inline(always)]
+    pub(in crate::session) fn push_written(
         &mut self,
         command: ClientSequence,
         sequence: Sequence,
         command_digest: u32,
         answer: Answer,
-        buffer: &[u8],
         length: usize,
     ) {
+        let kept = self.describe(sequence, command_digest, answer, length);
+        let digest = self.arena.keep_written(kept, Pages::number(self.page, command.0), command.0);
+        self.digests = self.digests.wrapping_add(digest);
+    }
+    /// Keeps a copy of `bytes`, for which there is space, as the next reply.
+    pub(in crate::session) fn push(
+        &mut self,
+        command: ClientSequence,
+        sequence: Sequence,
+        answer: Answer,
+        bytes: &[u8],
+    ) {
+        let kept = self.describe(sequence, 0, answer, bytes.len());
+        self.digests = self.digests.wrapping_add(self.arena.keep(kept, command.0, bytes));
+    }
+
+    #[inline(always)]
+    fn describe(
+        &mut self,
+        sequence: Sequence,
+        command_digest: u32,
+        answer: Answer,
+        length: usize,
+    ) -> &'a mut Kept {
         let kept = self.places.next().expect("the recorder is not full");
-        (kept.sequence, kept.answer, kept.length) = (sequence.0, answer.to_u32(), length as u32);
+        kept.sequence = sequence.0;
+        kept.answer = answer.to_u32();
+        kept.length = length as u32;
         kept.command = command_digest;
         self.spare_chunks -= chunks_of(length);
-        self.digests = self.digests.wrapping_add(self.arena.keep(kept, command.0, buffer));
+        kept
     }
 }
 
@@ -248,6 +284,7 @@ impl OpenSession<'_> {
         let (in_page, most) = (page.len(), page.len().min(most as usize));
         let mut recorder = Recorder {
             places: page[..most].iter_mut(),
+            page: slot.next_page,
             arena: &mut store.arena,
             spare_chunks,
             digests: 0,
@@ -273,10 +310,43 @@ impl OpenSession<'_> {
 }
 
 impl Sessions {
-    /// Switches to the rules of feature level 4, or back. `scratch` must hold the longest reply.
-    pub(in crate::session) fn use_level_4(&mut self, on: bool, scratch: &mut [u8]) {
-        self.store.deep_replies = if on { self.limits.deep_replies() as u64 } else { 0 };
-        self.store.arena.level_4 = on;
+    /// Allocates the memory in which a service writes replies of up to `reply_bytes_max`.
+    pub(in crate::session) fn add_reply_ring(&mut self, reply_bytes_max: usize) {
+        self.store.arena.ring = ReplyRing::new(self.room.reply_bytes_total, reply_bytes_max);
+    }
+    /// The memory that holds the recent long replies. They stay as they are until [`Sessions::make_reply_room`] names them.
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub fn reply_ring(&self) -> &[u8] {
+        self.store.arena.ring.memory()
+    }
+    /// The start of that memory, which holds the last reply unless the next one will overwrite it.
+    #[doc(hidden)]
+    #[inline(always)]
+    #[must_use]
+    pub fn filled_reply_ring(&self) -> &[u8] {
+        self.store.arena.ring.filled()
+    }
+    #[inline(always)]
+    pub(in crate::session) fn last_reply(&self, length: usize) -> &[u8] {
+        self.store.arena.ring.last_reply(length)
+    }
+    /// Makes room in the ring for the replies of one call that applies entries. If that takes the place of older replies,
+    /// `reusing` first gets the ring and their offsets. A second call does nothing.
+    #[doc(hidden)]
+    #[inline(always)]
+    pub fn make_reply_room(&mut self, reusing: impl FnOnce(&[u8], &Range<usize>)) {
+        if self.store.arena.ring.lacks_room() {
+            let reused = self.store.arena.advance_ring(&mut self.store.pages);
+            reusing(self.reply_ring(), &reused);
+        }
+    }
+    /// Switches to the rules and digests of a feature level. `scratch` must hold the longest reply.
+    pub(in crate::session) fn use_level(&mut self, level: u64, scratch: &mut [u8]) {
+        self.store.deep_replies =
+            if level >= LEVEL_4 { self.limits.deep_replies() as u64 } else { 0 };
+        self.store.arena.level = level;
         let mut index = self.oldest as usize;
         while index < self.slots.len() {
             let OpenSession { slot, table, store } = self.edit_slot(index);

@@ -28,7 +28,8 @@ impl Sessions {
             return;
         }
         let mut larger = Self::with_room(room);
-        larger.use_level_4(self.store.arena.level_4, &mut []);
+        larger.use_level(self.store.arena.level, &mut []);
+        larger.add_reply_ring(self.store.arena.ring.reply_bytes_max());
         larger.set_limits(self.limits);
         let mut image = Vec::new();
         let copied = self.snapshot(&mut image).and_then(|()| {

@@ -72,7 +72,7 @@ fn digests_outlive_replies_and_do_not_depend_on_when_a_node_restarted() {
         restarting = restored(&restarting);
         let known = (SWITCH + 1).max((last - 1).saturating_sub(1024))..=last;
         for number in (0..=last + 1).filter(|_| last > SWITCH) {
-            let digest = command_digest(Kind::Command, &command(number));
+            let digest = command_digest(Kind::Command, &command(number), false);
             let found = restarting.state.sessions().digest_of(SESSION, ClientSequence(number));
             assert_eq!(found, known.contains(&number).then_some(digest), "{number} of {last}");
         }
@@ -83,7 +83,7 @@ fn digests_outlive_replies_and_do_not_depend_on_when_a_node_restarted() {
 fn snapshot_with_a_changed_digest_is_refused() {
     let mut log = with_session(LEVEL_5);
     log.command(SESSION, 1, 0, b"buy");
-    let (mut image, digest) = (log.snapshot(), command_digest(Kind::Command, b"buy"));
+    let (mut image, digest) = (log.snapshot(), command_digest(Kind::Command, b"buy", false));
     let at = image.windows(4).position(|bytes| bytes == digest.to_le_bytes()).expect("stored");
     image[at] ^= 1;
     assert!(log.state.restore(&mut image.as_slice()).is_err());

@@ -6,6 +6,7 @@
 
 use core::net::{Ipv4Addr, SocketAddr};
 
+use arrayvec::ArrayVec;
 use zerocopy::{FromZeros, IntoBytes};
 
 use super::{ChannelIndex, ChannelTable, NodeChannel, OpenError, Opened};
@@ -15,6 +16,7 @@ use crate::channel::gateway::{
     ANSWER_DETACHED, ANSWER_ENVELOPE, ANSWER_HANDSHAKE, REQUEST_ENVELOPE, REQUEST_HELLO,
 };
 use crate::channel::lazy_buffer::Room;
+use crate::channel::loans::Lent;
 use crate::channel::message::{
     AnswerHeader, RequestHeader, RequestKind, message_length, message_span,
 };
@@ -22,12 +24,16 @@ use crate::channel::pool::Parts;
 use crate::transport::datagram::{DatagramHeader, FLAG_FENCED};
 use crate::{ChannelEnd, ChannelRefusal};
 use quorate_base::limits::{
-    LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
+    LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_BYTES_MAX, LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES,
+    LANE_WINDOW_BYTES_DEFAULT,
 };
 use quorate_base::types::{Nanos, Position, SessionId};
 
 /// A gateway that leaves this many bytes unacknowledged loses its channel. Answers stop far below.
 const HELD_BYTES_MAX: u64 = 2 * LANE_MESSAGE_BYTES_MAX as u64;
+
+/// The pieces of a request in the network's memory. A full run has 14 in datagrams of the usual size.
+type InPlace<'a> = ArrayVec<&'a [u8], 64>;
 
 /// A gateway's channel, and the gateway's index of one of its sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -170,12 +176,14 @@ impl ChannelTable {
         &mut self,
         now: Nanos,
         gateway: ChannelIndex,
+        lent: &Lent<'_>,
         mut offer: impl FnMut(ChannelIndex, &RequestHeader, Parts<'_>) -> Offer,
     ) -> Option<Unpacked<'_>> {
         let channel = &self.channels[gateway.0 as usize];
         let Route::Gateway { mut envelope } = channel.route else { return None };
-        let (serial, messages) = (channel.serial, channel.end.messages(&self.input_pool));
+        let (serial, messages) = (channel.serial, channel.end.messages(&self.input_pool, lent));
         let (mut taken, mut last) = (0, LastMessage::Handled);
+        let mut in_place = InPlace::new();
         for message in messages {
             let header = message.request();
             if envelope.is_none() && !matches!(header.kind, REQUEST_ENVELOPE | REQUEST_HELLO) {
@@ -205,15 +213,11 @@ impl ChannelTable {
             if !is_carried_here {
                 continue;
             }
-            if let Some(mac) = end.mac_mut() {
-                let payload = match message.payload.contiguous() {
-                    Some(payload) => payload,
-                    None => copy(&mut self.in_transit, message.clone()),
-                };
-                if !mac.verify_message(header.as_bytes(), payload, tag) {
-                    last = LastMessage::Forged(index);
-                    break;
-                }
+            if let Some(mac) = end.mac_mut()
+                && !mac.verify_message(header.as_bytes(), message.payload.clone(), tag)
+            {
+                last = LastMessage::Forged(index);
+                break;
             }
             if !end.has_message() {
                 match offer(index, &header, message.payload.clone()) {
@@ -222,7 +226,10 @@ impl ChannelTable {
                     Offer::Declined => {}
                 }
             }
-            copy(&mut self.in_transit, message);
+            // Consuming the request frees its chunks, but leaves the network's memory as it is.
+            if !find_in_place(message.payload.clone(), lent, &mut in_place) {
+                copy(&mut self.in_transit, message);
+            }
             last = LastMessage::Request(index, header);
             break;
         }
@@ -232,35 +239,46 @@ impl ChannelTable {
         }
         let channel = &mut self.channels[gateway.0 as usize];
         channel.route = Route::Gateway { envelope };
-        channel.end.consume_burst(now, &mut self.input_pool, taken);
+        channel.end.consume_burst(now, &mut self.input_pool, lent, taken);
         Some(match last {
             LastMessage::Handled => Unpacked::Nothing,
             LastMessage::Forged(index) => {
                 self.detach(index);
                 Unpacked::Nothing
             }
-            LastMessage::Request(index, header) => self.deliver(now, index, &header),
+            LastMessage::Request(index, header) => {
+                self.deliver(now, index, &header, &in_place, lent)
+            }
             LastMessage::Hello(header) => Unpacked::Hello(
                 Via { channel: gateway, serial, slot: header.gateway_slot() },
                 Claimant::from_words([header.client_sequence.get(), header.received_through.get()]),
-                &self.in_transit[HEADER_BYTES..header.length.get() as usize],
+                &self.in_transit[..header.length.get() as usize - HEADER_BYTES],
             ),
         })
     }
 
-    /// Moves the request in transit, which has this header, into its session's channel.
+    /// Moves a request into its session's channel. Its payload is in transit, unless `in_place` has it.
     fn deliver(
         &mut self,
         now: Nanos,
         index: ChannelIndex,
         header: &RequestHeader,
+        in_place: &[&[u8]],
+        lent: &Lent<'_>,
     ) -> Unpacked<'static> {
         let end = &mut self.channels[index.0 as usize].end;
-        let bytes = &self.in_transit[..message_span(header.length.get()) as usize];
+        let length = header.length.get() as usize;
+        let copied =
+            if in_place.is_empty() { &self.in_transit[..length - HEADER_BYTES] } else { &[] };
+        let fill = &[0; LANE_MESSAGE_ALIGNMENT][..message_span(length as u32) as usize - length];
+        let pieces =
+            [header.as_bytes(), copied].into_iter().chain(in_place.iter().copied()).chain([fill]);
         let session = end.session();
-        if header.kind() != Some(RequestKind::KeepAlive)
-            && end.feed(now, &mut self.input_pool, bytes).is_err()
-        {
+        let is_needed = header.kind() != Some(RequestKind::KeepAlive);
+        let fed = pieces
+            .filter(|_| is_needed)
+            .try_for_each(|piece| end.feed(now, &mut self.input_pool, lent, piece));
+        if fed.is_err() {
             self.detach(index);
             return Unpacked::Nothing;
         }
@@ -301,6 +319,7 @@ impl ChannelTable {
         channel: ChannelIndex,
         mut header: AnswerHeader,
         parts: &[&[u8]],
+        lent: &Lent<'_>,
     ) -> Result<(), ChannelRefusal> {
         let Some(via) = self.via(channel) else { return Ok(()) };
         let numbers = [channel.0 as usize, via.channel.0 as usize];
@@ -319,7 +338,7 @@ impl ChannelTable {
         let tag = carried.end.mac_mut().map_or(0, |mac| mac.sign_message(header.as_bytes(), parts));
         let client_sequence = carried.end.session().0.into();
         let envelope = AnswerHeader { client_sequence, ..notice(ANSWER_ENVELOPE, via, tag) };
-        *answered = gateway.output.append_enveloped(pool, [envelope, header], parts);
+        *answered = gateway.output.append_enveloped(pool, lent, [envelope, header], parts);
         gateway.end.set_tail(*answered);
         if !core::mem::replace(&mut gateway.dirty, true) {
             self.dirty.push_back(via.channel.0);
@@ -356,7 +375,7 @@ impl ChannelTable {
         if channel.output.held() < HELD_BYTES_MAX
             && channel.output.reserve(&mut self.output_pool, span).is_ok()
         {
-            let tail = channel.output.append(&mut self.output_pool, header, parts);
+            let tail = channel.output.append(&mut self.output_pool, &Lent::NONE, header, parts);
             channel.end.set_tail(tail);
             if !core::mem::replace(&mut channel.dirty, true) {
                 self.dirty.push_back(via.channel.0);
@@ -387,13 +406,20 @@ fn must_wait(output: &ChannelOutput, answered: Position) -> bool {
     output.lacks_room(0) || answered > output.acknowledged().plus(LANE_WINDOW_BYTES_DEFAULT)
 }
 
-/// Copies a request to the start of `room`. Returns the copy of its payload.
-fn copy<'a>(room: &'a mut Room, message: Message<'_>) -> &'a [u8] {
-    let (header, length) = (message.request(), message.payload.len());
-    let (front, payload) = room.part(0..message.span() as usize).split_at_mut(HEADER_BYTES);
-    front.copy_from_slice(header.as_bytes());
-    message.payload.copy_to(payload);
-    &payload[..length]
+/// Copies a request's payload to the start of `room`.
+fn copy(room: &mut Room, message: Message<'_>) {
+    let place = room.part(0..message.payload.len());
+    message.payload.copy_to(place);
+}
+
+/// Lists the pieces of a payload, if all of them are lent. Otherwise it returns false, and lists none.
+fn find_in_place<'a>(mut payload: Parts<'_>, lent: &Lent<'a>, pieces: &mut InPlace<'a>) -> bool {
+    let is_lent = payload
+        .all(|piece| lent.reborrow(piece).is_some_and(|piece| pieces.try_push(piece).is_ok()));
+    if !is_lent {
+        pieces.clear();
+    }
+    is_lent
 }
 
 fn notice(outcome: u8, via: Via, sequence: u64) -> AnswerHeader {

@@ -89,15 +89,17 @@ fn malformed_mixed_run_is_refused() {
 #[test]
 fn mixer_keeps_the_limits_of_a_run() {
     let prefix = |session: u64| CommandPrefix::read_from_bytes([session, 1, 0].as_bytes()).unwrap();
-    let mut mixer = Mixer::new(usize::MAX);
+    let mut room = vec![0xEE; 2 * RUN_BYTES_MAX];
+    let mut mixer = Mixer::new(&mut room, usize::MAX);
     assert!(mixer.push(&prefix(1), 0).is_some() && mixer.push(&prefix(1), 0).is_none());
-    assert_eq!(mixer.finish().map(|(further, payload)| (further, payload.len())), Some((0, 24)));
-    assert!(mixer.finish().is_none());
+    assert_eq!(mixer.finish(), Some((0, 24)));
+    assert!(Mixer::new(&mut room, usize::MAX).finish().is_none());
     for (bytes, count) in [(0, RUN_COMMANDS_MAX), (100, RUN_BYTES_MAX / 128)] {
+        let mut mixer = Mixer::new(&mut room, usize::MAX);
         let pushed = (1..999).take_while(|&id| mixer.push(&prefix(id), bytes).is_some()).count();
-        let (further, payload) = mixer.finish().unwrap();
+        let (further, length) = mixer.finish().unwrap();
         assert_eq!((pushed, usize::from(further) + 1), (count, count));
-        assert!(is_well_formed(payload, count as u64));
+        assert!(is_well_formed(&room[..length], count as u64));
     }
 }
 
