@@ -152,8 +152,9 @@ fn whoever_is_cut_off_claims_nothing_leader_or_follower() {
             let apart = (lead + round) % 3;
             assert!(ask(&mut reader, apart, within(ALL, PATIENCE)).is_ok());
             let rest: Vec<usize> = (0..3).filter(|node| *node != apart).collect();
-            let parted = Instant::now();
             hosts.part(&[apart], &rest);
+            // Until the cut is complete, the node may still confirm that it is current.
+            let parted = Instant::now();
             let before = 10 + 20 * round as u64;
             // At once, while a leader may still believe that it leads.
             let wait = Duration::from_millis(100);
