@@ -13,6 +13,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Checks the duty cycle that began at `before`.
     pub(super) fn assert_cycle(&self, before: &Observation) {
         let tail = self.log.tail();
+        assert!(self.log.is_terminated(), "no stale bytes can be taken for the next frame");
         assert!(self.fence >= before.fence, "the fence never decreases");
         assert!(self.commit >= before.commit, "the commit position never decreases");
         assert!(self.applied >= before.applied, "no entry is applied twice");

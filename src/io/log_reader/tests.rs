@@ -69,8 +69,10 @@ impl Node {
 
     fn add_segment(&mut self) {
         let base = self.log.end_of_room();
-        self.tier.create(base).unwrap();
-        self.tier.populate(base, 0, SEGMENT + SEGMENT_HEADER_BYTES as u64).unwrap();
+        if !self.tier.reuse(base) {
+            self.tier.create(base).unwrap();
+            self.tier.populate(base, 0, SEGMENT + SEGMENT_HEADER_BYTES as u64).unwrap();
+        }
         let (memory, _view) = self.tier.open(base).unwrap();
         self.log.add_segment(base, memory).unwrap();
     }
@@ -263,6 +265,8 @@ fn a_hot_file_that_is_used_again_under_a_reader_is_read_on_in_the_durable_one() 
         node.add_segment();
         assert_eq!(inode(&node, Position(2 * SEGMENT)), first);
         (0..if entered { 9 } else { 0 }).for_each(|_| node.command(900));
+        let other = node.reader(ReadOptions::default());
+        assert!(!other.has_data_from(node.log.tail().position), "stale bytes are no data");
         let (seen, failure) = sequences(&mut reader);
         assert!(seen.into_iter().eq(2..=tail.sequence.0) && failure.is_none(), "{failure:?}");
     }

@@ -224,6 +224,14 @@ impl<M: SegmentMemory> HotLog<M> {
         frames
     }
 
+    /// Whether the publish word at the tail is 0, so that recovery after a crash would stop there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_terminated(&self) -> bool {
+        let tail = self.tail.position;
+        self.segments.at(tail).is_none_or(|slot| slot.memory.published(self.offset(tail)) == 0)
+    }
+
     /// Returns the publish word at `position` and zeroes it in memory.
     fn take_word(&mut self, position: Position) -> [u8; 4] {
         let offset = self.offset(position);

@@ -84,8 +84,8 @@ impl HotTier for HeapHotTier {
             return false;
         };
         let mut bytes = lock(&oldest.bytes).clone();
-        for block in bytes.as_chunks_mut::<512>().0.iter_mut().filter(|block| **block == [0; 512]) {
-            *block = [0xA5; 512];
+        for block in bytes.as_chunks_mut::<32>().0.iter_mut().filter(|block| **block == [0; 32]) {
+            *block = [0xA5; 32];
         }
         bytes[..SEGMENT_HEADER_BYTES + size_of::<u32>()].fill(0);
         files.insert(
