@@ -20,6 +20,8 @@ LINK = r"\]\((?P<path>[^)#:\s]+)(?=[)#])"
 # The generated pages quote help texts such as <enter>, which mdBook would take for HTML.
 PLACEHOLDER = r"<(?P<word>\w+)>"
 MARKUP = re.compile(f"{CODE}|{LINK}|{PLACEHOLDER}", re.MULTILINE | re.DOTALL)
+EVENTS_PAGE = DOCS / "reference/events.md"
+EVENTS_HEADER = "| Code | Name | Severity | Meaning | Action |\n|---|---|---|---|---|\n"
 
 
 def place_in_site(file: Path) -> Path:
@@ -34,6 +36,21 @@ def destination(file: Path, pages: Path) -> Path:
     path = pages / place_in_site(file)
     path.parent.mkdir(parents=True, exist_ok=True)
     return path
+
+
+def with_event_headings(page: str) -> str:
+    """Turns each row of the table of events into a section.
+
+    The search finds sections. As a single section, the table would have the words of almost every query.
+    """
+    introduction, header, rows = page.partition(EVENTS_HEADER)
+    if not header:
+        sys.exit(f"{EVENTS_PAGE.relative_to(ROOT)}: the table of events does not start with {EVENTS_HEADER!r}")
+    sections = [introduction]
+    for row in rows.splitlines():
+        code, name, severity, meaning, action = row.strip("| ").split(" | ")
+        sections.append(f"### {code}\n\n{meaning}\n\n* Name: {name}\n* Severity: {severity}\n* Action: {action}\n")
+    return "\n".join(sections)
 
 
 def copy_page(page: Path, pages: Path) -> None:
@@ -52,6 +69,8 @@ def copy_page(page: Path, pages: Path) -> None:
         return "](" + os.path.relpath(place_in_site(file), place_in_site(page).parent)
 
     text = MARKUP.sub(rewrite, page.read_text(encoding="utf-8"))
+    if page == EVENTS_PAGE:
+        text = with_event_headings(text)
     destination(page, pages).write_text(text, encoding="utf-8")
 
 
