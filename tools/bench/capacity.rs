@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 
 use crate::batched::{self, Shape};
 use crate::costs::{Costs, Spent, gigahertz};
-use crate::crowd::{Crowd, SATURATING, Workload, deep};
+use crate::crowd::{Crowd, SATURATING, Workload, deep, wait_for_final_level};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
 use crate::environment::Environment;
 use crate::faults::settings_of;
@@ -65,6 +65,7 @@ type Figures = [Option<f64>; COLUMNS.len()];
 #[command(after_help = "\
 Examples:
   quorate-bench capacity --dir /dev/shm --payloads 32,65536
+  quorate-bench capacity --payloads 288 --credential --retain 256 --warm-up-ms 8000 --seconds 3
   quorate-bench capacity --sessions 1000 --active 1000 --in-flight 1 --gateway
   quorate-bench capacity --dir /dev/shm --encryption --no-floor
   quorate-bench capacity --durability disk --sessions 1 --in-flight 1,256")]
@@ -86,6 +87,12 @@ pub(crate) struct CapacityArgs {
     /// Carry all sessions on one gateway channel instead of a socket each
     #[arg(long)]
     gateway: bool,
+    /// Give the sessions a credential, with which each datagram is authenticated a second time
+    #[arg(long)]
+    credential: bool,
+    /// Retain this many MiB of log, and take a snapshot after as many; each round must then include both
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(32..=1 << 20))]
+    retain: Option<u64>,
     /// Size of all datagrams, in bytes [default: 1408, which also allows larger ones where they arrive]
     #[arg(long, value_name = "BYTES")]
     datagram_bytes: Option<usize>,
@@ -98,6 +105,9 @@ pub(crate) struct CapacityArgs {
     /// Give each node and the client a network namespace with a 1,500-byte link; needs root
     #[arg(long)]
     namespaces: bool,
+    /// Let the receivers in the namespaces join packets, as network cards do (GRO); needs ethtool
+    #[arg(long, requires = "namespaces")]
+    gro: bool,
     /// Name prefix of the network namespaces that the parent process created
     #[arg(long, hide = true)]
     hosts: Option<String>,
@@ -113,6 +123,9 @@ struct Case {
     rounds: Vec<(When, Distribution, Figures)>,
     /// No node led throughout one of the rounds.
     lost_leader: bool,
+    /// The leader deleted no log during one of the rounds.
+    kept_whole_log: bool,
+    has_credential: bool,
     /// Why the batched baseline is not measured.
     floor_skipped: Option<String>,
     /// With `--encryption`, per round: commands per second, and their ratio to the default mode's.
@@ -124,14 +137,13 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     let CapacityArgs { turns, group, .. } = args;
     let (mut cases, plan, cpus) = (args.cases()?, turns.plan(0)?, turns.cpus()?);
     let hosts = args.hosts.as_ref().map(|prefix| Hosts::existing(prefix, turns.nodes));
-    let also = args.datagram_bytes.map(|bytes| ("transport.datagram_bytes", bytes.to_string()));
-    let also = also.into_iter().collect();
+    let also = args.node_settings();
     let settings = GroupSettings { hosts, also, ..group.settings(turns.nodes, &cpus)? };
     turns.output.prepare()?;
     if args.namespaces && args.hosts.is_none() {
         let failed = |what| Failure::during("creating network namespaces", what);
         let hosts = namespaces::create(turns.nodes).map_err(failed)?;
-        hosts.enforce_mtu().map_err(failed)?;
+        hosts.enforce_mtu(args.gro).map_err(failed)?;
         return namespaces::rerun(&hosts, stop);
     }
     let environment = Environment::read();
@@ -167,6 +179,11 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
         if case.lost_leader {
             validity.add(format!("{}: the leader changed during a round", case.name()));
         }
+        // Retention follows a snapshot, so it shows that the round paid for both.
+        if args.retain.is_some() && case.kept_whole_log {
+            let why = "retention deleted nothing during a round; raise --warm-up-ms or --seconds";
+            validity.add(format!("{}: {why}", case.name()));
+        }
         if case.rounds.iter().any(|(_, times, _)| times.count() == 0) {
             validity.add(format!("{}: a round had no replies", case.name()));
         }
@@ -179,6 +196,9 @@ pub(crate) fn run(args: &CapacityArgs, stop: &AtomicBool) -> Result<bool, Failur
     group.insert(&mut settings);
     settings.insert("gateway".to_owned(), json!(args.gateway));
     settings.insert("namespaces".to_owned(), json!(args.namespaces));
+    settings.insert("gro".to_owned(), json!(args.gro));
+    settings.insert("credential".to_owned(), json!(args.credential));
+    settings.insert("retain_mib".to_owned(), json!(args.retain));
     report.insert("settings".to_owned(), settings.into());
     report.insert("environment".to_owned(), environment.to_json());
     turns.output.give(report, &cases.iter().map(Case::recorded).collect::<Vec<_>>())?;
@@ -194,6 +214,18 @@ fn line([bytes, sessions, under_way]: [String; 3], cell: impl Fn(usize) -> Strin
 }
 
 impl CapacityArgs {
+    fn node_settings(&self) -> Vec<(&'static str, String)> {
+        let mut settings = Vec::new();
+        if let Some(bytes) = self.datagram_bytes {
+            settings.push(("transport.datagram_bytes", bytes.to_string()));
+        }
+        if let Some(mib) = self.retain {
+            settings.push(("retention.size_bytes", (mib << 20).to_string()));
+            settings.push(("snapshot.interval_bytes", (mib << 20).to_string()));
+        }
+        settings
+    }
+
     fn cases(&self) -> Result<Vec<Case>, Failure> {
         within("--active", self.active as u64, 1, SESSIONS_MAX as u64)?;
         for (flag, list, most) in [
@@ -216,6 +248,8 @@ impl CapacityArgs {
                     load: Workload { payload, sessions, active, in_flight, gateway: self.gateway },
                     rounds: Vec::new(),
                     lost_leader: false,
+                    kept_whole_log: false,
+                    has_credential: self.credential,
                     floor_skipped: floor_skipped.map(str::to_owned),
                     encrypted: self.encryption.then(Vec::new),
                 };
@@ -252,10 +286,11 @@ impl Case {
         let encrypts_first = self.rounds.len() % 2 == 1;
         let early = if encrypts_first { self.encrypted_rate(settings, plan, stop)? } else { None };
         let mut group = Group::start(settings)?;
-        let measured = self.measure(&settings_of(&group, settings.nodes)?, plan, stop);
+        let measured = self.measure(&group, &settings_of(&group, settings.nodes)?, plan, stop);
         group.check()?; // a node's exit explains more than the client's timeout
         let (when, times, Costs { leader, follower, client_datagrams }) = measured?;
         self.lost_leader |= leader.is_none();
+        self.kept_whole_log |= leader.is_some_and(|spent| spent.deleted_bytes == 0);
         let memory = group.uses().into_iter().flatten().map(|uses| uses.memory_bytes).max();
         drop(group);
         let rate = times.count() as f64 / when.lasted.as_secs_f64();
@@ -307,7 +342,7 @@ impl Case {
         }
         let mut group = Group::start(&GroupSettings { encrypt: true, ..settings.clone() })?;
         let nodes = settings_of(&group, settings.nodes)?;
-        let measured = self.measure(&nodes, plan, stop);
+        let measured = self.measure(&group, &nodes, plan, stop);
         group.check()?;
         let (when, times, _) = measured?;
         let status = ask_value(&nodes[0].node.admin_socket, "status");
@@ -325,11 +360,15 @@ impl Case {
     /// Returns the time span, the latencies, and the costs.
     fn measure(
         &self,
+        group: &Group,
         nodes: &[Settings],
         plan: &Plan,
         stop: &AtomicBool,
     ) -> Result<(When, Distribution, Costs), Failure> {
-        let mut crowd = Crowd::open(&nodes[0], self.load, stop)?;
+        // A cluster issues credentials only after it has raised its feature level.
+        wait_for_final_level(&nodes[0], stop)?;
+        let credential = self.has_credential.then(|| group.issue_credential()).transpose()?;
+        let mut crowd = Crowd::open(&nodes[0], self.load, credential.as_ref(), stop)?;
         crowd.send_for(plan.warm_up_ns, stop)?;
         let before: Vec<_> = nodes.iter().map(Spent::read).collect();
         let datagrams = crowd.datagrams();

@@ -1,13 +1,14 @@
 //! A cluster as a benchmark subject: the time from a client's command to its reply, after the commit.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use quorate::cli::failure::Failure;
-use quorate::client::{Answer, Client, ClientSettings, ClientState, Outcome, Refusal, Request};
+use quorate::client::{
+    Answer, Client, ClientState, Credential, Outcome, Refusal, Request, UdpClient,
+};
 use quorate::environment::LiveNetwork;
 use quorate::io::clock::SystemClock;
-use quorate::io::net::udp::{UdpNetwork, UdpSettings};
+use quorate::io::net::udp::UdpNetwork;
 use quorate::runtime::ConnectOptions;
 use quorate::runtime::config::{ConfigBuilder, Settings};
 use quorate::types::Nanos;
@@ -86,7 +87,7 @@ impl Subject for Commit {
         let group = Group::start(&self.settings)?;
         let settings = ConfigBuilder::new().file(&group.config()).check();
         let settings = settings.map_err(|errors| failed(errors.to_string()))?;
-        let mut client = connect(&settings, UNANSWERED_MAX)?;
+        let mut client = connect(&settings, UNANSWERED_MAX, None)?;
         LiveNetwork::set_shared_memory(client.network_mut(), self.shared_memory);
         let calls = Calls::new(settings.node.stages_every);
         let mut round = Round { strangers: None, client, offset: None, calls, group };
@@ -204,26 +205,23 @@ fn number(answer: &Answer<'_>) -> Option<u64> {
     }
 }
 
-/// Creates a UDP client, which connects as it is polled.
+/// Creates a client that uses UDP, and proves `credential` if there is one.
 pub(crate) fn connect(
     settings: &Settings,
     in_flight: usize,
+    credential: Option<&Credential>,
 ) -> Result<Client<UdpNetwork>, Failure> {
-    let members: Vec<_> = settings.members.iter().map(|member| (member.id, member.data)).collect();
-    let is_local = members.iter().all(|(_, address)| address.ip().is_loopback());
-    let bind =
-        SocketAddr::from((if is_local { Ipv4Addr::LOCALHOST } else { Ipv4Addr::UNSPECIFIED }, 0));
-    let addresses = members.iter().map(|(_, address)| *address).collect();
-    let mut network = UdpNetwork::open(&UdpSettings::client(members, bind))
-        .map_err(|error| failed(error.to_string()))?;
-    network.set_datagram_bytes(settings.transport.datagram_bytes);
-    let guard = ConnectOptions::of(settings, "quorate-bench").guard();
-    network.set_guard(guard.map_err(|error| failed(error.to_string()))?);
-    // All clients are created on this thread, so the current time gives each a different seed.
-    let mut client = ClientSettings::new(settings.group.id, addresses, SystemClock.now().0);
-    client.in_flight_max = in_flight;
-    "quorate-bench".clone_into(&mut client.name);
-    Client::new(client, network).map_err(|error| failed(error.to_string()))
+    let options = ConnectOptions {
+        in_flight_max: in_flight,
+        ..ConnectOptions::of(settings, "quorate-bench")
+    };
+    let mut session = UdpClient::new(options).map_err(|error| failed(error.to_string()))?;
+    session.configure(settings);
+    session.set_shared_memory(false);
+    if let Some(credential) = credential {
+        session.authenticate(credential).map_err(|error| failed(error.to_string()))?;
+    }
+    Ok(session.client)
 }
 
 pub(crate) fn failed(what: String) -> Failure {

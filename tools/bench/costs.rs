@@ -24,6 +24,8 @@ pub(crate) struct Spent {
     written_bytes: Option<u64>,
     /// Bytes of log that it has synced.
     log_bytes: u64,
+    /// Bytes of log that retention has deleted.
+    pub(crate) deleted_bytes: u64,
 }
 
 impl Spent {
@@ -46,6 +48,7 @@ impl Spent {
             datagrams,
             written_bytes,
             log_bytes,
+            deleted_bytes: status["retention"]["first"].as_u64().unwrap_or(0),
         })
     }
 
@@ -61,6 +64,7 @@ impl Spent {
             datagrams,
             written_bytes,
             log_bytes,
+            deleted_bytes: self.deleted_bytes.saturating_sub(before.deleted_bytes),
             ..self
         })
     }

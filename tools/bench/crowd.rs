@@ -10,7 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use quorate::cli::failure::Failure;
-use quorate::client::{Outcome, Refusal};
+use quorate::client::{Credential, Outcome, Refusal};
 use quorate::frame::levels::GATEWAY_LEVEL;
 use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
@@ -82,13 +82,14 @@ impl Crowd {
     pub(crate) fn open(
         node: &Settings,
         load: Workload,
+        credential: Option<&Credential>,
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
         wait_for_final_level(node, stop)?;
         let sessions: Box<dyn Sessions> = if load.gateway {
-            Box::new(SharedChannel::open(node, load, stop)?)
+            Box::new(SharedChannel::open(node, load, credential, stop)?)
         } else {
-            Box::new(Sockets::open(node, load, stop)?)
+            Box::new(Sockets::open(node, load, credential, stop)?)
         };
         let filler = (0..load.payload).map(|place| (place % 251) as u8).collect();
         Ok(Self { sessions, script: Script::echoed(filler) })
@@ -102,7 +103,7 @@ impl Crowd {
     ) -> Result<(), Failure> {
         let in_flight = SESSION_IN_FLIGHT_MAX;
         let load = Workload { payload: 0, sessions: 1, active: 1, in_flight, gateway: false };
-        let mut crowd = Self::open(node, load, stop)?;
+        let mut crowd = Self::open(node, load, None, stop)?;
         crowd.script = Script::once(commands.to_vec());
         let (mut answered, mut until) = (0, SystemClock.now().plus(PATIENCE_NS));
         while answered < commands.len() as u64 {

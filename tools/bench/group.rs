@@ -9,6 +9,7 @@ use std::process::Command;
 
 use quorate::cli::failure::Failure;
 use quorate::cli::launcher::{self, Process};
+use quorate::client::Credential;
 use quorate::io::memory::hot_tier::{MEMORY_DIRECTORY, told_tier};
 use quorate::io::memory::shared_page::SharedReader;
 use quorate::io::process::{die_with_parent, run_on};
@@ -103,6 +104,16 @@ impl Group {
     /// A configuration file that names the members.
     pub(crate) fn config(&self) -> PathBuf {
         self.config_of(0)
+    }
+
+    /// Has the cluster issue a credential for the benchmark's sessions.
+    pub(crate) fn issue_credential(&self) -> Result<Credential, Failure> {
+        let mut command = launcher::command(&self.settings.program);
+        command.args(["identity", "issue", "bench", "--config"]).arg(self.config());
+        command.arg("--dir").arg(self.data.path());
+        launcher::run("quorate identity issue", &mut command)?;
+        let file = self.data.path().join("bench.credential");
+        Credential::load(file).map_err(|error| Failure::during("reading the credential", error))
     }
 
     /// The configuration file of a node.

@@ -95,11 +95,34 @@ impl Hosts {
     }
 
     /// Makes every host split offloaded sends into 1,500-byte packets. A veth link otherwise carries them whole,
-    /// whatever its MTU.
-    pub(crate) fn enforce_mtu(&self) -> Result<(), String> {
-        (0..=self.nodes).try_for_each(|host| {
-            ip(&["-n", &self.name(host), "link", "set", "eth0", "mtu", "1500", "gso_max_segs", "1"])
-        })
+    /// whatever its MTU. With `gro`, each receiver joins the packets again, as it does behind a network card.
+    pub(crate) fn enforce_mtu(&self, gro: bool) -> Result<(), String> {
+        for host in 0..=self.nodes {
+            let name = self.name(host);
+            ip(&["-n", &name, "link", "set", "eth0", "mtu", "1500"])?;
+            if !gro {
+                ip(&["-n", &name, "link", "set", "eth0", "gso_max_segs", "1"])?;
+                continue;
+            }
+            // A veth device joins packets only if the other end of its link cannot send them whole.
+            let port = format!("port{host}");
+            for (namespace, device, joins) in
+                [(&self.bridge(), &*port, "off"), (&name, "eth0", "on")]
+            {
+                let ethtool = ["netns", "exec", namespace, "ethtool", "-K", device];
+                let offloads = ["tso", "off", "tx-udp-segmentation", "off", "gro", joins];
+                ip(&[ethtool, offloads].concat())?;
+            }
+        }
+        // A switch runs no firewall, which would reassemble IP fragments and cost time for each packet.
+        ip(&[
+            "netns",
+            "exec",
+            &self.bridge(),
+            "sysctl",
+            "-e",
+            "net.bridge.bridge-nf-call-iptables=0",
+        ])
     }
 
     /// Drops everything that `from` sends to `to`.

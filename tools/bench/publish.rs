@@ -153,7 +153,8 @@ impl Cluster {
         stop: &AtomicBool,
     ) -> Result<(f64, u64), Failure> {
         let command = command(publishes).to_vec();
-        let mut crowd = Crowd::open(&self.nodes[0], Workload::saturating(command.len()), stop)?;
+        let mut crowd =
+            Crowd::open(&self.nodes[0], Workload::saturating(command.len()), None, stop)?;
         crowd.script = Script::echoed(command);
         crowd.send_for(plan.warm_up_ns, stop)?;
         let begin = Instant::now();

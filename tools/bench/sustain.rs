@@ -147,7 +147,7 @@ impl SustainArgs {
     ) -> Result<(Group, Vec<Settings>, Crowd), Failure> {
         let mut group = Group::start(&GroupSettings { also, ..settings.clone() })?;
         let nodes = settings_of(&group, settings.nodes)?;
-        let crowd = Crowd::open(&nodes[0], Workload::saturating(self.payload), stop);
+        let crowd = Crowd::open(&nodes[0], Workload::saturating(self.payload), None, stop);
         group.check()?;
         let mut crowd = crowd?;
         crowd.send_for(plan.warm_up_ns, stop)?;

@@ -55,8 +55,11 @@ fn capacity_runs_on_namespace_hosts_that_all_sync() {
     {
         return println!("SKIPPED: cannot create network namespaces");
     }
-    let report =
-        one_round("capacity", "--namespaces --durability disk/disk --in-flight 8 --seconds 2");
+    let gro = if crate::programs::installed("ethtool") { " --gro" } else { "" };
+    let report = one_round(
+        "capacity",
+        &format!("--namespaces{gro} --durability disk/disk --in-flight 8 --seconds 2"),
+    );
     let case = &report["cases"][0];
     assert!(case["per_second"].as_f64() > Some(0.0), "{report}");
     assert!(case["bare_disk_ratio"].is_number() && case["floor_ratio"].is_null(), "{report}");
@@ -78,4 +81,12 @@ fn sustained_run_that_ends_before_retention_starts_is_invalid() {
     }
     assert_eq!(told["each_second"].as_array().unwrap().len(), 2, "{told}");
     assert!(told["why"].to_string().contains("retention deleted nothing on node 0"), "{told}");
+}
+
+#[test]
+fn round_that_was_to_include_retention_and_did_not_is_invalid() {
+    let load = "--nodes 1 --seconds 0.05 --in-flight 8 --no-floor --credential --retain 100000";
+    let report = one_round("capacity", load);
+    assert!(report["cases"][0]["per_second"].as_f64() > Some(0.0), "{report}");
+    assert!(report["why"].to_string().contains("retention deleted nothing"), "{report}");
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 
 use quorate::cli::failure::Failure;
 use quorate::client::{
-    ConnectOptions, SessionEvent, SessionKey, SessionOptions, UdpClient, UdpGateway,
+    ConnectOptions, Credential, SessionEvent, SessionKey, SessionOptions, UdpClient, UdpGateway,
 };
 use quorate::io::clock::SystemClock;
 use quorate::runtime::config::Settings;
@@ -39,6 +39,7 @@ impl SharedChannel {
     pub(super) fn open(
         node: &Settings,
         load: Workload,
+        credential: Option<&Credential>,
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
         let Workload { sessions, active, in_flight, .. } = load;
@@ -50,8 +51,13 @@ impl SharedChannel {
         client.set_shared_memory(false);
         let mut host = client.into_gateway();
         let member = |_| {
-            let key = host.gateway.open(SessionOptions::named("quorate-bench"));
-            let key = key.map_err(|error| failed(error.to_string()))?;
+            let options = SessionOptions::named("quorate-bench");
+            let key = match credential {
+                Some(credential) => {
+                    host.open_as(options, credential).map_err(|error| failed(error.to_string()))?
+                }
+                None => host.gateway.open(options).map_err(|error| failed(error.to_string()))?,
+            };
             Ok(Member { key, sent: Batches::default(), answers: 0 })
         };
         let all = (0..sessions).map(member).collect::<Result<_, Failure>>()?;

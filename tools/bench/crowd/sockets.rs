@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use quorate::cli::failure::Failure;
-use quorate::client::{Client, ClientState};
+use quorate::client::{Client, ClientState, Credential};
 use quorate::io::clock::SystemClock;
 use quorate::io::net::udp::UdpNetwork;
 use quorate::runtime::config::Settings;
@@ -42,6 +42,7 @@ impl Sockets {
     pub(super) fn open(
         node: &Settings,
         load: Workload,
+        credential: Option<&Credential>,
         stop: &AtomicBool,
     ) -> Result<Self, Failure> {
         let Workload { sessions, active, in_flight: each, .. } = load;
@@ -49,7 +50,10 @@ impl Sockets {
         while all.len() < sessions {
             let (first, until) = (all.len(), SystemClock.now().plus(PATIENCE_NS));
             for _ in first..sessions.min(first + OPENING_MAX) {
-                all.push(Member { client: connect(node, each)?, sent: Batches::default() });
+                all.push(Member {
+                    client: connect(node, each, credential)?,
+                    sent: Batches::default(),
+                });
             }
             while all[first..].iter().any(|member| member.client.state() != ClientState::Open) {
                 let now = SystemClock.now();

@@ -33,7 +33,7 @@ pub(super) fn measure(
     plan: &Plan,
     stop: &AtomicBool,
 ) -> Result<(When, Distribution), Failure> {
-    let mut ends = Ends { client: connect(node, UNANSWERED_MAX)?, subscriber, stop };
+    let mut ends = Ends { client: connect(node, UNANSWERED_MAX, None)?, subscriber, stop };
     let begin = Instant::now();
     while ends.client.state() != ClientState::Open
         || ends.subscriber.as_ref().is_some_and(|subscriber| subscriber.node().is_none())

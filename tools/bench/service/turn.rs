@@ -97,7 +97,7 @@ impl Candidate<'_> {
         };
         match offer {
             Offer::Full(load) => {
-                let mut crowd = Crowd::open(node, load, stop)?;
+                let mut crowd = Crowd::open(node, load, None, stop)?;
                 crowd.script = Script::repeated(self.commands.to_vec(), self.allows_rejections);
                 watch(&mut || saturate(&mut crowd, plan, stop))
             }

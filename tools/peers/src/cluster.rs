@@ -197,7 +197,7 @@ impl Cluster {
         let hosts =
             settings.namespaces.then(|| OwnedHosts::create(unique_name(), MEMBERS)).transpose()?;
         let endpoints = if let Some(hosts) = &hosts {
-            hosts.enforce_mtu()?;
+            hosts.enforce_mtu(settings.gro)?;
             let endpoint = |index| format!("{}:{}", address(index / ENDPOINTS), FIRST_PORT + index);
             (0..MEMBERS * ENDPOINTS).map(endpoint).collect()
         } else {

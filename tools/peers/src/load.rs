@@ -9,6 +9,10 @@ const IN_FLIGHT: u64 = 1024;
 /// Commands in flight for [`Load::Size`]. Aeron's client is also tried with [`IN_FLIGHT`].
 const SIZE_IN_FLIGHT: u64 = 4096;
 const COMMAND_BYTES: u64 = 32;
+/// The size of a typical order, which Aeron's own benchmark uses too.
+const ORDER_BYTES: u64 = 288;
+/// The least length of a round of [`Load::Steady`]. It must span more than one snapshot interval.
+const STEADY_MS: u64 = 3000;
 const LARGE_BYTES: u64 = 65_536;
 /// Commands in each message of [`Load::Packed`].
 const PACK: u64 = 32;
@@ -17,6 +21,8 @@ const OPEN_LOOP_LEAD_IN_MS: u64 = 600;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Load {
+    /// Throughput of [`ORDER_BYTES`], in rounds that include Quorate's snapshots and retention.
+    Steady,
     /// One command at a time.
     Single,
     Throughput,
@@ -83,6 +89,7 @@ impl Load {
                     latency("p99_9_us", "p99_9", tail),
                 ]
             }
+            Self::Steady => rate("steady_per_second", 1),
             Self::Throughput => rate("per_second", 1),
             Self::Deep => rate("deep_per_second", 1),
             Self::Size(bytes) => rate(&format!("per_second_of_{bytes}"), 1),
@@ -99,7 +106,7 @@ impl Load {
             Self::Throughput => vec![IN_FLIGHT],
             Self::Deep => vec![settings.deep],
             Self::Rate(_) => settings.gather_us.clone(),
-            Self::Size(_) => vec![IN_FLIGHT, SIZE_IN_FLIGHT],
+            Self::Steady | Self::Size(_) => vec![IN_FLIGHT, SIZE_IN_FLIGHT],
             Self::Large => vec![8, 32],
             Self::Packed => vec![settings.deep.div_ceil(4 * PACK), settings.deep.div_ceil(PACK)],
         }
@@ -123,10 +130,16 @@ impl Load {
             Self::Single => closed(&|ms| format!("latency {ms}")),
             Self::Throughput | Self::Deep => throughput(COMMAND_BYTES),
             Self::Rate(rate) => vec![format!("rate {lead_in_ms} {ms} {rate} {variant}")],
+            Self::Steady => throughput(ORDER_BYTES),
             Self::Size(bytes) => throughput(bytes),
             Self::Large => throughput(LARGE_BYTES),
             Self::Packed => throughput(PACK * COMMAND_BYTES),
         }
+    }
+
+    /// The length of one measurement.
+    pub(crate) fn turn_ms(self, settings: &Settings) -> u64 {
+        if self == Self::Steady { settings.turn_ms.max(STEADY_MS) } else { settings.turn_ms }
     }
 
     /// The arguments of `quorate-bench`.
@@ -134,11 +147,17 @@ impl Load {
         let closed = |in_flight: u64| {
             let sessions = in_flight.min(SESSIONS);
             format!(
-                "capacity --no-floor --sessions {sessions} --in-flight {}",
+                "capacity --no-floor --credential --sessions {sessions} --in-flight {}",
                 in_flight / sessions
             )
         };
         let load = match self {
+            // Segments are reused only after two snapshots, hence the long warm-up.
+            Self::Steady => format!(
+                "{} --payloads {ORDER_BYTES} --retain 256 --warm-up-ms {}",
+                closed(SIZE_IN_FLIGHT),
+                3 * self.turn_ms(settings)
+            ),
             Self::Single => closed(1),
             Self::Throughput => closed(IN_FLIGHT),
             Self::Deep | Self::Packed => closed(settings.deep),
@@ -148,13 +167,14 @@ impl Load {
                 settings.cpus.join(",")
             ),
             Self::Size(bytes) => format!("{} --payloads {bytes}", closed(SIZE_IN_FLIGHT)),
-            Self::Large => format!("capacity --no-floor --payloads {LARGE_BYTES}"),
+            Self::Large => format!("capacity --no-floor --credential --payloads {LARGE_BYTES}"),
         };
         format!(
-            "{load} --rounds 1 --seconds {} --durability {}{}",
-            settings.turn_ms as f64 / 1e3,
+            "{load} --rounds 1 --seconds {} --durability {}{}{}",
+            self.turn_ms(settings) as f64 / 1e3,
             settings.syncing.durability(),
             if settings.namespaces { " --namespaces" } else { "" },
+            if settings.gro { " --gro" } else { "" },
         )
     }
 }

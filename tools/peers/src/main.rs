@@ -86,7 +86,7 @@ fn compare_speed(settings: &Settings, java: &Java, results: &mut Results) -> Res
             Ok(candidate) => {
                 results.add_trial(candidate.to_json(&settings.loads));
                 candidates.push(candidate);
-                drop_losers(&mut candidates, &settings.loads);
+                drop_losers(&mut candidates, settings);
             }
             Err(why) => results.doubt(format!("configuration {} failed: {why}", tuning.name)),
         }
@@ -114,11 +114,11 @@ fn compare_load(
 ) {
     let own = quorate(settings, &load.line(settings), results);
     let mut measured = BTreeMap::new();
-    for (figure, (index, variant)) in load.figures().iter().zip(choose(candidates, load)) {
+    for (figure, (index, variant)) in choose(candidates, load, settings) {
         let Candidate { tuning, cluster, .. } = &mut candidates[index];
         let (name, client) = (tuning.name, load.describe(variant));
         let other = measured.entry((index, variant)).or_insert_with(|| {
-            let result = cluster.measure(&load.orders(variant, LEAD_IN_MS, settings.turn_ms));
+            let result = cluster.measure(&load.orders(variant, LEAD_IN_MS, load.turn_ms(settings)));
             let mut doubt = |why: &str| results.doubt(format!("Aeron, {}: {why}", figure.key));
             let result = result.inspect_err(|why| doubt(why)).unwrap_or_default();
             if result["complete"] == false {

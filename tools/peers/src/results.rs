@@ -53,6 +53,7 @@ impl Results {
             "trial_ms": settings.trial_ms,
             "gather_us": settings.gather_us,
             "namespaces": settings.namespaces,
+            "gro": settings.gro,
             "properties": settings.properties,
             "dir": settings.dir.to_string_lossy(),
         });
@@ -85,7 +86,7 @@ impl Results {
         client: &str,
         round: [Option<f64>; 2],
     ) {
-        eprintln!("{key:<24}{}{}", cell(round[0], 1), cell(round[1], 1));
+        eprintln!("{key:<34}{}{}", cell(round[0], 1), cell(round[1], 1));
         match self.figures.iter_mut().find(|figure| figure.key == key) {
             Some(figure) => figure.rounds.push(round),
             None => {
@@ -135,9 +136,9 @@ impl fmt::Display for Results {
         writeln!(f, "Quorate and Aeron Cluster: three members over UDP")?;
         writeln!(f, "settings: {}", self.settings)?;
         self.trials.iter().try_for_each(|trial| writeln!(f, "trial: {trial}"))?;
-        writeln!(f, "{:<24}{:>14}{:>14}{:>14}  configuration", "", "quorate", "aeron", "ratio")?;
+        writeln!(f, "{:<34}{:>14}{:>14}{:>14}  configuration", "", "quorate", "aeron", "ratio")?;
         for figure in &self.figures {
-            write!(f, "{:<24}", figure.key)?;
+            write!(f, "{:<34}", figure.key)?;
             for (value, digits) in figure.medians().into_iter().zip([1, 1, 3]) {
                 f.write_str(&cell(value, digits))?;
             }

@@ -14,7 +14,7 @@ pub(crate) const SESSIONS: u64 = 4;
 
 const RATES: [u64; 6] = [10_000, 50_000, 100_000, 250_000, 500_000, 1_000_000];
 const SIZES: [u64; 5] = [32, 128, 288, 1024, 4096];
-const SWITCHES: [&str; 4] = ["--json", "--sync", "--sync-leader", "--namespaces"];
+const SWITCHES: [&str; 5] = ["--json", "--sync", "--sync-leader", "--namespaces", "--gro"];
 
 const USAGE: &str = "usage: aeron-cluster [OPTIONS]
        aeron-cluster --draw REPORT    print the chart of `curve` in a saved report.json
@@ -28,6 +28,7 @@ const USAGE: &str = "usage: aeron-cluster [OPTIONS]
   --sync                  sync the log on every member of both systems
   --sync-leader           sync the log on the leader alone, as Quorate does by default
   --namespaces            use network namespaces with 1,500-byte links; needs root, and skips `curve`
+  --gro                   as --namespaces, and receivers join packets as network cards do; needs ethtool
   --configuration NAMES   try these, separated by commas, and use the best [default: all]
   --gather-us N,N,...     try letting Aeron's client gather commands this long in `curve` [default: 0,50,100]
   --trials N              measurements by which each configuration is ranked under each load [default: 3]
@@ -40,6 +41,7 @@ const USAGE: &str = "usage: aeron-cluster [OPTIONS]
   --out DIR               write report.json, report.txt and the charts here after each measurement
   --json                  also print the result as one JSON object on the last line
 loads:
+  steady          288-byte commands per second, while Quorate takes snapshots and deletes old log
   single          latency of one 32-byte command at a time
   throughput      commands per second with 1,024 in flight
   deep            the same with --deep in flight
@@ -84,6 +86,7 @@ pub(crate) struct Settings {
     pub(crate) deep: u64,
     pub(crate) syncing: Syncing,
     pub(crate) namespaces: bool,
+    pub(crate) gro: bool,
     pub(crate) tunings: Vec<&'static Tuning>,
     pub(crate) properties: Vec<String>,
     /// The numbers of the CPUs that this process may use.
@@ -136,7 +139,8 @@ impl Settings {
                 _ => return Err(format!("{flag} {value} is not valid\n{}", usage())),
             }
         }
-        let [json, all_sync, leader_syncs, namespaces] = switches;
+        let [json, all_sync, leader_syncs, namespaces, gro] = switches;
+        let namespaces = namespaces || gro;
         let syncing = match (all_sync, leader_syncs) {
             (false, false) => Syncing::Nobody,
             (false, true) => Syncing::Leader,
@@ -162,6 +166,7 @@ impl Settings {
             deep,
             syncing,
             namespaces,
+            gro,
             tunings,
             properties,
             cpus: cpus.iter().map(|cpu| cpu.id.to_string()).collect(),
@@ -172,8 +177,10 @@ impl Settings {
 /// The loads of `--loads`, each once.
 fn loads(names: Option<&str>, rates: &[u64], namespaces: bool) -> Result<Vec<Load>, String> {
     let mut loads = Vec::new();
-    for name in names.unwrap_or("single,throughput,deep,curve,sizes,large,packed").split(',') {
+    for name in names.unwrap_or("steady,single,throughput,deep,curve,sizes,large,packed").split(',')
+    {
         let named = match name {
+            "steady" => vec![Load::Steady],
             "single" => vec![Load::Single],
             "throughput" => vec![Load::Throughput],
             "deep" => vec![Load::Deep],

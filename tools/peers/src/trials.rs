@@ -3,10 +3,10 @@
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, Java};
-use crate::load::Load;
+use crate::load::{Figure, Load};
 use crate::results::median;
 use crate::settings::Settings;
-use crate::tuning::Tuning;
+use crate::tuning::{Tuning, UNFRAGMENTED};
 
 /// Unmeasured load before each trial.
 const LEAD_IN_MS: u64 = 100;
@@ -92,20 +92,36 @@ impl Candidate {
     }
 }
 
-/// How to run Aeron for each of the load's figures.
-pub(crate) fn choose(candidates: &[Candidate], load: Load) -> Vec<Choice> {
-    let choice = |judge: usize| {
-        let all = candidates.iter().map(|candidate| candidate.best(load, judge)).enumerate();
+/// The load's figures, each with the way to run Aeron for it.
+///
+/// On Ethernet's packets each figure appears a second time, for an Aeron that avoids IP fragments. Many networks drop those,
+/// and one lost fragment costs a whole datagram.
+pub(crate) fn choose(
+    candidates: &[Candidate],
+    load: Load,
+    settings: &Settings,
+) -> Vec<(Figure, Choice)> {
+    let mut choices = Vec::new();
+    for figure in load.figures() {
+        let all = candidates.iter().map(|candidate| candidate.best(load, figure.judge)).enumerate();
         let best = all.min_by(|(_, a), (_, b)| a.0.total_cmp(&b.0));
         let (index, (_, trial)) = best.expect("at least one configuration is tried");
-        (index, trial.variant)
-    };
-    load.figures().iter().map(|figure| choice(figure.judge)).collect()
+        choices.push((figure, (index, trial.variant)));
+    }
+    let unfragmented = candidates.iter().position(|one| one.tuning.name == UNFRAGMENTED);
+    if let Some(index) = unfragmented.filter(|_| settings.namespaces) {
+        for mut figure in load.figures() {
+            let (_, trial) = candidates[index].best(load, figure.judge);
+            figure.key = format!("{UNFRAGMENTED}_{}", figure.key);
+            choices.push((figure, (index, trial.variant)));
+        }
+    }
+    choices
 }
 
-/// Stops the candidates that are best at nothing.
-pub(crate) fn drop_losers(candidates: &mut Vec<Candidate>, loads: &[Load]) {
-    let choices = loads.iter().flat_map(|load| choose(candidates, *load));
-    let winners: Vec<_> = choices.map(|(index, _)| candidates[index].tuning.name).collect();
+/// Stops the candidates that no figure uses.
+pub(crate) fn drop_losers(candidates: &mut Vec<Candidate>, settings: &Settings) {
+    let choices = settings.loads.iter().flat_map(|load| choose(candidates, *load, settings));
+    let winners: Vec<_> = choices.map(|(_, (index, _))| candidates[index].tuning.name).collect();
     candidates.retain(|one| winners.contains(&one.tuning.name));
 }

@@ -10,6 +10,9 @@ pub(crate) struct Tuning {
     pub(crate) properties: &'static [&'static [&'static str]],
 }
 
+/// The configuration whose datagrams fit an Ethernet packet.
+pub(crate) const UNFRAGMENTED: &str = "unfragmented";
+
 const INVOKER: &[&str] = &["aeron.threading.mode=INVOKER"];
 const BATCHING: &[&str] = &[
     "aeron.mtu.length=8k",
@@ -84,7 +87,7 @@ pub(crate) static TUNINGS: [Tuning; 8] = [
         properties: &[INVOKER, BATCHING, JUMBO, DRAINING, &["peer.archive.thread=true"]],
     },
     Tuning {
-        name: "unfragmented",
+        name: UNFRAGMENTED,
         description: "as draining, with datagrams that fit a 1,500-byte link",
         merges: true,
         properties: &[INVOKER, BATCHING, DRAINING, &["peer.mtu=1472"]],
