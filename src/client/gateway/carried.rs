@@ -230,8 +230,16 @@ impl Carried {
                 || self.wants_close())
     }
 
-    /// Sends the message that [`Carried::has_message`] has announced.
-    pub(super) fn send_message(&mut self, now: Nanos, channel: &mut Session) {
+    /// Whether it has waited so long for its turn that the leader could soon take it for dead.
+    pub(super) fn is_overdue(&self, now: Nanos) -> bool {
+        let timeout_ns = self.protocol.timeout_ns.unwrap_or(self.options.timeout_ns);
+        self.listed && now.since(self.sent_at) >= timeout_ns / 3
+    }
+
+    /// Sends the message that [`Carried::has_message`] has announced. Out of its turn, a session sends a
+    /// keep-alive in place of its requests, which may be long.
+    #[inline]
+    pub(super) fn send_message(&mut self, now: Nanos, channel: &mut Session, has_turn: bool) {
         let received = self.protocol.answered_through;
         let mut kind = RequestKind::KeepAlive;
         if self.wants_close() {
@@ -240,7 +248,8 @@ impl Carried {
         let bare = self.protocol.bare_request(kind);
         let recalls = core::mem::take(&mut self.recall_due) && kind != RequestKind::Close;
         let idle = if recalls { Hold::recall_request() } else { bare };
-        let (header, payload) = self.queue.next_message(received).unwrap_or((idle, &[]));
+        let request = if has_turn { self.queue.next_message(received) } else { None };
+        let (header, payload) = request.unwrap_or((idle, &[]));
         let tag =
             self.mac.as_mut().map_or(0, |mac| mac.sign_message(header.as_bytes(), &[payload]));
         let envelope = RequestHeader {

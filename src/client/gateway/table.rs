@@ -31,6 +31,10 @@ pub(super) struct Table {
     pub(super) safeguards: Safeguards,
     /// The sessions that have something to send.
     ready: VecDeque<SessionKey>,
+    /// Those of them that must show that they are alive before their turn comes, as of the last check.
+    overdue: Vec<SessionKey>,
+    /// The channel was full before every ready session had sent.
+    has_backlog: bool,
     /// The requests in flight in all sessions.
     unanswered: usize,
     /// The number of the channel to which the sessions are attached.
@@ -256,6 +260,12 @@ impl Table {
                 }
             });
         }
+        self.overdue.clear();
+        // Without a backlog, every ready session is about to get its turn.
+        if self.has_backlog {
+            let overdue = self.slots.iter().flatten().filter(|session| session.is_overdue(now));
+            self.overdue.extend(overdue.map(|session| session.key));
+        }
         (self.check_at, self.cursor) = (next, cursor);
     }
 
@@ -263,15 +273,25 @@ impl Table {
     pub(super) fn send(&mut self, now: Nanos, channel: &mut Session) {
         channel.set_carries_requests(self.unanswered > 0);
         while channel.can_carry()
+            && let Some(key) = self.overdue.pop()
+        {
+            self.edit(key, |session| {
+                if session.has_message() {
+                    session.send_message(now, channel, false);
+                }
+            });
+        }
+        while channel.can_carry()
             && let Some(key) = self.ready.pop_front()
         {
             self.edit(key, |session| {
                 session.listed = false;
                 if session.has_message() {
-                    session.send_message(now, channel);
+                    session.send_message(now, channel, true);
                 }
             });
         }
+        self.has_backlog = !self.ready.is_empty();
     }
 
     pub(super) fn deadline(&self, channel: &Session) -> Nanos {

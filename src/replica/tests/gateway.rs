@@ -16,12 +16,13 @@ struct Rig {
     gateway: Gateway<TestNetwork>,
     replies: Vec<(SessionKey, Vec<u8>)>,
     closed: Vec<(SessionKey, CloseCause)>,
+    steps_per_poll: u32,
 }
 
 impl Rig {
     fn new(world: World) -> Self {
         let gateway = Gateway::new(client_settings(), network(&world)).unwrap();
-        Self { world, gateway, replies: Vec::new(), closed: Vec::new() }
+        Self { world, gateway, replies: Vec::new(), closed: Vec::new(), steps_per_poll: 1 }
     }
 
     #[track_caller]
@@ -29,8 +30,10 @@ impl Rig {
         let end = self.world.now.plus(5 * Nanos::SECOND);
         while !done(self) {
             assert!(self.world.now < end, "{} replies", self.replies.len());
-            self.world.now = self.world.now.plus(200 * Nanos::MICROSECOND);
-            self.world.run(1, |_| false);
+            for _ in 0..self.steps_per_poll {
+                self.world.now = self.world.now.plus(200 * Nanos::MICROSECOND);
+                self.world.run(1, |_| false);
+            }
             self.gateway.poll(self.world.now, |key, event| match event {
                 SessionEvent::Answer(answer) => {
                     assert_eq!(answer.outcome, Outcome::Applied);
@@ -135,6 +138,21 @@ fn each_session_gets_its_own_replies_once_after_loss_and_a_failover() {
     assert_eq!(rig.closed.iter().filter(|(_, cause)| *cause == CloseCause::Asked).count(), 200);
     rig.until(|rig| rig.world.nodes[1].core.state.sessions().count() == 0);
     assert_eq!(rig.world.nodes[1].core.state.service().seen().count, 600);
+}
+
+#[test]
+fn sessions_stay_alive_while_they_wait_for_their_turn_on_a_slow_channel() {
+    let mut rig = Rig::new(world(LEVEL_5, Faults::default()));
+    let keys = rig.open::<200>();
+    for key in keys {
+        rig.gateway.send(key, &[7; 8000]).unwrap();
+    }
+    // The channel moves one window in each poll.
+    rig.steps_per_poll = 700;
+    let began = rig.world.now;
+    rig.until(|rig| rig.replies.len() == keys.len());
+    assert!(rig.world.now.since(began) > Nanos::SECOND, "the backlog must outlast the timeout");
+    assert_eq!(rig.closed, []);
 }
 
 #[test]
