@@ -119,7 +119,11 @@ impl PathMtu {
             return false;
         }
         let lost_bytes = self.datagram_bytes.min(gap.bytes.saturating_add(OVERHEAD_BYTES));
-        let Some(smaller) = STEPS.into_iter().find(|step| *step < lost_bytes) else { return false };
+        // An answer does not name its probe, so a late one may have confirmed the largest size on a path of jumbo frames.
+        let jumbo = (self.datagram_bytes == JUMBO_SIZES[1]).then_some(JUMBO_SIZES[0]);
+        let Some(smaller) = jumbo.into_iter().chain(STEPS).find(|step| *step < lost_bytes) else {
+            return false;
+        };
         let has_lost_jumbo = self.has_lost_jumbo || self.is_jumbo();
         *self = Self { has_lost_jumbo, ..Self::new(smaller) };
         true
@@ -143,7 +147,9 @@ mod tests {
 
     #[test]
     fn lost_repairs_beside_delivered_heartbeats_lower_the_size_step_by_step() {
-        for (before, after) in [(8972, 1408), (1408, 1200), (1200, 512), (512, 512)] {
+        for (before, after) in
+            [(65_472, 8448), (8448, 1408), (8972, 1408), (1408, 1200), (1200, 512), (512, 512)]
+        {
             let mut path = asked(before, 10_000, NAKS_MIN);
             assert_eq!(path.on_status(AT, Nanos(STUCK_NS)), before != after);
             assert!(!path.on_status(AT, Nanos(9 * STUCK_NS)), "each step needs new evidence");
@@ -165,7 +171,7 @@ mod tests {
         let mut path = asked(JUMBO_SIZES[1], 10_000, NAKS_MIN);
         assert!(path.on_status(AT, Nanos(STUCK_NS)));
         path.on_probed();
-        assert_eq!((path.datagram_bytes(), sizes(path, jumbo)), (1408, [None; 3]));
+        assert_eq!((path.datagram_bytes(), sizes(path, jumbo)), (8448, [None; 3]));
     }
 
     #[test]
