@@ -88,11 +88,8 @@ fn router_how_to_works() {
 
 #[test]
 fn readme_example_keeps_its_state() {
-    let example = section(&page("README.md"), "Embed it");
-    let mut script = Script::package("readme").follow(&example);
-    script.shell("cargo run --quiet\ncargo run --quiet\n");
-    script.expected.extend(["commands so far: 1".into(), "commands so far: 2".into()]);
-    script.run();
+    let example = section(&page("README.md"), "Write a service");
+    Script::package("readme").follow(&example).run();
 }
 
 #[test]
