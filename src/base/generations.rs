@@ -4,7 +4,7 @@
 use core::fmt;
 
 use crate::limits::NODES_MAX;
-use crate::types::{Generation, Nanos, NodeId, Timestamp};
+use crate::types::{Generation, Leadership, Nanos, NodeId, Position, Sequence, Timestamp};
 
 /// The start of 2026, in seconds since the Unix epoch.
 const EPOCH_S: u64 = 1_767_225_600;
@@ -31,6 +31,17 @@ pub fn chosen(node: NodeId, time: Timestamp, drawn: u32) -> u32 {
 #[must_use]
 pub fn restored(time: Timestamp, drawn: u32) -> u32 {
     timed(RESTORED_DIGIT + drawn / UNTIMED_TICKS % (NODE_BASE - RESTORED_DIGIT), time, drawn)
+}
+
+/// `random` with the mark of a restore, for a node that has copied the restored log since its start.
+#[must_use]
+pub const fn marked_as_restored(random: u32) -> u32 {
+    let digit = random % NODE_BASE;
+    if digit >= RESTORED_DIGIT {
+        random
+    } else {
+        random % UNTIMED_TICKS * NODE_BASE + RESTORED_DIGIT
+    }
 }
 
 /// Whether `generation` has the mark of a restore. Releases before 0.1.4 did not set it.
@@ -64,6 +75,65 @@ fn timed(digit: u32, time: Timestamp, drawn: u32) -> u32 {
     tick * NODE_BASE + digit % NODE_BASE
 }
 
+/// How far the log of a history reaches.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub struct Holding {
+    pub generation: Generation,
+    /// The last entry, or 0 if the node that has the log did not report it.
+    pub entry: Sequence,
+    pub end: Position,
+}
+
+impl fmt::Display for Holding {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { generation, entry, end } = self;
+        write!(f, "generation {generation} up to ")?;
+        if entry.0 > 0 {
+            write!(f, "entry {entry} at ")?;
+        }
+        write!(f, "position {end}")
+    }
+}
+
+/// A node has found another history serving, and takes part in no election until an operator has
+/// chosen, or its own history has a leader without it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Wait {
+    /// The node's leadership. A stored wait applies to no other.
+    pub own: Leadership,
+    /// The leader of the other history.
+    pub leader: NodeId,
+    pub theirs: Holding,
+}
+
+/// A restore to a point, which is meant to undo the entries after `kept`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RestoredPoint {
+    pub kept: Sequence,
+    /// The generations that are known to have later entries. Unused ones are the default.
+    pub ended: [Generation; 3],
+}
+
+impl RestoredPoint {
+    /// Whether `generation` cannot have begun with this restore.
+    #[must_use]
+    pub fn excludes(&self, generation: Generation) -> bool {
+        generation.is_first() || generation.is_forced() || self.ended.contains(&generation)
+    }
+}
+
+/// What a node has given up in order to follow the cluster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Discarded {
+    /// The generation of the last entry.
+    pub generation: Generation,
+    pub first: Sequence,
+    pub last: Sequence,
+    pub commands: u64,
+    /// It was the whole log, so the cluster may have some of the entries.
+    pub is_whole_log: bool,
+}
+
 /// Why a node does not serve the history in its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Superseded {
@@ -71,16 +141,19 @@ pub enum Superseded {
     By(Generation),
     /// It has left its history for one that it cannot join with its log. This is its generation now.
     Abandoned(Generation),
-    /// It has no leader, and hears that of another history.
-    Waits { leader: NodeId, generation: Generation, has_shorter_log: bool },
+    /// It has no leader, and has heard of that of another history.
+    Waits { leader: NodeId, theirs: Holding, own: Holding },
+    /// It was restored to the entry `kept`, and `leader` would bring the later entries back.
+    Restored { leader: NodeId, theirs: Holding, kept: Sequence },
 }
 
 impl Superseded {
     #[must_use]
     pub const fn generation(self) -> Generation {
-        let (Self::By(generation) | Self::Abandoned(generation) | Self::Waits { generation, .. }) =
-            self;
-        generation
+        match self {
+            Self::By(generation) | Self::Abandoned(generation) => generation,
+            Self::Waits { theirs, .. } | Self::Restored { theirs, .. } => theirs.generation,
+        }
     }
 }
 
@@ -90,20 +163,25 @@ impl fmt::Display for Superseded {
             Self::By(successor) => write!(
                 f,
                 "generation {successor} has superseded this node's history; the node serves \
-                 nothing until it has joined that generation. If it reaches the leader and does not \
-                 join, and that history is the real one, run `quorate recover --discard` here"
+                 nothing until it has joined that generation"
             ),
             Self::Abandoned(_) => f.write_str(
-                "this node has stopped, because another history of the cluster was already serving. \
-                 Its log is unchanged. If the other history is the real one, run `quorate recover \
-                 --discard` here, or `quorate site rejoin` there",
+                "this node has stopped in favour of another history of the cluster. Its log is \
+                 unchanged. If the other history is the real one, run `quorate rejoin` here",
             ),
-            Self::Waits { leader, generation, has_shorter_log } => write!(
+            Self::Waits { leader, theirs, own } => write!(
                 f,
-                "this node waits, because node {leader} serves another history of the cluster, in \
-                 generation {generation}. That history has the {} log. If this node has the real \
-                 data, stop the nodes of that history. Otherwise run `quorate recover --discard` here",
-                if has_shorter_log { "shorter" } else { "longer" }
+                "this node waits, because it has found another history of the cluster serving. \
+                 That history, led by node {leader}, holds {theirs}. This node holds {own}. To \
+                 follow that history, run `quorate rejoin` here. To keep this node's, stop the \
+                 nodes of the other, and run `quorate recover` here"
+            ),
+            Self::Restored { leader, theirs, kept } => write!(
+                f,
+                "this node was restored to entry {kept}, and does not follow node {leader}, which \
+                 holds {theirs} and would bring the later entries back. To keep those entries, \
+                 run `quorate rejoin` here. To undo them, stop all nodes, and run `quorate recover \
+                 --from BACKUP --to-entry {kept}` here"
             ),
         }
     }

@@ -390,6 +390,8 @@ pub struct HardState {
     /// Written in advance for a leadership transfer, while the core still has its role in an older
     /// leadership. The vote is only reserved.
     pub ahead: bool,
+    /// The node follows a leader although it is stateless, so its log is only a part of the cluster's.
+    pub copies: bool,
 }
 
 /// Notifications from the core to the control thread.

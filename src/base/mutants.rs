@@ -253,6 +253,10 @@ pub enum Mutant {
     ShareGatewaySession,
     /// A leader welcomes a client that opens a session by its name, without a holder record.
     NameWithoutFence,
+    /// Stateless voters bootstrap a cluster whatever their logs hold, as releases before 0.1.5 did.
+    BootstrapFromCopy,
+    /// A node does not store that it waits for an operator.
+    ForgetWait,
 }
 
 impl Mutant {
@@ -386,6 +390,8 @@ impl Mutant {
         (Self::YieldToRemoved, "yield-to-removed", &["keeps_serving"]),
         (Self::ShareGatewaySession, "share-gateway-session", &["fenced", "same_bytes"]),
         (Self::NameWithoutFence, "name-without-fence", &["fenced"]),
+        (Self::BootstrapFromCopy, "bootstrap-from-copy", &["accepted_loss"]),
+        (Self::ForgetWait, "forget-wait", &["one_history"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

@@ -31,8 +31,8 @@ use quorate_sim::command as simulate;
 
 use self::cluster::service_events::NewHandler;
 use self::cluster::{
-    config, doctor, health, init, members, node, readdress, recover, restart, set, site, skip,
-    status, stop, transfer, upgrade,
+    config, doctor, health, init, members, node, readdress, recover, rejoin, restart, set, site,
+    skip, status, stop, transfer, upgrade,
 };
 use self::data::codec::Codec;
 use self::data::{
@@ -57,14 +57,13 @@ const GROUPS: Groups = &[
             "send",
             "query",
             "subscribe",
-            "backup",
             "stop",
         ],
     ),
     ("Configure", &["install", "config", "set", "members", "member", "site", "readdress"]),
-    ("Maintain", &["restart", "transfer", "step-down", "upgrade", "snapshot", "fix"]),
+    ("Maintain", &["restart", "transfer", "step-down", "upgrade", "snapshot", "skip", "fix"]),
     ("Read the log", &["tail", "replay", "schema"]),
-    ("Recover", &["restore", "set-aside", "recover", "skip", "drill"]),
+    ("Recover", &["backup", "recover", "rejoin", "drill"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
@@ -95,9 +94,12 @@ enum Command {
     Query(query::Args),
     Snapshot(snapshot::Args),
     Backup(backup::Args),
+    #[command(hide = true)]
     Restore(restore::Args),
+    #[command(hide = true)]
     SetAside(set_aside::Args),
     Recover(recover::Args),
+    Rejoin(rejoin::Args),
     #[command(subcommand)]
     Drill(drill::Args),
     Status(status::Args),
@@ -194,7 +196,8 @@ fn run(
         Command::Snapshot(args) => snapshot::run(&args),
         Command::Backup(args) => backup::run(&args, program),
         Command::Restore(args) => restore::run(&args, program),
-        Command::SetAside(args) => set_aside::run(&args),
+        Command::SetAside(args) => set_aside::run(&args, program),
+        Command::Rejoin(args) => rejoin::run(&args, program),
         Command::Recover(args) => recover::run(&args, program),
         Command::Drill(args) => drill::run(&args, program),
         Command::Status(args) => status::run(&args),

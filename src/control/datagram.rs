@@ -1,10 +1,11 @@
 //! Everything that one control datagram can carry: an election message with the sender's
 //! configuration and release, a message about skipped entries, a limit on the log's growth, a
-//! node's room, or a notice of a stalled core.
+//! node's room, a notice of a stalled core, or the report of a discard.
 
 use crate::admission::GroupConstants;
 use crate::cluster::limits::RoomReport;
 use crate::cluster::skip::{SkipMessage, skip_count, with_skip_count};
+use crate::forced_recovery::discards::DiscardReport;
 use crate::forced_recovery::online::Notice;
 use crate::forced_recovery::precedence::HistoryNotice;
 use crate::message::{ControlDatagram, ControlError, Envelope, feature_level};
@@ -28,6 +29,8 @@ pub enum Datagram {
     Room(NodeId, RoomReport),
     /// Only at feature level 6.
     Stall(NodeId, StallNotice),
+    /// Only at feature level 7.
+    Discard(NodeId, DiscardReport),
 }
 
 /// What a node says about itself beside an election message.
@@ -40,7 +43,8 @@ pub struct Sender {
     pub(crate) release: Option<Release>,
     /// Only some messages carry it.
     pub(crate) notice: Option<Notice>,
-    pub(crate) history: HistoryNotice,
+    /// Only some messages of a member that has a leader carry it.
+    pub(crate) history: Option<HistoryNotice>,
 }
 
 /// What a node's build supports.
@@ -62,6 +66,7 @@ impl Datagram {
             Self::Progress(from, report) => report.encode(group, from),
             Self::Room(from, report) => report.encode(group, from),
             Self::Stall(from, notice) => notice.encode(group, from),
+            Self::Discard(from, report) => report.encode(group, from),
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
             Self::Election(envelope, Sender { constants, skipped, release, notice, history }) => {
                 let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
@@ -73,7 +78,9 @@ impl Datagram {
                 if let Some(notice) = notice {
                     notice.write(&envelope.message, &mut wire);
                 }
-                history.write(&envelope.message, &mut wire);
+                if let Some(history) = history {
+                    history.write(&envelope.message, &mut wire);
+                }
                 wire.with_clock(wall)
             }
         }
@@ -95,6 +102,9 @@ impl Datagram {
         if let Some((from, notice)) = StallNotice::decode(bytes, group) {
             return Ok(Self::Stall(from, notice));
         }
+        if let Some((from, report)) = DiscardReport::decode(bytes, group) {
+            return Ok(Self::Discard(from, report));
+        }
         let (envelope, constants) = Envelope::decode(bytes, group)?;
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
@@ -102,7 +112,7 @@ impl Datagram {
             finalizing: ControlDatagram::is_finalizing(bytes),
         });
         let (skipped, notice) = (skip_count(bytes), Notice::read(&envelope.message, bytes));
-        let history = HistoryNotice::read(&envelope.message, bytes);
+        let history = HistoryNotice::read(&envelope, bytes);
         Ok(Self::Election(envelope, Sender { constants, skipped, release, notice, history }))
     }
 
@@ -115,6 +125,7 @@ impl Datagram {
             | Self::Progress(from, _)
             | Self::Room(from, _)
             | Self::Stall(from, _)
+            | Self::Discard(from, _)
             | Self::IntakeLimit(from, _) => from,
         }
     }

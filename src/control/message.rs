@@ -98,9 +98,10 @@ pub enum Message {
     /// The sender won the bootstrap election in the header, but may not have announced itself as leader.
     /// A receiver that voted for it there is a founder.
     Founded,
-    /// The sender's member list has the receiver as removed. This is only advisory.
+    /// The receiver is no member of the sender's history: it was removed, which is only advisory, or
+    /// it is in another generation.
     Gone {
-        /// The entry that holds that list.
+        /// The entry that holds the list with its removal, or 0.
         list: Sequence,
     },
     /// The leader readmits the receiver as a clean voter. The receiver has synced its log up to `needed`, and
@@ -170,7 +171,8 @@ pub struct PreVoteReply {
     pub round: u64,
     /// The sender leads, or has heard its leader within the leader timeout and has no confirmed crash hint.
     pub hears: bool,
-    /// The sender has led or followed since its process started.
+    /// The sender has led or followed since its process started, or has stored that a cluster exists
+    /// whose log it lacks.
     pub seen_leader: bool,
     /// The sender's voter status.
     pub standing: VoterStatus,
@@ -222,7 +224,7 @@ pub struct ControlDatagram {
     pub node: U16,
     /// 1 stateless, 2 provisional, 4 hears a leader (announce: is finalizing an upgrade), 8 has seen one, 16 granted,
     /// 32 transfer; 64 and 128 the disk: 0 good, 1 low, 2 full, 3 stalled; 256 lead: the sender continued alone as the
-    /// designated primary. A leader's announcement uses 4, `first`, `instance` and `round` to describe its history.
+    /// designated primary. Lead and gone use their spare flags and fields to describe the sender's history.
     /// From 512 up: the number of skipped entries that the sender knows.
     pub flags: U16,
     /// The cluster's group id.

@@ -4,12 +4,13 @@ use core::net::SocketAddr;
 use std::collections::VecDeque;
 
 use crate::catch_up::{CatchUpRequest, MatchAnswer};
+use crate::controller::Incomplete;
 use crate::datagram::Datagram;
 use crate::event::Event;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::frame::skip::Resolution;
-use quorate_base::generations::Superseded;
+use quorate_base::generations::{Discarded, Superseded, Wait};
 use quorate_base::link::{ControlToCore, HardState, ListRequest, LogChunk};
 use quorate_base::types::{Generation, NodeId, Position, Sequence};
 
@@ -52,6 +53,10 @@ pub enum Record {
     PauseConfirmed(Position),
     /// A committed skip or resume record.
     Resolution { resolution: Resolution, is_new_skip: bool, ends_pause: bool },
+    /// The node waits for an operator, or no longer does.
+    Wait(Option<Wait>),
+    /// The leader knows what this node has discarded.
+    DiscardReported,
     /// The start-up overwrite is used against `generation`, which `leader` leads.
     OverwriteUsed { leader: NodeId, generation: Generation },
 }
@@ -78,6 +83,12 @@ pub enum Report {
     },
     SplitBrainEnded,
     Superseded(Superseded),
+    /// Every voter answers, but too few have a complete log.
+    Incomplete(Incomplete),
+    MemberDiscarded {
+        node: NodeId,
+        discarded: Discarded,
+    },
     /// A member's release is below the feature level that the log uses.
     PeerExcluded {
         node: NodeId,

@@ -61,7 +61,7 @@ groups:
         annotations:
           summary: "{{ $labels.job }} has only one voter. Its loss would stop the cluster, and may lose commands."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelonevoter"
-      # A standby node that returns after a take-over waits for `quorate site rejoin`. QuorateNodeNotReady covers it.
+      # A standby node that returns after a take-over waits for `quorate rejoin --site`. QuorateNodeNotReady covers it.
       - alert: QuorateDiverged
         expr: >
           quorate_diverged == 1 unless on (job, instance) (quorate_info and on (job, name)

@@ -61,7 +61,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return backup::verify(args.source.path(), args.source.json);
     }
     if args.source.path().join(RESTORE_MARK).exists() {
-        let why = "a restore into this directory has not finished; run `quorate restore` again";
+        let why = "a restore into this directory has not finished; repeat the command";
         return Err(Failure::failed(why).at(args.source.path()));
     }
     let reader = args.source.open()?;

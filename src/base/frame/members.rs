@@ -156,7 +156,7 @@ pub struct ListedMember {
     pub priority: u8,
     /// Bytes of its name.
     pub name_length: u8,
-    /// [`Solo`]; or, on an observer, marks of a forced generation: 4 rejoins, 8 overwritten, 16 former voter.
+    /// [`Solo`]; or, on an observer, marks of a forced generation: 4 rejoins, 8 overwritten, 16 former voter; 32 spare.
     pub solo: u8,
     /// Of who may go on alone: for so many seconds the other one must have been gone; 0: [`SOLO_WAIT_S_DEFAULT`].
     pub solo_wait: U16,
@@ -179,6 +179,8 @@ impl ListedMember {
     pub const OVERWRITTEN: u8 = 8;
     /// In `solo`: this observer voted before a forced recovery, and waits for an operator to promote it.
     pub const FORMER_VOTER: u8 = 16;
+    /// In `solo`, from feature level 7: this observer never leads, and has lost its vote for that reason.
+    pub const SPARE: u8 = 32;
 
     #[must_use]
     pub fn rejoins(&self) -> bool {

@@ -1,4 +1,4 @@
-//! `quorate recover --accept-loss`: lets the only voter start again after it has lost synced entries.
+//! `quorate recover`: lets the only voter start again after it has lost synced entries.
 
 use std::io::{self, Write};
 
@@ -11,11 +11,19 @@ use quorate_runtime::node::recovery::accept_loss::{accept, plan};
 use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
 
-use super::recover::{Args, confirm};
+use super::confirmation::Confirmation;
 use crate::failure::{Failure, Outcome};
 use crate::program::Program;
 
-pub(super) fn run(settings: &Settings, args: &Args, program: &dyn Program) -> Outcome {
+pub(super) fn applies(settings: &Settings, program: &dyn Program) -> bool {
+    matches!(plan(settings, program.service(&settings.group)), Ok(Some(_)))
+}
+
+pub(super) fn run(
+    settings: &Settings,
+    confirmation: Confirmation,
+    program: &dyn Program,
+) -> Outcome {
     let directory = &settings.node.data_dir;
     // Opening must not create a data directory.
     std::fs::metadata(directory).map_err(|error| Failure::file(directory, error))?;
@@ -26,14 +34,14 @@ pub(super) fn run(settings: &Settings, args: &Args, program: &dyn Program) -> Ou
     };
     let service = || program.service(&settings.group);
     let planned = plan(settings, service())?.ok_or_else(nothing)?;
-    let done = confirm(args, &settings.own().name, |out| describe(out, &planned))?;
+    let done = confirmation.ask(&settings.own().name, |out| describe(out, &planned))?;
     let loss = if done {
         accept(&Host, settings, Some(service()), &Peer::own().name())?.ok_or_else(nothing)?
     } else {
         planned
     };
     Ok(with_stdout(|out| {
-        if args.json {
+        if confirmation.json {
             let object = json!({
                 "evidence": loss.evidence, "entry": loss.last.0, "position": loss.end.0,
                 "truncated": loss.truncated, "superseded_segments": loss.superseded_segments,

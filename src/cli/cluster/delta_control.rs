@@ -59,6 +59,12 @@ pub(crate) fn member_list() -> Option<PathBuf> {
     Some(directory()?.join(LIST_NAME))
 }
 
+/// Whether this process's environment says anything about the mode that never leads.
+pub(crate) fn states_always_follower() -> bool {
+    directory().is_some_and(|it| it.join(PROFILE_NAME).exists())
+        || ALWAYS.iter().any(|name| std::env::var_os(name).is_some_and(|it| !it.is_empty()))
+}
+
 /// Reads a node's modes, and prints a warning for whatever will have no effect.
 pub(crate) fn load(settings: &Settings) -> Result<Modes, ModeError> {
     let variable = |name: &str| std::env::var_os(name).map(|value| value.to_string_lossy().into());

@@ -1,34 +1,34 @@
-//! `quorate recover --discard`: discards a node's divergent entries so that it can rejoin its cluster.
+//! `quorate rejoin`: discards a node's divergent entries so that it can rejoin its cluster.
 
 use std::io::{self, Write};
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_host::config::Settings;
 use quorate_io::net::peer::Peer;
-use quorate_machine::service::Service;
 use quorate_runtime::events::loss_json;
-use quorate_runtime::node::giving_up::{DiscardPlan, give_up, look};
+use quorate_runtime::node::giving_up::{DiscardPlan, give_up};
 use quorate_runtime::terminal::with_stdout;
 
-use super::recover::{Args, confirm};
+use super::confirmation::Confirmation;
 use crate::failure::Outcome;
+use crate::program::Program;
 
 pub(super) const LONGER_LOG: &str = "warning: this node has a longer log than the history that it \
     would join. If that history began with empty disks or a backup, this node may have the only \
     copy of the real data.";
 
-pub(super) fn run<S: Service>(
+pub(super) fn run(
     settings: &Settings,
-    args: &Args,
-    service: impl Fn() -> S,
+    confirmation: Confirmation,
+    program: &dyn Program,
+    found: &DiscardPlan,
 ) -> Outcome {
-    let found = look(settings, service(), args.all)?;
-    let done = confirm(args, &settings.own().name, |out| show(out, settings, &found))?;
+    let done = confirmation.ask(&settings.own().name, |out| show(out, settings, found))?;
     if done {
-        give_up(settings, service(), &found, &Peer::own().name())?;
+        give_up(settings, program.service(&settings.group), found, &Peer::own().name())?;
     }
     Ok(with_stdout(|out| {
-        if args.json {
+        if confirmation.json {
             let mut object = loss_json(&found.loss);
             object["behind"] = found.at.sequence.0.into();
             object["all"] = found.all.into();

@@ -1,18 +1,17 @@
-//! `quorate recover --discard` on a running node, through its admin commands.
+//! `quorate rejoin` on a running node, through its admin commands.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate_host::config::Settings;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::recovery::SurplusState;
 use quorate_runtime::terminal::with_stdout;
 use serde_json::{Value, json};
 
+use super::confirmation::Confirmation;
 use super::discard::LONGER_LOG;
-use super::recover::{Args, confirm};
 use crate::admin::Admin;
 use crate::failure::{Failure, Outcome};
 
@@ -44,12 +43,14 @@ pub(super) fn surplus(
 
 pub(super) fn run(
     node: Admin<'_>,
-    (settings, args): (&Settings, &Args),
+    confirmation: Confirmation,
     found: SurplusState,
+    all: bool,
     deadline: &Deadline,
 ) -> Outcome {
-    let all = args.all || found.is_whole_log;
-    let agree = || confirm(args, &settings.own().name, |out| show(out, settings, found, all));
+    let own = node.status()?.identity;
+    let all = all || found.is_whole_log;
+    let agree = || confirmation.ask(&own.name, |out| show(out, own.node, found, all));
     // A node whose log was merely shorter has joined in the meantime.
     let done = !found.is_apart || deadline.excluding(agree)?;
     if done && found.is_apart {
@@ -61,7 +62,7 @@ pub(super) fn run(
         }
     }
     Ok(with_stdout(|out| {
-        if args.json {
+        if confirmation.json {
             writeln!(out, "{}", json!({"all": all, "done": done}))?;
         } else if done {
             writeln!(
@@ -73,13 +74,8 @@ pub(super) fn run(
     }))
 }
 
-fn show(
-    out: &mut dyn Write,
-    settings: &Settings,
-    found: SurplusState,
-    all: bool,
-) -> io::Result<()> {
-    let (node, leader) = (settings.node.id, found.leader.unwrap_or_default());
+fn show(out: &mut dyn Write, node: u16, found: SurplusState, all: bool) -> io::Result<()> {
+    let leader = found.leader.unwrap_or_default();
     writeln!(out, "Node {node} would restart, and follow node {leader}.\n")?;
     if all {
         writeln!(out, "discarded its whole log; it fetches the log of the cluster")?;

@@ -9,10 +9,10 @@ use quorate_runtime::node::recovery::rebuild::Base;
 use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
 
-use super::recover::{Args, confirm};
+use super::confirmation::Confirmation;
 use crate::failure::{Failure, Outcome};
 
-pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
+pub(super) fn run(settings: &Settings, confirmation: Confirmation) -> Outcome {
     let directory = &settings.node.data_dir;
     let failed = |error| Failure::file(directory, error);
     // Opening must not create a data directory.
@@ -22,7 +22,7 @@ pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
     let disk = FileDisk::open(directory).map_err(Failure::failed)?;
     let base = Base::choose(settings, &disk, agreed).map_err(failed)?;
     let entry = base.entry;
-    let done = confirm(args, &settings.own().name, |out| {
+    let done = confirmation.ask(&settings.own().name, |out| {
         writeln!(out, "The state is known to match a majority up to entry {agreed}.\n")?;
         writeln!(out, "kept      the whole log, and the state at entry {entry}")?;
         writeln!(out, "rebuilt   later snapshots and output messages\n")?;
@@ -35,7 +35,7 @@ pub(super) fn run(settings: &Settings, args: &Args) -> Outcome {
         base.reset(settings, &disk, &Peer::own().name()).map_err(failed)?;
     }
     Ok(with_stdout(|out| {
-        if args.json {
+        if confirmation.json {
             writeln!(out, "{}", json!({"agreed": agreed.0, "entry": entry.0, "done": done}))?;
         } else if done {
             writeln!(out, "done; start this node with a corrected build")?;

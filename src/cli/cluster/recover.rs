@@ -1,6 +1,6 @@
-//! `quorate recover`: forces a new cluster from one node after the quorum is lost.
+//! `quorate recover`: forces a new cluster from one node after the quorum is lost, or from a backup.
 
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::path::PathBuf;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::limits::NODES_MAX;
@@ -8,35 +8,46 @@ use quorate_base::text::escape;
 use quorate_host::config::{Settings, units};
 use quorate_io::disk::files::DiskError;
 use quorate_io::net::peer::Peer;
+use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
 use quorate_runtime::admin::protocol::response::OfferedPlan;
 use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Request, Route};
-use quorate_runtime::admin::recovery::{Plan, PlanRequest, PlannedMember, time_text};
+use quorate_runtime::admin::recovery::{
+    Plan, PlanRequest, PlannedMember, silent_majority, time_text,
+};
+use quorate_runtime::node::giving_up::look;
 use quorate_runtime::node::survivor::{
     ForcedRecoveryError, Survey, force_stopped, survey_assuming,
 };
-use quorate_runtime::terminal::{complain, with_stdout};
+use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
 
-use super::{delta_control, discard, discard_running, recover_running};
+use super::confirmation::Confirmation;
+use super::{accept_loss, delta_control, discard, discard_running, recover_running, site};
 use crate::admin::NodeFlags;
+use crate::data::restore::{Job, Purpose, SourceFlags};
 use crate::failure::{Failure, Outcome};
 use crate::program::Program;
 
-/// Force a new cluster from this node after permanent quorum loss
+/// Continue the cluster from this node's log, a backup or a chosen point
 ///
-/// Entries that only the other nodes hold are lost, even if they were acknowledged. The command
-/// shows what would be kept and lost, and asks for confirmation. It exits with 1 and changes
-/// nothing if the other nodes can form a quorum, if one of them has a newer log, or if you do not
-/// confirm. A running node restarts within its process, and then leads or, after `--discard`,
-/// follows.
+/// Use this when a majority of the voters or the active site is lost for good, or to undo commands.
+/// Entries that only the other nodes hold are lost, even if they were acknowledged. The command asks
+/// the members that it can reach, shows what would be kept and lost, and asks for confirmation. It
+/// exits with 1 and changes nothing if the cluster can go on without it, or if you do not confirm. A
+/// running node restarts within its process, and then leads.
 #[derive(clap::Args)]
 #[allow(clippy::struct_excessive_bools)] // each is a flag of its own
 pub(crate) struct Args {
     #[command(flatten)]
     node: NodeFlags,
-    /// Keep this node's log even if another is newer; refused while the cluster has a leader
+    /// Continue from this backup or old data directory; the node must be stopped
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["discard", "overwrite", "required_nodes", "rebuild_state", "accept_loss"])]
+    from: Option<PathBuf>,
+    #[command(flatten)]
+    source: SourceFlags,
+    /// Keep this node's log even if another is newer, or serves again when this node starts
     #[arg(long, conflicts_with = "discard")]
     overwrite: bool,
     /// On a running node: refuse unless this many voters answer; above 1, they all vote again
@@ -49,50 +60,62 @@ pub(crate) struct Args {
           value_parser = clap::value_parser!(u16).range(..NODES_MAX as i64))]
     assume_down: Vec<u16>,
     /// Instead, discard this node's divergent entries so that it can rejoin the running cluster
-    #[arg(long)]
+    #[arg(long, hide = true)]
     discard: bool,
     /// With --discard: discard the whole log, and fetch it again from the cluster
-    #[arg(long, requires = "discard")]
-    pub(crate) all: bool,
+    #[arg(long, requires = "discard", hide = true)]
+    all: bool,
     /// Instead, replay the log of a stopped node whose state has diverged
     #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes"])]
     rebuild_state: bool,
     /// Instead, let the only voter start again without the synced entries that it has lost
-    #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes", "rebuild_state", "assume_down"])]
+    #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes", "rebuild_state", "assume_down"], hide = true)]
     accept_loss: bool,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
+
     /// On a running node: wait this long for the plan and the result, not counting the confirmation
     #[arg(long, value_name = "TIME", default_value_t = 600, value_parser = units::seconds)]
     wait: u64,
-    /// Print one JSON object
-    #[arg(long)]
-    pub(crate) json: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
+    let confirmation = args.confirmation;
+    if let Some(from) = &args.from {
+        let settings = target.local_settings("--from")?;
+        check_may_lead(args, settings)?;
+        let purpose = Purpose::Recover { down: &args.assume_down };
+        return Job { settings, program, from, source: &args.source, confirmation, purpose }.run();
+    }
     if args.rebuild_state {
-        return super::rebuild::run(target.local_settings("--rebuild-state")?, args);
+        return super::rebuild::run(target.local_settings("--rebuild-state")?, confirmation);
     }
     if args.accept_loss {
-        return super::accept_loss::run(target.local_settings("--accept-loss")?, args, program);
+        return accept_loss::run(target.local_settings("--accept-loss")?, confirmation, program);
     }
     let runs = target.runs(&deadline)?;
     if args.discard {
         let settings = target.local_settings("--discard")?;
         if let Some(found) = discard_running::surplus(target.admin(), &deadline)? {
-            return discard_running::run(target.admin(), (settings, args), found, &deadline);
+            return discard_running::run(target.admin(), confirmation, found, args.all, &deadline);
         }
-        return discard::run(settings, args, || program.service(&settings.group));
+        let found = look(settings, program.service(&settings.group), args.all)?;
+        return discard::run(settings, confirmation, program, &found);
     }
     let node = target.admin();
-    let agree = |plan: &Plan| confirm(args, &plan.name, |out| write!(out, "{plan}"));
+    let agree = |plan: &Plan| confirmation.ask(&plan.name, |out| write!(out, "{plan}"));
     if runs {
         if target.settings().is_none() {
             // An unreachable remote node is reported at once.
             let _members = node.reply::<Accepted>(&Request::Members, Route::Direct)?;
+        }
+        let sites = site::Caller { node, deadline: &deadline, json: confirmation.json };
+        if !args.overwrite && args.required_nodes.is_none() && sites.is_at_standby_site() {
+            return sites.run(&site::Action::TakeOver {
+                assume_down: args.assume_down.clone(),
+                yes: confirmation.yes,
+            });
         }
         let request = PlanRequest {
             required: args.required_nodes,
@@ -112,24 +135,48 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         ));
     }
     let settings = target.local_settings("recovering a stopped node")?;
-    if delta_control::load(settings).map_err(Failure::usage)?.always_follower {
-        return Err(Failure::refused(
-            "DELTACONTROL_ALWAYS_SLAVE=YES keeps this node from leading, so it cannot become the \
-             only voter; remove that setting first",
-        ));
-    }
+    check_may_lead(args, settings)?;
     let service = || program.service(&settings.group);
-    let found = survey_assuming(settings, service(), args.overwrite, &args.assume_down)?;
+    let found = match survey_assuming(settings, service(), args.overwrite, &args.assume_down) {
+        Err(error) if lacks_synced_entries(&error) && accept_loss::applies(settings, program) => {
+            return accept_loss::run(settings, confirmation, program);
+        }
+        found => found?,
+    };
     let plan = plan_of(settings, &found);
     let force = || force_stopped(settings, service(), &found, &Peer::own().name(), args.overwrite);
     let opened = agree(&plan)?.then(force).transpose()?.map(|generation| generation.to_string());
     Ok(report(args, &plan, opened.as_deref(), "start this node, and it becomes leader"))
 }
 
+fn check_may_lead(args: &Args, settings: &Settings) -> Result<(), Failure> {
+    let is_installed_so =
+        args.node.config.file(None).is_ok_and(|file| crate::install::is_always_follower(&file));
+    if is_installed_so || delta_control::load(settings).map_err(Failure::usage)?.always_follower {
+        return Err(Failure::refused(
+            "DELTACONTROL_ALWAYS_SLAVE=YES keeps this node from leading, so it cannot become the \
+             only voter; remove that setting first",
+        ));
+    }
+    Ok(())
+}
+
+/// Whether the node does not start because it lacks synced entries.
+fn lacks_synced_entries(error: &ForcedRecoveryError) -> bool {
+    let ForcedRecoveryError::Node(cause) = error else { return false };
+    matches!(
+        **cause,
+        NodeError::Recovery {
+            error: RecoveryError::SyncedEntriesLost { .. } | RecoveryError::Damage { .. },
+            ..
+        }
+    )
+}
+
 /// Prints the result. `opened` is the new generation, if the operator has agreed.
 fn report(args: &Args, plan: &Plan, opened: Option<&str>, next: &str) -> u8 {
     with_stdout(|out| {
-        if args.json {
+        if args.confirmation.json {
             let mut object = json!(plan);
             object["opened"] = json!(opened);
             writeln!(out, "{}", escape::json(&object.to_string()))?;
@@ -152,50 +199,15 @@ impl From<ForcedRecoveryError> for Failure {
     }
 }
 
-/// Prints the plan and returns whether the operator agrees, by `--yes` or at the terminal.
-pub(super) fn confirm(
-    args: &Args,
-    node_name: &str,
-    plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> Result<bool, Failure> {
-    ask_operator(args.yes, args.json, "node", node_name, plan)
-}
-
-/// As [`confirm`], with the name of any `kind` of thing.
-pub(crate) fn ask_operator(
-    yes: bool,
-    json: bool,
-    kind: &str,
-    name: &str,
-    plan: impl FnOnce(&mut dyn Write) -> io::Result<()>,
-) -> Result<bool, Failure> {
-    if !json {
-        match with_stdout(|out| plan(out).map(|()| EXIT_DONE)) {
-            EXIT_DONE => {}
-            code => return Err(Failure::new(code, "nothing was changed")),
-        }
-    }
-    let agreed = yes || (!json && typed_name(kind, name));
-    if !agreed {
-        complain(&"nothing was changed; add --yes to proceed");
-    }
-    Ok(agreed)
-}
-
-fn typed_name(kind: &str, name: &str) -> bool {
-    const LINE_BYTES_MAX: u64 = 4096;
-    if !io::stdin().is_terminal() {
-        return false;
-    }
-    complain(&format_args!("to proceed, type the name of this {kind} ({name}):"));
-    let mut line = String::new();
-    io::stdin().lock().take(LINE_BYTES_MAX).read_line(&mut line).is_ok() && line.trim() == name
-}
-
 fn plan_of(settings: &Settings, found: &Survey) -> Plan {
     let members = found.members.iter();
     let members = members.map(|(member, reply)| PlannedMember::new(member, *reply, found.recency));
+    let is_silent = |node| {
+        node != settings.node.id
+            && found.members.iter().any(|(it, reply)| it.node() == node && reply.is_none())
+    };
     Plan {
+        silent_majority: silent_majority(found.members.iter().map(|(it, _)| it), is_silent),
         node: settings.node.id.0,
         name: settings.own().name.clone(),
         generation: found.generation.to_string(),

@@ -12,12 +12,12 @@ use quorate_host::config::units;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::response::OfferedPlan;
-use quorate_runtime::admin::recovery::{Plan, PlanRequest};
+use quorate_runtime::admin::recovery::{Plan, PlanRequest, majority_warning};
 use quorate_runtime::admin::sites::{Site, SiteList};
 use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::{Value, json};
 
-use super::recover::ask_operator;
+use super::confirmation::ask_operator;
 use super::recover_running;
 use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome};
@@ -44,7 +44,7 @@ pub(crate) struct Args {
 }
 
 #[derive(clap::Subcommand)]
-enum Action {
+pub(super) enum Action {
     /// Show each site and its lag
     #[command(alias = "status")]
     List,
@@ -55,6 +55,7 @@ enum Action {
         name: SiteName,
     },
     /// Force this node's site to continue after the active site is lost
+    #[command(hide = true)]
     TakeOver {
         /// Treat these nodes as down, as `recover` does
         #[arg(long, value_name = "IDS", value_delimiter = ',',
@@ -65,6 +66,7 @@ enum Action {
         yes: bool,
     },
     /// After a take-over, make a site's returning members discard their extra entries and follow
+    #[command(hide = true)]
     Rejoin {
         /// The lost site, or the active one if a member of it has another history
         #[arg(value_parser = site_name)]
@@ -90,36 +92,7 @@ pub(super) fn site_name(text: &str) -> Result<SiteName, &'static str> {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let (target, deadline) = args.node.target_within(args.wait)?;
-    let caller = Caller { node: target.admin(), deadline: &deadline, json: args.json };
-    let mut object = json!({});
-    let done = match &args.action {
-        Action::List => {
-            caller.warn_if_out_of_date();
-            true
-        }
-        Action::Switch { name } => caller.switch(*name).map(|()| true)?,
-        Action::TakeOver { assume_down, yes } => {
-            caller.take_over(assume_down, *yes, &mut object)?
-        }
-        Action::Rejoin { name, yes } => caller.rejoin(*name, *yes)?,
-        Action::Rename { old, new } => {
-            caller.node.commit_change(&Request::RenameSite(*old, *new), deadline.remaining())?;
-            caller.wait_for(new.as_str(), NOTICE_TIME, |_| true);
-            true
-        }
-    };
-    let sites = caller.sites()?;
-    object["sites"] = json!(sites);
-    Ok(with_stdout(|out| {
-        if args.json {
-            writeln!(out, "{}", escape::json(&object.to_string()))?;
-        } else if sites.is_empty() {
-            writeln!(out, "this cluster has no sites")?;
-        } else if done {
-            print(out, &sites)?;
-        }
-        Ok(if done { EXIT_DONE } else { EXIT_FINDINGS })
-    }))
+    Caller { node: target.admin(), deadline: &deadline, json: args.json }.run(&args.action)
 }
 
 pub(super) fn print(out: &mut dyn Write, sites: &[Site]) -> io::Result<()> {
@@ -140,13 +113,55 @@ fn is_in_charge(site: &Site) -> bool {
     site.state == Site::ACTIVE && !site.current.is_empty() && all_vote
 }
 
-struct Caller<'a> {
-    node: Admin<'a>,
-    deadline: &'a Deadline,
-    json: bool,
+pub(super) struct Caller<'a> {
+    pub(super) node: Admin<'a>,
+    pub(super) deadline: &'a Deadline,
+    pub(super) json: bool,
 }
 
 impl Caller<'_> {
+    pub(super) fn run(&self, action: &Action) -> Outcome {
+        let mut object = json!({});
+        let done = match action {
+            Action::List => {
+                self.warn_if_out_of_date();
+                true
+            }
+            Action::Switch { name } => self.switch(*name).map(|()| true)?,
+            Action::TakeOver { assume_down, yes } => {
+                self.take_over(assume_down, *yes, &mut object)?
+            }
+            Action::Rejoin { name, yes } => self.rejoin(*name, *yes)?,
+            Action::Rename { old, new } => {
+                self.node
+                    .commit_change(&Request::RenameSite(*old, *new), self.deadline.remaining())?;
+                self.wait_for(new.as_str(), NOTICE_TIME, |_| true);
+                true
+            }
+        };
+        let sites = self.sites()?;
+        object["sites"] = json!(sites);
+        Ok(with_stdout(|out| {
+            if self.json {
+                writeln!(out, "{}", escape::json(&object.to_string()))?;
+            } else if sites.is_empty() {
+                writeln!(out, "this cluster has no sites")?;
+            } else if done {
+                print(out, &sites)?;
+            }
+            Ok(if done { EXIT_DONE } else { EXIT_FINDINGS })
+        }))
+    }
+
+    /// Whether the node is at a site that does not have all the votes.
+    pub(super) fn is_at_standby_site(&self) -> bool {
+        self.node.status().is_ok_and(|status| {
+            status.sites.iter().any(|site| {
+                site.members.contains(&status.identity.node) && site.state != Site::ACTIVE
+            })
+        })
+    }
+
     fn sites(&self) -> Result<Vec<Site>, Failure> {
         Ok(self.node.ask::<SiteList>(&Request::Sites)?.sites)
     }
@@ -290,6 +305,7 @@ fn show(out: &mut dyn Write, site: &Site, plan: &Plan) -> io::Result<()> {
         };
         writeln!(out, "node {:<4} {:<16} {state}", member.node, escape::text(&member.name))?;
     }
+    write!(out, "{}", majority_warning(&plan.silent_majority))?;
     writeln!(
         out,
         "\nMake sure that the nodes that do not answer are down, or both sites will lead until they meet."

@@ -183,8 +183,7 @@ fn line(out: &mut dyn Write, key: &str, value: &str) -> io::Result<()> {
     writeln!(out, "{key:<12} {}", escape::text(value))
 }
 
-/// Prints the `key value` lines. Scripts parse them, so their keys and order are fixed.
-fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io::Result<()> {
+fn print_alarms(out: &mut dyn Write, status: &Status) -> io::Result<()> {
     if status.identity.drill {
         line(out, "DRILL", "this cluster is a copy for rehearsals, and serves no real client")?;
     }
@@ -197,6 +196,12 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
     if let Some(problem) = status.histories.problem() {
         line(out, "SPLIT", &problem)?;
     }
+    status.histories.incomplete.as_ref().map_or(Ok(()), |what| line(out, "INCOMPLETE", what))
+}
+
+/// Prints the `key value` lines. Scripts parse them, so their keys and order are fixed.
+fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io::Result<()> {
+    print_alarms(out, status)?;
     let (identity, positions) = (&status.identity, &status.positions);
     for (key, value) in [
         ("node", text(&identity.node)),
@@ -292,7 +297,8 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
         ("group", dropped.group),
         ("stranger", dropped.stranger),
     ];
-    print_drops(out, "control port", &control, &status.keys.refused.control)
+    print_drops(out, "control port", &control, &status.keys.refused.control)?;
+    status.histories.next.as_ref().map_or(Ok(()), |next| line(out, "next", next))
 }
 
 /// Prints the kernel's view of the clock, and any clock problems.

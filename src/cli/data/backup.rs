@@ -61,12 +61,18 @@ pub(crate) struct Args {
     json: bool,
 }
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 pub(crate) struct PaceFlags {
     /// Limit the copy rate, such as 200MiB
     #[arg(long, value_name = "BYTES", default_value_t = BYTES_PER_SECOND,
           value_parser = units::within(units::size, 65_536..=u64::MAX))]
     pub(crate) bytes_per_second: u64,
+}
+
+impl Default for PaceFlags {
+    fn default() -> Self {
+        Self { bytes_per_second: BYTES_PER_SECOND }
+    }
 }
 
 impl PaceFlags {
@@ -150,6 +156,27 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         None => {}
     }
     Ok(code)
+}
+
+/// Backs up an old data directory of the cluster, so that it can be restored.
+pub(super) fn of_old_data(
+    settings: &Settings,
+    directory: &Path,
+    to: &Path,
+    pace: &PaceFlags,
+) -> Result<(), Failure> {
+    let extent = committed(settings, directory)?;
+    let folder = BackupFolder::begin(to).map_err(Failure::failed)?;
+    let from = BesideDisk::new(directory);
+    let described = service_name::owner(&from, settings.group.id)
+        .map(|service| description(settings, &service));
+    let context = Context {
+        description: described.as_ref(),
+        published: &|at| published(folder.disk(), settings, at),
+    };
+    let taken = take_with(&from, folder.disk(), &extent, &context, &mut || None, &mut pace.pace());
+    super::restore_point::warn(&taken.map_err(|error| Failure::file(directory, error))?.left_out);
+    folder.finish().map(drop).map_err(Failure::failed)
 }
 
 /// Tells the node of the backup, for its metrics.

@@ -19,6 +19,7 @@ pub(crate) mod restore;
 pub(crate) mod restore_check;
 mod restore_plan;
 mod restore_point;
+mod restore_purpose;
 pub(crate) mod schema;
 pub(crate) mod send;
 pub(crate) mod session_file;

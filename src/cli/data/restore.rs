@@ -1,14 +1,14 @@
-//! `quorate restore`: restores a backup into a node's data directory, or seeds a new cluster with it.
+//! Restores a backup into a node's data directory, for `recover --from`, `rejoin --from` and `restore`.
 
 use std::collections::BTreeSet;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use quorate_base::error::{EXIT_FINDINGS, EXIT_USAGE};
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::text::escape;
-use quorate_base::types::GroupId;
+use quorate_base::types::{Generation, GroupId};
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::read_only::BesideDisk;
@@ -22,17 +22,20 @@ use quorate_journal::state::recorded_end::newest_snapshot;
 use quorate_machine::service::Echo;
 use quorate_machine::session::State;
 use quorate_runtime::admin::members::Member;
+use quorate_runtime::node::check_service;
 use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
 
-use super::backup::{PaceFlags, streams_at};
+use super::backup::{PaceFlags, of_old_data, streams_at};
 use super::restore_plan;
 use super::restore_point::{self, PointFlags};
+pub(crate) use super::restore_purpose::Purpose;
+use super::restore_purpose::Sequel;
 use super::set_aside::{OldData, move_data, state_in};
-use crate::cluster::recover::ask_operator;
-use crate::failure::{Failure, Outcome, print_line};
+use crate::cluster::confirmation::Confirmation;
+use crate::failure::{Failure, Outcome, print_line, with_output};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
 
@@ -50,121 +53,212 @@ pub(crate) struct Args {
     #[arg(long, value_name = "DIR")]
     from: PathBuf,
     #[command(flatten)]
-    point: PointFlags,
+    source: SourceFlags,
+    #[command(flatten)]
+    confirmation: Confirmation,
+}
+
+#[derive(clap::Args, Clone, Default)]
+pub(crate) struct SourceFlags {
+    #[command(flatten)]
+    pub(super) point: PointFlags,
     /// Start a new cluster from the backup; an ID, if given, must equal group.id
-    #[arg(long = "as-new-cluster", alias = "as-new-group")]
+    #[arg(long = "as-new-cluster", alias = "as-new-group", requires = "from")]
     #[arg(value_name = "ID", value_parser = identity)]
     #[allow(clippy::option_option)] // a flag with an optional value
-    as_new_group: Option<Option<GroupId>>,
+    pub(super) as_new_group: Option<Option<GroupId>>,
     #[command(flatten)]
     pace: PaceFlags,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
-    let settings = args.config.settings()?;
-    let group = settings.group.id;
-    if let Some(wanted) = args.as_new_group.flatten().filter(|wanted| *wanted != group) {
-        return Err(Failure::usage(format!(
-            "--as-new-cluster {:016x} differs from group.id {:016x}; set the new id in the \
-             configuration of every node",
-            wanted.0, group.0
-        )));
-    }
-    let restoring = Restoring {
-        group,
-        segment_bytes: settings.group.segment_bytes,
-        as_new_group: args.as_new_group.is_some(),
-    };
-    let from = BesideDisk::new(&args.from);
-    let check_fit = |version| {
-        let service = program.service(&settings.group);
-        let fits = super::restore_check::check(&from, &settings, service, version);
-        fits.map_err(|why| Failure::usage(format!("{}: {why}", args.from.display())))
-    };
-    let directory = &settings.node.data_dir;
-    let open = || FileDisk::open_for_node(directory).map_err(Failure::failed);
-    let failed = |error: BackupError| failure(args, &settings, &error);
-    if directory.join(SET_ASIDE_MARK).exists() {
-        // The operator has confirmed this move, and the plan needs the old data in one place.
-        move_data(&open()?, Successor::LaterRestore)?;
-    }
-    let old = OldData::find(&settings)?.filter(|old| !old.is_partial_restore);
-    let manifest = read_manifest(&from).ok();
-    let [sources, witnesses] = args.point.sources(directory, old.is_some(), manifest.as_ref())?;
-    let chosen = args.point.target();
-    if chosen.is_none() && old.is_none() && sources.is_empty() {
-        let disk = open()?;
-        check_fit(None)?;
-        remove_staging(&disk).map_err(Failure::failed)?;
-        let restored = restore(&from, &disk, &restoring, &mut args.pace.pace()).map_err(failed)?;
-        record_point(&disk, None);
-        return Ok(report(args, &settings, &restored, None));
-    }
-
-    // Without a manifest, the plan fails with the reason.
-    let whole = manifest.map_or(Target::End, |manifest| Target::Entry(manifest.end.sequence));
-    let plan = Plan::make_beside(&from, &sources, &witnesses, chosen.unwrap_or(whole), restoring);
-    let mut plan = plan.map_err(|error| match error {
-        PlanError::Backup(error) => failed(error),
-        PlanError::TooEarly { earliest } => restore_point::too_early(&args.from, earliest),
-        PlanError::TooLate { last, uncommitted, gap, flaws } => {
-            restore_point::warn(&flaws);
-            restore_point::too_late(last, uncommitted, gap.as_ref())
-        }
-    })?;
-    check_fit(Some(plan.contents.service_version))?;
-    let mut directories = witnesses.iter().chain(&sources);
-    let in_snapshot = directories.find_map(|source| revival_in_snapshot(&plan, source, &settings));
-    plan.undone.revival = in_snapshot.or(plan.undone.revival.take());
-    let planned = restore_plan::to_json(&plan, old.as_ref().map(|old| old.folder.as_path()));
-    if !confirm(args, &settings, &plan, old.as_ref())? {
-        if args.json {
-            print_line(json!({ "done": false, "plan": planned }));
-        }
-        // Scripts rely on this code for a plain restore into a directory that is not empty.
-        return Ok(if chosen.is_none() { EXIT_USAGE } else { EXIT_FINDINGS });
-    }
-    let streams = |position| streams_at(&from, &settings, plan.backup.group, position);
-    let write = |disk: &FileDisk| {
-        let pace = &mut args.pace.pace();
-        let is_copy = chosen.is_none() && !plan.appends();
-        if is_copy {
-            restore(&from, disk, &restoring, pace)
-        } else {
-            plan.restore(disk, &streams, pace)
-        }
-        .map_err(failed)
-    };
-    let (restored, disk) = if let Some(old) = old {
-        let disk = old.lock.map_err(Failure::failed)?;
-        (replace(&disk, write)?, disk)
-    } else {
-        let disk = open()?;
-        remove_staging(&disk).map_err(Failure::failed)?;
-        (write(&disk)?, disk)
-    };
-    let undoes = args.point.names_a_point() && !restoring.as_new_group;
-    record_point(&disk, undoes.then_some(&plan));
-    Ok(report(args, &settings, &restored, Some(planned)))
+    let Args { config, from, source, confirmation } = args;
+    let settings = &config.settings()?;
+    Job { settings, program, from, source, confirmation: *confirmation, purpose: Purpose::Unstated }
+        .run()
 }
 
-/// Replaces the record by which the node notices that a restore to a point had no effect.
-fn record_point(disk: &FileDisk, plan: Option<&Plan<'_, BesideDisk>>) {
-    let recorded = restored_point::forget(disk.directory()).and_then(|()| {
-        let Some(plan) = plan else { return Ok(()) };
+/// One restore.
+#[derive(Clone, Copy)]
+pub(crate) struct Job<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) program: &'a dyn Program,
+    pub(crate) from: &'a Path,
+    pub(crate) source: &'a SourceFlags,
+    pub(crate) confirmation: Confirmation,
+    pub(crate) purpose: Purpose<'a>,
+}
+
+impl Job<'_> {
+    pub(crate) fn run(&self) -> Outcome {
+        let group = self.settings.group.id;
+        if let Some(wanted) = self.source.as_new_group.flatten().filter(|wanted| *wanted != group) {
+            return Err(Failure::usage(format!(
+                "--as-new-cluster {:016x} differs from group.id {:016x}; set the new id in the \
+                 configuration of every node",
+                wanted.0, group.0
+            )));
+        }
+        let directory = &self.settings.node.data_dir;
+        if directory.join(SET_ASIDE_MARK).exists() {
+            // The operator has confirmed this move, and the plan needs the old data in one place.
+            move_data(&self.open()?, Successor::LaterRestore)?;
+        }
+        if !self.recovers() || state_in(self.from).is_none() {
+            return self.restore(self.from);
+        }
+        if !directory.exists() {
+            self.open()?;
+        }
+        // A data directory holds old votes, so only a backup of it is restored.
+        let folder = tempfile::TempDir::with_prefix_in(".source-", directory)
+            .map_err(|error| Failure::file(directory, error))?;
+        let backup = folder.path().join("backup");
+        of_old_data(self.settings, self.from, &backup, &self.source.pace)?;
+        let mut source = self.source.clone();
+        source.point.archive.push(self.from.to_owned());
+        Job { source: &source, ..*self }.restore(&backup)
+    }
+
+    const fn recovers(&self) -> bool {
+        matches!(self.purpose, Purpose::Recover { .. })
+    }
+
+    fn open(&self) -> Result<FileDisk, Failure> {
+        FileDisk::open_for_node(&self.settings.node.data_dir).map_err(Failure::failed)
+    }
+
+    fn restoring(&self) -> Restoring {
+        let group = &self.settings.group;
+        Restoring {
+            group: group.id,
+            segment_bytes: group.segment_bytes,
+            as_new_group: self.source.as_new_group.is_some(),
+        }
+    }
+
+    fn check_fit(&self, from: &BesideDisk, version: Option<u32>) -> Result<(), Failure> {
+        let settings = self.settings;
+        let fits = super::restore_check::check(
+            from,
+            settings,
+            self.program.service(&settings.group),
+            version,
+        );
+        fits.map_err(|why| Failure::usage(format!("{}: {why}", self.from.display())))?;
+        // A recovery replays the log, which the stock program cannot do for another service.
+        if self.recovers() {
+            check_service(from, settings, self.program.codec(&settings.group).name())
+                .map_err(Failure::usage)?;
+        }
+        Ok(())
+    }
+
+    fn restore(&self, backup: &Path) -> Outcome {
+        let Self { settings, source: SourceFlags { point, pace, .. }, .. } = *self;
+        let restoring = self.restoring();
+        let from = BesideDisk::new(backup);
+        let directory = &settings.node.data_dir;
+        let failed = |error: BackupError| failure(self, &error);
+        let old = OldData::find(settings)?.filter(|old| !old.is_partial_restore);
+        let manifest = read_manifest(&from).ok();
+        let [sources, witnesses] = point.sources(directory, old.is_some(), manifest.as_ref())?;
+        let chosen = point.target();
+        if chosen.is_none() && old.is_none() && sources.is_empty() && !self.recovers() {
+            let disk = self.open()?;
+            self.check_fit(&from, None)?;
+            let sequel = Sequel::of(self, backup, None)?;
+            remove_staging(&disk).map_err(Failure::failed)?;
+            let restored = restore(&from, &disk, &restoring, &mut pace.pace()).map_err(failed)?;
+            restored_point::forget(directory).map_err(|error| Failure::file(directory, error))?;
+            sequel.finish(self, disk, &[])?;
+            return Ok(report(self, &restored, None, &sequel, None));
+        }
+        // Without a manifest, the plan fails with the reason.
+        let whole = manifest.map_or(Target::End, |manifest| Target::Entry(manifest.end.sequence));
+        let plan =
+            Plan::make_beside(&from, &sources, &witnesses, chosen.unwrap_or(whole), restoring);
+        let mut plan = plan.map_err(|error| match error {
+            PlanError::Backup(error) => failed(error),
+            PlanError::TooEarly { earliest } => restore_point::too_early(self.from, earliest),
+            PlanError::TooLate { last, uncommitted, gap, flaws } => {
+                restore_point::warn(&flaws);
+                restore_point::too_late(last, uncommitted, gap.as_ref())
+            }
+        })?;
+        self.check_fit(&from, Some(plan.contents.service_version))?;
+        let mut directories = witnesses.iter().chain(&sources);
+        let in_snapshot =
+            directories.find_map(|source| revival_in_snapshot(&plan, source, settings));
+        plan.undone.revival = in_snapshot.or(plan.undone.revival.take());
+        let sequel = Sequel::of(self, backup, old.as_ref()).inspect_err(|_| {
+            // The operator can check a point before stopping anything.
+            if self.recovers() && !self.confirmation.json {
+                let _ = with_output(|out| {
+                    restore_plan::print(out, &plan, self.from, directory, None).map(|()| EXIT_DONE)
+                });
+            }
+        })?;
+        if let Sequel::Follows(_) = sequel {
+            // The log must stay a prefix of the cluster's, which supplies these.
+            plan.undone.members = None;
+            plan.contents.skips.clear();
+        }
+        let planned = restore_plan::to_json(&plan, old.as_ref().map(|old| old.folder.as_path()));
+        if !confirm(self, &plan, old.as_ref(), &sequel)? {
+            if self.confirmation.json {
+                print_line(json!({ "done": false, "plan": planned }));
+            }
+            // Scripts rely on this code for a plain restore into a directory that is not empty.
+            let is_plain = chosen.is_none() && matches!(self.purpose, Purpose::Unstated);
+            return Ok(if is_plain { EXIT_USAGE } else { EXIT_FINDINGS });
+        }
+        let streams = |position| streams_at(&from, settings, plan.backup.group, position);
+        let write = |disk: &FileDisk| {
+            let pace = &mut pace.pace();
+            let is_copy = chosen.is_none() && !plan.appends();
+            if is_copy {
+                restore(&from, disk, &restoring, pace)
+            } else {
+                plan.restore(disk, &streams, pace)
+            }
+            .map_err(failed)
+        };
+        let has_old_data = old.is_some();
+        let disk = old.map_or_else(|| self.open(), |old| old.lock.map_err(Failure::failed))?;
+        let ended = self.record_point(&disk, &plan)?;
+        let restored = if has_old_data {
+            replace(&disk, write)?
+        } else {
+            remove_staging(&disk).map_err(Failure::failed)?;
+            write(&disk)?
+        };
+        let opened = sequel.finish(self, disk, &ended)?;
+        Ok(report(self, &restored, Some(planned), &sequel, opened))
+    }
+
+    /// Returns the generations that have later entries, and records them if the restore is to undo those.
+    /// This precedes the restore, so that no crash leaves a node that would follow them.
+    fn record_point(
+        &self,
+        disk: &FileDisk,
+        plan: &Plan<'_, BesideDisk>,
+    ) -> Result<Vec<Generation>, Failure> {
+        let directory = disk.directory();
         let mut ended = vec![plan.contents.generation];
         ended.extend(plan.undone.newer_log.as_ref().map(|log| log.generation));
-        let old_states = folders(disk.directory()).into_iter().filter_map(|it| state_in(&it));
-        let of_cluster = old_states.filter(|state| state.group == plan.backup.group);
+        let old_states = folders(directory)
+            .into_iter()
+            .filter_map(|it| state_in(&it))
+            .chain(state_in(directory));
+        let of_cluster = old_states.filter(|state| state.group == self.settings.group.id);
         ended.extend(of_cluster.map(|state| state.leadership.generation).max());
-        restored_point::record(disk, plan.contents.kept.sequence, &ended)
-    });
-    if let Err(error) = recorded {
-        let directory = escape::path(disk.directory());
-        complain(&format_args!("warning: cannot record the point in {directory}: {error}"));
+        let failed = |error| Failure::file(directory, error);
+        restored_point::forget(directory).map_err(failed)?;
+        if (self.source.point.names_a_point() || self.recovers()) && !plan.restoring.as_new_group {
+            restored_point::record(disk, plan.contents.kept.sequence, &ended).map_err(failed)?;
+        }
+        Ok(ended)
     }
 }
 
@@ -183,14 +277,15 @@ fn revival_in_snapshot(
 /// Shows the plan, and returns whether the operator agrees. A discarded history returns only if the
 /// operator names a point in it.
 fn confirm(
-    args: &Args,
-    settings: &Settings,
+    job: &Job<'_>,
     plan: &Plan<'_, BesideDisk>,
     old: Option<&OldData>,
+    sequel: &Sequel,
 ) -> Result<bool, Failure> {
+    let settings = job.settings;
     if let Some(revival) = &plan.undone.revival
         && revival.generation.is_some()
-        && !args.point.names_a_point()
+        && !job.source.point.names_a_point()
     {
         return Err(Failure::refused(revival).hint(format_args!(
             "use a backup that ends by entry {} or has the later history. To return to the \
@@ -208,12 +303,25 @@ fn confirm(
         }
         _ => settings.starts_as_voter(settings.own()),
     };
-    if !votes {
+    if !votes && matches!(sequel, Sequel::Open) {
         complain(&"warning: this node did not vote at that point, so it cannot start the cluster");
     }
-    ask_operator(args.point.yes, args.json, "node", &settings.own().name, |out| {
+    job.confirmation.ask(&settings.own().name, |out| {
         let moves = old.map(|old| old.describe(settings));
-        restore_plan::print(out, plan, &args.from, &settings.node.data_dir, moves)
+        match (sequel, moves) {
+            // The cluster keeps what this node drops.
+            (Sequel::Follows(_), moves) => {
+                moves.map_or(Ok(()), |moves| writeln!(out, "moves      {moves}"))?;
+                writeln!(
+                    out,
+                    "restores   {}, up to entry {}",
+                    escape::path(job.from),
+                    plan.contents.kept.sequence
+                )?;
+            }
+            (_, moves) => restore_plan::print(out, plan, job.from, &settings.node.data_dir, moves)?,
+        }
+        sequel.print(out, plan.restoring.as_new_group)
     })
 }
 
@@ -260,9 +368,9 @@ fn why_insufficient(settings: &Settings) -> Option<String> {
     })
 }
 
-fn failure(args: &Args, settings: &Settings, error: &BackupError) -> Failure {
+fn failure(job: &Job<'_>, error: &BackupError) -> Failure {
     let is_about_target = matches!(error, BackupError::NotEmpty { .. });
-    let path = if is_about_target { &settings.node.data_dir } else { &args.from };
+    let path = if is_about_target { &job.settings.node.data_dir } else { job.from };
     let message = format!("{}: {error}", path.display());
     match error {
         BackupError::Manifest(ManifestError::Absent | ManifestError::Foreign)
@@ -275,12 +383,21 @@ fn failure(args: &Args, settings: &Settings, error: &BackupError) -> Failure {
 }
 
 /// Prints the result. `plan` is present if the operator has confirmed one.
-fn report(args: &Args, settings: &Settings, restored: &Restored, plan: Option<Value>) -> u8 {
-    if let Some(why) = why_insufficient(settings) {
+fn report(
+    job: &Job<'_>,
+    restored: &Restored,
+    plan: Option<Value>,
+    sequel: &Sequel,
+    opened: Option<Generation>,
+) -> u8 {
+    let settings = job.settings;
+    if matches!(sequel, Sequel::Open)
+        && let Some(why) = why_insufficient(settings)
+    {
         complain(&format_args!("warning: {why}"));
     }
     let (manifest, end) = (&restored.manifest, restored.end);
-    if args.json {
+    if job.confirmation.json {
         let mut object = json!({
             "directory": settings.node.data_dir.display().to_string(),
             "group": format!("{:016x}", settings.group.id.0),
@@ -293,11 +410,17 @@ fn report(args: &Args, settings: &Settings, restored: &Restored, plan: Option<Va
         if let Some(plan) = plan {
             (object["done"], object["plan"]) = (true.into(), plan);
         }
+        if let Some(opened) = opened {
+            object["opened"] = opened.to_string().into();
+        }
         return print_line(object);
     }
+    let next = opened
+        .map(|it| format!("\ncreated generation {it}; start this node, and then the others"))
+        .unwrap_or_default();
     let size = if plan.is_some() { String::new() } else { format!(", {} bytes", manifest.bytes()) };
     print_line(format_args!(
-        "{}: restored the log of cluster {:016x} up to entry {} at position {}{size}",
+        "{}: restored the log of cluster {:016x} up to entry {} at position {}{size}{next}",
         settings.node.data_dir.display(),
         settings.group.id.0,
         end.sequence,

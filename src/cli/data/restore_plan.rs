@@ -1,4 +1,4 @@
-//! Prints the plan of `quorate restore`, which an operator confirms.
+//! Prints the plan of a restore, which an operator confirms.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -102,27 +102,6 @@ pub(super) fn print(
     }
     if let Some(gap) = &log.gap {
         row("gap", gap.to_string())?;
-    }
-    if plan.restoring.as_new_group {
-        return writeln!(
-            out,
-            "\nThe new cluster starts without any later entry. The old cluster is not changed, \
-             and its nodes can\nkeep running."
-        );
-    }
-    writeln!(
-        out,
-        "\nA cluster that starts from this node loses every later entry, including those that these \
-         sources lack.\nBefore you start it, stop all nodes, and run `quorate set-aside` on the others. \
-         Otherwise they may bring\nthe entries back."
-    )?;
-    if !plan.is_prefix() {
-        let why = if plan.appends() { "the appended entries" } else { "a point inside a frame" };
-        writeln!(
-            out,
-            "With {why}, this node cannot rejoin a cluster that still runs. To rejoin, run\n\
-             `quorate set-aside` on this node, instead of this restore or after it."
-        )?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The flags of `quorate restore` that choose a point and its sources.
+//! The flags of `quorate recover --from` that choose a point and its sources.
 
 use std::path::{Path, PathBuf};
 
@@ -18,20 +18,17 @@ use crate::failure::Failure;
 /// The most files that warnings name.
 const FLAWS_SHOWN: usize = 20;
 
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone, Default)]
 pub(super) struct PointFlags {
     /// Also read later entries from this archive or another node's data directory (repeatable)
-    #[arg(long, value_name = "DIR")]
-    archive: Vec<PathBuf>,
+    #[arg(long, requires = "from", value_name = "DIR")]
+    pub(super) archive: Vec<PathBuf>,
     /// Stop after this entry [default: the last committed entry]
-    #[arg(long, value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, requires = "from", value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     to_entry: Option<u64>,
     /// Stop before the first entry that is later than this time, such as 2026-11-22T09:30:00Z
-    #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "to_entry")]
+    #[arg(long, requires = "from", value_name = "TIME", value_parser = time, conflicts_with = "to_entry")]
     to_time: Option<Timestamp>,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    pub(super) yes: bool,
 }
 
 impl PointFlags {

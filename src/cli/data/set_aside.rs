@@ -9,6 +9,7 @@ use serde_json::json;
 
 use quorate_base::error::EXIT_FINDINGS;
 use quorate_base::text::escape;
+use quorate_base::types::Position;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::{DiskError, FileDisk, LOCK_NAME};
 use quorate_io::disk::read_only::BesideDisk;
@@ -17,57 +18,106 @@ use quorate_journal::Disk;
 use quorate_journal::backup::{RESTORE_MARK, SET_ASIDE_MARK};
 use quorate_journal::state::node_state::{NODE_STATE_NAME, NodeState};
 use quorate_journal::state::recorded_end::newest_state;
+use quorate_runtime::node::recovery::peers::{Copies, Peers};
 use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::is_node_file;
+use quorate_runtime::node::survivor::ForcedRecoveryError;
+use quorate_runtime::terminal::complain;
 
-use crate::cluster::recover::ask_operator;
+use crate::cluster::confirmation::Confirmation;
 use crate::cluster::stop::{UNLOCK_TIMEOUT, wait_for_unlock};
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
+use crate::program::Program;
 
 /// How long a node that is exiting may keep its admin socket after it has closed its ports.
 const SOCKET_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Empty a stopped node's data directory, and keep the old data in a folder there
 ///
-/// The node then starts as with a new disk, and copies the data of the other nodes. Run this on the
-/// other nodes after `quorate restore`. The command asks for confirmation, and exits with 1 without it.
+/// The node then starts as with a new disk, and copies the data of the other nodes. The command exits
+/// with 1 if the other members answer and none has a copy, or if you do not confirm.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,
-    /// Do not ask for confirmation
-    #[arg(long)]
-    yes: bool,
-    /// Print one JSON object
-    #[arg(long)]
-    json: bool,
+    #[command(flatten)]
+    confirmation: Confirmation,
 }
 
-pub(crate) fn run(args: &Args) -> Outcome {
+pub(crate) const SERVED: &str =
+    "The cluster has a leader. Start this node afterwards, and it copies the cluster's log.";
+
+pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let settings = args.config.settings()?;
+    empty(&settings, args.confirmation, |state| {
+        let peers = Peers::ask(&settings, program.codec(&settings.group).name(), None, None);
+        check_copies(&settings, state, &peers)
+    })
+}
+
+/// Refuses to remove the last complete copy of the log, and warns if this may be it. Returns what the
+/// node needs afterwards.
+fn check_copies(
+    settings: &Settings,
+    state: Option<&NodeState>,
+    peers: &Result<Peers, ForcedRecoveryError>,
+) -> Result<String, Failure> {
+    let state = state.filter(|state| state.group == settings.group.id);
+    let generation = state.map(|state| state.leadership.generation).unwrap_or_default();
+    // After a crash the files do not show the commit position, or the end of the log in memory.
+    let end =
+        state.and_then(|state| state.clean_mark).map_or(Position(u64::MAX), |mark| mark.commit.0);
+    let warning = match peers.as_ref().map(|peers| peers.copies(generation, end)) {
+        Ok(Copies::Served) => return Ok(SERVED.to_owned()),
+        Ok(Copies::Nowhere) if state.is_some_and(|state| state.founded) => {
+            return Err(Failure::refused(
+                "this node may have the last complete copy of the log: the other members have no \
+                 leader, and none is known to have all of it. Start this node, and follow `quorate \
+                 status`. To give up the log, stop the other nodes first",
+            ));
+        }
+        Ok(Copies::At(node)) => {
+            format!("the cluster has no leader, and will depend on the log of node {node}")
+        }
+        Ok(Copies::Unknown(silent)) if !silent.is_empty() => format!(
+            "this may be the last complete copy of the log: the nodes {silent:?} do not answer"
+        ),
+        Ok(_) => "this is the last copy of the log: no other member has it".to_owned(),
+        Err(error) => format!("this may be the last complete copy of the log: {error}"),
+    };
+    complain(&format_args!("warning: {warning}"));
+    Ok("It needs a restored node, or a cluster that has a quorum without it.".to_owned())
+}
+
+/// Sets the node's data aside, if `check` and the operator agree. `check` returns the end of the plan.
+pub(crate) fn empty(
+    settings: &Settings,
+    confirmation: Confirmation,
+    check: impl FnOnce(Option<&NodeState>) -> Result<String, Failure>,
+) -> Outcome {
     let directory = &settings.node.data_dir;
     let report = |done: bool, folder: Option<&Path>| {
         let [directory, folder] =
             [Some(directory.as_path()), folder].map(|it| it.map(escape::path));
         print_line(json!({ "done": done, "directory": directory, "set_aside": folder }))
     };
-    let Some(old) = OldData::find(&settings)? else {
+    let Some(old) = OldData::find(settings)? else {
         let text = format!("{}: there is no data to set aside", escape::path(directory));
-        return Ok(if args.json { report(true, None) } else { print_line(text) });
+        return Ok(if confirmation.json { report(true, None) } else { print_line(text) });
     };
-    let row = old.describe(&settings);
+    let row = old.describe(settings);
     let disk = old.lock.map_err(Failure::failed)?;
+    let next = check(old.state.as_ref())?;
     let print = |out: &mut dyn Write| {
         writeln!(out, "{:<10} {}\n{:<10} {row}", "directory", escape::path(directory), "moves")?;
         writeln!(
             out,
-            "\nThe node forgets its log and its votes. It needs a restored node, or a cluster that has \
-             a quorum\nwithout it. It creates no empty cluster while that folder exists."
+            "\nThe node forgets its log and its votes, and creates no empty cluster while that folder exists.\n{next}"
         )
     };
-    if !ask_operator(args.yes, args.json, "node", &settings.own().name, print)? {
-        if args.json {
+    if !confirmation.ask(&settings.own().name, print)? {
+        if confirmation.json {
             report(false, Some(&old.folder));
         }
         return Ok(EXIT_FINDINGS);
@@ -75,24 +125,24 @@ pub(crate) fn run(args: &Args) -> Outcome {
     restored_point::forget(directory).map_err(|error| Failure::file(directory, error))?;
     let folder = move_data(&disk, Successor::Nothing)?;
     let text = format!("{}: the old data is in {}", escape::path(directory), escape::path(&folder));
-    Ok(if args.json { report(true, Some(&folder)) } else { print_line(text) })
+    Ok(if confirmation.json { report(true, Some(&folder)) } else { print_line(text) })
 }
 
 /// The files in a node's data directory.
-pub(super) struct OldData {
+pub(crate) struct OldData {
     /// Taken before a plan is made, so that no node changes the data in between. A plan that nobody
     /// confirms does not need it.
-    pub(super) lock: Result<FileDisk, DiskError>,
+    pub(crate) lock: Result<FileDisk, DiskError>,
     /// Where the files will go.
     pub(super) folder: PathBuf,
     /// They are only what an interrupted restore has written.
     pub(super) is_partial_restore: bool,
-    state: Option<NodeState>,
+    pub(crate) state: Option<NodeState>,
 }
 
 impl OldData {
     /// `None` if the directory is empty or missing. Refuses one that has files of anything but a node.
-    pub(super) fn find(settings: &Settings) -> Result<Option<Self>, Failure> {
+    pub(crate) fn find(settings: &Settings) -> Result<Option<Self>, Failure> {
         let directory = &settings.node.data_dir;
         wait_for_exit(settings);
         let names = match BesideDisk::new(directory).list() {

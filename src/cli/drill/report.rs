@@ -100,7 +100,7 @@ impl Report {
             for node in &active.members {
                 writeln!(out, "  {name} stop --config {}", config(*node))?;
             }
-            writeln!(out, "  {name} site take-over --config {}", config(*survivor))?;
+            writeln!(out, "  {name} recover --config {}", config(*survivor))?;
         }
         writeln!(out, "End the drill:\n  {name} drill end --dir {}", shell_word(dir))
     }

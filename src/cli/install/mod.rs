@@ -128,6 +128,12 @@ fn start(args: &Args, host: &Host, node: &Node) -> Result<(), Failure> {
     gateway::start(host, node, args.file.is_some() || args.fix_dir.is_some())
 }
 
+/// Whether `file` configures an installed node whose unit keeps it from leading.
+pub(crate) fn is_always_follower(file: &Path) -> bool {
+    file.canonicalize().is_ok_and(|file| file.starts_with(CONFIG_DIR))
+        && node::name_of(file).is_ok_and(|name| units::is_always_follower(&units::drop_in(&name)))
+}
+
 fn installed(host: &Host, program: &dyn Program) -> Result<Vec<Node>, Failure> {
     let files = node::installed_files(host)?;
     if files.is_empty() {

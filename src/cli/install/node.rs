@@ -14,10 +14,11 @@ use quorate_journal::state::service_name;
 use quorate_machine::service::ServiceKind;
 use quorate_runtime::admin::operators::OperatorList;
 use quorate_runtime::node::check_service;
+use quorate_runtime::terminal::complain;
 
 use super::host::{Access, Host};
 use super::{CONFIG_DIR, directories, units};
-use crate::cluster::config_files;
+use crate::cluster::{config_files, delta_control};
 use crate::failure::Failure;
 use crate::program::Program;
 
@@ -42,6 +43,8 @@ pub(super) struct Node {
     pub(super) systemd: SystemdSettings,
     pub(super) user: String,
     pub(super) group: String,
+    /// `DELTACONTROL_ALWAYS_SLAVE`, which the unit passes on.
+    pub(super) always_follower: bool,
     /// The configuration file is the last one.
     copies: Vec<FileCopy>,
 }
@@ -127,7 +130,8 @@ impl Node {
 
         let systemd = settings.systemd();
         let (user, group) = units::account(host, systemd.user.as_deref());
-        let mut node = Self { name, file, settings, systemd, user, group, copies };
+        let always_follower = always_follower(host, &name, &settings)?;
+        let mut node = Self { always_follower, name, file, settings, systemd, user, group, copies };
         node.check(host, staged, program).map_err(|failure| failure.hint("nothing was changed"))?;
         node.copies.retain(|copy| !is_same_file(&copy.from, &host.path(&copy.to)));
         Ok(node)
@@ -222,6 +226,23 @@ impl Node {
         }
         Ok(())
     }
+}
+
+/// A later `install` keeps the mode, unless its environment states another.
+fn always_follower(host: &Host, name: &str, settings: &Settings) -> Result<bool, Failure> {
+    let modes = delta_control::load(settings).map_err(Failure::usage)?;
+    if modes.overwrite {
+        complain(
+            &"warning: the unit does not get DELTACONTROL_SLAVE_STARTUPOVERWRITE, which is for one start",
+        );
+    }
+    let before = units::is_always_follower(&host.path(units::drop_in(name)));
+    let now = if delta_control::states_always_follower() { modes.always_follower } else { before };
+    if now || before {
+        let verb = if now { "gets" } else { "no longer gets" };
+        complain(&format_args!("quorate@{name} {verb} DELTACONTROL_ALWAYS_SLAVE=YES"));
+    }
+    Ok(now)
 }
 
 fn update_advice(installed: &Path) -> String {

@@ -24,6 +24,7 @@ const TEMPLATE_FILE: &str = "/usr/local/lib/systemd/system/quorate@.service";
 const PACKAGED_TEMPLATE_FILE: &str = "/lib/systemd/system/quorate@.service";
 const OPERATORS_TEMPLATE_FILE: &str = "/etc/systemd/system/quorate@.service";
 const UNIT_DIR: &str = "/etc/systemd/system";
+const ALWAYS_FOLLOWER: &str = "Environment=DELTACONTROL_ALWAYS_SLAVE=YES";
 const DEFAULT_USER: &str = "quorate";
 const HEAD: &str = "# Written by `install` from the node's configuration. To override a line, use `systemctl edit`.\n";
 const AFTER_NETWORK: &str =
@@ -37,8 +38,12 @@ pub(super) fn gateway_unit(name: &str) -> String {
     format!("quorate-fix@{name}.service")
 }
 
-fn drop_in(name: &str) -> PathBuf {
+pub(super) fn drop_in(name: &str) -> PathBuf {
     Path::new(UNIT_DIR).join(format!("quorate@{name}.service.d/10-install.conf"))
+}
+
+pub(super) fn is_always_follower(drop_in: &Path) -> bool {
+    fs::read_to_string(drop_in).is_ok_and(|text| text.lines().any(|line| line == ALWAYS_FOLLOWER))
 }
 
 /// Whether a node of this name was installed or enabled.
@@ -172,6 +177,9 @@ fn node_drop_in(node: &Node, program: Option<&Path>) -> String {
     if let Some(program) = program {
         let file = node.file.display();
         service.push(format!("ExecStart=\nExecStart={} node --config {file}", quoted(program)));
+    }
+    if node.always_follower {
+        service.push(ALWAYS_FOLLOWER.to_owned());
     }
     if node.systemd.user.is_some() {
         service.push(format!("User={user}\nGroup={group}"));

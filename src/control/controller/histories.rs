@@ -1,20 +1,24 @@
 //! Applies `forced_recovery/precedence.rs` to the peers' messages, and brings back a node whose
 //! history has lost.
 
-use super::Controller;
-use crate::datagram::Sender;
+use core::sync::atomic::Ordering::{Acquire, Relaxed};
+
+use super::{Controller, position};
+use crate::datagram::{Datagram, Sender};
 use crate::election::CoreStatus;
 use crate::forced_recovery::online::{Conflict, Order, Refusal};
 use crate::forced_recovery::overwrite::Modes;
-use crate::forced_recovery::precedence::{Caller, HistoryNotice, Listener, Role, Verdict};
-use crate::message::{Envelope, Message, PreVoteReply};
-use crate::monitor::histories::Encountered;
+use crate::forced_recovery::precedence::{
+    Activity, Decisions, HistoryNotice, Listener, Record, Verdict,
+};
+use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use crate::output::Output;
+use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::frame::members::{ListedMember, MemberRole};
-use quorate_base::generations::Superseded;
+use quorate_base::generations::{Holding, RestoredPoint, Superseded, Wait};
 use quorate_base::link::ControlToCore;
 use quorate_base::mutants::Mutant;
-use quorate_base::types::{Generation, Nanos, NodeId};
+use quorate_base::types::{Generation, Nanos, NodeId, Sequence};
 
 /// Whether a running node has entries to discard.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -27,11 +31,12 @@ pub enum Surplus {
     Found(Conflict),
 }
 
-/// Why a member would not obey `site rejoin`.
+/// Why a member would not obey `rejoin --site`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resistance {
     Leads,
-    LongerLog,
+    /// It has the longer log, or was forced after this history began.
+    MayBeNewer,
 }
 
 impl Controller {
@@ -42,20 +47,36 @@ impl Controller {
         if generation.is_abandoned() {
             return Some(Superseded::Abandoned(generation));
         }
-        let waits = self.awaited_leader(self.now).map(|(leader, it)| Superseded::Waits {
-            leader,
-            generation: it.generation,
-            has_shorter_log: it.end <= self.tail(),
-        });
+        let heard = self.awaited_leader(self.now).map(|it| (it.leader, it.log));
+        if let Some((leader, theirs)) = heard
+            && let Some(point) = self.undone_by(theirs.generation)
+        {
+            return Some(Superseded::Restored { leader, theirs, kept: point.kept });
+        }
+        let stored = self.wait().map(|wait| (wait.leader, wait.theirs));
+        let own = Holding { generation: self.log_generation(), ..self.holding() };
+        let waits =
+            heard.or(stored).map(|(leader, theirs)| Superseded::Waits { leader, theirs, own });
         waits.or(self.election.superseded_by().map(Superseded::By))
+    }
+
+    /// Why this node elects no leader until an operator acts, while it has none.
+    #[must_use]
+    pub fn wait(&self) -> Option<Wait> {
+        self.waiting.get().filter(|_| !self.election.hears(self.now))
     }
 
     #[must_use]
     pub fn surplus(&self) -> Surplus {
         match (self.superseded(), self.overwrite.conflict()) {
-            (Some(Superseded::Abandoned(_) | Superseded::Waits { .. }), _) => {
-                Surplus::Found(Conflict::OtherHistory)
-            }
+            (
+                Some(
+                    Superseded::Abandoned(_)
+                    | Superseded::Waits { .. }
+                    | Superseded::Restored { .. },
+                ),
+                _,
+            ) => Surplus::Found(Conflict::OtherHistory),
             (_, Some(conflict)) => Surplus::Found(conflict),
             _ if self.histories.has_diverged() => Surplus::Found(Conflict::UnknownPoint),
             (Some(Superseded::By(_)), None) => Surplus::Unknown,
@@ -66,13 +87,15 @@ impl Controller {
     /// The leader that this node would follow after a discard.
     #[must_use]
     pub fn leader_to_rejoin(&self, now: Nanos) -> Option<NodeId> {
-        self.awaited_leader(now).map(|(node, _)| node).or(self.view.leader())
+        self.awaited_leader(now)
+            .map(|it| it.leader)
+            .or(self.view.leader().filter(|_| self.view.quorum()))
     }
 
     /// Whether a discard would give up a longer log than that of another history's leader.
     #[must_use]
     pub fn has_longer_log(&self, now: Nanos) -> bool {
-        self.awaited_leader(now).is_some_and(|(_, it)| it.end < self.tail())
+        self.awaited_leader(now).is_some_and(|it| it.log.end < self.tail())
     }
 
     /// Discards the entries that keep this node from following, or with `all` its whole log. The
@@ -98,43 +121,65 @@ impl Controller {
         } else if self.histories.leads(now, node) {
             Some(Resistance::Leads)
         } else {
-            (theirs.end >= self.tail()).then_some(Resistance::LongerLog)
+            let is_later = theirs.generation.is_forced() && theirs.generation.counter > own.counter;
+            (is_later || theirs.end >= self.tail()).then_some(Resistance::MayBeNewer)
         }
     }
 
     /// The state for the next controller of this process.
     #[must_use]
     pub fn modes(&self) -> Modes {
-        let discards = matches!(self.order, Some(Order::Discard { .. }));
-        Modes { served: self.histories.served().filter(|_| !discards), ..self.overwrite.modes() }
+        let activity = match self.order {
+            Some(Order::Recover { .. } | Order::Overwrite { .. }) => Activity::Serving,
+            Some(Order::Discard { .. }) => Activity::Starting,
+            None => self.histories.activity(),
+        };
+        Modes { activity, ..self.overwrite.modes() }
     }
 
     /// Makes this node wait, or leave its history, if the sender's history takes precedence.
     pub(super) fn yield_to_peer(&mut self, now: Nanos, envelope: &Envelope, sender: &Sender) {
-        let (own, theirs) = (self.election.promised().generation, envelope.leadership.generation);
-        let leads = matches!(envelope.message, Message::Lead { .. });
-        if theirs == own
-            && leads
-            && let Some(served_ns) = sender.history.served_ns
-        {
-            self.histories.serve(now, served_ns);
+        let own = self.election.promised();
+        let theirs = envelope.leadership.generation;
+        if theirs == own.generation {
+            return self.adopt_activity(now, envelope, sender);
         }
         // A node without state has no history, and follows whichever leader announces itself.
-        if theirs == own || theirs.counter == 0 || own.counter == 0 {
+        if theirs.counter == 0 || own.generation.counter == 0 {
             return;
         }
-        let listener = self.listener(now, envelope.from, theirs);
-        let recalls = sender.notice.is_some_and(|notice| notice.overwrites);
-        let caller = Caller { generation: theirs, notice: sender.history, recalls };
-        let verdict = match envelope.message {
-            _ if leads || self.mutants.has(Mutant::YieldToLeaderless) => listener.verdict(&caller),
-            // This answer may come before the leader's announcement, and in time for the pre-vote.
-            Message::Opinion(PreVoteReply { hears: true, .. }) if listener.waits() => Verdict::Wait,
-            _ => Verdict::GoOn,
+        let mut record = self.record_about(theirs, envelope.from);
+        let Some(notice) = sender.history.or_else(|| self.forged_notice(envelope)) else {
+            // This answer may come before the notice, and in time for the pre-vote.
+            if let Message::Opinion(PreVoteReply { hears: true, .. }) = envelope.message
+                && self.histories.activity() == Activity::Starting
+                && self.histories.other_leader(now).is_none()
+                && !record.has_removed
+                && !record.forced.has(envelope.from)
+            {
+                self.election.hold(now.plus(self.histories.memory_ns()));
+            }
+            return;
         };
-        match verdict {
+        record.has_removed |= self.has_removed(notice.leader);
+        record.has_removed &= !self.mutants.has(Mutant::YieldToRemoved);
+        let listener = Listener {
+            node: self.own,
+            leader: self.election.leader().filter(|_| self.election.hears(now)),
+            log: self.holding(),
+            activity: self.histories.activity(),
+            record,
+            is_recalled: sender.notice.is_some_and(|notice| notice.overwrites),
+        };
+        match listener.verdict(&notice) {
             Verdict::GoOn => {}
-            Verdict::Wait => self.election.hold(now.plus(self.histories.memory_ns())),
+            Verdict::Wait if self.mutants.has(Mutant::KeepSecondBootstrap) => {}
+            Verdict::Wait => {
+                // A follower's own leader steps down too, but seems alive for one more timeout.
+                let until = now.plus(2 * self.election.leader_timeout_ns());
+                self.waiting.begin(Wait { own, leader: notice.leader, theirs: notice.log }, until);
+                self.election.suspend(true);
+            }
             Verdict::Leave(successor) => {
                 self.histories.leave();
                 self.election.leave_for(now, successor);
@@ -142,62 +187,143 @@ impl Controller {
         }
     }
 
-    /// What a leader's announcement to `to` says about this node's history.
-    pub(super) fn history_notice(&self, to: NodeId) -> HistoryNotice {
-        let theirs = self.histories.encountered(self.now, to).map(|it| it.generation);
-        HistoryNotice {
-            end: self.tail(),
-            served_ns: Some(self.histories.served_ns(self.now).unwrap_or(0)),
-            replaces: theirs.filter(|theirs| self.replaces(to, *theirs)),
-            has_removed: self.has_removed(to),
+    /// A history stays active through a rolling restart, because its members tell each other.
+    fn adopt_activity(&mut self, now: Nanos, envelope: &Envelope, sender: &Sender) {
+        let serves = match envelope.message {
+            Message::Announce(_) => {
+                self.election.hears(now) && sender.notice.is_some_and(|it| !it.idle)
+            }
+            _ => sender.history.is_some_and(|it| it.activity == Activity::Serving),
+        };
+        if serves && !self.election.is_outlived() {
+            self.histories.raise_activity(Activity::Serving);
         }
     }
 
-    /// Starts to count the time that this history serves, and tells the core whether it may answer.
-    pub(super) fn tick_history(&mut self, now: Nanos) {
-        if self.election.hears(now) && !self.election.is_outlived() {
-            self.histories.serve(now, 0);
+    /// Planted bug: a node without a leader speaks for its history.
+    fn forged_notice(&self, envelope: &Envelope) -> Option<HistoryNotice> {
+        let log = Holding { generation: envelope.leadership.generation, ..Holding::default() };
+        let notice =
+            HistoryNotice { leader: envelope.from, log, activity: Activity::Serving, record: None };
+        self.mutants.has(Mutant::YieldToLeaderless).then_some(notice)
+    }
+
+    /// Whether the election must not see a message, because it could undo a restore to a point.
+    pub(super) fn protects_restore(
+        &mut self,
+        now: Nanos,
+        envelope: &Envelope,
+        sender: &Sender,
+    ) -> bool {
+        if self.undone_by(envelope.leadership.generation).is_none() {
+            return false;
         }
-        let is_outside = self.is_removed() || self.awaited_leader(now).is_some();
+        if let Some(notice) = sender.history {
+            self.histories.hear_other_leader(now, notice);
+        }
+        matches!(envelope.message, Message::Lead { .. } | Message::VoteRequest { .. })
+    }
+
+    /// The restore that this node would undo by following a leader of `generation`.
+    fn undone_by(&self, generation: Generation) -> Option<RestoredPoint> {
+        let is_unused =
+            self.election.standing() == VoterStatus::Stateless && !self.election.is_copying();
+        self.overwrite.modes().restored.filter(|point| is_unused && point.excludes(generation))
+    }
+
+    /// What this node says about its history to `to`, which is in the generation `theirs` if that is known.
+    pub(super) fn history_notice(
+        &self,
+        to: NodeId,
+        theirs: Option<Generation>,
+    ) -> Option<HistoryNotice> {
+        let leader = self.speaks_for()?;
+        let blank = Record { has_removed: self.has_removed(to), ..Record::default() };
+        let mut record = theirs.map_or(blank, |theirs| self.record_about(theirs, to));
+        record.has_removed &= !self.mutants.has(Mutant::YieldToRemoved);
+        let activity = self.histories.activity().max(Activity::Idle);
+        Some(HistoryNotice { leader, log: self.holding(), activity, record: Some(record) })
+    }
+
+    /// This node's leader, if this node can speak for that leader's history. A follower's log must
+    /// hold the records.
+    pub(super) fn speaks_for(&self) -> Option<NodeId> {
+        let follows = self.election.backs_leader(self.now)
+            && self.waiting.get().is_none()
+            && self.log_generation() == self.election.promised().generation;
+        self.election.leader().filter(|_| self.election.leads() || follows)
+    }
+
+    /// Follows the activity of this history and the wait, and tells the core whether it may answer.
+    pub(super) fn tick_history(&mut self, now: Nanos) {
+        let is_led = self.election.hears(now) && !self.election.is_outlived();
+        if is_led && self.waiting.get().is_none() {
+            self.histories.raise_activity(Activity::Idle);
+            let words = self.shared.words();
+            // In this order, because the count must not include a command after the position.
+            let commands = words.commands_applied.load(Acquire);
+            self.histories.count_commands(commands, position(&words.applied));
+        }
+        let follows = is_led && !self.election.leads();
+        if let Some(record) = self.waiting.tick(now, self.election.promised(), follows)
+            && !self.mutants.has(Mutant::ForgetWait)
+        {
+            self.outputs.push(Output::Store(record));
+        }
+        self.election.suspend(self.waiting.get().is_some());
+        let is_outside =
+            self.is_removed() || self.wait().is_some() || self.awaited_leader(now).is_some();
         if core::mem::replace(&mut self.is_outside, is_outside) != is_outside {
             self.outputs.push(Output::ToCore(ControlToCore::RefuseReads(is_outside)));
         }
-    }
-
-    /// The leader of another history, while this node has none in its own.
-    fn awaited_leader(&self, now: Nanos) -> Option<(NodeId, Encountered)> {
-        let own = self.election.promised().generation;
-        let is_awaited = |(node, it): &(NodeId, Encountered)| {
-            it.generation != own && !self.has_removed(*node) && !self.election.hears(now)
-        };
-        self.histories.other_leader(now).filter(is_awaited)
-    }
-
-    fn listener(&self, now: Nanos, peer: NodeId, theirs: Generation) -> Listener {
-        let generation = self.election.promised().generation;
-        let role = match (self.election.leads(), self.election.hears(now)) {
-            (true, _) => Role::Leads,
-            (false, true) => Role::Follows,
-            (false, false) => Role::Leaderless,
-        };
-        Listener {
-            generation,
-            role,
-            end: self.tail(),
-            served_ns: self.histories.served_ns(now),
-            has_entries: CoreStatus::of(self.shared.words()).recency.last.generation == generation,
-            replaces: self.replaces(peer, theirs) || self.mutants.has(Mutant::KeepSecondBootstrap),
-            has_removed: self.has_removed(peer) && !self.mutants.has(Mutant::YieldToRemoved),
+        if self.levels.in_use() >= LEVEL_7
+            && let Some(leader) = self.speaks_for().filter(|leader| *leader != self.own)
+            && let Some(report) = self.discards.due(now)
+        {
+            self.send(leader, &Datagram::Discard(self.own, report));
         }
     }
 
-    /// Whether an operator has put this node's history in the place of `theirs`, which `peer` is in.
-    fn replaces(&self, peer: NodeId, theirs: Generation) -> bool {
+    /// The notice of another history, while this node has no leader in its own.
+    fn awaited_leader(&self, now: Nanos) -> Option<HistoryNotice> {
         let own = self.election.promised().generation;
-        let is_recalled = self.overwrite.notice(self.members.list(), peer).overwrites
-            || self.mutants.has(Mutant::HighestGenerationWins);
-        (self.ancestry.replaces(own, theirs) || (is_recalled && own.outranks(theirs)))
-            && !self.mutants.has(Mutant::PreferEarlierChoice)
+        self.histories.other_leader(now).filter(|it| {
+            let is_other = it.log.generation != own || self.undone_by(own).is_some();
+            is_other && !self.has_removed(it.leader) && !self.election.hears(now)
+        })
+    }
+
+    fn record_about(&self, theirs: Generation, peer: NodeId) -> Record {
+        let generation = self.election.promised().generation;
+        let list = self.members.list();
+        let decisions = Decisions {
+            generation,
+            ancestry: &self.ancestry,
+            list,
+            configured: self.members.configured(),
+        };
+        let record = decisions.about(theirs, peer);
+        if self.mutants.has(Mutant::HighestGenerationWins) && generation.outranks(theirs) {
+            Record {
+                replaces: Some(theirs),
+                forced: list.all().map(ListedMember::node).collect(),
+                ..record
+            }
+        } else if self.mutants.has(Mutant::PreferEarlierChoice) {
+            Record::default()
+        } else {
+            record
+        }
+    }
+
+    /// This node's log, with the generation that it has entered.
+    pub(super) fn holding(&self) -> Holding {
+        let entry = Sequence(self.shared.words().tail_sequence.load(Relaxed));
+        Holding { generation: self.election.promised().generation, entry, end: self.tail() }
+    }
+
+    fn log_generation(&self) -> Generation {
+        CoreStatus::of(self.shared.words()).recency.last.generation
     }
 
     pub(super) fn has_removed(&self, node: NodeId) -> bool {

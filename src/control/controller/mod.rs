@@ -26,6 +26,7 @@
 //!   is durable before the node responds).
 //! * The core learns the feature level for a new log before the request to lead.
 
+mod advice;
 mod histories;
 mod peers;
 mod requests;
@@ -34,6 +35,7 @@ mod sites;
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
+pub use self::advice::{Advice, Incomplete};
 pub use self::histories::{Resistance, Surplus};
 pub use self::peers::Admission;
 pub use self::requests::{ClusterStopRefusal, Resolved};
@@ -50,11 +52,14 @@ use crate::datagram::Datagram;
 use crate::election::{self, CoreStatus, Election, ElectionSettings};
 use crate::event::{CatchUpFailure, Event};
 use crate::forced_recovery::ancestry::Ancestry;
+use crate::forced_recovery::discards::Discards;
 use crate::forced_recovery::former_voters;
 use crate::forced_recovery::online::Order;
 use crate::forced_recovery::overwrite::{Modes, Overwrite};
 use crate::forced_recovery::survivor::Recovery;
+use crate::forced_recovery::waiting::Waiting;
 use crate::membership::changes::{ChangeOutput, Changes};
+use crate::membership::tie_breakers;
 use crate::message::{Envelope, VoterStatus};
 use crate::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
 use crate::monitor::histories::Histories;
@@ -66,11 +71,13 @@ use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::sites::progress::Progress;
 use crate::sites::switch::Switch;
 use quorate_base::frame::levels::{
-    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, NAMES_LEVEL, SERVICE_LEVEL,
+    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NAMES_LEVEL, SERVICE_LEVEL,
 };
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
-use quorate_base::link::{ControlToCore, CoreToControl, ListInForce, Shared};
+use quorate_base::link::{
+    ControlToCore, CoreToControl, ListInForce, Shared, TransferNotice, TransferRefusal,
+};
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Sequence};
 
@@ -86,6 +93,8 @@ pub struct ControllerSettings {
     pub heartbeat_ns: u64,
     /// Starts with the configured member list. The core then sends the logged one.
     pub members: Changes,
+    /// The log has a member list.
+    pub has_logged_members: bool,
     /// The length of one second of a designated primary's wait, ns.
     pub primary_second_ns: u64,
     pub constants: GroupConstants,
@@ -163,6 +172,13 @@ pub struct Controller {
     view: View,
     histories: Histories,
     ancestry: Ancestry,
+    waiting: Waiting,
+    discards: Discards,
+    /// The core's last notice about a transfer was that the source's log does not continue its own.
+    has_refused_log: bool,
+    /// The core has not sent the logged member list yet.
+    awaits_members: bool,
+    incomplete_report_at: Nanos,
     /// The core has been told to refuse local reads.
     is_outside: bool,
     primary_second_ns: u64,
@@ -182,6 +198,7 @@ impl Controller {
         version_reports.hear(own, Some(settings.service_versions));
         let mut election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
         election.set_was_set_aside(settings.modes.was_set_aside);
+        election.suspend(settings.modes.wait.is_some());
         let mut controller = Self {
             own,
             shared,
@@ -210,7 +227,12 @@ impl Controller {
             take_over_syncs: 0,
             disk: DiskWatch::new(settings.disk),
             view: View::new(now),
-            histories: Histories::new(leader_timeout_ns, settings.modes.served),
+            histories: Histories::new(leader_timeout_ns, settings.modes.activity),
+            waiting: Waiting::new(settings.modes.wait),
+            discards: Discards::new(settings.modes.unreported),
+            has_refused_log: false,
+            awaits_members: settings.has_logged_members,
+            incomplete_report_at: Nanos(0),
             ancestry: settings.ancestry,
             is_outside: false,
             primary_second_ns: settings.primary_second_ns,
@@ -287,6 +309,7 @@ impl Controller {
     }
 
     fn adopt_members(&mut self, now: Nanos, list: &ListInForce) {
+        self.awaits_members = false;
         self.members.adopt(list);
         let list = self.members.list();
         self.addresses.adopt(list);
@@ -331,6 +354,8 @@ impl Controller {
                 self.members.weighed(&progress, |node| self.election.is_present(node));
             }
             CoreToControl::Lane(progress) => {
+                self.has_refused_log =
+                    matches!(progress, TransferNotice::Refuses { why: TransferRefusal::Log, .. });
                 self.catch_up.handle(now, CatchUpInput::Core(progress));
             }
             CoreToControl::Fenced { leadership, .. } => {
@@ -409,6 +434,8 @@ impl Controller {
     fn tick_forced_recovery(&mut self, now: Nanos) {
         self.overwrite.tick(now, &self.election, &self.view);
         self.tick_history(now);
+        self.remind_removed(now);
+        self.report_incomplete(now);
         let (from, leadership) = (self.own, self.election.promised());
         let led = self.view.quorum().then_some(leadership.generation);
         if let Some(report) = self.histories.tick(now, led) {
@@ -494,6 +521,15 @@ impl Controller {
         let primary = self.members.pact(self.commit());
         let wait_s = primary.map_or(0, |primary| u64::from(primary.wait_s));
         self.election.agree(primary, wait_s * self.primary_second_ns);
+        if leads && self.levels.in_use() >= LEVEL_7 && !self.is_switching_sites() {
+            let never_leads = |node| self.overwrite.says_it_never_leads(node);
+            let is_present = |node| self.election.is_present(node);
+            if let Some(change) =
+                tie_breakers::next_change(self.members.list(), never_leads, is_present)
+            {
+                self.members.adjust_tie_breakers(now, change);
+            }
+        }
         self.members.tick(now, leads);
         while let Some(output) = self.members.poll() {
             self.outputs.push(match output {
@@ -512,6 +548,8 @@ impl Controller {
             // The others are stored again later, or their action is dropped.
             _ if !durable => {}
             Record::FeatureLevel(level) => self.levels.marker_stored(level),
+            Record::Wait(wait) => self.waiting.on_stored(wait),
+            Record::DiscardReported => {}
             Record::Finalizing => self.levels.finalizing_marker_stored(),
             Record::PauseConfirmed(_) => self.skips.pause_stored(),
             Record::Resolution { resolution, .. } => {
@@ -519,7 +557,7 @@ impl Controller {
             }
             Record::OverwriteUsed { leader, generation } => {
                 self.outputs.report(Report::OverwriteUsed { leader, generation });
-                self.restart_for(Order::Overwrite);
+                self.restart_for(Order::Overwrite { above: generation });
             }
         }
     }
@@ -571,8 +609,10 @@ impl Controller {
                 // A restore can end a term with entries of its own, which the search cannot see.
                 if let Event::CatchUpFailed { from, why: CatchUpFailure::Refused } = event
                     && self.election.is_led_by(from)
-                    && self.election.superseded_by().is_some_and(|it| !it.is_forced())
+                    && self.has_refused_log
+                    && (self.election.superseded_by().is_some() || self.election.is_copying())
                 {
+                    self.histories.diverge();
                     self.overwrite.on_unusable_log();
                 }
                 self.overwrite.on_catch_up(&event);

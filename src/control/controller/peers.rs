@@ -3,7 +3,7 @@
 //! An election message counts only if it passes all of these checks, in this order:
 //!
 //! 1. Its sender has this node's `[group]` settings, and sends from its listed address. An
-//!    unlisted node may only poll, request a vote or announce that it leads.
+//!    unlisted node may only poll, request a vote, announce that it leads, or speak for another history.
 //! 2. The sender's release supports the feature level that the log uses.
 //! 3. The sender reports no more skipped entries than this node knows.
 //!
@@ -16,14 +16,19 @@ use crate::datagram::{Datagram, Release, Sender};
 use crate::election::{CoreStatus, Input};
 use crate::forced_recovery::online::{Notice, Order, Reaction};
 use crate::forced_recovery::overwrite::Situation;
+use crate::forced_recovery::precedence::Activity;
 use crate::message::{Envelope, Message};
 use crate::output::{Output, Record, Report};
 use quorate_base::frame::levels::OUTPUT_LEVEL;
 use quorate_base::frame::members::MemberList;
-use quorate_base::types::{Nanos, NodeId};
+use quorate_base::generations::Superseded;
+use quorate_base::limits::NODES_MAX;
+use quorate_base::types::{Generation, Nanos, NodeId, Sequence};
 
-/// Least time between two notices of one kind to nodes that are not members, ns.
+/// Least time between two answers to a node that is removed or in another history, ns.
 const NOTICE_NS: u64 = 100 * Nanos::MILLISECOND;
+/// Time between two notices from the leader of a forced generation to the removed members, ns.
+const REMINDER_NS: u64 = 250 * Nanos::MILLISECOND;
 
 /// What became of a datagram.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,8 +49,9 @@ pub(super) struct Addresses {
     unlisted: Option<(NodeId, SocketAddr)>,
     /// A peer has reported that this node was removed.
     removed: bool,
-    removal_notice_at: Nanos,
-    outsider_notice_at: Nanos,
+    /// By node id.
+    notice_at: [Nanos; NODES_MAX],
+    reminder_at: Nanos,
 }
 
 impl Addresses {
@@ -54,8 +60,8 @@ impl Addresses {
             members: *members,
             unlisted: None,
             removed: false,
-            removal_notice_at: Nanos(0),
-            outsider_notice_at: Nanos(0),
+            notice_at: [Nanos(0); NODES_MAX],
+            reminder_at: Nanos(0),
         }
     }
 
@@ -114,7 +120,13 @@ impl Controller {
                     self.outputs.push(Output::ToCore(request));
                 }
             }
-            Datagram::IntakeLimit(..)
+            Datagram::Discard(node, report) if is_listed => {
+                if let Some(receipt) = self.discards.receive(node, report, &mut self.outputs) {
+                    self.send(node, &Datagram::Discard(self.own, receipt));
+                }
+            }
+            Datagram::Discard(..)
+            | Datagram::IntakeLimit(..)
             | Datagram::Progress(..)
             | Datagram::Room(..)
             | Datagram::Stall(..) => return Admission::Rejected,
@@ -137,19 +149,39 @@ impl Controller {
         sender: &Sender,
     ) -> Admission {
         let node = envelope.from;
+        // The logged list holds a part of this history's record. The sender repeats its message.
+        if self.awaits_members && self.other_generation(&envelope).is_some() {
+            return Admission::Consumed;
+        }
         // Anyone can claim a node id, so only a datagram from its address says anything about the node.
-        let is_genuine = self.addresses.accepts(&envelope, from);
+        let is_genuine = self.addresses.accepts(&envelope, from)
+            || (self.addresses.listed(node).is_none()
+                && sender.history.is_some()
+                && self.other_generation(&envelope).is_some());
         if is_genuine {
-            self.levels.record_instance(now, node, &envelope.message);
+            // A late confirmation of an earlier term does not say which process follows now.
+            let is_late = matches!(envelope.message, Message::Following { .. })
+                && envelope.leadership != self.election.promised();
+            if !is_late {
+                self.levels.record_instance(now, node, &envelope.message);
+            }
             self.limits.record_instance(node, &envelope.message);
-            self.compare_histories(now, &envelope, sender);
+            // Before the other checks, because two histories may differ in their settings and releases too.
+            let diverged = sender.notice.is_some_and(|notice| notice.diverged);
+            self.histories.hear(
+                now,
+                self.election.promised().generation,
+                &envelope,
+                diverged,
+                sender.history,
+            );
         }
         if let Some(release) = sender.release.filter(|_| is_genuine) {
             self.levels.record(node, release.feature_level, release.finalizing);
             self.version_reports.hear(node, release.service_versions);
         }
         if let Err(refused) = self.validator.admit(&envelope, &sender.constants, is_genuine) {
-            self.notify_if_removed(now, node, from);
+            self.answer_outsider(now, &envelope, from, self.has_removed(node));
             if is_genuine {
                 self.election.handle(now, Input::Refused(node));
             }
@@ -159,6 +191,10 @@ impl Controller {
             return Admission::Rejected;
         }
         self.yield_to_peer(now, &envelope, sender);
+        self.answer_outsider(now, &envelope, from, false);
+        if self.protects_restore(now, &envelope, sender) {
+            return Admission::Consumed;
+        }
         if !self.levels.admit(node, &mut self.outputs) {
             self.election.handle(now, Input::Refused(node));
             return Admission::Rejected;
@@ -181,32 +217,62 @@ impl Controller {
         Admission::Admitted
     }
 
-    /// Precedes the other checks, because two histories may differ in their settings and releases too.
-    fn compare_histories(&mut self, now: Nanos, envelope: &Envelope, sender: &Sender) {
-        let leadership = self.election.promised();
-        let diverged = sender.notice.is_some_and(|notice| notice.diverged);
-        self.histories.hear(now, leadership.generation, envelope, diverged, sender.history.end);
-        // A leader announces itself only to its members, so it must answer the others.
-        if self.election.leads()
-            && self.addresses.listed(envelope.from).is_none()
-            && self.histories.encountered(now, envelope.from).is_some()
-            && now >= self.addresses.outsider_notice_at
-        {
-            self.addresses.outsider_notice_at = now.plus(NOTICE_NS);
+    fn other_generation(&self, envelope: &Envelope) -> Option<Generation> {
+        let own = self.election.promised().generation;
+        Some(envelope.leadership.generation).filter(|theirs| *theirs != own && theirs.counter > 0)
+    }
+
+    /// Shows this history's record to a node of another one, wherever that sends from. A node that
+    /// `is_removed` always gets an answer, because it may never have received the list that removes it.
+    fn answer_outsider(
+        &mut self,
+        now: Nanos,
+        envelope: &Envelope,
+        at: SocketAddr,
+        is_removed: bool,
+    ) {
+        let node = envelope.from;
+        let theirs = self.other_generation(envelope).filter(|_| self.speaks_for().is_some());
+        let Some(due) = self.addresses.notice_at.get_mut(usize::from(node.0)) else { return };
+        if now < *due || (theirs.is_none() && !is_removed) {
+            return;
+        }
+        *due = now.plus(NOTICE_NS);
+        self.send_gone(node, at, theirs);
+        // Releases before 0.1.5 listen only to a leader, which announces itself only to its members.
+        if theirs.is_some() && self.election.leads() && self.addresses.listed(node).is_none() {
             let message = Message::Lead { founder: None, covers: false };
-            self.send_envelope(envelope.from, Envelope { from: self.own, leadership, message });
+            self.send_envelope(
+                node,
+                Envelope { from: self.own, leadership: self.election.promised(), message },
+            );
         }
     }
 
-    /// A removed node may never have received the list that removes it.
-    fn notify_if_removed(&mut self, now: Nanos, node: NodeId, at: SocketAddr) {
-        if self.has_removed(node) && now >= self.addresses.removal_notice_at {
-            self.addresses.removal_notice_at = now.plus(NOTICE_NS);
-            let message = Message::Gone { list: self.members.sequence() };
-            let envelope =
-                Envelope { from: self.own, leadership: self.election.promised(), message };
-            self.outputs.push(Output::Send(at, self.datagram(node, envelope)));
+    /// Lost hosts that boot again know none of the members that have replaced them, so the leader
+    /// must speak first.
+    pub(super) fn remind_removed(&mut self, now: Nanos) {
+        let is_forced = self.election.promised().generation.is_forced();
+        if !is_forced || !self.election.leads() || now < self.addresses.reminder_at {
+            return;
         }
+        self.addresses.reminder_at = now.plus(REMINDER_NS);
+        let list = *self.members.list();
+        for member in list.all() {
+            let at = SocketAddr::from(member.control);
+            let is_reused = self.addresses.members.members().any(|it| it.control == member.control);
+            if self.has_removed(member.node()) && !is_reused && !at.ip().is_unspecified() {
+                let theirs = self.histories.encountered(now, member.node()).map(|it| it.generation);
+                self.send_gone(member.node(), at, theirs.or(self.ancestry.last_replaced()));
+            }
+        }
+    }
+
+    fn send_gone(&mut self, node: NodeId, at: SocketAddr, theirs: Option<Generation>) {
+        let list = if self.has_removed(node) { self.members.sequence() } else { Sequence(0) };
+        let message = Message::Gone { list };
+        let envelope = Envelope { from: self.own, leadership: self.election.promised(), message };
+        self.outputs.push(Output::Send(at, self.datagram(node, envelope, theirs)));
     }
 
     /// Believes a notice from this node's generation that refers to a newer list than its own.
@@ -256,10 +322,17 @@ impl Controller {
     }
 
     pub(super) fn send_envelope(&mut self, to: NodeId, envelope: Envelope) {
-        self.send(to, &self.datagram(to, envelope));
+        let theirs = self.histories.encountered(self.now, to).map(|it| it.generation);
+        let datagram = self.datagram(to, envelope, theirs);
+        // A leadership can end before its announcement is sent. Without a notice, the receiver would
+        // take this node for an old release.
+        if self.speaks_for().is_some() || !matches!(envelope.message, Message::Lead { .. }) {
+            self.send(to, &datagram);
+        }
     }
 
-    fn datagram(&self, to: NodeId, envelope: Envelope) -> Datagram {
+    /// `theirs` is the generation of the receiver, if that is known to be another.
+    fn datagram(&self, to: NodeId, envelope: Envelope, theirs: Option<Generation>) -> Datagram {
         let release = Release {
             feature_level: self.levels.supported(),
             service_versions: Some(self.service_versions),
@@ -268,10 +341,12 @@ impl Controller {
         let sender = Sender {
             constants: *self.validator.constants(),
             skipped: self.skips.count(),
-            history: self.history_notice(to),
+            history: self.history_notice(to, theirs),
             release: Some(release),
             notice: Some(Notice {
-                diverged: self.histories.has_diverged(),
+                diverged: self.histories.has_diverged()
+                    || matches!(self.superseded(), Some(Superseded::Restored { .. })),
+                idle: self.histories.activity() < Activity::Serving,
                 ..self.overwrite.notice(self.members.list(), to)
             }),
         };

@@ -11,10 +11,11 @@ use crate::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_
 use crate::forced_recovery::rules::{as_survivor, next_generation};
 use crate::forced_recovery::survivor::Plan;
 use crate::membership::changes::{Changes, MembershipChange};
+use crate::membership::tie_breakers;
 use crate::message::PreVoteReply;
 use crate::output::Output;
 use quorate_base::frame::controls::{GroupControl, Who};
-use quorate_base::frame::levels::{LEVEL_4, OUTPUT_LEVEL};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_7, OUTPUT_LEVEL};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::link::{ControlToCore, Durability};
@@ -88,6 +89,18 @@ impl Controller {
             }
             _ => None,
         }
+    }
+
+    /// Whether this change would make the quorum depend on a process that never leads.
+    #[must_use]
+    pub fn follower_needed_for_quorum(&self, request: &MembershipChange) -> bool {
+        let never_leads = |node| self.overwrite.never_leads(node);
+        let list = self.members.list();
+        let MembershipChange::Promote { node, .. } = *request else { return false };
+        never_leads(node)
+            && !list.votes(node)
+            && self.levels.in_use() >= LEVEL_7
+            && !tie_breakers::has_room(list, never_leads)
     }
 
     /// The leader whose process the driver should watch. There is none while older releases may be
@@ -216,7 +229,7 @@ impl Controller {
                 recency,
                 disk,
             },
-            astray,
+            astray: astray || self.election.is_excluded(),
             always_follower: self.overwrite.modes().always_follower,
             has_marks: self.levels.in_use() >= OUTPUT_LEVEL,
         };
@@ -231,7 +244,8 @@ impl Controller {
         if tail != self.tail() {
             return Err(Refusal::LogChanged);
         }
-        let mut above = self.histories.highest();
+        let awaited = self.waiting.get().map(|wait| wait.theirs.generation);
+        let mut above = self.histories.highest().max(awaited.unwrap_or_default());
         if request.overwrite {
             // The others may have forced a generation without this node, and may not answer now.
             above = above.max(next_generation(self.election.promised().generation, 0));

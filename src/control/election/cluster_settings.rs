@@ -95,6 +95,7 @@ impl Election {
             admitted: false,
             founding: false,
             readmitted: None,
+            copies: false,
             ahead: Some(self.current_term) > self.role(),
         }));
     }

@@ -38,8 +38,10 @@ impl Election {
         let may =
             primary.is_some_and(|primary| primary.alone == self.settings.node && !primary.parted);
         // A node that is not clean may lack committed entries.
-        let able =
-            self.voter_status == VoterStatus::Clean && self.is_electable() && !self.is_outlived();
+        let able = self.voter_status == VoterStatus::Clean
+            && self.is_electable()
+            && !self.is_outlived()
+            && !self.is_suspended;
         let alone = !self.hears(now) && now >= self.held_until && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
             self.solo.asked = true;

@@ -106,6 +106,10 @@ impl Election {
 
     /// Runs the leader's timers.
     pub(super) fn tick_leader(&mut self, now: Nanos) {
+        if self.is_suspended {
+            self.outputs.push_back(Output::ToCore(ControlToCore::GiveUp));
+            return self.lost_quorum(now);
+        }
         self.fail_back(now);
         let electable = self.is_electable();
         let relief = self.has_disk_problem() && now >= self.disk_transfer_at;

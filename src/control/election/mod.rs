@@ -19,7 +19,7 @@
 //!   term. Candidates campaign in turn: by newest log, then priority, then member list order.
 //! * Campaign (`vote.rs`). A majority of clean voters wins. Otherwise every voter must grant its vote
 //!   in the same term, and either all or none of them must be stateless. Bootstrap ("founding") is
-//!   such a unanimous election among stateless nodes.
+//!   such a unanimous election among stateless nodes, none of which has followed a leader.
 //! * Lead (`leader.rs`), until the core loses its quorum, which ends the leadership for good. If a peer
 //!   reports a newer term, the leader campaigns again above that term.
 //! * Transfer (`transfer.rs`). Voters durably reserve their next vote for the target while the leader
@@ -38,6 +38,7 @@
 //! * A follower's core is fenced at the leader's term or a newer one.
 
 mod announce;
+mod bootstrap;
 mod cluster_settings;
 mod crash_hint;
 mod designated_primary;
@@ -85,6 +86,7 @@ use crate::forced_recovery::rules::next_generation;
 use crate::message::{Envelope, Message, VoterStatus};
 use crate::monitor::disk::DiskState;
 use crate::monitor::state_hashes::StateHashes;
+use quorate_base::generations::marked_as_restored;
 use quorate_base::limits::scaled_wait_ns;
 use quorate_base::link::{
     ControlToCore, CoreEvent, CoreToControl, DurabilityLevel, HardState, Recency, SharedWords,
@@ -234,6 +236,10 @@ pub struct Election {
     successor: Generation,
     /// Until when another history is known to serve, so that this node does not campaign.
     held_until: Nanos,
+    /// This node neither votes nor campaigns, because it waits for an operator.
+    is_suspended: bool,
+    /// The highest generation in any message.
+    highest_heard: Generation,
     /// With an empty log this node only votes, because the cluster's data is elsewhere.
     was_set_aside: bool,
     /// The log with which this node entered its generation or started, if that ended in an older one.
@@ -308,6 +314,8 @@ impl Election {
             has_sites: false,
             successor: Generation::default(),
             held_until: Nanos(0),
+            is_suspended: false,
+            highest_heard: Generation::default(),
             was_set_aside: false,
             left_with: None,
             // Each process instance starts at another round, so that replies to an earlier one do not match.
@@ -450,7 +458,7 @@ impl Election {
         self.leader().filter(|_| self.promised() == leadership)
     }
 
-    fn leader(&self) -> Option<NodeId> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         match &self.phase {
             Phase::Leading(_) => Some(self.settings.node),
             Phase::Following { target, .. } => Some(target.leader),
@@ -608,6 +616,7 @@ impl Election {
             admitted: false,
             founding: false,
             readmitted: None,
+            copies: false,
             ahead: false,
         };
         match &mut intent {
@@ -632,6 +641,7 @@ impl Election {
             Intent::Found { .. } => promise.admitted = true,
             Intent::Follow { founder, .. } => {
                 promise.admitted = *founder;
+                promise.copies = !*founder && self.begins_to_copy();
                 let stays = clean && !self.leaves(leadership);
                 promise.may_ack_memory = (stays || *founder) && memory(durability.follower);
             }
@@ -667,6 +677,7 @@ impl Election {
         self.takes_vote(&intent, &promise);
         self.current_term = promise.leadership;
         self.may_ack_memory |= promise.may_ack_memory;
+        self.settings.left |= promise.copies;
         if promise.admitted || promise.readmitted.is_some() {
             self.voter_status = VoterStatus::Clean;
             self.outputs.push_back(Output::ToCore(ControlToCore::Admitted));
@@ -765,6 +776,7 @@ impl Election {
         let memory = self.settings.durability.follower == DurabilityLevel::Memory;
         if self.current_term < target.leadership
             || founder
+            || self.begins_to_copy()
             || (clean && memory && !self.may_ack_memory)
         {
             return self.persist(now, intent, Recency::default());
@@ -818,7 +830,10 @@ impl Election {
         if !core::mem::replace(&mut known.present, true) {
             self.event(Event::Joined { node: from });
         }
-        if !self.is_founded() || leadership.generation == self.current_term.generation {
+        self.highest_heard = self.highest_heard.max(leadership.generation);
+        if leadership.generation == self.current_term.generation
+            || self.is_proposal(leadership, message)
+        {
             self.highest = self.highest.max(leadership);
         }
         if message.is_about_promise() {
@@ -847,9 +862,11 @@ impl Election {
             Message::Canvass { round } => self.on_pre_vote_request(now, index, round),
             Message::Opinion(pre_vote) => self.on_pre_vote_response(index, pre_vote),
             // A stateless node ignores a request addressed to another process instance. That instance may
-            // have voted in the bootstrap election, before the disk was wiped.
+            // have voted in the bootstrap election, before the disk was wiped. It votes in no other election.
             Message::VoteRequest { asked, .. }
-                if !self.is_founded() && asked != self.settings.instance => {}
+                if !self.is_founded()
+                    && (asked != self.settings.instance
+                        || !self.is_proposal(leadership, message)) => {}
             Message::VoteRequest { recency, instance, transfer, .. } => {
                 let candidate = from;
                 let intent =
@@ -901,6 +918,8 @@ impl Election {
         let is_restored = !self.is_founded() && base.generation.counter <= log.generation.counter;
         if base.generation.counter == 0 || is_restored {
             let random = self.settings.generation_random.min(Generation::ABANDONED.random - 1);
+            let random =
+                if log.generation.counter > 0 { marked_as_restored(random) } else { random };
             return Leadership { generation: next_generation(log.generation, random), term };
         }
         Leadership { term, ..base }

@@ -12,7 +12,7 @@ impl Election {
         for (known, life) in self.known.iter_mut().zip(lives) {
             known.instance = *life;
         }
-        if !self.is_busy() && self.phase != Phase::SyncingLog {
+        if !self.is_busy() && self.phase != Phase::SyncingLog && !self.is_copying() {
             self.start_campaign(self.next_leadership(), true);
         }
     }
@@ -70,6 +70,7 @@ impl Election {
         self.failback = Failback::default();
         (self.seen_leader, self.may_not_lead_reported) = (true, true);
         self.blocking_member = None;
+        self.highest_heard = self.current_term.generation;
         // Only a candidate needs the peers' instances, for its vote requests.
         let stands = matches!(
             self.phase,

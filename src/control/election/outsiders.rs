@@ -68,6 +68,18 @@ impl Election {
         self.held_until = until;
     }
 
+    /// While it is suspended, this node does not lead, campaign or vote. It can still follow.
+    pub(crate) const fn suspend(&mut self, is_suspended: bool) {
+        self.is_suspended = is_suspended;
+    }
+
+    /// Whether this node may win no election until it has followed a leader, or an operator forces it.
+    pub(crate) fn is_excluded(&self) -> bool {
+        let is_alone = self.is_voter() && self.settings.voters() == 1;
+        let has_left = self.settings.left && self.voter_status != VoterStatus::Clean;
+        self.is_suspended || (is_alone && (has_left || !self.is_founded()))
+    }
+
     /// Fences the core at the superseding generation, unless another fence or write must end first.
     pub(super) fn enter_successor(&mut self) {
         if self.is_outlived() && !self.is_busy() {

@@ -90,9 +90,9 @@ pub(super) fn advise(
     let count = voters().count();
     let clean_leads = voters().any(|n| is(n, VoterStatus::Clean) && members[n].is_electable());
     let by_quorum = clean > count / 2 && clean_leads;
-    // The configured member list may be out of date. A listed observer that knows the cluster prevents a bootstrap.
+    // The configured member list may be out of date. Any member that knows the cluster prevents a bootstrap.
     let founded = (0..members.len())
-        .filter(|&index| !members[index].voter)
+        .filter(|&index| !members[index].voter || !mutants.has(Mutant::BootstrapFromCopy))
         .any(|index| responses[index].as_ref().is_some_and(is_of_group));
     let founds = stateless == count && !founded && !observer_is_ahead(members, responses);
     let by_all = voters().all(|index| willing(index).is_some())
@@ -135,6 +135,8 @@ pub(super) fn advise(
         .filter(|(recency, _)| *recency > own_recency);
     match ahead {
         Some((recency, from)) if place == 0 && !priority_first => Advice::SyncLog { from, recency },
+        // A bootstrap needs the vote of the node with the newer log.
+        _ if founds && !can_win(own_recency) => Advice::Wait,
         _ => Advice::Campaign { place },
     }
 }
@@ -159,8 +161,8 @@ fn discount_founders(
     let needs_all = voters.all(|of| match of.standing {
         VoterStatus::Clean => of.recency.last.generation < generation,
         VoterStatus::Provisional => true,
-        // Only a clean majority can win beside a stateless voter.
-        VoterStatus::Stateless => false,
+        // Beside a stateless voter, only a cluster that began without a backup can go on.
+        VoterStatus::Stateless => !generation.is_first(),
     });
     let discount = |of: PreVoteReply| match of.standing {
         VoterStatus::Clean if needs_all => {
@@ -232,11 +234,11 @@ impl Election {
 
     pub(super) fn own_pre_vote_response(&self, now: Nanos, round: u64) -> PreVoteReply {
         // A voter with a superseded history does not vote, and an abandoned log counts as empty.
-        let is_out = self.is_voter() && self.superseded_by().is_some();
+        let is_out = self.is_voter() && (self.superseded_by().is_some() || self.is_suspended);
         PreVoteReply {
             round,
             hears: self.backs_leader(now),
-            seen_leader: self.seen_leader,
+            seen_leader: self.seen_leader || self.is_copying() || self.is_suspended,
             standing: if is_out { VoterStatus::Stateless } else { self.voter_status },
             recency: if self.has_abandoned() {
                 Recency::default()
@@ -299,8 +301,10 @@ impl Election {
     pub(super) fn evaluate_pre_vote(&mut self, now: Nanos) {
         self.ask(now);
         let starting = self.is_group_start(now);
-        let outlived =
-            self.is_outlived() || now < self.held_until || self.would_bootstrap_forced_generation();
+        let outlived = self.is_outlived()
+            || self.is_suspended
+            || now < self.held_until
+            || self.would_bootstrap_forced_generation();
         let own = self.own_pre_vote_response(now, self.round);
         // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may
         // know that the cluster has continued.
@@ -308,9 +312,9 @@ impl Election {
         let asks_all = self.voter_status == VoterStatus::Stateless || self.waits_for_observers();
         // After `sync_log_from`, the pre-vote only makes a returning leader announce itself.
         let stands_by = self.has_sites && !self.is_electable();
-        // A sole voter that has seen another node lead has an outdated member list.
-        let is_outdated = self.seen_leader && !self.is_founded() && self.settings.voters() == 1;
-        let only_votes = is_outdated || (self.was_set_aside && self.is_empty());
+        let Phase::PreCandidate(PreCandidate { responses, .. }) = &self.phase else { return };
+        let is_partial = self.may_have_partial_log(responses);
+        let only_votes = is_partial || (self.was_set_aside && self.is_empty());
         let Phase::PreCandidate(pre_candidate) = &mut self.phase else { return };
         pre_candidate.responses[self.own] = Some(own);
         let members = &self.settings.members;
@@ -358,9 +362,9 @@ impl Election {
         }
     }
 
-    /// Whether this empty node has heard of a forced generation. A bootstrap would reuse its id.
+    /// Whether this empty node has heard of a forced generation. The cluster exists, then.
     fn would_bootstrap_forced_generation(&self) -> bool {
-        self.is_empty() && self.highest.max(self.current_term).generation.counter > 1
+        self.is_empty() && self.highest_heard.max(self.current_term.generation).counter > 1
     }
 
     fn is_empty(&self) -> bool {
@@ -633,8 +637,14 @@ mod tests {
 
     #[test]
     fn a_group_is_founded_by_every_voter_or_not_at_all() {
-        let blank = Some(PreVoteReply { standing: VoterStatus::Stateless, ..pre_vote(0, 0) });
+        let blank = Some(PreVoteReply {
+            standing: VoterStatus::Stateless,
+            seen_leader: false,
+            ..pre_vote(0, 0)
+        });
+        let copying = blank.map(|it| PreVoteReply { seen_leader: true, ..it });
         let group = members(&[1; 3]);
+        assert_eq!(all(&group, &[blank, blank, copying]), [Advice::Wait; 3]);
         assert_eq!(all(&group, &[blank, blank, None]), [Advice::Wait; 3]);
         assert_eq!(
             all(&group, &[blank, blank, blank]),

@@ -320,8 +320,9 @@ impl Node {
         }
         if promise.leadership.generation != settings.promised.generation {
             settings.standing = settings.standing.max(VoterStatus::Provisional);
-            settings.left = settings.standing != VoterStatus::Stateless;
+            settings.left |= settings.standing != VoterStatus::Stateless;
         }
+        settings.left |= promise.copies;
         let settled = promise.leadership == settings.promised && promise.readmitted.is_none();
         settings.won_founding =
             if promise.admitted { promise.founding } else { settings.won_founding && settled };

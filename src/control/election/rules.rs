@@ -35,7 +35,7 @@ pub(super) struct Request {
     pub(super) role: Option<Leadership>,
     /// The receiver has a live leader, which is not the candidate and is not transferring its role.
     pub(super) protects_leader: bool,
-    /// The receiver knows that a newer generation has replaced its own.
+    /// The receiver knows that its log may not be that of the real history.
     pub(super) outlived: bool,
 }
 
@@ -99,7 +99,8 @@ pub(super) struct Tally {
     pub(super) clean: usize,
     /// Granted votes of stateless voters.
     pub(super) stateless: usize,
-    /// The candidate's log has an entry of the generation in which it campaigns.
+    /// The candidate's log has an entry of the generation in which it campaigns, or that generation
+    /// began with empty logs.
     pub(super) has_generation: bool,
 }
 
@@ -127,8 +128,9 @@ impl Tally {
         // A majority overlaps every commit quorum, and a clean voter in the overlap still has the
         // entry. So the winner's log has every committed entry (Raft §5.4.1).
         // That does not hold for a restored backup, which may be on only one voter. A candidate has
-        // all of it if it has a later entry, or if every voter has compared logs.
-        let has_backup = self.has_generation || self.granted == self.voters;
+        // all of it if it has a later entry, or if every voter has kept its disk and compared logs.
+        let has_backup =
+            self.has_generation || (self.granted == self.voters && self.stateless == 0);
         if self.own == VoterStatus::Clean && self.clean >= self.quorum && has_backup {
             return Outcome::Majority;
         }

@@ -108,6 +108,7 @@ impl Election {
         (leadership, vote) == (self.current_term, self.vote)
             && (self.may_ack_memory || !may_ack_memory)
             && !admitted
+            && !promise.copies
             && readmitted.is_none()
     }
 
@@ -225,6 +226,7 @@ impl Election {
             admitted: false,
             founding: false,
             readmitted: None,
+            copies: false,
             ahead: true,
         };
         self.reserving = Some(Reservation { promise, by });

@@ -196,7 +196,8 @@ impl Election {
             granted: clean + provisional + stateless,
             clean,
             stateless,
-            has_generation: candidacy.recency.last.generation >= candidacy.leadership.generation,
+            has_generation: candidacy.recency.last.generation >= candidacy.leadership.generation
+                || candidacy.leadership.generation.is_first(),
         };
         self.falsify_tally(&mut tally, provisional);
         tally
@@ -237,7 +238,7 @@ impl Election {
             decided: self.decided,
             role: self.role(),
             protects_leader: self.backs_leader(now) && !leader_consents,
-            outlived: self.is_outlived(),
+            outlived: self.is_outlived() || self.is_suspended || self.is_copying(),
         };
         self.falsify_request(&mut request);
         request

@@ -161,7 +161,7 @@ catalogue! {
         "If it recurs, check the network cards and memory of both hosts.",
     1112 NODE_RECOVERING Warning
         "This node may have lost acknowledged entries: it has no state while others do, or lost power at durability `memory`. It waits for a leader to readmit it."
-        "If there is no leader, start all voters. To complete a restore, run `quorate set-aside` on each node that has kept its data.",
+        "If there is no leader, run `quorate status`, which names the next command.",
     1113 GROUP_BOOTSTRAPPED Info "The cluster was bootstrapped." "",
     1114 CLOCK_JUMPED Warning "The wall clock jumped." "Check the host's time synchronization.",
     1115 TRANSFER_COMPLETED Info "A leadership transfer completed." "",
@@ -178,7 +178,7 @@ catalogue! {
     1120 CATCH_UP_COMPLETED Info "This node caught up and follows the leader's stream again." "",
     1121 CATCH_UP_FAILED Warning
         "Catch-up from one node failed and is retried with the others. Each reason is reported once. A source that merely lacks the entries is reported only if catch-up makes no progress for 5 s."
-        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate recover --discard --all`. Log could not be used: check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, stop it and run `quorate set-aside`.",
+        "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate rejoin`. Log could not be used: check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, run `quorate rejoin`.",
     1122 TRUNCATION_REPORT Warning
         "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
         "If `promised_entries` is not 0, inspect the named file with `quorate-log dump`.",
@@ -262,7 +262,7 @@ catalogue! {
         "",
     1172 REPAIR_FAILED Error
         "A corrupt segment could not be repaired. The node retries, backing off to every 5 seconds."
-        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start and the others have a leader, move its data directory aside. A sole voter needs a backup, or `quorate recover --accept-loss`.",
+        "Bring the other nodes back, or free space. If all have purged the segment, run `quorate snapshot` on another node; if this node does not start and the others have a leader, move its data directory aside. A sole voter needs a backup, or `quorate recover`.",
     1173 REPAIR_DEFERRED Info
         "The corruption is in the newest data. The repair starts once a sync marker covers it."
         "",
@@ -277,16 +277,16 @@ catalogue! {
         "As for Q-1170. Delete the quarantined files when you no longer need them.",
     1180 NEW_CLUSTER_FORCED Warning
         "An operator forced a new generation in which this node is the only voter."
-        "Start or add the other nodes, then run `quorate member promote`. After `quorate site take-over`, the members of this site are promoted automatically.",
+        "Start or add the other nodes, then run `quorate member promote`. After a take-over, the members of this site are promoted automatically.",
     1181 GENERATION_JOINED Warning
-        "A forced or restored generation supersedes this node's. The node stops serving its old history, and joins as an observer. A voter restarts to do so."
-        "Run `quorate member promote` once it has caught up. This is not needed after `quorate site take-over`.",
+        "A forced generation supersedes this node's. The node stops serving its old history, and joins as an observer. A voter restarts to do so."
+        "Run `quorate member promote` once it has caught up. This is not needed after a take-over or `recover --from`.",
     1182 GENERATION_CONFLICT Error
         "The new generation lacks entries that this node may have reported as committed. The node does not follow."
-        "Decide which history is the real one. To give up this node's entries, run `quorate recover --discard`, or `quorate site rejoin` at the site that took over. To keep them, stop the other history and run `quorate recover --overwrite`.",
+        "Decide which history is the real one. To give up this node's entries, run `quorate rejoin`. To keep them, stop the other history and run `quorate recover --overwrite`.",
     1183 FEW_VOTERS Warning
         "The current voters are not a majority of the former voters. Repeated every minute."
-        "Run `quorate member promote` for the other nodes. After `quorate site take-over`, only start the other members of this site, which are promoted automatically.",
+        "Run `quorate member promote` for the other nodes. After a take-over, only start the other members of this site, which are promoted automatically.",
     1184 LOG_DISCARDED Info
         "An operator discarded this node's divergent entries or its whole log. Q-1122 follows."
         "",
@@ -350,13 +350,13 @@ catalogue! {
         "Check that Q-1117 follows, and check the disk unless you have moved the directory. Without a leader, start all voters.",
     1231 SYNCED_ENTRIES_LOST Error
         "At start: this node is the only voter, and lacks entries that it had synced. It changes nothing and exits with code 3."
-        "Put the files back, restore a backup, or run `quorate recover --accept-loss`.",
+        "Put the files back, restore a backup, or run `quorate recover`.",
     1232 LOSS_ACCEPTED Warning
-        "An operator ran `quorate recover --accept-loss`. The event names the last entry that was kept."
+        "An operator has accepted the loss of synced entries. The event names the last entry that was kept."
         "Reconcile the later commands with the clients.",
     1233 RESTORE_UNDONE Error
-        "This node was restored to a point, but its leader still has the later entries. This node may be unable to catch up."
-        "To undo those entries, stop each node, restore again, and run `quorate set-aside` on every other node. To keep them, run `quorate set-aside` on this node.",
+        "This node was restored to a point, but the cluster still has the later entries. The node refuses to join. Repeated every minute."
+        "To undo those entries, stop all nodes and run `quorate recover --from`. To keep them, run `quorate rejoin` on this node.",
     1240 EVENTS_DROPPED Warning
         "Events were dropped because an output was blocked or failing."
         "Check the named output. The other outputs may have the events.",
@@ -469,7 +469,7 @@ catalogue! {
         "`DELTACONTROL_SLAVE_STARTUPOVERWRITE` is set but has no effect, for the reason in the text."
         "Remove the variable.",
     1373 LOG_OVERWRITTEN Warning
-        "A start-up overwrite or `site rejoin` makes this node discard entries that may have been acknowledged. Q-1122 follows."
+        "A start-up overwrite, `recover --from` or `rejoin --site` makes this node discard entries that may have been acknowledged. Q-1122 follows."
         "Inspect the entries in `quarantine/` with `quorate-log loss`.",
     1374 RECOVERY_FAILED Error
         "A confirmed recovery, a start-up overwrite or the resulting discard failed. The node starts again."
@@ -488,7 +488,13 @@ catalogue! {
         "Check that one has stopped.",
     1422 HISTORY_SUPERSEDED Error
         "Another history serves in place of this node's, and the node has not joined it. It refuses commands, queries and subscribers. Repeated every minute."
-        "If this node has the real data, stop the other history. Otherwise let the node reach that history's leader, and run `quorate recover --discard` if it does not join.",
+        "If this node has the real data, stop the other history and run `quorate recover` here. Otherwise run `quorate rejoin`.",
+    1423 LOGS_INCOMPLETE Error
+        "Every voter answers, but too few have a complete log to elect a leader. They have got new disks, and have not finished copying. Repeated every minute."
+        "Run `quorate recover` on the node with the longest log, or `quorate recover --from` with an old data directory or a backup.",
+    1424 MEMBER_DISCARDED Warning
+        "On the leader: a member has discarded entries in order to follow this history. The event counts them and their commands."
+        "Print them on that member with `quorate-log loss`, and reconcile them with the clients.",
     1460 SITE_SWITCH_BEGUN Info
         "A site switch has begun."
         "",

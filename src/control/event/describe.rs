@@ -67,8 +67,7 @@ describe! { Event:
         else { "may have lost acknowledged entries" };
     Self::VoterKeptData { node } => NODE_RECOVERING { stateless: true, peer: node }
         "node {node} has kept its data, and this node is empty or restored, so no leader can be \
-         elected. To complete a restore, stop node {node} and run `quorate set-aside` there. \
-         Otherwise that node may have the only copy of the data; see `quorate recover`";
+         elected. That node may have the only copy of the data; `quorate status` names the next command";
     Self::Readmitted => NODE_READMITTED {} "this node was readmitted as a voter";
     Self::Updated { control, before, now } => SETTING_CHANGED {
         setting: control.name(), value: control.text(now.value), before: control.text(*before),
@@ -104,9 +103,8 @@ describe! { Event:
         { position: position, entry: sequence, to: bound }
         "the cluster continued without this node's entries after {sequence}, at position {position}. \
          This node may have reported them as committed up to {bound}, so it does not follow. If \
-         the cluster's history is the real one, run `quorate recover --discard` here, or `quorate \
-         site rejoin` at the site that took over. If it came from a mistake, stop it and run \
-         `quorate recover --overwrite` here";
+         the cluster's history is the real one, run `quorate rejoin` here. If it came from a \
+         mistake, stop it and run `quorate recover --overwrite` here";
     Self::StateHashMismatch { sequence, own, majority } => STATE_HASH_MISMATCH {
         entry: sequence, state_hash: format!("{own:016x}"), majority_hash: format!("{majority:016x}")
     } "the state hash after entry {sequence} is {own:016x}, but the majority has {majority:016x}; \

@@ -390,7 +390,7 @@ impl fmt::Display for CatchUpFailure {
             Self::OtherGeneration => {
                 "this node's log is from another generation, and retention has deleted the point \
                  where the logs diverge. If the leader's history is the real one, run `quorate \
-                 recover --discard --all`"
+                 rejoin`"
             }
             Self::Refused => {
                 "that node's log could not be used, for example because it is empty or from \

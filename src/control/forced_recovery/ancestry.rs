@@ -27,14 +27,26 @@ impl Ancestry {
     /// Whether an operator has put the history of `own` in the place of `other`.
     #[must_use]
     pub fn replaces(&self, own: Generation, other: Generation) -> bool {
-        let ends = |Succession { from, to }: &Succession| {
-            let is_skipped = from.counter < other.counter && other.counter < to.counter;
-            to.is_forced() && (*from == other || is_skipped)
-        };
         // The log does not show the origin below feature level 4, or after very many terms.
         let is_unknown = own.is_forced() && self.0.iter().all(|known| known.to != own);
-        own.outranks(other) && (is_unknown || self.0.iter().any(ends))
+        own.outranks(other) && (is_unknown || self.0.iter().any(|it| ends(it, other)))
     }
+
+    /// The generation before the newest one.
+    pub(crate) fn last_replaced(&self) -> Option<Generation> {
+        self.0.last().map(|it| it.from)
+    }
+
+    /// Whether the operator has replaced `other` whatever it holds, which a skipped counter records.
+    #[must_use]
+    pub fn overwrites(&self, other: Generation) -> bool {
+        self.0.iter().any(|it| ends(it, other) && it.to.counter - 1 > it.from.counter)
+    }
+}
+
+fn ends(Succession { from, to }: &Succession, other: Generation) -> bool {
+    let is_skipped = from.counter < other.counter && other.counter < to.counter;
+    to.is_forced() && (*from == other || is_skipped)
 }
 
 impl FromIterator<Succession> for Ancestry {

@@ -28,7 +28,7 @@ pub enum Order {
     /// higher than `above`.
     Recover { by: String, request: Request, tail: Position, above: Generation },
     /// The start-up overwrite, whose use is already recorded.
-    Overwrite,
+    Overwrite { above: Generation },
     /// The generation led by `leader` overwrites this node's log. `by` is the operator, if the
     /// request was made on this node.
     Discard { leader: NodeId, conflict: Conflict, by: Option<String> },
@@ -39,7 +39,7 @@ pub enum Order {
 pub struct Survivor {
     pub node: NodeId,
     pub pre_vote: PreVoteReply,
-    /// An earlier recovery was interrupted here.
+    /// It takes part in no election: it waits for an operator, or an earlier recovery was interrupted.
     pub astray: bool,
     pub always_follower: bool,
     /// The group has reached the feature level of the member list's marks.
@@ -147,7 +147,8 @@ pub fn overwrite_list(
     }))
 }
 
-pub(crate) fn is_only_voter(list: &MemberList, own: NodeId) -> bool {
+#[must_use]
+pub fn is_only_voter(list: &MemberList, own: NodeId) -> bool {
     list.members().all(|member| member.is_voter() == (member.node() == own))
 }
 
@@ -157,6 +158,7 @@ fn rejoining(observer: &ListedMember, priority: u8) -> ListedMember {
 
 /// Flags of announcements, pre-vote responses and leader announcements. Older releases ignore them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[allow(clippy::struct_excessive_bools)] // independent flags
 pub(crate) struct Notice {
     /// The sender never leads, whatever its priority.
     pub(crate) never_leads: bool,
@@ -164,6 +166,8 @@ pub(crate) struct Notice {
     pub(crate) overwrites: bool,
     /// The sender's log has diverged from its leader's. Only announcements carry this.
     pub(crate) diverged: bool,
+    /// The sender's history has taken no command since it started. Only announcements carry this.
+    pub(crate) idle: bool,
 }
 
 impl Notice {
@@ -172,6 +176,8 @@ impl Notice {
     const NEVER_LEADS: u16 = 32;
     // A leader's announcement uses this bit for another purpose.
     const DIVERGED: u16 = 256;
+    // So does a pre-vote response with this one.
+    const IDLE: u16 = 8;
 
     const fn fits(message: &Message) -> bool {
         matches!(message, Message::Announce(_) | Message::Opinion(_) | Message::Lead { .. })
@@ -180,8 +186,9 @@ impl Notice {
     /// Adds the flags to the encoding of `message`, if that kind of message has them.
     pub(crate) fn write(self, message: &Message, datagram: &mut ControlDatagram) {
         if Self::fits(message) {
-            let diverged = self.diverged && matches!(message, Message::Announce(_));
-            let flags = (u16::from(diverged) * Self::DIVERGED)
+            let announces = matches!(message, Message::Announce(_));
+            let flags = (u16::from(self.diverged && announces) * Self::DIVERGED)
+                | (u16::from(self.idle && announces) * Self::IDLE)
                 | (u16::from(self.overwrites) * Self::OVERWRITES)
                 | (u16::from(self.never_leads) * Self::NEVER_LEADS);
             datagram.flags.set(datagram.flags.get() | flags);
@@ -194,6 +201,7 @@ impl Notice {
         Self::fits(message).then_some(Self {
             never_leads: flags & Self::NEVER_LEADS != 0,
             overwrites: flags & Self::OVERWRITES != 0,
+            idle: flags & Self::IDLE != 0 && matches!(message, Message::Announce(_)),
             diverged: flags & Self::DIVERGED != 0 && matches!(message, Message::Announce(_)),
         })
     }

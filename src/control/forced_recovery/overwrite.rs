@@ -9,10 +9,11 @@
 use crate::election::{Election, Member};
 use crate::event::{CatchUpFailure, Event};
 use crate::forced_recovery::online::{Conflict, Encounter, Notice, Reaction, is_only_voter};
+use crate::forced_recovery::precedence::Activity;
 use crate::message::{Envelope, Message, VoterStatus};
-use crate::monitor::histories::Served;
 use crate::monitor::view::View;
 use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::generations::{Discarded, RestoredPoint, Wait};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{CoreEvent, CoreToControl};
 use quorate_base::mutants::{Mutant, Mutants};
@@ -36,8 +37,12 @@ pub struct Modes {
     pub discarded_for: Option<Generation>,
     /// An operator has set data of this node aside, so it never creates an empty cluster.
     pub was_set_aside: bool,
-    /// How long the node's history has served. A forced recovery continues that history.
-    pub served: Option<Served>,
+    /// An operator's recovery makes the new history count as serving from its start.
+    pub activity: Activity,
+    /// The driver reads this and the next two from the data directory at each start.
+    pub wait: Option<Wait>,
+    pub restored: Option<RestoredPoint>,
+    pub unreported: Option<Discarded>,
 }
 
 /// The node's state when a message arrives.
@@ -58,16 +63,16 @@ pub struct Overwrite {
     own: NodeId,
     modes: Modes,
     settle_ns: u64,
-    /// By node id, including this node.
-    never_leads: [bool; NODES_MAX],
+    /// By node id, including this node. `None` until the node has said it.
+    never_leads: [Option<bool>; NODES_MAX],
     conflict: Option<Conflict>,
     mutants: Mutants,
 }
 
 impl Overwrite {
     pub(crate) fn new(own: NodeId, modes: Modes, leader_timeout_ns: u64, mutants: Mutants) -> Self {
-        let mut never_leads = [false; NODES_MAX];
-        never_leads[usize::from(own.0)] = modes.always_follower;
+        let mut never_leads = [None; NODES_MAX];
+        never_leads[usize::from(own.0)] = Some(modes.always_follower);
         let settle_ns = (SETTLE_TIMEOUTS * leader_timeout_ns).max(SETTLE_NS_MIN);
         Self { own, modes, settle_ns, never_leads, conflict: None, mutants }
     }
@@ -83,7 +88,11 @@ impl Overwrite {
 
     #[must_use]
     pub fn never_leads(&self, node: NodeId) -> bool {
-        self.never_leads.get(usize::from(node.0)) == Some(&true)
+        self.says_it_never_leads(node) == Some(true)
+    }
+
+    pub(crate) fn says_it_never_leads(&self, node: NodeId) -> Option<bool> {
+        *self.never_leads.get(usize::from(node.0))?
     }
 
     /// `members` as elections must see them: a node that never leads has priority 0. Candidates
@@ -100,14 +109,14 @@ impl Overwrite {
         let marked = list.find(to).is_some_and(|to| to.solo & ListedMember::OVERWRITTEN != 0);
         let overwrites = marked
             || (self.mutants.has(Mutant::OverwriteUnmarked) && is_only_voter(list, self.own));
-        Notice { never_leads: self.never_leads(self.own), overwrites, diverged: false }
+        Notice { never_leads: self.never_leads(self.own), overwrites, diverged: false, idle: false }
     }
 
     /// Records whether another member may lead. Returns whether the electorate has changed.
     pub(crate) fn record_eligibility(&mut self, from: NodeId, notice: Notice) -> bool {
         let known = self.never_leads.get_mut(usize::from(from.0)).filter(|_| from != self.own);
         known.is_some_and(|known| {
-            core::mem::replace(known, notice.never_leads) != notice.never_leads
+            known.replace(notice.never_leads).unwrap_or(false) != notice.never_leads
         })
     }
 
@@ -116,6 +125,7 @@ impl Overwrite {
             CoreToControl::Event(CoreEvent::KeepsLog { .. }) => {
                 self.conflict = Some(Conflict::ExtraEntries);
             }
+            CoreToControl::Event(CoreEvent::Diverged { .. }) => self.on_unusable_log(),
             // The conflict was with another leader.
             CoreToControl::Fenced { .. } => self.conflict = None,
             CoreToControl::Entered { leads, .. } => {
@@ -128,8 +138,12 @@ impl Overwrite {
     }
 
     pub(crate) fn on_catch_up(&mut self, event: &Event) {
-        if let Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } = event {
-            self.conflict.get_or_insert(Conflict::UnknownPoint);
+        match event {
+            Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } => {
+                self.on_unusable_log()
+            }
+            Event::CatchUpStarted { .. } => self.conflict = None,
+            _ => {}
         }
     }
 

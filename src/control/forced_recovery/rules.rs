@@ -45,11 +45,10 @@ pub enum OverrideRefusal {
         "node {0} is in contact with a leader, so no recovery is needed; start this node, and it rejoins"
     )]
     Led(NodeId),
-    /// The named peer has a leader that this node cannot follow: an interrupted recovery left it in an unopened generation.
+    /// The named peer has a leader that this node cannot follow.
     #[error(
-        "node {0} is in contact with a leader, but this node cannot rejoin because an earlier \
-         recovery was interrupted here. If that leader has the real history, run `quorate recover \
-         --discard --all` here"
+        "node {0} is in contact with a leader that this node cannot follow. If that leader has the \
+         real history, run `quorate rejoin` here. Otherwise stop its nodes first"
     )]
     Astray(NodeId),
     /// The named peer is reachable but sends no valid response.
@@ -198,7 +197,7 @@ pub fn may_give_up(said: &[(NodeId, PreVoteReply)]) -> Result<NodeId, OverrideRe
 }
 
 /// Checks that the cluster needs a forced recovery on `own`. `said` has the pre-vote responses of the reachable
-/// peers. `astray` means that an interrupted recovery keeps this node out of the peers' generation.
+/// peers. `astray` means that this node takes part in no election until an operator acts.
 ///
 /// # Errors
 /// The cluster can continue without a recovery, or another node is better suited to it.
@@ -213,7 +212,7 @@ pub fn is_needed(
         return Err(OverrideRefusal::Stateless(node));
     }
     let members = members(list);
-    if members.iter().all(|member| !member.voter || member.node == node) {
+    if !astray && members.iter().all(|member| !member.voter || member.node == node) {
         return Err(OverrideRefusal::Alone(node));
     }
     if let Some((led, _)) = said.iter().find(|(_, pre_vote)| pre_vote.hears) {

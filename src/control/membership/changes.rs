@@ -182,6 +182,8 @@ struct PendingChange {
     /// The leader started this request itself, to promote a returning node or to log addresses.
     automatic: bool,
     site_edit: Option<SiteEdit>,
+    /// A demoted node keeps its priority, and is marked as spare.
+    marks_spare: bool,
     /// The commit position when this round of catching up began, and when the round ends.
     round: (Option<Commit>, Nanos),
 }
@@ -189,7 +191,16 @@ struct PendingChange {
 impl PendingChange {
     const fn new(now: Nanos, request: MembershipChange, patience_ns: u64, automatic: bool) -> Self {
         let (until, round) = (now.plus(patience_ns), (None, now));
-        Self { request, until, again_at: now, proposed: None, automatic, site_edit: None, round }
+        Self {
+            request,
+            until,
+            again_at: now,
+            proposed: None,
+            automatic,
+            site_edit: None,
+            marks_spare: false,
+            round,
+        }
     }
 }
 
@@ -211,6 +222,8 @@ pub struct Changes {
     logs_addresses: bool,
     /// The last marked observer whose promotion was tried, and when to try the next.
     rejoining: (Option<NodeId>, Nanos),
+    /// The list for which the vote of a tie-breaker was last changed, and when to try that again.
+    adjusting: (Sequence, Nanos),
     number: u64,
     status: ChangeProgress,
     outputs: VecDeque<ChangeOutput>,
@@ -232,6 +245,7 @@ impl Changes {
             readdressed: None,
             logs_addresses: false,
             rejoining: (None, Nanos(0)),
+            adjusting: (Sequence(0), Nanos(0)),
             number: 0,
             status: ChangeProgress::Done,
             outputs: VecDeque::new(),
@@ -287,6 +301,10 @@ impl Changes {
     #[must_use]
     pub fn list(&self) -> &MemberList {
         if self.now.list.is_empty() { &self.configured } else { &self.now.list }
+    }
+
+    pub(crate) const fn configured(&self) -> &MemberList {
+        &self.configured
     }
 
     /// The entry that holds the list; 0 if the log has none.
@@ -537,6 +555,18 @@ impl Changes {
         }
     }
 
+    /// Starts a change from `tie_breakers`. One that fails leaves time for the other automatic ones.
+    pub(crate) fn adjust_tie_breakers(&mut self, now: Nanos, request: MembershipChange) {
+        let (list, again_at) = self.adjusting;
+        if self.asked.is_none() && (list != self.sequence() || now >= again_at) {
+            self.adjusting = (self.sequence(), now.plus(2 * REJOIN_NS));
+            self.asked = Some(PendingChange {
+                marks_spare: true,
+                ..PendingChange::new(now, request, REJOIN_NS, true)
+            });
+        }
+    }
+
     pub(crate) fn request_automatically(&mut self, now: Nanos, request: MembershipChange) {
         self.asked = Some(PendingChange::new(now, request, REJOIN_NS, true));
     }
@@ -656,11 +686,17 @@ impl Changes {
                     let record = record.with(role, member.priority);
                     match after_s.filter(|_| *node == member.node) {
                         Some(seconds) => record.may_go_on_after(seconds),
+                        None if record.solo == ListedMember::SPARE => record,
                         None => record.agreed(Solo::No),
                     }
                 }
                 MembershipChange::Promote { node, .. } if *node == member.node => {
                     record.with(role, member.priority).agreed(Solo::No)
+                }
+                MembershipChange::Demote(node)
+                    if *node == member.node && self.asked.is_some_and(|it| it.marks_spare) =>
+                {
+                    ListedMember { solo: ListedMember::SPARE, ..record.with(role, record.priority) }
                 }
                 _ => record.with(role, member.priority),
             });

@@ -11,6 +11,7 @@
 //! * A node is promoted only if it is clean and has acknowledged the committed log.
 
 pub(crate) mod changes;
+pub mod tie_breakers;
 
 use crate::election::Member;
 use quorate_base::limits::NODES_MAX;

@@ -1,4 +1,4 @@
-//! Tracks the nodes that do not share this node's history and how long that history has served, and
+//! Tracks the nodes that do not share this node's history and how active that history is, and
 //! detects a split brain: two generations that both have a leader.
 //!
 //! A leader keeps announcing itself to every member that does not follow it, so each side hears the
@@ -6,7 +6,8 @@
 //! (`forced_recovery/precedence.rs`), or if they have different `[group]` settings.
 
 use crate::event::{CatchUpFailure, Event};
-use crate::message::{Envelope, Message, PreVoteReply};
+use crate::forced_recovery::precedence::{Activity, HistoryNotice};
+use crate::message::{Announce, Envelope, Message, PreVoteReply};
 use crate::output::Report;
 use quorate_base::generations::Superseded;
 use quorate_base::limits::NODES_MAX;
@@ -44,14 +45,6 @@ pub(crate) struct Encountered {
     at: Nanos,
 }
 
-/// How long a history had served at a time on this node's monotonic clock. Followers adopt it from
-/// their leader, so it starts again only when all nodes do.
-#[derive(Clone, Copy, Debug)]
-pub struct Served {
-    ns: u64,
-    at: Nanos,
-}
-
 /// The time during which a rival has been heard.
 #[derive(Clone, Copy, Debug)]
 struct Overlap {
@@ -68,41 +61,59 @@ pub struct Histories {
     apart: [Option<(Apart, Nanos)>; NODES_MAX],
     /// By node id.
     encountered: [Option<Encountered>; NODES_MAX],
-    served: Option<Served>,
+    /// By node id: the last announcement, and its time.
+    announced: [Option<(Announce, Nanos)>; NODES_MAX],
+    /// The end of the longest log that a peer in this generation has announced.
+    longest: Position,
+    activity: Activity,
+    /// On a leader: the end of its term start, and how many commands it had applied up to there.
+    inherited: Option<(Position, u64)>,
     overlap: Option<Overlap>,
     reported: Option<Nanos>,
     /// The highest generation in any message, even if it has no entries yet.
     highest: Generation,
-    /// The last leader of another generation.
-    other_leader: Option<(NodeId, Encountered)>,
+    /// The last notice of a history that this node does not follow, and its time.
+    other_leader: Option<(HistoryNotice, Nanos)>,
     /// When to report next that this node's history is superseded.
     superseded_report_at: Option<Nanos>,
 }
 
 impl Histories {
-    pub(crate) fn new(leader_timeout_ns: u64, served: Option<Served>) -> Self {
-        Self { leader_timeout_ns, served, ..Self::default() }
+    pub(crate) fn new(leader_timeout_ns: u64, activity: Activity) -> Self {
+        Self { leader_timeout_ns, activity, ..Self::default() }
     }
 
-    pub(crate) const fn served(&self) -> Option<Served> {
-        self.served
+    #[must_use]
+    pub const fn activity(&self) -> Activity {
+        self.activity
     }
 
-    /// `None` if this node has had no leader since it started.
-    pub(crate) fn served_ns(&self, now: Nanos) -> Option<u64> {
-        self.served.map(|served| served.ns.saturating_add(now.since(served.at)))
+    pub(crate) fn raise_activity(&mut self, activity: Activity) {
+        self.activity = self.activity.max(activity);
     }
 
-    /// Records that this node's history has served for at least `ns`.
-    pub(crate) fn serve(&mut self, now: Nanos, ns: u64) {
-        if self.served_ns(now) < Some(ns) {
-            self.served = Some(Served { ns, at: now });
+    /// Only a leader can tell a new command from an old one. Its followers adopt its activity.
+    pub(crate) fn count_commands(&mut self, commands: u64, applied: Position) {
+        match &mut self.inherited {
+            Some((end, inherited)) if applied <= *end => *inherited = commands,
+            Some((_, inherited)) if commands > *inherited => self.activity = Activity::Serving,
+            _ => {}
         }
     }
 
     /// This node leaves its history.
     pub(crate) const fn leave(&mut self) {
-        self.served = None;
+        self.activity = Activity::Starting;
+        self.inherited = None;
+    }
+
+    pub(crate) fn announced(&self, now: Nanos, node: NodeId) -> Option<Announce> {
+        let (announce, at) = (*self.announced.get(usize::from(node.0))?)?;
+        self.is_recent(now, at).then_some(announce)
+    }
+
+    pub(crate) const fn longest(&self) -> Position {
+        self.longest
     }
 
     /// What is known of `node`, if it is in another generation.
@@ -112,7 +123,7 @@ impl Histories {
 
     /// Whether `node` leads another generation.
     pub(crate) fn leads(&self, now: Nanos, node: NodeId) -> bool {
-        self.other_leader(now).is_some_and(|(leader, _)| leader == node)
+        self.other_leader(now).is_some_and(|notice| notice.leader == node)
     }
 
     /// Whether this node cannot follow its leader until an operator acts.
@@ -132,9 +143,19 @@ impl Histories {
         self.highest
     }
 
-    /// A node that leads another generation.
-    pub(crate) fn other_leader(&self, now: Nanos) -> Option<(NodeId, Encountered)> {
-        self.other_leader.filter(|(_, it)| self.is_recent(now, it.at))
+    /// The notice of a history that has a leader, and that this node does not follow.
+    pub(crate) fn other_leader(&self, now: Nanos) -> Option<HistoryNotice> {
+        let (notice, at) = self.other_leader?;
+        self.is_recent(now, at).then_some(notice)
+    }
+
+    pub(crate) const fn hear_other_leader(&mut self, now: Nanos, notice: HistoryNotice) {
+        self.other_leader = Some((notice, now));
+    }
+
+    /// The leader cannot continue this node's log.
+    pub(crate) const fn diverge(&mut self) {
+        self.diverged = true;
     }
 
     /// The other side of a split brain.
@@ -146,6 +167,11 @@ impl Histories {
 
     pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
         self.diverged = notification.diverged().unwrap_or(self.diverged);
+        match *notification {
+            CoreToControl::Entered { leads: true, tail, .. } => self.inherited = Some((tail.0, 0)),
+            CoreToControl::Fenced { .. } => self.inherited = None,
+            _ => {}
+        }
     }
 
     pub(crate) fn on_catch_up(&mut self, event: &Event) {
@@ -153,25 +179,32 @@ impl Histories {
             Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } => {
                 self.diverged = true;
             }
-            Event::CaughtUp { .. } => self.diverged = false,
+            Event::CatchUpStarted { .. } | Event::CaughtUp { .. } => self.diverged = false,
             _ => {}
         }
     }
 
-    /// Records a peer's message. `diverged` is the flag of an announcement, and `end` that of a
-    /// leader's log.
+    /// Records a peer's message. `diverged` is the flag of an announcement.
     pub(crate) fn hear(
         &mut self,
         now: Nanos,
         own: Generation,
         envelope: &Envelope,
         diverged: bool,
-        end: Position,
+        notice: Option<HistoryNotice>,
     ) {
         let (node, generation) = (envelope.from, envelope.leadership.generation);
         let Some(apart) = self.apart.get_mut(usize::from(node.0)) else { return };
         let encountered = &mut self.encountered[usize::from(node.0)];
         self.highest = self.highest.max(generation);
+        // That leader has left its history since.
+        self.other_leader.take_if(|(it, _)| it.leader == node && it.log.generation != generation);
+        if let Message::Announce(announce) = envelope.message {
+            self.announced[usize::from(node.0)] = Some((announce, now));
+            if generation == own {
+                self.longest = self.longest.max(announce.holds);
+            }
+        }
         // A node without state has no generation yet.
         if generation == own || generation.counter == 0 || own.counter == 0 {
             if let Message::Announce(_) = envelope.message {
@@ -181,17 +214,20 @@ impl Histories {
         }
         let is_abandoned = generation.is_abandoned();
         *apart = Some((if is_abandoned { Apart::Abandoned } else { Apart::OtherGeneration }, now));
-        let end = match envelope.message {
-            Message::Lead { .. } => end,
-            Message::Announce(announce) => announce.holds,
-            _ => encountered.map_or(end, |before| before.end),
+        let end = match (envelope.message, notice) {
+            (_, Some(notice)) => notice.log.end,
+            (Message::Announce(announce), _) => announce.holds,
+            _ => encountered.map(|before| before.end).unwrap_or_default(),
         };
-        let heard = *encountered.insert(Encountered { generation, end, at: now });
-        if let Message::Lead { .. } = envelope.message {
-            self.other_leader = Some((node, heard));
+        *encountered = Some(Encountered { generation, end, at: now });
+        if let Some(notice) = notice {
+            self.hear_other_leader(now, notice);
         }
-        if let Message::Lead { .. } | Message::Opinion(PreVoteReply { hears: true, .. }) =
-            envelope.message
+        if notice.is_some()
+            || matches!(
+                envelope.message,
+                Message::Lead { .. } | Message::Opinion(PreVoteReply { hears: true, .. })
+            )
         {
             let first = self.overlap.map_or(now, |overlap| overlap.first);
             self.overlap = Some(Overlap { rival: Rival { node, generation }, first, last: now });
@@ -224,7 +260,8 @@ impl Histories {
             self.superseded_report_at = None;
             return None;
         };
-        let wait_ns = if why.generation().is_abandoned() { 0 } else { self.memory_ns() };
+        let is_final = matches!(why, Superseded::Abandoned(_) | Superseded::Restored { .. });
+        let wait_ns = if is_final { 0 } else { self.memory_ns() };
         let at = self.superseded_report_at.get_or_insert(now.plus(wait_ns));
         (now >= *at).then(|| {
             *at = now.plus(REPORT_NS);
@@ -258,7 +295,7 @@ mod tests {
         seconds: u64,
         led: bool,
     ) -> Vec<(u64, Report)> {
-        let mut histories = Histories::new(Nanos::SECOND, None);
+        let mut histories = Histories::new(Nanos::SECOND, Activity::Starting);
         let leadership = Leadership { generation, term: Term(1) };
         let step = |second| {
             let now = Nanos(second * Nanos::SECOND);
@@ -268,7 +305,7 @@ mod tests {
                     OWN,
                     &Envelope { from: NodeId(1), leadership, message },
                     false,
-                    Position(0),
+                    None,
                 );
             }
             Some((second, histories.tick(now, led.then_some(OWN))?))

@@ -52,7 +52,7 @@ pub enum SwitchRefusal {
     NoMajority { site: SiteName, answering: usize, needed: usize },
     #[error(
         "node {1} of site {0} has not joined this generation. If this site has the real \
-         history, run `quorate site rejoin {0}`"
+         history, run `quorate rejoin --site {0}`"
     )]
     OtherHistory(SiteName, NodeId),
     #[error("the disk of node {0} is full or stalled; free space there, or repair the disk")]

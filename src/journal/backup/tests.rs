@@ -621,7 +621,7 @@ fn a_power_loss_anywhere_leaves_no_half_backup_and_no_half_log() {
             match start(&to, group).map(|node| node.tail) {
                 Ok(tail) => assert!(empty || tail.position == limit, "after {changes}: {tail:?}"),
                 Err(error) => {
-                    assert!(!done && error.to_string().contains("run `quorate restore` again"));
+                    assert!(!done && error.to_string().contains("repeat the command"));
                     let again = restore(&backup, &to, &restoring(group), &mut |_| Ok(()));
                     assert_eq!(again.unwrap().end.position, limit);
                     assert_eq!(start(&to, group).unwrap().tail.position, limit);

@@ -226,7 +226,7 @@ pub enum RecoveryError {
         "durable log entries are damaged, and were left unchanged:{}\nStart the node while a peer \
          that has these entries is running, or empty the data directory to copy everything from \
          the cluster. If this node is the only voter, do not empty it: restore a backup, or run \
-         `quorate recover --accept-loss`",
+         `quorate recover`",
         super::indented(ranges)
     )]
     Damage {
@@ -239,7 +239,7 @@ pub enum RecoveryError {
     #[error(
         "synced log entries after entry {last} (position {end}) are lost: {evidence}. Clients may \
          have had replies for them, so a node that is the only voter does not start. Put the files \
-         back, restore a backup, or run `quorate recover --accept-loss`"
+         back, restore a backup, or run `quorate recover`"
     )]
     #[non_exhaustive]
     SyncedEntriesLost {
@@ -278,9 +278,9 @@ pub enum RecoveryError {
 
 fn foreign_file_advice(name: &str) -> &'static str {
     if name == RESTORE_MARK {
-        "a restore into this directory was interrupted; run `quorate restore` again"
+        "a restore into this directory was interrupted; repeat the command"
     } else if name == SET_ASIDE_MARK {
-        "moving the old data aside was interrupted; run `quorate restore` or `quorate set-aside` again"
+        "moving the old data aside was interrupted; repeat the command"
     } else {
         "not a file of this node; move it out of the data directory, or choose another directory"
     }

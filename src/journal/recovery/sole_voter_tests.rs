@@ -113,7 +113,7 @@ fn sole_voter_starts_only_after_the_loss_is_accepted() {
         lose(&rig);
         let changes = rig.disk.changes();
         let refusal = start(&mut rig, ALONE).expect_err("it lacks synced entries").to_string();
-        assert!(refusal.contains("--accept-loss"), "loss {number}: {refusal}");
+        assert!(refusal.contains("`quorate recover`"), "loss {number}: {refusal}");
         assert!(matches!(accept(&mut rig, ONE_OF_MANY), Err(AcceptError::NotAlone)));
         assert_eq!(rig.disk.changes(), changes, "loss {number}: a refusal writes nothing");
         let loss = accept(&mut rig, ALONE).unwrap().unwrap();

@@ -1,7 +1,7 @@
 //! The `parting` file: records where this node's log diverges from the cluster's, when the node
 //! will not discard its suffix without an operator.
 //!
-//! It is one line of text, read once by `quorate recover --discard`. Every start of the node removes
+//! It is one line of text, read once by `quorate rejoin`. Every start of the node removes
 //! the file, and the divergence point is then determined again.
 
 use std::io;

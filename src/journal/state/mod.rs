@@ -2,6 +2,7 @@
 
 pub mod description;
 pub mod divergence;
+pub mod history_notes;
 pub mod node_state;
 pub mod recorded_end;
 pub mod replay_hashes;

@@ -94,7 +94,8 @@ pub struct NodeState {
     /// voted for it may have been wiped.
     pub won_founding: bool,
     /// The node does not know the current voters, so it must not campaign until it is admitted. It
-    /// has entered a generation of which it has no entries yet, or has discarded its log.
+    /// has entered a generation of which it has no entries yet, has discarded its log, or has begun
+    /// to copy the log to an empty disk.
     pub left: bool,
     /// Set if the last shutdown was clean and nothing has been acknowledged since.
     pub clean_mark: Option<CleanMark>,
@@ -249,6 +250,8 @@ impl NodeState {
         let is_empty = input.tail == Position(0) && !input.promise_lost;
         (self.leadership.generation.is_abandoned() && is_empty).then(|| Self {
             incarnation: Incarnation(self.incarnation.0 + 1).max(input.first_incarnation),
+            // It has discarded its log for a cluster that exists, so it must not bootstrap another.
+            left: true,
             truncation: self.truncation,
             mutants: self.mutants,
             ..Self::blank(self.group, self.node)
@@ -286,6 +289,7 @@ impl NodeState {
         } else {
             self.raise(promise.leadership)?;
         }
+        self.left |= promise.copies;
         if let Some(needed) = promise.readmitted {
             self.readmit(needed, durable)?;
         }
@@ -716,6 +720,7 @@ mod tests {
             admitted: true,
             founding: true,
             readmitted: None,
+            copies: false,
             ahead: false,
         };
         let keep = |state: &NodeState, promise| {

@@ -189,6 +189,10 @@ pub fn judge<M: SegmentMemory>(log: &HotLog<M>, answer: &MatchAnswer) -> Verdict
     match answer.agreed {
         // Only the segment files have the checksum at that position, so the catch-up searches again.
         AGREED if position < log.hot_base() => Verdict::Gone(log.tail().position),
+        // A restore can end a term inside a frame of this log. The catch-up reports that.
+        AGREED if position < log.tail().position && log.predecessor_at(position).is_none() => {
+            Verdict::Gone(log.tail().position)
+        }
         AGREED => agreed(log, position, leaders),
         ASK_LOWER => match below(log, leadership(answer.generation, answer.term)) {
             Verdict::Nonsense => Verdict::Gone(log.tail().position),

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::link::Recency;
 use quorate_base::text::escape;
-use quorate_base::types::Timestamp;
+use quorate_base::types::{NodeId, Timestamp};
 use quorate_control::message::PreVoteReply;
 
 /// The argument of `recover plan`.
@@ -52,6 +52,31 @@ pub struct Plan {
     pub written: String,
     pub commit: u64,
     pub members: Vec<PlannedMember>,
+    /// The voters that do not answer, if they are a majority.
+    #[serde(default)]
+    pub silent_majority: Vec<u16>,
+}
+
+/// The voters that do not answer, if they are a majority of those among `members`.
+pub fn silent_majority<'a>(
+    members: impl Iterator<Item = &'a ListedMember>,
+    is_silent: impl Fn(NodeId) -> bool,
+) -> Vec<u16> {
+    let voters = members.filter(|member| member.is_voter()).map(|member| member.node().0);
+    let (silent, others): (Vec<_>, Vec<_>) = voters.partition(|node| is_silent(NodeId(*node)));
+    if silent.len() > others.len() { silent } else { Vec::new() }
+}
+
+/// The paragraph of a plan that warns of a [`silent_majority`], or nothing.
+#[must_use]
+pub fn majority_warning(silent: &[u16]) -> String {
+    if silent.is_empty() {
+        return String::new();
+    }
+    format!(
+        "\nwarning: the voters {silent:?} are a majority and do not answer, so they may still be \
+         serving.\nThis recovery would stop them, and lose what they have acknowledged.\n"
+    )
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -126,6 +151,7 @@ impl fmt::Display for Plan {
                 "\n"
             })?;
         }
+        f.write_str(&majority_warning(&self.silent_majority))?;
         let others = if self.members.iter().any(|member| member.rejoins) {
             "This node commits alone until those that vote again have caught up. The rest"
         } else {

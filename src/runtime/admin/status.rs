@@ -285,6 +285,12 @@ objects! {
         /// Why this node has stopped serving its history. Unless the node has diverged, the text output then starts
         /// with `SUPERSEDED`.
         superseded: Option<String>,
+        /// What is missing, if too few voters have a complete log. The text output has it as `INCOMPLETE`.
+        incomplete: Option<String>,
+        /// What an operator should do next about a lost quorum or another history. The text output ends with it, as `next`.
+        next: Option<String>,
+        /// `quorate rejoin` would make this node follow a leader that it hears.
+        can_rejoin: bool,
     }
 
     struct SlowRequests {

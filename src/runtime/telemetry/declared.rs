@@ -144,7 +144,7 @@ events! {
         "{by} discarded {} of this node, after entry {entry}",
         if all { "the whole log" } else { "the divergent entries" };
     log_overwritten(peer: NodeId) => LOG_OVERWRITTEN
-        "a start-up overwrite or `site rejoin` replaces this node's history: it discards the \
+        "an operator's decision replaces this node's history: it discards the \
          entries that the leader, node {peer}, lacks";
     state_reset(by: &str, entry: Sequence) => STATE_RESET
         "{by} reset the diverged state to entry {entry}; the log is replayed";
@@ -153,9 +153,19 @@ events! {
          `quorate stop --cluster` on one side, and choose a history";
     split_brain_ended() => SPLIT_BRAIN_ENDED "this node no longer hears two leaders";
     history_superseded(generation: Generation; why: Text<'_>) => HISTORY_SUPERSEDED "{why}";
+    logs_incomplete(; what: Text<'_>) => LOGS_INCOMPLETE
+        "{what}; `quorate status` names the next command";
+    member_discarded(
+        peer: NodeId, generation: Generation, first: Sequence, last: Sequence, commands: u64,
+        all: bool
+    ) => MEMBER_DISCARDED
+        "node {peer} has discarded entries {first} to {last}, with {}, to leave generation \
+         {generation}. {}. Its Q-1122 names the file that holds them", counted(commands, "command"),
+        if all { "That was its whole log, and the part after the histories diverged is lost" }
+        else { "They are lost, and clients may have had replies for them" };
     always_follower() => ALWAYS_FOLLOWER
-        "DELTACONTROL_ALWAYS_SLAVE=YES: this process never leads. It still votes and counts \
-         towards the quorum if the member list makes it a voter";
+        "DELTACONTROL_ALWAYS_SLAVE=YES: this process never leads. From feature level 7, it votes \
+         only while the nodes without this mode are a majority";
     overwrite_used(peer: NodeId, generation: Generation) => STARTUP_OVERWRITE_USED
         "DELTACONTROL_SLAVE_STARTUPOVERWRITE=YES: this node cannot join generation {generation}, \
          led by node {peer}, and overwrites it with its own log";
@@ -175,9 +185,7 @@ events! {
     loss_accepted(by: &str, entry: Sequence, position: Position, truncated: bool,
         file: Option<&str>, superseded_segments: u64; what: &str)
         => LOSS_ACCEPTED "{by} accepted the loss of {what}";
-    restore_undone(entry: Sequence) => RESTORE_UNDONE
-        "the restore to entry {entry} had no effect: other nodes have kept their data, and the \
-         cluster continues with the later entries";
+    restore_undone(entry: Sequence; why: Text<'_>) => RESTORE_UNDONE "{why}";
     torn_write_truncated(from: Position, to: Position, entries: u64, file: &str) => TAIL_DISCARDED
         "truncated a torn write: {} from {from} to {to}; saved in {file}",
         counted(entries, "entry");

@@ -46,8 +46,10 @@ impl Machine {
             Alone::Agreed => agreed(&log, &state, applied, own).filter(|_| able),
             Alone::Confirmed { tail, .. } if tail != recovered.tail.position => None,
             _ => {
+                let is_excluded =
+                    recovered.state.left || self.files.0.wait(recovered.state.leadership).is_some();
                 let list = in_force(&log, &state, applied).list;
-                let list = survivors_list(plan, own, &recovered, &list, why);
+                let list = survivors_list(plan, own, &recovered, &list, why, is_excluded);
                 Some(list.map_err(|refusal| RecoveryError::Io {
                     action: "going on alone".to_owned(),
                     error: io::Error::other(refusal),
@@ -56,7 +58,8 @@ impl Machine {
         };
         if let Some(list) = list {
             let (promised, written) = (recovered.state.leadership, recovered.last);
-            let newest = promised.generation.max(written.generation);
+            let newest =
+                promised.generation.max(written.generation).max(core::mem::take(&mut self.above));
             let (time, drawn) = (self.clock.choice_time(now), self.life as u32);
             let rank = match why {
                 Alone::Agreed => generations::automatic(own, drawn),

@@ -15,7 +15,7 @@ use crate::host::machine::{Alone, GROUP, Machine, Part, Stopping};
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::mutants::Mutant;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Leadership, Nanos};
 use quorate_control::forced_recovery::online::{
     Conflict, Order, Refusal, Request, Startup, startup,
 };
@@ -52,12 +52,13 @@ impl Plan {
 
 impl Machine {
     /// The modes of a process that is starting.
-    pub(crate) fn start_modes(&mut self, plan: &Plan) -> Modes {
-        self.modes.take().unwrap_or_else(|| {
+    pub(crate) fn start_modes(&mut self, plan: &Plan, promised: Leadership) -> Modes {
+        let modes = self.modes.take().unwrap_or_else(|| {
             let used = self.files.0.has_overwrite() && !plan.mutants().has(Mutant::OverwriteAgain);
             let mode = startup(self.wants_overwrite, used, plan.observers[self.node]);
             Modes { armed: mode == Startup::Armed, supervised: true, ..Modes::default() }
-        })
+        });
+        Modes { wait: self.files.0.wait(promised), restored: self.files.0.restored.get(), ..modes }
     }
 
     /// Whether the node may still start an overwrite, or has started one.
@@ -165,21 +166,24 @@ impl World {
         entries: Vec<u64>,
     ) -> Result<(), Violation> {
         match *order {
-            Order::Recover { request, tail, .. } => {
+            Order::Recover { request, tail, above, .. } => {
+                self.machines[node].above = above;
                 self.machines[node].alone = Some(Alone::Confirmed { request, tail });
             }
-            Order::Overwrite if self.nemesis.random.below(3) == 0 => {
+            Order::Overwrite { .. } if self.nemesis.random.below(3) == 0 => {
                 self.coverage.hit("overwrite-interrupted", 1);
                 self.crash(node);
                 self.lost().keep[node] = None;
             }
-            Order::Overwrite => {
+            Order::Overwrite { above } => {
+                self.machines[node].above = above;
                 self.coverage.hit("overwritten-at-start", 1);
                 self.machines[node].alone = Some(Alone::Overwrite);
                 self.checks.rest(node);
                 self.lost().overwritten_by(node, entries);
             }
-            Order::Discard { by: Some(_), conflict, .. } => {
+
+            Order::Discard { ref by, conflict, .. } if by.is_some() || self.accepts_overwrites => {
                 self.machines[node].abandons = conflict == Conflict::OtherHistory;
                 return self.discard_log(node, None);
             }

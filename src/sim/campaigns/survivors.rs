@@ -114,6 +114,7 @@ pub(crate) fn survivors_list(
     recovered: &Log,
     list: &MemberList,
     why: Alone,
+    astray: bool,
 ) -> Result<MemberList, Refusal> {
     let list = if list.is_empty() { configured(plan) } else { *list };
     let recency = Recency { last: recovered.last, tail: Tail(recovered.tail.position) };
@@ -122,7 +123,7 @@ pub(crate) fn survivors_list(
     let (hears, seen_leader, disk) = (false, false, DiskState::Good);
     let pre_vote = PreVoteReply { round: 0, hears, seen_leader, standing, recency, disk };
     let survivor =
-        Survivor { node: own, pre_vote, astray: false, always_follower: false, has_marks: true };
+        Survivor { node: own, pre_vote, astray, always_follower: false, has_marks: true };
     match why {
         Alone::Overwrite => Ok(overwrite_list(&list, &configured(plan), own)?),
         Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, &[], request),

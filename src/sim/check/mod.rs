@@ -149,6 +149,7 @@ pub const CHECKERS: &[&str] = &[
     "forced_needlessly",
     "overwrite",
     "one_history",
+    "accepted_loss",
     "keeps_serving",
     "client_history",
     "backlog",

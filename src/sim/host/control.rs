@@ -437,6 +437,8 @@ impl World {
         match record {
             Record::HardState(_) => unreachable!("its write takes time"),
             Record::FeatureLevel(level) => files.0.mark_level(level),
+            Record::Wait(wait) => files.0.store_wait(wait),
+            Record::DiscardReported => {}
             Record::Finalizing => self.store_finalizing_marker(node)?,
             Record::PauseConfirmed(since) => return Ok(files.confirm_pause(since).is_ok()),
             Record::Resolution { resolution, is_new_skip, ends_pause } => {

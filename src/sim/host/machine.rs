@@ -272,6 +272,8 @@ pub(crate) struct Machine {
     pub(crate) stopped: Option<ApplyStop>,
     /// The node is to continue alone at its next start.
     pub(crate) alone: Option<Alone>,
+    /// That generation must be higher than this one.
+    pub(crate) above: Generation,
     /// The generation being opened. It outlives a failed start, because a full disk can interrupt the
     /// start after the entries have reached the hot tier.
     pub(crate) opening: Option<Opened>,
@@ -321,6 +323,7 @@ impl Machine {
             has_room: false,
             stopped: None,
             alone: None,
+            above: Generation::default(),
             opening: None,
             output_lost: false,
             files: SkipFiles(Markers::default()),
@@ -565,7 +568,8 @@ impl Machine {
         let settings = NodeSettings { started_at, ..self.settings(plan, seed) };
         let Parts { core, syncer, allocator, control } =
             Parts::new(&settings, log, replayed, self.network(plan), connections);
-        let (controller, control_link) = control.start(boot_time, self.start_modes(plan));
+        let modes = self.start_modes(plan, control.settings.election.promised);
+        let (controller, control_link) = control.start(boot_time, modes);
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
         Ok(Process {

@@ -1,12 +1,14 @@
 //! The small files of a simulated data directory: markers, and the files about skipped entries.
 //! The runtime syncs each change before it goes on, so they survive every crash.
 
-use core::cell::RefCell;
+use core::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
 use std::rc::Rc;
 
 use quorate_base::frame::levels::NEWEST_LEVEL;
+use quorate_base::generations::{RestoredPoint, Wait};
+use quorate_base::types::Leadership;
 use quorate_node::settings::LevelMarkers;
 use quorate_replica::maintenance::skip_files::TextFiles;
 
@@ -14,23 +16,27 @@ const OVERWRITE_USED: &str = "overwrite-used";
 const FINALIZING: &str = "finalizing";
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Markers(Rc<RefCell<BTreeMap<String, String>>>);
+pub(crate) struct Markers {
+    files: Rc<RefCell<BTreeMap<String, String>>>,
+    wait: Rc<Cell<Option<Wait>>>,
+    pub(crate) restored: Rc<Cell<Option<RestoredPoint>>>,
+}
 
 impl Markers {
     pub(crate) fn mark_level(&self, level: u64) {
-        self.0.borrow_mut().insert(level.to_string(), String::new());
+        self.files.borrow_mut().insert(level.to_string(), String::new());
     }
 
     pub(crate) fn has_level(&self, level: u64) -> bool {
-        self.0.borrow().contains_key(&level.to_string())
+        self.files.borrow().contains_key(&level.to_string())
     }
 
     pub(crate) fn mark_finalizing(&self) {
-        self.0.borrow_mut().insert(FINALIZING.to_owned(), String::new());
+        self.files.borrow_mut().insert(FINALIZING.to_owned(), String::new());
     }
 
     pub(crate) fn is_finalizing(&self) -> bool {
-        self.0.borrow().contains_key(FINALIZING)
+        self.files.borrow().contains_key(FINALIZING)
     }
 
     pub(crate) fn levels(&self) -> LevelMarkers {
@@ -38,27 +44,35 @@ impl Markers {
         LevelMarkers { used, is_finalizing: self.is_finalizing() }
     }
 
+    pub(crate) fn store_wait(&self, wait: Option<Wait>) {
+        self.wait.set(wait);
+    }
+
+    pub(crate) fn wait(&self, promised: Leadership) -> Option<Wait> {
+        self.wait.get().filter(|wait| wait.own == promised)
+    }
+
     pub(crate) fn mark_overwrite(&self) {
-        self.0.borrow_mut().insert(OVERWRITE_USED.to_owned(), String::new());
+        self.files.borrow_mut().insert(OVERWRITE_USED.to_owned(), String::new());
     }
 
     pub(crate) fn has_overwrite(&self) -> bool {
-        self.0.borrow().contains_key(OVERWRITE_USED)
+        self.files.borrow().contains_key(OVERWRITE_USED)
     }
 }
 
 impl TextFiles for Markers {
     fn read(&self, name: &str) -> io::Result<String> {
-        Ok(self.0.borrow().get(name).cloned().unwrap_or_default())
+        Ok(self.files.borrow().get(name).cloned().unwrap_or_default())
     }
 
     fn append(&self, name: &str, line: &str) -> io::Result<()> {
-        self.0.borrow_mut().entry(name.to_owned()).or_default().extend([line, "\n"]);
+        self.files.borrow_mut().entry(name.to_owned()).or_default().extend([line, "\n"]);
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.borrow_mut().remove(name);
+        self.files.borrow_mut().remove(name);
         Ok(())
     }
 }

@@ -48,6 +48,8 @@ pub(crate) struct Group {
     pub(crate) writes: bool,
     /// It begins with an entry that was committed and then lost by one of those who had acknowledged it.
     pub(crate) forgotten: bool,
+    /// It begins after each node has got a new disk, and two have copied a part of the log.
+    pub(crate) half_copied: bool,
     /// The control thread may sample the core's positions at any time.
     pub(crate) samples_core_status: bool,
     /// Orders to hand the lead over. Its core reports at once that the target has everything, and takes commands on.
@@ -214,6 +216,7 @@ impl Group {
         syncs: false,
         writes: false,
         forgotten: false,
+        half_copied: false,
         samples_core_status: false,
         hand_overs: 0,
         mutants: Mutants::NONE,
@@ -680,6 +683,29 @@ impl Group {
         if self.forgotten {
             self.forget(state);
         }
+        if self.half_copied {
+            self.replace_disks(state);
+        }
+    }
+
+    /// Two entries are committed. The followers get new disks and copy one, and then the leader gets a new disk.
+    fn replace_disks(&self, state: &mut State) {
+        let leader = &mut state.nodes[0].core;
+        leader.log.push(1);
+        leader.durable = 2;
+        state.terms[1].log = leader.log;
+        assert!(self.receive(state, 1, 2));
+        self.status(state, 0, 1, 0);
+        assert!(self.commit(state, 0) && state.committed.length == 2);
+        for &(_, node, envelope) in state.messages.clone().iter() {
+            self.crash(state, node, 2);
+            self.feed(state, node, Input::Message(envelope));
+            while self.core_obeys(state, node).is_some() {}
+            assert!(self.receive(state, node, 1));
+        }
+        self.crash(state, 0, 2);
+        state.messages.clear();
+        state.crashes = [0; 3];
     }
 
     /// An entry is committed by the smallest quorum, and the machine of node 1 goes down before it is on its disk there.

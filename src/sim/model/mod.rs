@@ -237,6 +237,17 @@ fn without_its_rule_a_node_without_state_votes_as_if_it_had_some() {
 }
 
 #[test]
+fn half_copied_log_begins_no_history() {
+    let group = Group { half_copied: true, wipes: 1, process_crashes: 1, ..Group::THREE };
+    holds("wiped disks: three new disks in turn, then one wipe and one crash", &group);
+    breaks(
+        "wiped disks, planted: bootstrap from a copy",
+        &without(Mutant::BootstrapFromCopy, group),
+        LACKS,
+    );
+}
+
+#[test]
 fn founding_by_every_voter() {
     let group = Group { founding: true, wipes: 1, entries: 1, ..Group::THREE };
     holds_so_far("wiped disks: founding, terms 2, log 1, one wipe", &group);
@@ -605,26 +616,34 @@ fn without_its_rule_who_is_not_named_votes_at_once() {
 
 #[test]
 fn any_history_starts_beside_a_cluster_that_serves() {
-    holds("two histories: one other, two appends, two restarts", &Meetings::ONE);
-    let world = Meetings { cluster_restarts: true, ..Meetings::ONE };
-    holds("two histories: the cluster restarts too", &world);
-    let world = Meetings { others: 2, appends: 1, restarts: either(0, 1), ..Meetings::ONE };
-    holds_so_far("two histories: two others, one append, no restart (one)", &world);
+    for world in Meetings::pairs(None).chain(Meetings::triples(either(1, 3))) {
+        holds(&format!("two histories: {}", world.name()), &world);
+    }
 }
 
 #[test]
 fn without_its_rules_a_cluster_stops_or_two_histories_serve() {
-    for (flaw, rule) in [
+    for (flaw, expected) in [
         (Flaw::HighestGenerationWins, STOPPED),
         (Flaw::LeaderlessSpeaks, STOPPED),
         (Flaw::RemovedSpeaks, STOPPED),
-        (Flaw::LongerLogWins, STOPPED),
-        (Flaw::NobodyWaits, TWO_SERVE),
-        (Flaw::NewcomerStays, TWO_SERVE),
+        (Flaw::AlwaysForced, STOPPED),
+        (Flaw::ForcedAgainstVoters, STOPPED),
+        (Flaw::RestoreReplaces, STOPPED),
+        (Flaw::LeaderServes, STOPPED),
         (Flaw::NothingIsReplaced, TWO_SERVE),
+        (Flaw::NoVoters, TWO_SERVE),
+        (Flaw::WaitIsForgotten, TWO_SERVE),
     ] {
-        let world = Meetings { flaw: Some(flaw), ..Meetings::ONE };
-        breaks(&format!("two histories, planted: {flaw:?}"), &world, &[rule]);
+        let found =
+            Meetings::pairs(Some(flaw)).find_map(|world| match explore(&world, STATES_MAX) {
+                Found::Broken { rule, schedule, .. } if rule == expected => {
+                    Some((world.name(), schedule))
+                }
+                _ => None,
+            });
+        let (name, schedule) = found.unwrap_or_else(|| panic!("{flaw:?} is not noticed"));
+        println!("two histories, planted: {flaw:?}: {name}: {schedule:?}");
     }
 }
 

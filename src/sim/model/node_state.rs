@@ -138,6 +138,7 @@ impl State {
     fn keep(&self, may_ack_memory: bool, readmitted: Option<Position>) -> Option<Self> {
         let leadership = leadership();
         let promise = HardState {
+            copies: false,
             leadership,
             vote: None,
             may_ack_memory,

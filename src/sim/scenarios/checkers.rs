@@ -27,6 +27,7 @@ fn vote(leadership: Leadership, candidate: usize) -> HardState {
         admitted: false,
         founding: false,
         readmitted: None,
+        copies: false,
         ahead: true,
     }
 }

@@ -3,7 +3,7 @@
 use core::cell::Cell;
 use std::rc::Rc;
 
-use zerocopy::{FromBytes, IntoBytes};
+use zerocopy::IntoBytes;
 
 use super::rules::busy;
 use super::stage::Stage;
@@ -13,8 +13,7 @@ use crate::host::machine::{GROUP, Part};
 use crate::world::Event;
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Leadership, NodeId, Term};
-use quorate_control::forced_recovery::precedence::HistoryNotice;
-use quorate_control::message::{ControlDatagram, Envelope, Message};
+use quorate_control::message::{Envelope, Message};
 
 /// Node 0 leads, and only node 1 receives its last entries. Node 0 crashes and node 2 is elected. Node 1
 /// learns of the new term, but gets none of its log for a while. With `few`, neither does node 3.
@@ -92,15 +91,6 @@ fn history(seed: u64, rule: Option<Mutant>) -> Stage {
     script.on(1000, Fault::Crash, (0, 0), 1000).stage()
 }
 
-/// Removes the end of the log from a leader's announcement, as an older release sends it. With it,
-/// the cluster with the shorter log would stop.
-fn without_log_end(bytes: Rc<[u8]>) -> Rc<[u8]> {
-    let Ok((envelope, _)) = Envelope::decode(&bytes, GROUP) else { return bytes };
-    let mut wire = ControlDatagram::read_from_bytes(&bytes).unwrap();
-    HistoryNotice::default().write(&envelope.message, &mut wire);
-    wire.as_bytes().into()
-}
-
 /// Delivers another cluster's recent traffic to this one, during and after its election. Both have the
 /// same addresses, node ids and terms.
 fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Violation> {
@@ -118,7 +108,6 @@ fn another_history(seeds: (u64, u64), rule: Option<Mutant>) -> Result<Played, Vi
                 here.arrives(from, node, &bytes);
             }
             for bytes in said.control_datagrams() {
-                let bytes = without_log_end(bytes);
                 here.world.schedule(here.world.now, Event::Control { to: node, bytes });
             }
         }

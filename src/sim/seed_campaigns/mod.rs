@@ -94,7 +94,7 @@ fn streams() {
 
 #[test]
 fn histories() {
-    passes(0, 140, "--histories");
+    passes(0, 208, "--histories");
 }
 
 #[test]

@@ -33,7 +33,8 @@ fn file_may_follow_a_logged_change_of_the_durability() {
 
 #[test]
 fn always_slave_process_is_never_left_as_the_only_possible_leader() {
-    let mut group = Group::found(2, "echo", &[SMALL, STEADY].concat());
+    let mut group =
+        Group::found(3, "echo", &[SMALL, STEADY, &["members.2.priority=never"]].concat());
     let slave = || {
         let mut command = quorate();
         command.env("DELTACONTROL_ALWAYS_SLAVE", "YES");
@@ -41,6 +42,7 @@ fn always_slave_process_is_never_left_as_the_only_possible_leader() {
     };
     group.start_node(0);
     group.start_node_as(1, slave(), &[]);
+    group.start_node(2);
     wait_until_whole(&mut group);
     for change in [&["priority", "0", "never"][..], &["solo", "1"]] {
         refused(&group, 0, "member", change, "DELTACONTROL_ALWAYS_SLAVE");

@@ -578,7 +578,7 @@ fn a_damaged_backup_is_refused_by_name_and_nothing_is_written() {
     process.wait().unwrap();
     group.start_node(0);
     assert_eq!(group.wait_end(0).code(), Some(3));
-    assert!(group.told(0).contains("run `quorate restore` again"), "{}", group.told(0));
+    assert!(group.told(0).contains("repeat the command"), "{}", group.told(0));
     json(&restore(&group, 0, &to, &[]));
     group.start_node(0);
     group.settle();

@@ -1,4 +1,4 @@
-//! Recovery from a permanent quorum loss, following docs/how-to/recover-from-quorum-loss.md.
+//! Recovery from a permanent quorum loss, following docs/how-to/recover.md.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

@@ -129,7 +129,7 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
     fs::rename(data.join("node.state"), data.join(".set-aside-1/node.state")).unwrap();
     group.start_node(0);
     assert_eq!(group.wait_end(0).code(), Some(3));
-    assert!(group.told(0).contains("`quorate set-aside` again"), "{}", group.told(0));
+    assert!(group.told(0).contains("repeat the command"), "{}", group.told(0));
     said(&group, 0, "restore", &[&restore[..], &["--archive", data.to_str().unwrap()]].concat(), 0);
     assert!(has_command(&data, "good") && !has_command(&data, "mistake"));
     assert!(has_command(&data.join(".set-aside-1"), "mistake"));
@@ -147,7 +147,7 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
 }
 
 #[test]
-fn restore_that_the_other_nodes_undo_is_reported_and_a_complete_one_is_not() {
+fn node_that_is_restored_alone_refuses_to_join_and_a_complete_restore_holds() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let backup = back_up(&group, "backup");
     let mut caller = group.client("trader");
@@ -160,7 +160,10 @@ fn restore_that_the_other_nodes_undo_is_reported_and_a_complete_one_is_not() {
     said(&group, 0, "restore", &restore, 0);
     (0..3).for_each(|node| group.start_node(node));
     group.wait_for_event(0, "Q-1233");
-    assert!(group.events(0).contains(&format!("restore to entry {point} had no effect")));
+    assert!(group.events(0).contains(&format!("was restored to entry {point}")));
+    assert_eq!(group.status(0).unwrap()["standing"], "diverged");
+    assert!(!has_command(group.data(0), "mistake"));
+    said(&group, 0, "rejoin", &["--yes"], 0);
 
     group.settle();
     group.stop_all();
@@ -191,7 +194,7 @@ fn restore_that_the_other_nodes_undo_is_reported_and_a_complete_one_is_not() {
 }
 
 #[test]
-fn plan_warns_of_an_observer_and_of_a_point_that_splits_a_frame() {
+fn nodes_follow_again_after_a_point_that_splits_a_frame() {
     let mut group = Group::found_with(2, "echo", SMALL, |init, _| {
         init.args(["--nodes", "2", "--observers", "1"]);
         Vec::new()
@@ -211,8 +214,24 @@ fn plan_warns_of_an_observer_and_of_a_point_that_splits_a_frame() {
         said(&group, node, "restore", &["--from", &backup, "--to-entry", &point.to_string()], 1)
     };
     assert!(!plan(0, whole.0).contains("cannot"));
-    assert!(plan(0, whole.0 + 2).contains("cannot rejoin"));
     assert!(plan(1, whole.0).contains("cannot start the cluster"));
+
+    let point = (whole.0 + 2).to_string();
+    said(&group, 0, "recover", &["--from", &backup, "--to-entry", &point, "--yes"], 0);
+    let mut group = group.start_all();
+    group.client("later").call(b"later");
+    group.settle();
+    group.stop(1);
+    said(
+        &group,
+        1,
+        "restore",
+        &["--from", &backup, "--to-entry", &(whole.0 + 1).to_string(), "--yes"],
+        0,
+    );
+    said(&group, 1, "rejoin", &["--yes"], 0);
+    group.start_node(1);
+    group.settle();
 }
 
 #[test]
@@ -243,7 +262,7 @@ fn restored_cluster_starts_with_the_members_that_exist_now() {
 
     let plan = said(&group, 0, "restore", &["--from", &backup, "--yes"], 0);
     assert!(plan.contains("member list (voters 0, 1)") && !plan.contains("warning"), "{plan}");
-    assert!(plan.contains("To rejoin"), "{plan}");
+
     said(&group, 1, "set-aside", &["--yes"], 0);
     // Node 1 has crashed, so its newest entries may be only in memory.
     assert!(group.data(1).join(".set-aside-1/.hot-tier/0000000000000000.qlog").exists());

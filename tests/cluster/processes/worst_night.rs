@@ -145,7 +145,7 @@ fn a_recovery_that_was_cut_short_is_done_again_or_says_what_else_helps() {
     // They are not lost after all, and go on: it is nobody's fellow any more.
     group.start_node(others[1]);
     leader(&mut group);
-    refused(&group.run(survivor, "recover", &["--yes"]), "recover --discard --all");
+    refused(&group.run(survivor, "recover", &["--yes"]), "quorate rejoin");
     // One of them is in the end, and a person gives up what the two decided.
     group.stop_all();
     group.start_node_with(others[0], SOON);

@@ -37,11 +37,11 @@ fn single_node_serves_only_after_the_loss_is_accepted() {
     let (mut group, _) = grown(1, &[]);
     lose_newest_segment(&mut group);
     // Neither a plan nor a repair lifts the refusal.
-    let plan = group.run(0, "recover", &["--accept-loss"]);
+    let plan = group.run(0, "recover", &[]);
     assert!(plan.status.code() == Some(1) && out(&plan).contains("lost "), "{}", err(&plan));
     let mut repair = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
     let repair = repair.args(["repair", "--apply"]).arg(group.data(0)).output().unwrap();
-    assert!(err(&repair).contains("--accept-loss"), "{}", err(&repair));
+    assert!(err(&repair).contains("`quorate recover`"), "{}", err(&repair));
     assert_refuses_to_start(&mut group);
     accept(&group);
     assert_eq!(group.run(0, "recover", &["--accept-loss", "--yes"]).status.code(), Some(1));
@@ -121,7 +121,7 @@ fn engine_opens_only_after_the_loss_is_accepted() {
     assert_eq!(builder.accept_loss().unwrap(), None);
     fs::write(folder.path().join("node-0/0000000000000000.qlog"), "").unwrap();
     let refusal = builder.clone().open(Echo::new()).unwrap_err().to_string();
-    assert!(refusal.contains("--accept-loss"), "{refusal}");
+    assert!(refusal.contains("`quorate recover`"), "{refusal}");
     assert!(builder.accept_loss().unwrap().unwrap().truncated);
     builder.open(Echo::new()).unwrap().execute(b"again", PATIENCE).unwrap();
 }

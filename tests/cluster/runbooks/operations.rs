@@ -7,9 +7,7 @@ const BACKUP: &str = "how-to/back-up-and-restore.md";
 const KEYS: &str = "how-to/keys-and-certificates.md";
 const KEYS_BY_HAND: &str = "reference/keys.md";
 const LIMITS: &str = "how-to/raise-a-limit.md";
-const POINT: &str = "how-to/restore-to-a-point.md";
-const QUORUM_LOSS: &str = "how-to/recover-from-quorum-loss.md";
-const RECOVERY_CASES: &str = "reference/recovery-cases.md";
+const RECOVER: &str = "how-to/recover.md";
 
 #[test]
 fn everything_rotates_from_one_host_through_crashes() {
@@ -106,13 +104,14 @@ fn backup_restores_a_node_and_then_a_whole_cluster() {
         .shell("cp acknowledged backed-up; progress; quorate snapshot --config node-1.toml")
         .follow(BACKUP, "Back up")
         .shell("quorate stop --config node-1.toml; rm -r node-1/*")
-        .follow(BACKUP, "Restore one node")
-        .shell("settle 1; finish; crash 0 1 2; cp backed-up acknowledged")
+        .follow(RECOVER, "Rejoin from a backup")
+        .shell("start 1; settle 1; finish; crash 0 1 2; cp backed-up acknowledged")
         .shell("export QUORATE_TIMING_LEADER_TIMEOUT_MS=800 QUORATE_TIMING_SESSION_TIMEOUT_MIN_MS=60000")
-        .follow(BACKUP, "Start a new cluster from a backup")
+        .follow(RECOVER, "Start a new cluster from a backup")
+        .replace("quorate recover", "quorate recover --yes")
         .replace("/backups/", "")
         .replace("--dir new", &format!("--dir new --base-port {port}"))
-        .shell("cd new; settle 0 1 2; load")
+        .shell("cd new; start 0 1 2; settle 0 1 2; load")
         .run();
 }
 
@@ -131,7 +130,7 @@ eventually archived";
 
 /// Kills a slow restore, which leaves the old data in place.
 const INTERRUPT_RESTORE: &str = r"
-quorate restore --config node-1.toml --from /backups/monday --archive archive/node-1 \
+quorate recover --config node-1.toml --from /backups/monday --archive archive/node-1 \
   --yes --bytes-per-second 65536 &
 eventually test -e node-1/.restoring/0000000000000000.qlog
 kill -KILL $!; wait $! || true
@@ -150,15 +149,14 @@ fn bad_command_is_undone() {
         .shell("eventually entry node-1; point=$(($(entry node-1) - 1))")
         .shell("state() { quorate replay --config node-1.toml --to $point | grep state_hash; }")
         .shell("eventually state; before=$(state)")
-        .follow(POINT, "Find the entry")
+        .follow(RECOVER, "Find the entry")
         .shell("abandon; mv good acknowledged")
-        .follow(POINT, "Stop the cluster")
+        .follow(RECOVER, "Stop the cluster")
         .shell("wait")
         .shell(INTERRUPT_RESTORE)
-        .follow(POINT, "Restore one voter")
-        .follow(POINT, "Set the old data aside")
-        .follow(POINT, "Start the cluster")
-        .replace("set-aside --config", "set-aside --yes --config")
+        .follow(RECOVER, "Recover one node")
+        .shell("start 1 0 2")
+        .follow(RECOVER, "Start the cluster")
         .replace("--to-entry", "--yes --to-entry")
         .replace("41217", "$point")
         .replace("/backups/", "")
@@ -173,10 +171,10 @@ fn survivor_continues_and_the_others_return() {
     Runbook::start(3, &[])
         .shell("unload; quorate stop --group --config node-0.toml; wait")
         .shell("start 2; load; eventually quorate members --config node-2.toml")
-        .follow(QUORUM_LOSS, "Force a new cluster")
+        .follow(RECOVER, "Force a new cluster")
         .replace("quorate recover", "quorate recover --yes")
         .shell("progress; start 0 1")
-        .follow(QUORUM_LOSS, "Bring the other nodes back")
+        .follow(RECOVER, "Bring the other nodes back")
         .shell("settle 0 1; crash 2")
         .run();
 }
@@ -185,14 +183,15 @@ fn survivor_continues_and_the_others_return() {
 fn two_histories() -> Runbook {
     Runbook::start(3, &[])
         .shell("crash 2; progress; finish; crash 0 1; mv acknowledged lost")
-        .follow(QUORUM_LOSS, "Force a new cluster")
+        .follow(RECOVER, "Force a new cluster")
         .shell("start 2; load; progress; start 0; reports 0 Q-1182")
 }
 
 #[test]
 fn diverged_node_adopts_the_history_of_the_cluster() {
     two_histories()
-        .follow(QUORUM_LOSS, "Keep the cluster's history")
+        .follow(RECOVER, "Rejoin a node")
+        .replace("quorate rejoin", "quorate rejoin --yes")
         .replace("quorate recover", "quorate recover --yes")
         .shell("settle 0")
         .run();
@@ -201,9 +200,9 @@ fn diverged_node_adopts_the_history_of_the_cluster() {
 #[test]
 fn cluster_adopts_the_history_of_a_diverged_node() {
     two_histories()
-        .follow(RECOVERY_CASES, "Keep the node's history")
+        .follow(RECOVER, "Keep the node's history")
         .replace("quorate recover", "quorate recover --yes")
-        .shell("abandon; mv lost acknowledged; settle 0; load")
+        .shell("start 0; abandon; mv lost acknowledged; settle 0; load")
         .run();
 }
 

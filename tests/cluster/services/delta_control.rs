@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::group::{Folder, Group, PREFERRED_WINS, SMALL, err, quorate};
+use crate::group::{Folder, Group, PREFERRED_WINS, SMALL, STEADY, err, quorate};
 use crate::services::forced::{
     SOON, commit, leader, lost_commands, refused, succeeds, wait_until_whole,
 };
@@ -58,31 +58,40 @@ fn failover_csv_founds_a_group_and_a_later_edit_is_reported() {
 }
 
 #[test]
-fn two_always_slave_processes_never_lead_even_with_the_newest_log() {
-    let priorities = ["members.1.priority=highest", "members.2.priority=high"];
-    let mut group = Group::found(3, "echo", &[SMALL, &priorities].concat());
-    group.start_node(0);
-    start_with_profile(&mut group, 1, ALWAYS, &[]);
+fn always_slave_processes_never_lead_and_no_quorum_needs_them() {
+    let priorities = ["members.2.priority=highest", "members.3.priority=high"];
+    let mut group = Group::found(4, "echo", &[SMALL, STEADY, &priorities].concat());
+    (0..2).for_each(|node| group.start_node(node));
+    start_with_profile(&mut group, 2, ALWAYS, &[]);
     let mut command = quorate();
     command.env("DELTACONTROL_ALWAYS_SLAVE", "YES");
-    group.start_node_as(2, command, &[]);
-    assert_eq!(leader(&mut group), 0);
-    wait_until_whole(&mut group);
+    group.start_node_as(3, command, &[]);
+    assert!(leader(&mut group) < 2);
+    group.wait_until("one tie-breaker is left", |all| all[3]["standing"] == "observer");
+    group.settle();
     refused(&group, 0, "transfer", &["--to", "2"], "DELTACONTROL_ALWAYS_SLAVE");
-    refused(&group, 0, "step-down", &[], "no follower can become leader");
+    refused(&group, 0, "member", &["promote", "3"], "DELTACONTROL_ALWAYS_SLAVE");
+    (2..4).for_each(|node| group.kill(node));
+    commit(&group, 1);
 
-    // Node 2 misses commands that only node 1 still has when node 0 dies.
-    group.stop(2);
+    // Node 1 misses commands that only the tie-breaker still has when node 0 dies.
+    start_with_profile(&mut group, 2, ALWAYS, &[]);
+    group.settle();
+    group.stop(1);
     let caller = commit(&group, 20);
     group.kill(0);
     group.wait_until("no quorum", |all| all[0]["quorum"] == false);
-    refused(&group, 1, "recover", &["--yes"], "DELTACONTROL_ALWAYS_SLAVE");
-    group.start_node(2);
-    assert_eq!(leader(&mut group), 2);
-    assert!(group.events_with(2, "Q-1118") > 0, "{}", group.told(2));
-    group.settle();
+    refused(&group, 2, "recover", &["--yes"], "DELTACONTROL_ALWAYS_SLAVE");
+    group.start_node(1);
+    assert_eq!(leader(&mut group), 1);
+    assert!(group.events_with(1, "Q-1118") > 0, "{}", group.told(1));
+
+    // Without the mode, node 3 gets its vote back.
+    group.start_node(0);
+    group.start_node(3);
+    wait_until_whole(&mut group);
     group.stop_all();
-    group.replay(2).assert_holds(&caller);
+    group.replay(1).assert_holds(&caller);
 }
 
 /// The followers stop first and the leader continues. The followers then restart without it.

@@ -139,10 +139,10 @@ fn take_over_in_a_copy_of_a_standby_node_leaves_the_cluster_serving() {
     // The printed commands stop site b, and let site a take over.
     let printed = text.lines().filter_map(|line| line.strip_prefix("  quorate "));
     let steps: Vec<_> =
-        printed.filter(|line| line.starts_with("sto") || line.starts_with("site")).collect();
+        printed.filter(|line| line.starts_with("sto") || line.starts_with("recover")).collect();
     assert_eq!(steps.len(), 3, "{text}");
     for line in steps {
-        drill.ok(&line.replace("take-over", "take-over --yes"));
+        drill.ok(&line.replace("recover", "recover --yes"));
     }
     assert_eq!(drill.feed("send --timeout 40 --client drill/client.toml", "x\n"), "x\n");
 

@@ -459,3 +459,19 @@ fn one_command_writes_all_files_of_a_client_and_keeps_its_own_keys() {
     assert_eq!(write(&["--identity", "alice"]), 4);
     run(&["send", "--input", input.to_str().unwrap()]);
 }
+
+#[test]
+fn always_slave_mode_is_installed_and_kept_until_the_profile_drops_it() {
+    let site = Site::installed(&[]);
+    for (profile, has_mode) in [("DELTACONTROL_ALWAYS_SLAVE=YES\n", true), ("", false)] {
+        site.folder.write("delta.profile", profile);
+        let mut install = site.command(&site.program);
+        install.env("DELTA_CONFIG", site.folder.path()).args(["install", "--root", "root"]);
+        succeeds(&install.output().unwrap());
+        succeeds(&site.install(&[]));
+        assert_eq!(
+            site.text(DROP_IN).contains("\nEnvironment=DELTACONTROL_ALWAYS_SLAVE=YES\n"),
+            has_mode
+        );
+    }
+}

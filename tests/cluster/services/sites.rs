@@ -243,7 +243,7 @@ fn remote_take_over_uses_the_newest_log_and_the_old_site_reports_its_loss() {
     group.wait_until("the old site answers", |all| {
         all[1]["sites"][0]["other_history"] == json!([0])
     });
-    says("operate", "switch a", 1, "quorate site rejoin a");
+    says("operate", "switch a", 1, "quorate rejoin --site a");
     says("operate", "rejoin a --yes", 1, "needs the role unsafe");
     says("unsafe", "rejoin a", 1, "nothing was changed");
     assert_eq!(lost_commands(&group, 0), 0);
@@ -292,7 +292,7 @@ fn site_that_took_over_rejoins_only_after_an_overwrite() {
     group.start_node(1);
     group.wait_for_event(0, "Q-1182");
     assert_eq!(leader(&mut group), 1);
-    assert!(group.events(0).contains("`quorate site rejoin` at the site that took over"));
+    assert!(group.events(0).contains("`quorate rejoin` here"));
     group.wait_until("node 0 has diverged", |all| all[0]["diverged"]["code"] == "Q-1182");
     let warning = |node| err(&group.run(node, "site", &["list"]));
     assert!(warning(0).contains("has diverged (Q-1182), so its list of sites is out of date"));
@@ -397,7 +397,7 @@ fn node_that_died_in_its_take_over_rejoins_its_own_site() {
     group.start_node(1);
     commit(&group, 20);
     group.start_node(2);
-    group.wait_for_event(2, "Q-1182");
+    group.wait_for_event(2, "Q-1422");
     assert_eq!(leader(&mut group), 1);
     succeeds(&group, 1, "site", &["rejoin", "b", "--yes"]);
     assert_eq!(lost_commands(&group, 2), 2);

@@ -87,6 +87,7 @@ fn cluster_remembers_its_subscriber_and_its_restored_point() {
     group.start_node_with(1, &[&format!("http.listen={address}")]);
     group.start_node(2);
     group.wait_for_event(0, "Q-1233");
+    assert!(group.run(0, "rejoin", &["--yes"]).status.success());
     let series = r#"quorate_subscriber_margin_messages{identity="office",stream="market"}"#;
     group.wait_until("the subscriber is listed", |_| get(&address, "/metrics").contains(series));
     let mut lines = metrics(&get(&address, "/metrics"));

@@ -95,9 +95,8 @@ on 1 'systemctl stop quorate-backup@node-1.timer; while [ "$(systemctl is-active
 trading_continues
 undone=$(tail -n 1 acknowledged)
 on 1 'exchange stop --cluster'
-on 1 "exchange restore --from /var/backups/quorate/$(backups | tail -n 1) --yes"
-for n in 0 2; do on $n 'exchange set-aside --yes'; done
-for n in 0 1 2; do on $n "systemctl start quorate@node-$n"; done
+on 1 "exchange recover --from /var/backups/quorate/$(backups | tail -n 1) --yes"
+for n in 1 0 2; do on $n "systemctl start quorate@node-$n"; done
 all_synced
 trading_continues
 book_has backed-up

@@ -205,3 +205,33 @@ fn stateless_voters_name_the_voter_whose_data_prevents_an_election() {
     let named: Vec<_> = texts.filter(|text| text.contains("has kept its data")).collect();
     assert!(named.len() == 1 && named[0].starts_with("Q-1112 node 2 "), "{named:?}");
 }
+
+/// Node 0 has lost its disk, and with it the only whole copy of the backup.
+#[test]
+fn founders_with_half_of_a_backup_win_no_election_with_the_vote_of_an_empty_node() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    rig.nodes[0].recency = recency(3, 6400);
+    assert_eq!(rig.settle(), 0);
+    (0..3).for_each(|node| rig.kill(node));
+    rig.nodes[0].settings = settings(0, &[1, 1, 1]);
+    for (node, log) in
+        [Recency::default(), recency(3, 640), recency(3, 640)].into_iter().enumerate()
+    {
+        rig.nodes[node].recency = log;
+        rig.restart(node);
+    }
+    rig.run(20_000);
+    assert_eq!(rig.leaders.len(), 1);
+}
+
+/// Release 0.1.4 stored only the term of the leader that a stateless node followed.
+#[test]
+fn log_that_an_older_release_has_half_copied_begins_no_history() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    rig.kill(1);
+    rig.nodes[1].recency = recency(3, 640);
+    rig.nodes[1].settings.promised = rig.nodes[1].recency.last;
+    rig.restart(1);
+    rig.run(20_000);
+    assert_eq!(rig.leaders, []);
+}

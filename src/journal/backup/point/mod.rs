@@ -185,13 +185,6 @@ impl<'a, D: Disk> Plan<'a, D> {
     pub fn appends(&self) -> bool {
         !self.contents.skips.is_empty() || self.undone.members.is_some()
     }
-
-    /// Whether the restored log is a prefix of the cluster's. It is not if the point splits a frame.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_prefix(&self) -> bool {
-        !self.appends() && self.contents.unchanged_to == self.contents.end.position
-    }
 }
 
 impl Contents {

@@ -28,6 +28,7 @@ use crate::admin::protocol::Request;
 use crate::admin::protocol::response::audit_outcome;
 use crate::admin::vitals::Phase;
 use crate::erased::AnyControl;
+use crate::node::recovery::restored_point;
 use crate::node::threads::cycle_timer::Cycles;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::members::ListedMember;
@@ -190,8 +191,11 @@ impl ControlThread {
         self.report_lasting_problems(now);
         let election = self.controller.election();
         let has_leader = election.leader_of(election.promised()).is_some();
-        if let Some(restored) = self.storage.restored.take_if(|_| has_leader) {
-            restored.conclude(election.promised().generation, &mut self.events);
+        if let Some(directory) = self.storage.restored.take_if(|_| has_leader)
+            && let Err(error) = restored_point::forget(&directory)
+        {
+            self.events
+                .host_refused(format!("cannot delete the record of the restored point: {error}"));
         }
         self.cluster.members.audit_refusal(self.controller.members(), &mut self.events);
         let verdict = self.currency(now);

@@ -8,12 +8,14 @@ use zerocopy::IntoBytes;
 use super::thread::ControlThread;
 use crate::erased::AnyControl;
 use crate::node::catch_up::transport::TransferCommand;
+use quorate_base::generations::{Discarded, Superseded};
 use quorate_base::types::{Durable, Nanos, Position};
 use quorate_control::controller::Input;
 use quorate_control::event::Event;
 use quorate_control::output::{Output, Record, Report, Stop};
 use quorate_host::environment::ControlNetwork;
 use quorate_io::clock::{SystemClock, wall_time};
+use quorate_journal::state::history_notes::{store_discarded, store_wait};
 
 impl ControlThread {
     /// Drains the controller. Returns why the node must end, if it must.
@@ -77,6 +79,10 @@ impl ControlThread {
             Record::FeatureLevel(level) => {
                 self.cluster.levels.store_marker(level, &mut self.events)
             }
+            Record::Wait(wait) => self.report_store(store_wait(&self.storage.disk.disk, wait)),
+            Record::DiscardReported => {
+                self.report_store(store_discarded(&self.storage.disk.disk, None))
+            }
             Record::Finalizing => self.cluster.levels.store_finalizing_marker(&mut self.events),
             Record::PauseConfirmed(since) => {
                 self.cluster.skips.confirm_pause(since, &mut self.events)
@@ -86,6 +92,14 @@ impl ControlThread {
             }
             Record::OverwriteUsed { .. } => self.cluster.overwrite.record_use(&mut self.events),
         }
+    }
+
+    fn report_store(&mut self, stored: std::io::Result<()>) -> bool {
+        let report = |error| {
+            self.events
+                .host_refused(format!("cannot update a record about another history: {error}"))
+        };
+        stored.map_err(report).is_ok()
     }
 
     fn report(&mut self, report: Report) {
@@ -101,6 +115,14 @@ impl ControlThread {
             Report::FewVoters { voters, configured } => events.few_voters(voters, configured),
             Report::SplitBrain { node, generation } => events.split_brain(node, generation),
             Report::SplitBrainEnded => events.split_brain_ended(),
+            Report::Incomplete(what) => events.logs_incomplete(&what),
+            Report::MemberDiscarded { node, discarded } => {
+                let Discarded { generation, first, last, commands, is_whole_log } = discarded;
+                events.member_discarded(node, generation, first, last, commands, is_whole_log);
+            }
+            Report::Superseded(why @ Superseded::Restored { kept, .. }) => {
+                events.restore_undone(kept, &why)
+            }
             Report::Superseded(why) => events.history_superseded(why.generation(), &why),
             Report::PeerExcluded { node, level, in_use } => {
                 events.peer_too_old(node, level, in_use);

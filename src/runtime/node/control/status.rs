@@ -13,8 +13,10 @@ use crate::admin::status::{
 use crate::telemetry::counters;
 use crate::telemetry::event_sink::EventCode;
 use quorate_base::frame::members::ListedMember;
+use quorate_base::generations::Superseded;
 use quorate_base::link::{CoreRole, Layout, SharedWords};
 use quorate_base::types::{Generation, Nanos};
+use quorate_control::controller::Advice;
 use quorate_control::message;
 use quorate_control::monitor::histories::Apart;
 use quorate_host::line_writer::LineWriter;
@@ -99,7 +101,7 @@ impl ControlThread {
                 now,
                 words,
                 self.currency(now),
-                self.storage.snapshots.problem(),
+                self.incomplete(now).or_else(|| self.storage.snapshots.problem()),
             )),
             upgrade: Some(self.upgrade(now).summary()),
             slow_requests: self.monitor.slow.status(),
@@ -114,10 +116,23 @@ impl ControlThread {
 
     /// Why the node cannot follow a leader until an operator acts.
     fn divergence(&self) -> Option<Divergence> {
-        let abandoned = self.controller.superseded().filter(|why| why.generation().is_abandoned());
-        let (code, text) = match (self.monitor.view.divergence(), abandoned) {
+        let why = self.controller.superseded();
+        // A node that was restored beside a running cluster waits only for its leader.
+        let waits = self.controller.wait().is_some_and(|wait| wait.own.generation.counter > 0);
+        let (code, text) = match (self.monitor.view.divergence(), why) {
             (Some(event), _) => (event.event_code(), event.text().to_string()),
-            (None, why) => (EventCode::HISTORY_SUPERSEDED, why?.to_string()),
+            (None, Some(why @ Superseded::Restored { .. })) => {
+                (EventCode::RESTORE_UNDONE, why.to_string())
+            }
+            (None, Some(why)) if waits || why.generation().is_abandoned() => {
+                (EventCode::HISTORY_SUPERSEDED, why.to_string())
+            }
+            _ if self.controller.histories().has_diverged() => {
+                let text = "the leader's log does not continue this node's, and the point where \
+                            they diverge is unknown";
+                (EventCode::CATCH_UP_FAILED, text.to_owned())
+            }
+            _ => return None,
         };
         Some(Divergence { code: code.to_string(), text })
     }
@@ -131,12 +146,21 @@ impl ControlThread {
                 .map(|node| node.0)
                 .collect()
         };
+        let advice = self.controller.advice(now);
         Histories {
+            can_rejoin: advice == Some(Advice::Rejoin),
+            next: advice.map(|advice| advice.to_string()),
+            incomplete: self.incomplete(now),
             diverged: members(&[Apart::Diverged, Apart::Abandoned]),
             other_generation: members(&[Apart::OtherGeneration, Apart::Abandoned]),
             superseded: self.controller.superseded().map(|why| why.to_string()),
             split_brain: histories.rival().map(|rival| rival.node.0),
         }
+    }
+
+    fn incomplete(&self, now: Nanos) -> Option<String> {
+        let Advice::Incomplete(what) = self.controller.advice(now)? else { return None };
+        Some(format!("{what} (Q-1423)"))
     }
 
     fn standing(&self) -> VoterStatus {

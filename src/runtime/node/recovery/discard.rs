@@ -5,12 +5,14 @@
 
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
-use crate::node::recovery::divergence;
+use crate::node::recovery::{divergence, restored_point};
 use crate::node::start::open::{Handles, Opened, boot, recovery};
-use crate::node::{NodeError, host};
+use crate::node::{NodeError, has_diverged, host};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::loss::Loss;
+use quorate_base::generations::Discarded;
+use quorate_base::link::Recency;
 use quorate_base::types::{NodeId, Position};
 use quorate_control::event::Event;
 use quorate_control::rejoin::{OverrideRefusal, may_give_up};
@@ -22,7 +24,9 @@ use quorate_journal::recovery::{
 };
 use quorate_journal::segment::files::{LogFiles, Presence};
 use quorate_journal::segment::reader::FrameWalker;
+use quorate_journal::snapshot::snapshots;
 use quorate_journal::state::divergence::DivergencePoint;
+use quorate_journal::state::history_notes::{store_discarded, store_wait};
 use quorate_journal::state::node_state::NodeState;
 use quorate_journal::sync::loss::Uncounted;
 use quorate_machine::service::Service;
@@ -45,7 +49,7 @@ pub struct DiscardPlan {
     promised_bytes: u64,
     /// End of the log.
     tail: Predecessor,
-    /// The node cannot enter the leader's generation, so it must drop its term and vote to join it.
+    /// The node is not in the leader's generation, so it drops its term and vote to join it.
     pub(super) abandons: bool,
     /// The log is of another history than the leader's, and is the longer one.
     is_longer: bool,
@@ -95,11 +99,40 @@ pub fn look<S: Service>(
     }
     let surplus = measure(settings, &stopped, all, || Ok(may_give_up(&said)?))?;
     let is_longer = other.is_some_and(|(log, _)| log.tail.0 < recovered.tail.position);
-    Ok(DiscardPlan {
-        abandons: all && unjoinable.is_some(),
-        is_longer: all && is_longer,
-        ..surplus
-    })
+    Ok(DiscardPlan { abandons: all && other.is_some(), is_longer: all && is_longer, ..surplus })
+}
+
+/// The least that a stopped node must discard to follow the leader that `witness` hears, whose log is
+/// `theirs`. `None` if the node only needs to be started. No file is changed.
+///
+/// # Errors
+/// The node's data cannot be opened.
+#[doc(hidden)]
+pub fn plan_rejoin<S: Service>(
+    settings: &Settings,
+    service: S,
+    (witness, theirs): (NodeId, Recency),
+) -> Result<Option<DiscardPlan>, ForcedRecoveryError> {
+    let stopped = StoppedNode::inspect(settings, service)?;
+    let recovered = &stopped.opened.recovered;
+    let disk = &stopped.opened.disk;
+    let point =
+        DivergencePoint::noted(disk).map_err(host("cannot read the recorded divergence point"))?;
+    let has_entered = recovered.state.leadership.generation == theirs.last.generation;
+    let is_sound = has_entered && !has_diverged(settings);
+    let is_same_history = recovered.last.generation == theirs.last.generation;
+    // A stateless node may have been restored to a point that the cluster's log does not have.
+    if is_sound && is_same_history && recovered.state.founded && point.is_none() {
+        return Ok(None);
+    }
+    let oldest = snapshots(disk).map_err(host("listing the snapshots"))?.first().copied();
+    let can_replay_to =
+        |at| recovered.sync.log_start == Position(0) || oldest.is_some_and(|it| it <= at);
+    let keeps_start =
+        is_sound && point.is_some_and(|it| it.position > Position(0) && can_replay_to(it.position));
+    let plan = measure(settings, &stopped, !keeps_start, || Ok(witness))?;
+    let is_longer = plan.all && !is_same_history && theirs.tail.0 < recovered.tail.position;
+    Ok(Some(DiscardPlan { abandons: !has_entered, is_longer, ..plan }))
 }
 
 /// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
@@ -198,9 +231,20 @@ pub(super) fn discard(
     // The truncation point may be anywhere in the log.
     let recovery = RecoverySettings { read_back_bytes: u64::MAX, ..recovery(settings) };
     let boot = boot()?;
+    let discarded = surplus.loss.sequences.map(|(first, last)| Discarded {
+        generation: stopped.opened.recovered.last.generation,
+        first,
+        last,
+        commands: surplus.loss.commands(),
+        is_whole_log: surplus.all,
+    });
     // The hot segments are not needed any more.
     let StoppedNode { opened: Opened { disk, mut hot, store, lock: _lock, .. }, .. } = stopped;
     let (disk, hot, store) = (&disk, &mut hot, &store);
+    // Before the discard, so that a crash cannot lose it. A repeated discard finds no entries.
+    if discarded.is_some() {
+        store_discarded(disk, discarded).map_err(host("recording the discard for the leader"))?;
+    }
     store.update(NodeState::renounce).map_err(NodeError::NodeState)?;
     if surplus.abandons {
         store.update(NodeState::abandon).map_err(NodeError::NodeState)?;
@@ -215,6 +259,9 @@ pub(super) fn discard(
         let saved = |taken: &Taken| report(surplus, by, taken.kept_at.as_deref(), events);
         cut_and_report(disk, hot, &recovery, store, boot, surplus.at, saved).map_err(cut_failed)?;
     }
+    store_wait(disk, None)
+        .and_then(|()| restored_point::forget(&settings.node.data_dir))
+        .map_err(host("removing the records about other histories"))?;
     DivergencePoint::forget(disk).map_err(host("cannot remove the recorded divergence point"))?;
     Ok(())
 }

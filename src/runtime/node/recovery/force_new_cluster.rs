@@ -23,6 +23,7 @@ use quorate_base::types::{
 };
 use quorate_control::disk::DiskState;
 use quorate_control::forced_recovery::former_voters;
+use quorate_control::forced_recovery::online::{is_only_voter, overwrite_list};
 use quorate_control::message::PreVoteReply;
 use quorate_control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
@@ -33,6 +34,7 @@ use quorate_io::clock::{Anchor, SystemClock, wall_time};
 use quorate_io::random::random_u64;
 use quorate_journal::hot::HotLog;
 use quorate_journal::recovery::new_generation::Opening;
+use quorate_journal::state::history_notes::read_wait;
 use quorate_journal::state::node_state::{CleanMark, NODE_STATE_NAME};
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
@@ -144,7 +146,7 @@ pub fn survey_assuming<S: Service>(
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
     let (own, promised) = (settings.node.id, recovered.state.leadership);
-    let astray = recovered.state.is_astray(recovered.last);
+    let astray = stopped.is_excluded();
     let pre_vote = stopped.pre_vote();
     let PreVoteReply { standing, recency, .. } = pre_vote;
     let said = ask_peers(&Host, settings, &name, &stopped.list, promised, down)?;
@@ -203,6 +205,28 @@ pub fn force_stopped<S: Service>(
     Ok(stopped.force(settings, &list, by, above, &mut events)?)
 }
 
+/// Starts a generation on a log that has just been restored. It overwrites the other members, and
+/// replaces every generation up to `highest`.
+///
+/// # Errors
+/// [`ForcedRecoveryError`].
+#[doc(hidden)]
+pub fn force_restored<S: Service>(
+    settings: &Settings,
+    service: S,
+    highest: Generation,
+    by: &str,
+) -> Result<Generation, ForcedRecoveryError> {
+    let own = settings.node.id;
+    let stopped = StoppedNode::open_or_create(&Host, settings, service, &Handles::new(), false)?;
+    let list = overwrite_list(&stopped.list, &stopped.intended(settings), own)?;
+    let mut events = EventSink::open(&settings.node.data_dir, own, true)
+        .map_err(host("cannot open events.jsonl"))?;
+    // The others may have forced a generation without this node, and may not answer now.
+    let above = next_generation(highest.max(stopped.highest_generation()), 0);
+    Ok(stopped.force(settings, &list, by, above, &mut events)?)
+}
+
 /// Starts a generation with this node as the only voter, if its log shows it as the designated
 /// primary of two. Returns whether it did.
 ///
@@ -254,6 +278,8 @@ pub(crate) struct StoppedNode {
     service_version: u32,
     /// The feature level in use.
     level: u64,
+    /// The generation that the node has found serving, if it waits for an operator.
+    awaited: Option<Generation>,
 }
 
 impl StoppedNode {
@@ -272,12 +298,22 @@ impl StoppedNode {
         handles: &Handles,
         dry_run: bool,
     ) -> Result<Self, ForcedRecoveryError> {
-        let own = settings.node.id;
         // An inspection must not create a node. If counters exist, one has just run, on any
         // storage.
         if handles.shared.is_none() && !settings.node.data_dir.join(NODE_STATE_NAME).exists() {
-            return Err(OverrideRefusal::Stateless(own).into());
+            return Err(OverrideRefusal::Stateless(settings.node.id).into());
         }
+        Self::open_or_create(environment, settings, service, handles, dry_run)
+    }
+
+    fn open_or_create<S: Service>(
+        environment: &dyn AnyEnvironment,
+        settings: &Settings,
+        service: S,
+        handles: &Handles,
+        dry_run: bool,
+    ) -> Result<Self, ForcedRecoveryError> {
+        let own = settings.node.id;
         let options = &NodeOptions { quiet: true, ..NodeOptions::default() };
         let by = Opener { service: service.name(), options, handles, dry_run };
         let mut opened = Opened::open(environment, settings, by)?;
@@ -302,7 +338,10 @@ impl StoppedNode {
         let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
         let level =
             node.levels(&level_markers(settings), &state).in_use().max(state.feature_level());
-        Ok(Self { opened, log, list, agreed, written, service_version, level })
+        let wait = read_wait(&opened.disk, opened.recovered.state.leadership);
+        let awaited =
+            wait.map_err(host("reading why the node waits"))?.map(|it| it.theirs.generation);
+        Ok(Self { opened, log, list, agreed, written, service_version, level, awaited })
     }
 
     /// The member list with the voters from before any forced recovery.
@@ -312,6 +351,15 @@ impl StoppedNode {
         } else {
             former_voters::restored(&self.list)
         }
+    }
+
+    /// Whether the node may win no election until it has followed a leader, or an operator forces it.
+    pub(super) fn is_excluded(&self) -> bool {
+        let recovered = &self.opened.recovered;
+        let state = &recovered.state;
+        self.awaited.is_some()
+            || state.is_astray(recovered.last)
+            || ((state.left || !state.founded) && is_only_voter(&self.list, state.node))
     }
 
     /// What this node would answer to a pre-vote.
@@ -326,7 +374,12 @@ impl StoppedNode {
 
     fn highest_generation(&self) -> Generation {
         let recovered = &self.opened.recovered;
-        recovered.state.leadership.generation.max(recovered.last.generation)
+        recovered
+            .state
+            .leadership
+            .generation
+            .max(recovered.last.generation)
+            .max(self.awaited.unwrap_or_default())
     }
 
     /// The first leadership of a generation that is higher than this node's, and than `above`.

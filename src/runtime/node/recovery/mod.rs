@@ -8,6 +8,8 @@ mod dry_run;
 pub mod force_new_cluster;
 pub(crate) mod forced_state;
 pub(super) mod ordered;
+#[cfg(feature = "main")]
+pub mod peers;
 pub(super) mod poll;
 pub(crate) mod readdress;
 #[cfg(feature = "main")]

@@ -51,8 +51,8 @@ impl Stopped<'_> {
                 };
                 ("the confirmed recovery", result.map(drop))
             }
-            Order::Overwrite => {
-                let result = self.force(OVERWRITER, Generation::default(), |node| {
+            Order::Overwrite { above } => {
+                let result = self.force(OVERWRITER, *above, |node| {
                     let (intended, own) = (node.intended(self.settings), self.settings.node.id);
                     Ok(overwrite_list(&node.list, &intended, own).map_err(Refusal::Other)?)
                 });
@@ -118,7 +118,7 @@ impl Stopped<'_> {
         let survivor = Survivor {
             node: self.settings.node.id,
             pre_vote: node.pre_vote(),
-            astray: recovered.state.is_astray(recovered.last),
+            astray: node.is_excluded(),
             // The plan has checked these two, and they cannot change.
             always_follower: false,
             has_marks: true,

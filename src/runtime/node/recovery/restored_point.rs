@@ -1,4 +1,4 @@
-//! Notices that a restore to a point had no effect, because the other nodes have kept their data.
+//! The record that keeps a node from undoing its restore to a point by following the old cluster.
 //!
 //! `restore` leaves the line `ENTRY GENERATION…` in the data directory. A cluster that starts from the
 //! restored data opens a new generation, which the line does not list. A leader of a listed
@@ -6,10 +6,9 @@
 
 use std::fs;
 use std::io::{self, Read};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use crate::telemetry::event_sink::EventSink;
-use quorate_base::text::escape;
+use quorate_base::generations::RestoredPoint;
 use quorate_base::types::{Generation, Sequence};
 use quorate_io::disk::files::FileDisk;
 use quorate_journal::{Disk, DurableFile};
@@ -40,29 +39,24 @@ pub fn forget(data_dir: &Path) -> io::Result<()> {
     }
 }
 
-/// The record, until the node has had a leader.
-pub(crate) struct RestoredPoint {
-    data_dir: PathBuf,
-    line: String,
-}
-
-impl RestoredPoint {
-    pub(crate) fn read(data_dir: &Path) -> Option<Self> {
-        let file = fs::File::open(data_dir.join(NAME)).ok()?;
-        let line = io::read_to_string(file.take(BYTES_MAX)).unwrap_or_default();
-        Some(Self { data_dir: data_dir.to_owned(), line })
-    }
-
-    /// Compares the record with the generation of the node's first leader, and removes it.
-    pub(crate) fn conclude(self, generation: Generation, events: &mut EventSink) {
-        let (mut words, current) = (self.line.split_whitespace(), generation.to_string());
-        let kept = words.next().and_then(|word| word.parse().ok());
-        if let Some(kept) = kept.filter(|_| words.any(|ended| ended == current)) {
-            events.restore_undone(Sequence(kept));
-        }
-        if let Err(error) = forget(&self.data_dir) {
-            let path = self.data_dir.join(NAME);
-            events.host_refused(format!("cannot delete {}: {error}", escape::path(&path)));
-        }
-    }
+/// Reads the record, which lasts until the node has had a leader. A damaged one still counts.
+pub(crate) fn read(data_dir: &Path) -> io::Result<Option<RestoredPoint>> {
+    let file = match fs::File::open(data_dir.join(NAME)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    let mut bytes = Vec::new();
+    file.take(BYTES_MAX).read_to_end(&mut bytes)?;
+    let line = String::from_utf8_lossy(&bytes);
+    let mut words = line.split_whitespace();
+    let kept = Sequence(words.next().and_then(|word| word.parse().ok()).unwrap_or(0));
+    let generation = |word: &str| {
+        let (counter, random) = word.split_once('.')?;
+        Some(Generation {
+            counter: counter.parse().ok()?,
+            random: u32::from_str_radix(random, 16).ok()?,
+        })
+    };
+    let ended = core::array::from_fn(|_| words.next().and_then(generation).unwrap_or_default());
+    Ok(Some(RestoredPoint { kept, ended }))
 }

@@ -49,7 +49,6 @@ use crate::node::maintenance::retention::{
 use crate::node::maintenance::run_search::RunSearch;
 use crate::node::maintenance::scrub::{RepairHandler, scrubbing};
 use crate::node::maintenance::snapshots::SnapshotThread;
-use crate::node::recovery::restored_point::RestoredPoint;
 use crate::node::threads::checked_time::CheckedTime;
 use crate::node::threads::output::{OutputBells, output_threads};
 use crate::node::threads::panic_guard::PanicGuard;
@@ -177,7 +176,8 @@ pub(crate) fn wire(
     let (logged, changes) = (&control.logged, &mut control.settings.members);
     let members = Membership::new(settings, logged, changes, waker, &mut events);
     let overwrite = OverwriteHandler::new(settings, logged, forced.clone(), &mut events);
-    let (mut controller, control_link) = control.start(SystemClock.now(), overwrite.modes());
+    let modes = overwrite.modes(&control_disk.disk, control.settings.election.promised)?;
+    let (mut controller, control_link) = control.start(SystemClock.now(), modes);
     if may_have_peers {
         controller.listen_for_leader();
     }
@@ -240,7 +240,7 @@ pub(crate) fn wire(
         storage: NodeStorage {
             disk: control_disk,
             divergence: DivergenceRecord::default(),
-            restored: RestoredPoint::read(&settings.node.data_dir),
+            restored: modes.restored.map(|_| settings.node.data_dir.clone()),
             snapshots,
             retention,
             recording,

@@ -1,5 +1,5 @@
 //! Checks the histories against the simulated operator's knowledge of which one is the real one. It
-//! does not use their generations, logs or times of service, which is what the nodes go by.
+//! does not use their generations, records or activity, which is what the nodes go by.
 //!
 //! # Invariants
 //!

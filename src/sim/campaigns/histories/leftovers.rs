@@ -66,12 +66,21 @@ impl Campaign {
         self.apart = 1 << removed;
         self.world.paths.heal();
         self.confine_clients();
+        self.remove(removed, &self.side(false))?;
+        self.force(removed)?;
+        self.start_beside(removed)?;
+        self.world.crash(removed);
+        Ok("removed-node-forced")
+    }
+
+    /// Removes a member, until all of `rest` know that.
+    fn remove(&mut self, removed: usize, rest: &[usize]) -> Checked {
         let knows = |it: &Self, node: &usize| {
             let process = it.world.machines[*node].process.as_ref();
             let list = process.map(|process| process.controller.members().list());
             list.is_some_and(|list| list.members().all(|it| usize::from(it.node().0) != removed))
         };
-        self.leader_among(self.side(false))?;
+        self.leader_among(rest.iter().copied())?;
         for _ in 0..100 {
             if let Some(leader) = self.world.leader().filter(|leader| !knows(self, leader)) {
                 let local = self.world.machines[leader].clock.local(self.world.now);
@@ -83,24 +92,63 @@ impl Campaign {
                 self.wait(50 * MS)?;
             }
         }
-        self.require("the removal", |it| it.side(false).iter().all(|node| knows(it, node)))?;
-        self.force(removed)?;
-        self.start_beside(removed)?;
-        self.world.crash(removed);
-        Ok("removed-node-forced")
+        self.require("the removal", |it| rest.iter().all(|node| knows(it, node)))
     }
 
-    /// The real history has the longer log, and the other one has served longer. Neither may stop,
-    /// and both must raise the alarm. The operator then empties the rebuilt site again.
-    pub(super) fn restart_beside_empty_site(&mut self, old: &[usize], new: &[usize]) -> Reached {
+    /// The node takes commands alone while the others are down. They then serve without it.
+    pub(super) fn go_on_alone_and_stop(&mut self, master: usize) -> Reached {
+        self.apart = 1 << master;
+        self.crash(&self.side(false));
+        self.wait(100 * MS)?;
+        self.force(master)?;
+        self.world.start(master)?;
+        self.attach_client(1, true);
+        self.wait(500 * MS)?;
+        self.world.crash(master);
+        self.wait(100 * MS)?;
+        self.partition();
+        (0..self.world.plan.clients).for_each(|client| self.attach_client(client, false));
+        self.start(&self.side(false))?;
+        Ok("late-master-waits")
+    }
+
+    pub(super) fn boot_replaced_hosts(&mut self, old: &[usize], new: &[usize]) -> Reached {
         self.crash(old);
         self.take_over(new[0])?;
-        self.rebuild(old, None)?;
-        self.outgrow_losers()?;
-        self.watch.guard(&self.world, new);
+        for node in old {
+            self.remove(*node, &new[..1])?;
+        }
         self.crash(new);
+        self.wait(100 * MS)?;
+        self.world.paths.heal();
+        self.attach_client(1, true);
+        self.start(old)?;
+        self.leader_among(old.iter().copied())?;
+        self.pause(Nanos::SECOND)?;
         self.start(new)?;
         self.leader_among(new.iter().copied())?;
+        self.wait(MEETING_NS)?;
+        self.watch.have_met(self.world.now);
+        self.crash(new);
+        self.crash(old);
+        self.start(old)?;
+        self.wait(MEETING_NS)?;
+        self.crash(old);
+        self.attach_client(1, false);
+        self.start(new)?;
+        Ok("replaced-hosts-stop")
+    }
+
+    /// No record decides, and both sides have clients. Neither may stop, and both must raise the alarm.
+    pub(super) fn split_brain(&mut self, old: &[usize], new: &[usize]) -> Reached {
+        self.crash(old);
+        self.take_over(old[0])?;
+        self.attach_client(1, true);
+        let answered = self.world.clients[1].answered;
+        self.require("a reply", |it| it.world.clients[1].answered > answered + 2)?;
+        self.take_over(new[0])?;
+        self.serve_clients()?;
+        self.watch.guard(&self.world, new);
         self.world.paths.heal();
         self.confine_clients();
         self.require("an alarm on both sides", |it| {
@@ -110,11 +158,7 @@ impl Campaign {
             };
             old.iter().any(is_alarmed) && new.iter().any(is_alarmed)
         })?;
-        for node in old {
-            self.world.wipe(*node);
-        }
-        self.wait(100 * MS)?;
-        self.start(old)?;
+        self.partition();
         Ok("split-brain-reported")
     }
 
@@ -122,6 +166,7 @@ impl Campaign {
     fn start_beside(&mut self, node: usize) -> Checked {
         self.apart = 1 << node;
         self.leader_among(self.side(false))?;
+        self.serve_clients()?;
         self.watch.guard(&self.world, &self.side(false));
         self.confine_clients();
         for _ in 0..2 {

@@ -2,13 +2,16 @@
 //!
 //! The seed selects one of the stories in `stories.rs`. The nodes then restart in any order, also
 //! while the link fails again, and the operator finally lets the losing side rejoin. `checks.rs`
-//! lists the invariants.
+//! lists the invariants. Every second seed has the operator of `operator.rs` in place of a story.
 
 mod checks;
 mod leftovers;
+mod losses;
+mod operator;
 mod stories;
 
 use self::checks::Watch;
+use self::losses::Losses;
 use self::stories::Story;
 use crate::check::Violation;
 use crate::faults::interruptions::Interrupt;
@@ -22,6 +25,7 @@ use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Generation, Nanos};
 use quorate_control::controller::Surplus;
+use quorate_control::forced_recovery::precedence::Activity;
 
 /// The states that a history campaign must reach.
 #[doc(hidden)]
@@ -39,6 +43,13 @@ pub const HISTORY_STATES: &[&str] = &[
     "stale-forced-node",
     "removed-node-forced",
     "split-brain-reported",
+    "late-master-waits",
+    "replaced-hosts-stop",
+    "incomplete-logs-wait",
+    "operator-recovered",
+    "operator-recovered-from-backup",
+    "operator-rejoined",
+    "advice-followed",
     "two-leaders",
     "client-kept-history",
     "superseded-node-restarted",
@@ -51,9 +62,6 @@ const TURN_NS: u64 = 5 * MS;
 /// The time in which a node must have heard a connected peer and have given way, ns.
 const MEETING_NS: u64 = Nanos::SECOND;
 
-/// By how much a log is clearly longer than another.
-const LEAD_BYTES: u64 = 4096;
-
 type Checked = Result<(), Violation>;
 
 impl Plan {
@@ -62,7 +70,7 @@ impl Plan {
     #[must_use]
     pub fn for_histories(seed: u64) -> Self {
         let mut random = Prng::new(seed ^ 0x4849_5354);
-        let has_sites = Story::of(seed).needs_sites() || random.below(2) == 0;
+        let has_sites = Story::of(seed).is_some_and(|story| story.has_sites(random.below(2) == 0));
         let sizes = if has_sites { [4, 6] } else { [3, 5] };
         let nodes = sizes[random.below(2) as usize];
         let drawn = Self::draw_short(seed, Some(nodes));
@@ -110,6 +118,8 @@ impl Plan {
                 | Mutant::HighestGenerationWins
                 | Mutant::YieldToLeaderless
                 | Mutant::YieldToRemoved
+                | Mutant::BootstrapFromCopy
+                | Mutant::ForgetWait
         )
     }
 }
@@ -124,8 +134,15 @@ pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
     world.phase = Phase::Calm;
     world.faults.interruptions.when = Interrupt::AtRandom;
     let random = Prng::new(plan.seed ^ 0x5249_5641);
-    let mut campaign =
-        Campaign { world, random, watch: Watch::new(plan), apart: 0, is_replaced: true };
+    let losses = Story::of(plan.seed).is_none().then(Losses::new);
+    let mut campaign = Campaign {
+        world,
+        random,
+        losses,
+        watch: Watch::new(plan),
+        apart: 0,
+        choice: Choice::Recorded,
+    };
     let result = campaign.play();
     let mut world = campaign.world;
     if let Err(broken) = &result {
@@ -136,14 +153,26 @@ pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
     Outcome { violation, ..play_out(world) }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Choice {
+    /// Two recoveries know nothing of each other.
+    Missing,
+    /// The real history wins if it serves.
+    Recorded,
+    /// It wins even if it is only starting.
+    Forced,
+}
+
 struct Campaign {
     world: World,
     random: Prng,
     watch: Watch,
+    /// Takes the place of `watch` in a run without a story.
+    losses: Option<Losses>,
     /// Bit mask of the nodes on the losing side of the partition.
     apart: u32,
-    /// An operator has put the real history in the place of the other one.
-    is_replaced: bool,
+    /// What the operator's commands say about the two histories.
+    choice: Choice,
 }
 
 impl Campaign {
@@ -151,7 +180,7 @@ impl Campaign {
         let first = self.leader_among(0..self.world.plan.nodes)?;
         self.require("commands", |it| it.world.checks.totals().0 > 20 && it.is_whole(first))?;
         self.watch.choose(first);
-        let story = Story::of(self.world.plan.seed);
+        let Some(story) = Story::of(self.world.plan.seed) else { return self.operate() };
         self.tell(story)?;
         self.watch.guard(&self.world, &self.side(false));
         if story.leaves_two_sides() {
@@ -192,11 +221,14 @@ impl Campaign {
     fn meet(&mut self) -> Checked {
         self.note("the sides meet");
         let nodes = self.world.plan.nodes;
-        if !self.is_replaced {
-            self.outgrow_losers()?;
+        self.serve_clients()?;
+        if self.choice == Choice::Missing {
+            // The operator ends a split brain by stopping one side.
+            self.crash(&self.side(true));
         }
-        // Where nobody has chosen, the real history must go on serving to be recognised.
-        for node in if self.is_replaced { (0..nodes).collect() } else { self.side(true) } {
+        for node in
+            if self.choice == Choice::Forced { (0..nodes).collect() } else { self.side(true) }
+        {
             if self.random.below(4) == 0 {
                 self.world.crash(node);
             }
@@ -209,15 +241,17 @@ impl Campaign {
         self.pause(300 * MS)
     }
 
-    /// Sends all clients to the real history, until its log is clearly the longest.
-    fn outgrow_losers(&mut self) -> Checked {
-        for client in 0..self.world.plan.clients {
-            self.attach_client(client, false);
-        }
-        self.start(&self.side(true))?;
-        self.require("a longer log", |it| {
-            let longest = |loses| it.side(loses).into_iter().map(|node| it.log_end(node)).max();
-            longest(false) > longest(true).map(|end| end + LEAD_BYTES)
+    /// Sends a new client to the real history, until all running nodes of it know that it serves.
+    fn serve_clients(&mut self) -> Checked {
+        self.attach_client(2, false);
+        self.require("a command", |it| {
+            let machines = it
+                .world
+                .machines
+                .iter()
+                .filter(|machine| checks::logged(machine) == Some(it.watch.winner()));
+            let mut processes = machines.filter_map(|machine| machine.process.as_ref());
+            processes.all(|process| process.controller.histories().activity() == Activity::Serving)
         })
     }
 
@@ -241,7 +275,7 @@ impl Campaign {
         Ok(())
     }
 
-    /// Runs `recover --discard` on every node that needs it, until all have the winner's log.
+    /// Runs `rejoin` on every node that needs it, until all have the winner's log.
     fn rejoin(&mut self) -> Checked {
         let (winner, deadline) = (self.watch.winner(), self.world.now.plus(2 * AGREE_NS));
         while !self.is_whole(winner) {
@@ -376,7 +410,10 @@ impl Campaign {
             while self.world.now < until {
                 self.world.play()?;
             }
-            self.watch.look(&self.world)?;
+            match &mut self.losses {
+                Some(losses) => losses.look(&self.world)?,
+                None => self.watch.look(&self.world)?,
+            }
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The ways in which a cluster gets a second history. Each story tells the checkers which history is
 //! the real one. Most end with the sides still apart; those in `leftovers.rs` end after they have met.
 
-use super::{Campaign, Checked, MS, checks};
+use super::{Campaign, Checked, Choice, MS, checks};
 use crate::campaigns::sites;
 use crate::check::Violation;
 use crate::host::machine::{Alone, GROUP, Part};
@@ -34,12 +34,16 @@ pub(super) enum Story {
     StaleNode,
     /// A member is removed, and is forced later.
     RemovedNodeForced,
-    /// The active site restarts while it is cut off from a site that was rebuilt.
-    RestartBesideEmptySite,
+    /// Operators force a node on each side, and both get clients.
+    SplitBrain,
+    /// A node goes on alone and stops, the others serve, and it starts again.
+    LateMaster,
+    /// The survivor removes the lost hosts, which boot and serve while it reboots.
+    ReplacedHostsBoot,
 }
 
 impl Story {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 13] = [
         Self::OldSideReturns,
         Self::SecondTakeOver,
         Self::BothSidesForced,
@@ -50,20 +54,27 @@ impl Story {
         Self::ForgottenDrillNode,
         Self::StaleNode,
         Self::RemovedNodeForced,
-        Self::RestartBesideEmptySite,
+        Self::SplitBrain,
+        Self::LateMaster,
+        Self::ReplacedHostsBoot,
     ];
 
-    pub(super) const fn of(seed: u64) -> Self {
-        Self::ALL[(seed % Self::ALL.len() as u64) as usize]
+    pub(super) fn of(seed: u64) -> Option<Self> {
+        seed.is_multiple_of(2).then_some(Self::ALL[(seed / 2 % Self::ALL.len() as u64) as usize])
     }
 
-    pub(super) const fn needs_sites(self) -> bool {
-        !matches!(self, Self::OldSideReturns | Self::BothSidesForced)
+    /// `drawn` decides for a story that works with and without sites.
+    pub(super) const fn has_sites(self, drawn: bool) -> bool {
+        match self {
+            Self::OldSideReturns | Self::BothSidesForced => drawn,
+            Self::LateMaster | Self::ReplacedHostsBoot => false,
+            _ => true,
+        }
     }
 
     pub(super) const fn leaves_two_sides(self) -> bool {
-        use Story::{ForgottenDrillNode, RemovedNodeForced, RestartBesideEmptySite, StaleNode};
-        !matches!(self, ForgottenDrillNode | StaleNode | RemovedNodeForced | RestartBesideEmptySite)
+        use Story::{ForgottenDrillNode, RemovedNodeForced, ReplacedHostsBoot, StaleNode};
+        !matches!(self, ForgottenDrillNode | StaleNode | RemovedNodeForced | ReplacedHostsBoot)
     }
 }
 
@@ -73,14 +84,19 @@ impl Campaign {
         // The first site, or a majority of the voters.
         self.apart = (1 << self.world.plan.nodes.div_ceil(2)) - 1;
         let (old, new) = (self.side(true), self.side(false));
-        let backup = (story == Story::RestoreBesideSurvivor).then(|| self.back_up()).transpose()?;
+        let backup =
+            (story == Story::RestoreBesideSurvivor).then(|| self.back_up(0)).transpose()?;
         if matches!(story, Story::EmptySiteAfterSwitch | Story::RestoreBesideSurvivor) {
             self.switch_to(&new)?;
         }
         self.world.checks.suspend();
         self.partition();
         self.pause(200 * MS)?;
-        self.is_replaced = story == Story::OldSideReturns;
+        self.choice = match story {
+            Story::OldSideReturns if self.world.plan.sites => Choice::Forced,
+            Story::BothSidesForced | Story::SplitBrain | Story::LateMaster => Choice::Missing,
+            _ => Choice::Recorded,
+        };
         let state = match story {
             Story::OldSideReturns => {
                 if self.random.below(2) == 0 {
@@ -127,7 +143,9 @@ impl Campaign {
             Story::ForgottenDrillNode => self.forget_drill_node(&new)?,
             Story::StaleNode => self.keep_stale_node(new[0])?,
             Story::RemovedNodeForced => self.force_removed_node(new[0])?,
-            Story::RestartBesideEmptySite => self.restart_beside_empty_site(&old, &new)?,
+            Story::SplitBrain => self.split_brain(&old, &new)?,
+            Story::LateMaster => self.go_on_alone_and_stop(new[0])?,
+            Story::ReplacedHostsBoot => self.boot_replaced_hosts(&old, &new)?,
         };
         self.world.coverage.hit(state, 1);
         Ok(())
@@ -144,7 +162,7 @@ impl Campaign {
         self.world.machines[first].clock.step_wall(error_ns);
         let generation = self.force(first)?;
         self.world.machines[first].clock.step_wall(-error_ns);
-        self.is_replaced = is_heard;
+        self.choice = if is_heard { Choice::Recorded } else { Choice::Missing };
         if is_heard {
             self.world.start(first)?;
             self.require("the news", |it| {
@@ -192,6 +210,8 @@ impl Campaign {
 
     /// Forces and starts `node`, whose history is then the real one.
     pub(super) fn take_over(&mut self, node: usize) -> Checked {
+        // The command is refused while a neighbour still counts on its leader.
+        self.wait(2 * self.world.plan.leader_timeout_ns)?;
         let generation = self.force(node)?;
         self.watch.choose(generation);
         self.world.start(node)?;
@@ -251,14 +271,19 @@ impl Campaign {
         self.leader_among(nodes.iter().copied())
     }
 
-    fn back_up(&mut self) -> Result<MemoryDisk, Violation> {
-        let seen = self.world.process(0).core.observe();
+    pub(super) fn back_up(&mut self, node: usize) -> Result<MemoryDisk, Violation> {
+        let seen = self.world.process(node).core.observe();
         let (limit, segment_bytes) =
             (seen.commit.0.min(seen.durable.0), self.world.plan.segment_bytes);
-        let taking =
-            Taking { group: GROUP, segment_bytes, node: NodeId(0), limit, taken: Timestamp(0) };
+        let taking = Taking {
+            group: GROUP,
+            segment_bytes,
+            node: NodeId(node as u16),
+            limit,
+            taken: Timestamp(0),
+        };
         let backup = MemoryDisk::new();
-        take(&self.world.machines[0].disk, &backup, &taking, &mut || None, &mut |_| Ok(()))
+        take(&self.world.machines[node].disk, &backup, &taking, &mut || None, &mut |_| Ok(()))
             .map_err(|error| Violation::recovery(format!("the backup fails: {error}")))?;
         Ok(backup)
     }

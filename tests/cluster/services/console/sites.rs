@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{Served, button, confirm, log_in, member};
 use crate::browser::Browser;
 use crate::group::{Group, STEADY};
-use crate::services::forced::commit;
+use crate::services::forced::{commit, succeeds};
 
 #[test]
 fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
@@ -51,5 +51,18 @@ fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
     browser.fill("dialog [name=name]", "paris");
     confirm(&browser, "paris has rejoined");
     assert_eq!(served.leader(), 0);
+    browser.wait_for("#timeline", "node 1 has discarded");
+
+    // Paris takes over without London's last command, and London rejoins from its own console.
+    served.group.stop(1);
+    commit(&served.group, 1);
+    served.group.stop(0);
+    succeeds(&served.group, 1, "recover", &["--yes"]);
+    served.group.start_node(1);
+    served.group.start_node_with(0, &[&listen]);
+    browser.click(&button("#banners", "rejoin"));
+    browser.fill("dialog [name=name]", "node-0");
+    confirm(&browser, "node-0 follows the leader");
+    served.group.wait_for_event(1, "Q-1424");
     assert_eq!(browser.errors(), Vec::<Value>::new());
 }

@@ -168,7 +168,7 @@ function confirmRecovery({ plan, name, text }) {
     async run(values) {
       if (values.name !== name) throw new Error(`Type ${name} to confirm.`);
       const opened = await runRecovery(plan);
-      return `${name} continues in generation ${opened}. Promote the other nodes when they return.`;
+      return `${name} continues in generation ${opened}. Promote the other nodes when they return. If one has diverged, choose Rejoin in its own console first.`;
     },
   };
 }
@@ -269,6 +269,27 @@ export const ACTIONS = {
       async run({ overwrite }) {
         const line = `recover plan ${JSON.stringify({ required: 1, overwrite: overwrite !== "" })}`;
         return confirmRecovery(await awaitPlan(line));
+      },
+    };
+  },
+
+  rejoin({ status: { name, histories } }) {
+    return {
+      title: `Make ${name} rejoin the cluster?`,
+      text: "The node gives up the entries that the leader lacks, even acknowledged ones, or its whole log if it cannot tell which those are. It keeps a copy in quarantine/. This needs the role unsafe.",
+      report: histories.superseded ?? undefined,
+      fields: [{ name: "name", label: `Type ${name} to confirm`, attributes: { required: true } }],
+      confirm: "Discard and rejoin",
+      dangerous: true,
+      async run(values) {
+        if (values.name !== name) throw new Error(`Type ${name} to confirm.`);
+        await command("recover discard");
+        const follows = async () => {
+          const { is_apart: isApart, leader } = await command("recover surplus");
+          return !isApart && leader !== null;
+        };
+        await until(`${name} does not follow the leader`, follows, RECOVERY_WAIT_S);
+        return `${name} follows the leader. The timeline shows what it has discarded.`;
       },
     };
   },

@@ -103,8 +103,13 @@ function draw() {
   const [tone, condition] = outage ? ["error", "Disconnected"] : health(shown);
   if (condition === "Removed") {
     render(byId("banners"), banner(tone, `${status.name} is no longer a member. Open the console of another node.`));
+  } else if (condition === "Diverged") {
+    const text = `${status.name} has another history than the cluster, and serves nothing until it rejoins.`;
+    render(byId("banners"), banner(tone, text, actionButton("rejoin", "Rejoin")));
   } else if (!outage) {
-    const text = `${status.name} has no quorum, so it accepts no commands. Restart the missing voters if you can.`;
+    const cause = status.histories.incomplete ?? status.histories.superseded;
+    const detail = cause ? `The cause: ${cause}.` : "Restart the missing voters if you can.";
+    const text = `${status.name} has no quorum, so it accepts no commands. ${detail}`;
     const remedy = takeOverButton(status) ?? actionButton("recover", "Allow solo");
     render(byId("banners"), !status.quorum && banner("error", text, remedy));
   }

@@ -33,6 +33,12 @@ pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Cont
              DELTACONTROL_ALWAYS_SLAVE=YES; restart it without that first"
         )));
     }
+    if controller.follower_needed_for_quorum(&change) {
+        return Err(Refusal::declined(
+            "this node runs with DELTACONTROL_ALWAYS_SLAVE=YES, and can vote only while the nodes \
+             without that mode are a majority; promote one of those first",
+        ));
+    }
     let first_name = host.is_some() && list.hosts().next().is_none();
     if let Some(node) = controller.member_below(NAMES_LEVEL).filter(|_| first_name) {
         return Err(Refusal::Declined(format!(

@@ -6,13 +6,18 @@ use std::path::PathBuf;
 
 use super::address_book::write_marker;
 use crate::node::recovery::forced_state::{OVERWRITE_MARKER, SharedForced};
+use crate::node::recovery::restored_point;
+use crate::node::{NodeError, host};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::members::MemberList;
+use quorate_base::types::Leadership;
 use quorate_control::controller::Controller;
 use quorate_control::forced_recovery::online::{Startup, startup};
 use quorate_control::forced_recovery::overwrite::Modes;
 use quorate_host::config::Settings;
 use quorate_io::disk::set_aside::folders;
+use quorate_journal::Disk;
+use quorate_journal::state::history_notes::{read_discarded, read_wait};
 
 pub(crate) struct OverwriteHandler {
     state: SharedForced,
@@ -56,8 +61,16 @@ impl OverwriteHandler {
         }
     }
 
-    pub(crate) fn modes(&self) -> Modes {
-        Modes { was_set_aside: !folders(&self.data_dir).is_empty(), ..self.state.lock().modes }
+    /// The modes of this process, with what the data directory records for a node in `promised`.
+    pub(crate) fn modes(&self, disk: &impl Disk, promised: Leadership) -> Result<Modes, NodeError> {
+        let failed = || host("reading the records about other histories");
+        Ok(Modes {
+            was_set_aside: !folders(&self.data_dir).is_empty(),
+            wait: read_wait(disk, promised).map_err(failed())?,
+            restored: restored_point::read(&self.data_dir).map_err(failed())?,
+            unreported: read_discarded(disk).map_err(failed())?,
+            ..self.state.lock().modes
+        })
     }
 
     /// Returns whether the record is durable.

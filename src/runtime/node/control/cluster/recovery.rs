@@ -6,11 +6,13 @@ use std::sync::atomic::Ordering;
 use super::address_book::AddressBook;
 use crate::admin::protocol::response::OfferedPlan;
 use crate::admin::protocol::{Answer, Refusal, Response};
-use crate::admin::recovery::{Plan, PlanRequest, PlannedMember, Progress, SurplusState, time_text};
+use crate::admin::recovery::{
+    Plan, PlanRequest, PlannedMember, Progress, SurplusState, silent_majority, time_text,
+};
 use crate::node::recovery::force_new_cluster::ForcedRecoveryError;
 use crate::node::recovery::forced_state::SharedForced;
 use crate::node::recovery::poll::{PortProbe, check_silent};
-use quorate_base::frame::members::ListedMember;
+use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, NodeId, Timestamp};
@@ -99,7 +101,7 @@ impl RecoveryHandler {
         let probe =
             self.check_silent(&plan, &request.down, addresses).map_err(Refusal::declined)?;
         self.state.lock().assumed_down.clone_from(&request.down);
-        let plan = self.describe(&plan, words);
+        let plan = self.describe(&plan, controller.members().list(), words);
         if is_take_over {
             self.take_over_token = Some(plan.token.clone());
         }
@@ -155,7 +157,12 @@ impl RecoveryHandler {
         Ok(Response::Waiting)
     }
 
-    fn describe(&self, plan: &survivor::Plan, words: &SharedWords) -> OfferedPlan {
+    fn describe(
+        &self,
+        plan: &survivor::Plan,
+        before: &MemberList,
+        words: &SharedWords,
+    ) -> OfferedPlan {
         let survivor::Plan { token, members, answers, log } = plan;
         let planned = |member: &ListedMember| {
             let reply = answers.iter().find(|(from, _)| *from == member.node());
@@ -171,6 +178,9 @@ impl RecoveryHandler {
             written: time_text(Timestamp(words.cluster_time.load(Ordering::Relaxed))),
             commit: words.commit.load(Ordering::Relaxed),
             members: members.members().map(planned).collect(),
+            silent_majority: silent_majority(before.members(), |node| {
+                node != self.own && answers.iter().all(|(from, _)| *from != node)
+            }),
         };
         OfferedPlan { text: plan.to_string(), token: token.as_str().to_owned(), plan }
     }

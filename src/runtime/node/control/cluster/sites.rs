@@ -92,14 +92,14 @@ pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) ->
         None => propose(now, SiteEdit::Rejoin(site), controller),
         Some((Resistance::Leads, node)) => Err(Refusal::Declined(format!(
             "node {node} of site {site} leads a separate history, and either site may have the \
-             real one; compare them with `quorate-log info`. Stop the nodes of the one to give up, \
-             and run `quorate recover --discard --all` on each"
+             real one; compare them with `quorate status`. Stop the nodes of the one to give up, \
+             and run `quorate rejoin` on each"
         ))),
-        Some((Resistance::LongerLog, node)) => Err(Refusal::Declined(format!(
-            "node {node} of site {site} has a separate history with a longer log, which may be the \
-             real one; compare them with `quorate-log info`. To give it up, run `quorate recover \
-             --discard` on that node. To keep it, stop this site and run `quorate site take-over` \
-             there"
+        Some((Resistance::MayBeNewer, node)) => Err(Refusal::Declined(format!(
+            "node {node} of site {site} has a separate history with a longer log or a later \
+             recovery, which may be the real one; `quorate status` there compares them. To give it \
+             up, run `quorate rejoin` on that node. To keep it, stop this site and run `quorate \
+             recover` there"
         ))),
     }
 }

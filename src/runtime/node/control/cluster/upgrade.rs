@@ -23,7 +23,8 @@ const ENABLES: &[&str] = &[
     "FIX schedules, versions other than 4.4, operators' commands, and the new delivery rules",
 ];
 const ENABLES_AT_LEVEL_6: &str = "strict order for the commands that are in flight when the engine rejects one, and calls with recorded results";
-const ENABLES_AT_LEVEL_7: &str = "faster digests, and large datagrams for clients";
+const ENABLES_AT_LEVEL_7: &str = "faster digests, large datagrams for clients, a quorum without the \
+    always-slave nodes, and reports of discarded entries to the leader";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =

@@ -4,6 +4,7 @@ pub(crate) mod disk;
 pub(super) mod disk_health;
 pub(crate) mod restart;
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, Sender};
@@ -13,7 +14,7 @@ use self::restart::DivergenceRecord;
 use crate::node::maintenance::recording::RecordingHandler;
 use crate::node::maintenance::retention::RetentionHandler;
 use crate::node::maintenance::snapshots::SnapshotHandler;
-use crate::node::recovery::restored_point::RestoredPoint;
+
 use crate::node::threads::disk_activity::DiskActivity;
 use crate::node::threads::output::OutputHandler;
 use crate::telemetry::event_sink::EventSink;
@@ -23,7 +24,8 @@ use quorate_journal::segment::allocator::AllocatorEvent;
 pub(crate) struct NodeStorage {
     pub(crate) disk: ControlDisk,
     pub(crate) divergence: DivergenceRecord,
-    pub(crate) restored: Option<RestoredPoint>,
+    /// The data directory, while it has the record of a restore to a point.
+    pub(crate) restored: Option<PathBuf>,
     pub(crate) snapshots: SnapshotHandler,
     pub(crate) retention: RetentionHandler,
     pub(crate) recording: RecordingHandler,

@@ -11,7 +11,7 @@ use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::sync::loss::Uncounted;
 
 use crate::telemetry::event_sink::EventSink;
-use quorate_base::types::Position;
+use quorate_base::types::{Position, Sequence};
 
 /// Keeps the record of where this node's log diverges from the cluster's.
 #[derive(Default)]
@@ -21,7 +21,7 @@ pub(crate) struct DivergenceRecord {
 }
 
 impl DivergenceRecord {
-    /// Records the divergence point for `quorate recover --discard` while this node refuses to truncate its log.
+    /// Records the divergence point for `quorate rejoin` while this node refuses to truncate its log.
     pub(crate) fn on_core(
         &mut self,
         notification: &CoreToControl,
@@ -32,6 +32,15 @@ impl DivergenceRecord {
             CoreToControl::Event(CoreEvent::KeepsLog { position, sequence, bound }) => {
                 self.diverged = true;
                 disk.record_divergence(Some(DivergencePoint { sequence, position, bound }))
+            }
+            // The logs share no known entry.
+            CoreToControl::Event(CoreEvent::Diverged { position: bound, .. }) => {
+                self.diverged = true;
+                disk.record_divergence(Some(DivergencePoint {
+                    sequence: Sequence(0),
+                    position: Position(0),
+                    bound,
+                }))
             }
             // The node follows the leader again, so the record is obsolete.
             CoreToControl::Entered { .. } if core::mem::take(&mut self.diverged) => {

@@ -1,0 +1,192 @@
+//! The one thing that an operator should do next about a lost quorum or a second history.
+
+use core::fmt;
+
+use super::{Controller, Surplus};
+use crate::membership::changes::MembershipChange;
+use crate::message::VoterStatus;
+use crate::output::Report;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::generations::Holding;
+use quorate_base::types::{Nanos, NodeId, Position};
+
+const REPORT_NS: u64 = 60 * Nanos::SECOND;
+
+/// Every voter answers, but too few of them have a complete log to elect a leader.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Incomplete {
+    /// The voters that have not been readmitted since they lost their disks.
+    stateless: Vec<NodeId>,
+    /// The end of the longest log that is left, and its node.
+    pub best: (Position, NodeId),
+    /// The end of the longest log that this process has heard of.
+    reached: Position,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Advice {
+    /// This node has another history than a leader that it hears.
+    Rejoin,
+    /// This member has another history.
+    RejoinMember(NodeId),
+    /// This node has given way to a history whose leader it does not hear.
+    FindLeader,
+    /// Both histories have a leader.
+    Split {
+        own: Holding,
+        theirs: Option<Holding>,
+    },
+    /// There is no leader, and these voters do not answer.
+    Start(Vec<NodeId>),
+    Incomplete(Incomplete),
+    /// This member follows again, and had a vote before a recovery.
+    Promote(NodeId),
+}
+
+impl Controller {
+    /// `None` if the cluster needs no operator, as far as this node can tell.
+    #[must_use]
+    pub fn advice(&self, now: Nanos) -> Option<Advice> {
+        if self.is_removed() {
+            return None;
+        }
+        if self.histories.rival().is_some() {
+            let theirs = self.histories.other_leader(now).map(|it| it.log);
+            return Some(Advice::Split { own: self.holding(), theirs });
+        }
+        match (self.surplus(), self.leader_to_rejoin(now)) {
+            (Surplus::None, _) => {}
+            (_, None) => return Some(Advice::FindLeader),
+            (Surplus::Unknown, Some(_)) => return None,
+            (Surplus::Found(_), Some(_)) => return Some(Advice::Rejoin),
+        }
+        let mut members = self.members.list().members();
+        if !self.view.quorum() {
+            let voters = members.filter(|it| it.is_voter()).map(ListedMember::node);
+            let silent: Vec<_> = voters.filter(|node| !self.election.is_present(*node)).collect();
+            if silent.is_empty() {
+                return self.incomplete(now).map(Advice::Incomplete);
+            }
+            return Some(Advice::Start(silent));
+        }
+        members.find_map(|member| {
+            let node = member.node();
+            if self.histories.apart(now, node).is_some() {
+                return Some(Advice::RejoinMember(node));
+            }
+            let had_vote = member.solo & ListedMember::FORMER_VOTER != 0;
+            let promotion = MembershipChange::Promote { node, priority: member.priority };
+            (had_vote
+                && self.election.is_present(node)
+                && !self.follower_needed_for_quorum(&promotion))
+            .then_some(Advice::Promote(node))
+        })
+    }
+
+    fn incomplete(&self, now: Nanos) -> Option<Incomplete> {
+        // An election or a bootstrap takes less time than this, unless it copies a log.
+        if self.view.quorum()
+            || self.view.age_ns(now) < self.histories.memory_ns()
+            || self.election.is_syncing_log()
+        {
+            return None;
+        }
+        let mut stateless = Vec::new();
+        let mut best = (self.tail(), self.own);
+        for member in self.members.list().members() {
+            let node = member.node();
+            let (standing, end) = match self.histories.announced(now, node) {
+                _ if node == self.own => (self.election.standing(), self.tail()),
+                Some(announce) => (announce.standing, announce.holds),
+                None if member.is_voter() => return None,
+                None => continue,
+            };
+            best = best.max((end, node));
+            if member.is_voter() && standing == VoterStatus::Stateless {
+                stateless.push(node);
+            }
+        }
+        (!stateless.is_empty()).then(|| Incomplete {
+            stateless,
+            best,
+            reached: self.histories.longest(),
+        })
+    }
+
+    pub(super) fn report_incomplete(&mut self, now: Nanos) {
+        if now >= self.incomplete_report_at
+            && let Some(incomplete) = self.incomplete(now)
+            && self.superseded().is_none()
+        {
+            self.incomplete_report_at = now.plus(REPORT_NS);
+            self.outputs.report(Report::Incomplete(incomplete));
+        }
+    }
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    let ids: Vec<_> = nodes.iter().map(ToString::to_string).collect();
+    format!("{} {}", if ids.len() == 1 { "node" } else { "nodes" }, ids.join(", "))
+}
+
+impl fmt::Display for Incomplete {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { stateless, best: (end, node), reached } = self;
+        write!(
+            f,
+            "no leader can be elected, because a complete log is missing on {}. The longest log \
+             that is left, on node {node}, ends at position {end}",
+            listed(stateless)
+        )?;
+        if reached > end {
+            write!(f, ", but the cluster had reached position {reached}")?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for Advice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Rejoin => f.write_str(
+                "`quorate rejoin` on this node, if the leader's history is the real one",
+            ),
+            Self::RejoinMember(node) => {
+                write!(f, "`quorate rejoin` on node {node}, if this history is the real one")
+            }
+            Self::FindLeader => f.write_str(
+                "`quorate recover` on this node, but only if the other history is lost or wrong. \
+                 Otherwise start its nodes, or keep this node off if it has been replaced",
+            ),
+            Self::Split { own, theirs } => {
+                write!(
+                    f,
+                    "`quorate stop --cluster` on the side to give up. This side holds {own}"
+                )?;
+                theirs.map_or(Ok(()), |theirs| write!(f, ", and the other {theirs}"))
+            }
+            Self::Start(nodes) => write!(
+                f,
+                "start {}. Only if that is impossible, `quorate recover` on this node",
+                listed(nodes)
+            ),
+            Self::Incomplete(Incomplete { best: (Position(0), _), .. }) => f.write_str(
+                "`quorate recover --from DIR` on a stopped node, with an old data directory or a \
+                 backup",
+            ),
+            Self::Incomplete(Incomplete { best: (_, node), stateless, .. })
+                if stateless.contains(node) =>
+            {
+                write!(
+                    f,
+                    "`quorate recover --from DIR` on a stopped node, with an old data directory or a \
+                 backup. Only if none has more than node {node}, `quorate recover` on that node"
+                )
+            }
+            Self::Incomplete(Incomplete { best: (_, node), .. }) => {
+                write!(f, "`quorate recover` on node {node}")
+            }
+            Self::Promote(node) => write!(f, "`quorate member promote {node}`"),
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! Asks the other members before a command replaces the data of a stopped node. That data may be
+//! damaged or missing, so it is not opened.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::force_new_cluster::ForcedRecoveryError;
+use super::poll::ask_peers;
+use crate::admin::recovery::silent_majority;
+use crate::node::control::cluster::membership::configured;
+use crate::node::start::open::recovery;
+use crate::node::start::settings::node_settings;
+use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::link::Recency;
+use quorate_base::types::{Generation, Leadership, NodeId, Position};
+use quorate_control::message::{PreVoteReply, VoterStatus};
+use quorate_host::config::Settings;
+use quorate_host::environment::Host;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::disk::set_aside::folders;
+use quorate_journal::recovery::readable_members;
+use quorate_journal::state::service_name;
+
+/// What the other members have answered.
+#[derive(Debug)]
+pub struct Peers {
+    own: NodeId,
+    list: MemberList,
+    answers: Vec<(NodeId, PreVoteReply)>,
+}
+
+/// Where else a node's log exists.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Copies {
+    /// The cluster has a leader without the node.
+    Served,
+    /// It has none, but this member has the log, or one that an operator has restored.
+    At(NodeId),
+    /// No member that answers has it. These do not answer.
+    Unknown(Vec<u16>),
+    /// All members answer, and none has it.
+    Nowhere,
+}
+
+impl Peers {
+    /// Polls the members that the node last knew, or else those in `backup`. With `down`, a silent
+    /// member that is not named there must show no sign of life.
+    ///
+    /// # Errors
+    /// The members cannot be asked, for example because the node runs.
+    pub fn ask(
+        settings: &Settings,
+        service: &str,
+        backup: Option<&Path>,
+        down: Option<&[u16]>,
+    ) -> Result<Self, ForcedRecoveryError> {
+        let data_dir = &settings.node.data_dir;
+        let aside = folders(data_dir);
+        let own = [data_dir].into_iter().chain(aside.iter().rev()).map(AsRef::as_ref);
+        let disks: Vec<_> = own.chain(backup).map(BesideDisk::new).collect();
+        let mut lists = disks
+            .iter()
+            .flat_map(|disk| readable_members(disk, &recovery(settings), Position(u64::MAX)));
+        let list = lists.find(|list| !list.is_empty()).unwrap_or_else(|| configured(settings));
+        // The stock program may work on the data of another service.
+        let owner = disks.iter().find_map(|disk| service_name::owner(disk, settings.group.id));
+        let service = owner.as_deref().unwrap_or(service);
+        let all: Vec<_> = list.members().map(|member| member.node().0).collect();
+        let ask = || {
+            ask_peers(&Host, settings, service, &list, Leadership::default(), down.unwrap_or(&all))
+        };
+        let mut peers = Self { own: settings.node.id, list, answers: Vec::new() };
+        if all != [peers.own.0] {
+            peers.answers = ask()?;
+        }
+        // The leader may have needed this node, or have been this node. It takes one timeout to step
+        // down, and its followers another to notice.
+        if peers.witness().is_some() && !peers.are_quorum() {
+            std::thread::sleep(Duration::from_nanos(
+                node_settings(settings).leader_timeout_ns * 9 / 4,
+            ));
+            peers.answers = ask()?;
+        }
+        Ok(peers)
+    }
+
+    fn are_quorum(&self) -> bool {
+        let votes = |(node, answer): &&(NodeId, PreVoteReply)| {
+            self.list.votes(*node) && answer.standing == VoterStatus::Clean
+        };
+        2 * self.answers.iter().filter(votes).count()
+            > self.list.members().filter(|it| it.is_voter()).count()
+    }
+
+    /// Of the members that have a leader, or are about to elect one, that with the newest log.
+    #[must_use]
+    pub fn witness(&self) -> Option<(NodeId, Recency)> {
+        let led = self.answers.iter().filter(|(_, answer)| answer.hears || self.are_quorum());
+        led.map(|(node, answer)| (*node, answer.recency)).max_by_key(|(_, log)| *log)
+    }
+
+    /// The member with the newest log.
+    #[must_use]
+    pub fn newest(&self) -> Option<(NodeId, Recency)> {
+        self.answers
+            .iter()
+            .map(|(node, answer)| (*node, answer.recency))
+            .max_by_key(|(_, log)| *log)
+    }
+
+    fn is_silent(&self, node: NodeId) -> bool {
+        node != self.own && self.answers.iter().all(|(from, _)| *from != node)
+    }
+
+    #[must_use]
+    pub fn silent_majority(&self) -> Vec<u16> {
+        silent_majority(self.list.members(), |node| self.is_silent(node))
+    }
+
+    /// Looks for a log that reaches `end` in `generation`.
+    #[must_use]
+    pub fn copies(&self, generation: Generation, end: Position) -> Copies {
+        if self.witness().is_some() {
+            return Copies::Served;
+        }
+        let has_copy = |(_, answer): &&(NodeId, PreVoteReply)| {
+            let log = answer.recency;
+            let is_restored = answer.standing == VoterStatus::Stateless
+                && !answer.seen_leader
+                && log.tail.0 > Position(0);
+            is_restored || (log.last.generation == generation && log.tail.0 >= end)
+        };
+        if let Some((node, _)) = self.answers.iter().find(has_copy) {
+            return Copies::At(*node);
+        }
+        let silent =
+            self.list.members().map(ListedMember::node).filter(|node| self.is_silent(*node));
+        let silent: Vec<_> = silent.map(|node| node.0).collect();
+        if silent.is_empty() && !self.answers.is_empty() {
+            Copies::Nowhere
+        } else {
+            Copies::Unknown(silent)
+        }
+    }
+}
