@@ -268,7 +268,7 @@ pub enum MatchReply {
     /// `last` and `own` are the newest leadership at or below `limit` in the asker's files, and its end.
     #[allow(missing_docs)] // the variant's comment describes the fields
     AskFiled { limit: Leadership, last: Leadership, own: Predecessor },
-    /// The source's answer refers to a position before the start of the asker's log.
+    /// The source's answer refers to a position before the asker's log, or inside one of its frames.
     BelowOwn,
     /// The logs diverge before this position, where the source's log starts. Retention deleted the rest.
     Gone(Position),

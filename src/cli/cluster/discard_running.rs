@@ -36,7 +36,8 @@ pub(super) fn surplus(
     });
     is_decided.then_some(Some(found)).ok_or_else(|| {
         Failure::refused(
-            "this node reaches no leader; its log may be the only copy, so nothing is discarded",
+            "this node reaches no leader, or cannot compare logs with it; its log may be the only \
+             copy, so nothing is discarded. If the cluster serves, stop this node and run `quorate rejoin`",
         )
     })
 }

@@ -1,15 +1,19 @@
 //! `quorate rejoin`: makes a stopped or diverged node follow the cluster, and gives up as little of its
 //! log as the node knows to be safe.
 
+use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use quorate_base::frame::members::sites::SiteName;
 use quorate_host::config::{Settings, units};
+use quorate_journal::recovery::RecoveryError;
+use quorate_runtime::NodeError;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::recovery::SurplusState;
 use quorate_runtime::node::giving_up::plan_rejoin;
 use quorate_runtime::node::recovery::peers::Peers;
+use quorate_runtime::node::survivor::ForcedRecoveryError;
 use quorate_runtime::terminal::complain;
 use serde_json::json;
 
@@ -103,10 +107,24 @@ fn rejoin_stopped(
     match has_run.then(|| plan_rejoin(settings, program.service(&settings.group), witness)) {
         Some(Ok(None)) => return Ok(start()),
         Some(Ok(Some(plan))) => return discard::run(settings, confirmation, program, &plan),
+        Some(Err(error)) if !is_about_data(&error) => return Err(error.into()),
         Some(Err(error)) => complain(&format_args!("the node's data cannot be used: {error}")),
         None => {}
     }
     set_aside::empty(settings, confirmation, |_| Ok(set_aside::SERVED.to_owned()))
+}
+
+/// Whether an empty data directory removes the cause. It does not help a wrong program or a failing host.
+fn is_about_data(error: &ForcedRecoveryError) -> bool {
+    let ForcedRecoveryError::Node(cause) = error else { return true };
+    match &**cause {
+        NodeError::Recovery { error, .. } => !matches!(error, RecoveryError::Io { .. }),
+        NodeError::Host { error, .. } => error.kind() == ErrorKind::InvalidData,
+        NodeError::NodeState(_) | NodeError::Replay { .. } | NodeError::StateDiverged { .. } => {
+            true
+        }
+        _ => false,
+    }
 }
 
 fn unchanged(confirmation: Confirmation, next: &str) -> u8 {

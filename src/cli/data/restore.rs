@@ -39,6 +39,9 @@ use crate::failure::{Failure, Outcome, print_line, with_output};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
 
+/// The folder in the data directory that holds the temporary backup of an old disk.
+const SOURCE_COPY: &str = ".source";
+
 /// Restore a backup into a stopped node's data directory
 ///
 /// Data that is already there moves to a folder of that directory, and supplies later entries. With
@@ -111,7 +114,12 @@ impl Job<'_> {
             self.open()?;
         }
         // A data directory holds old votes, so only a backup of it is restored.
-        let folder = tempfile::TempDir::with_prefix_in(".source-", directory)
+        // An interrupted attempt may have left that copy. If it cannot be removed, the next step fails.
+        let _ = std::fs::remove_dir_all(directory.join(SOURCE_COPY));
+        let folder = tempfile::Builder::new()
+            .prefix(SOURCE_COPY)
+            .rand_bytes(0)
+            .tempdir_in(directory)
             .map_err(|error| Failure::file(directory, error))?;
         let backup = folder.path().join("backup");
         of_old_data(self.settings, self.from, &backup, &self.source.pace)?;
@@ -163,7 +171,7 @@ impl Job<'_> {
         let old = OldData::find(settings)?.filter(|old| !old.is_partial_restore);
         let manifest = read_manifest(&from).ok();
         let [sources, witnesses] = point.sources(directory, old.is_some(), manifest.as_ref())?;
-        let chosen = point.target();
+        let chosen = point.target(self.recovers());
         if chosen.is_none() && old.is_none() && sources.is_empty() && !self.recovers() {
             let disk = self.open()?;
             self.check_fit(&from, None)?;
@@ -183,7 +191,14 @@ impl Job<'_> {
             PlanError::TooEarly { earliest } => restore_point::too_early(self.from, earliest),
             PlanError::TooLate { last, uncommitted, gap, flaws } => {
                 restore_point::warn(&flaws);
-                restore_point::too_late(last, uncommitted, gap.as_ref())
+                let failure = restore_point::too_late(last, uncommitted, gap.as_ref());
+                match folders(directory).last() {
+                    Some(folder) => failure.hint(format_args!(
+                        "for this node's earlier data, add --archive {}",
+                        escape::path(folder)
+                    )),
+                    None => failure,
+                }
             }
         })?;
         self.check_fit(&from, Some(plan.contents.service_version))?;
@@ -287,6 +302,9 @@ fn confirm(
         && revival.generation.is_some()
         && !job.source.point.names_a_point()
     {
+        if matches!(job.purpose, Purpose::Rejoin) {
+            return Err(Failure::refused(revival).hint("use a newer backup, or leave out --from"));
+        }
         return Err(Failure::refused(revival).hint(format_args!(
             "use a backup that ends by entry {} or has the later history. To return to the \
              discarded history, add --to-entry {}",

@@ -23,7 +23,7 @@ pub(super) struct PointFlags {
     /// Also read later entries from this archive or another node's data directory (repeatable)
     #[arg(long, requires = "from", value_name = "DIR")]
     pub(super) archive: Vec<PathBuf>,
-    /// Stop after this entry [default: the last committed entry]
+    /// Stop after this entry [default: the end of the sources]
     #[arg(long, requires = "from", value_name = "SEQUENCE", value_parser = clap::value_parser!(u64).range(1..))]
     to_entry: Option<u64>,
     /// Stop before the first entry that is later than this time, such as 2026-11-22T09:30:00Z
@@ -32,10 +32,11 @@ pub(super) struct PointFlags {
 }
 
 impl PointFlags {
-    /// `None` asks for the backup as it is.
-    pub(super) fn target(&self) -> Option<Target> {
+    /// `None` asks for the backup as it is. A recovery keeps all that may have been acknowledged.
+    pub(super) fn target(&self, recovers: bool) -> Option<Target> {
         let entry = self.to_entry.map(|sequence| Target::Entry(Sequence(sequence)));
-        let end = (!self.archive.is_empty()).then_some(Target::End);
+        let end =
+            (!self.archive.is_empty()).then_some(if recovers { Target::Tail } else { Target::End });
         entry.or(self.to_time.map(Target::Time)).or(end)
     }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use quorate_base::generations::{Holding, Wait};
 use quorate_base::types::{Generation, Leadership};
-use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::files::{DiskError, FileDisk};
 use quorate_io::net::peer::Peer;
 use quorate_journal::state::history_notes::store_wait;
 use quorate_runtime::admin::recovery::majority_warning;
@@ -33,7 +33,7 @@ pub(crate) enum Purpose<'a> {
 pub(super) enum Sequel {
     /// It leads a new generation.
     Leads(Box<Peers>),
-    /// It follows the cluster that is serving, and begins no history.
+    /// It follows the cluster that is serving. After `rejoin`, it begins no history.
     Follows(Wait),
     /// It bootstraps a cluster with empty voters, or follows a leader that does not undo its point.
     Open,
@@ -45,7 +45,8 @@ impl Sequel {
         let settings = job.settings;
         let ask = |down| {
             if let Some(Err(error)) = old.map(|old| &old.lock) {
-                return Err(Failure::failed(error));
+                let runs = matches!(error, DiskError::InUse { .. });
+                return Err(if runs { Failure::refused(error) } else { Failure::failed(error) });
             }
             Ok(Peers::ask(settings, job.program.codec(&settings.group).name(), Some(backup), down)?)
         };
@@ -132,6 +133,8 @@ impl Sequel {
     ) -> Result<Option<Generation>, Failure> {
         match self {
             Self::Open => Ok(None),
+            // A script may roll the cluster back host by host, with `restore` and then `set-aside`.
+            Self::Follows(_) if matches!(job.purpose, Purpose::Unstated) => Ok(None),
             Self::Follows(wait) => store_wait(&disk, Some(*wait))
                 .map(|()| None)
                 .map_err(|error| Failure::file(disk.directory(), error)),

@@ -21,6 +21,8 @@ pub struct Incomplete {
     pub best: (Position, NodeId),
     /// The end of the longest log that this process has heard of.
     reached: Position,
+    /// The node with the longest log is always a slave, so it refuses a recovery.
+    best_never_leads: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,6 +112,7 @@ impl Controller {
             stateless,
             best,
             reached: self.histories.longest(),
+            best_never_leads: self.overwrite.never_leads(best.1),
         })
     }
 
@@ -131,7 +134,7 @@ fn listed(nodes: &[NodeId]) -> String {
 
 impl fmt::Display for Incomplete {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { stateless, best: (end, node), reached } = self;
+        let Self { stateless, best: (end, node), reached, .. } = self;
         write!(
             f,
             "no leader can be elected, because a complete log is missing on {}. The longest log \
@@ -173,6 +176,11 @@ impl fmt::Display for Advice {
             Self::Incomplete(Incomplete { best: (Position(0), _), .. }) => f.write_str(
                 "`quorate recover --from DIR` on a stopped node, with an old data directory or a \
                  backup",
+            ),
+            Self::Incomplete(Incomplete { best: (_, node), best_never_leads: true, .. }) => write!(
+                f,
+                "`quorate recover --from DIR` on a stopped node that may lead. Unless an old disk or \
+                 a backup has more, stop node {node}, and use a copy of its data directory"
             ),
             Self::Incomplete(Incomplete { best: (_, node), stateless, .. })
                 if stateless.contains(node) =>

@@ -174,7 +174,7 @@ pub struct Controller {
     ancestry: Ancestry,
     waiting: Waiting,
     discards: Discards,
-    /// The core's last notice about a transfer was that the source's log does not continue its own.
+    /// The core's last refusal of a transfer was because the source's log does not continue its own.
     has_refused_log: bool,
     /// The core has not sent the logged member list yet.
     awaits_members: bool,
@@ -354,8 +354,10 @@ impl Controller {
                 self.members.weighed(&progress, |node| self.election.is_present(node));
             }
             CoreToControl::Lane(progress) => {
-                self.has_refused_log =
-                    matches!(progress, TransferNotice::Refuses { why: TransferRefusal::Log, .. });
+                // Other notices can follow the refusal before the catch-up's failure is polled.
+                if let TransferNotice::Refuses { why, .. } = progress {
+                    self.has_refused_log = why == TransferRefusal::Log;
+                }
                 self.catch_up.handle(now, CatchUpInput::Core(progress));
             }
             CoreToControl::Fenced { leadership, .. } => {

@@ -4,7 +4,7 @@
 //! older, each segment header gives the leadership of the frame before it. A binary search over the
 //! headers finds the segment in which a leadership ends, and that segment is then scanned.
 
-use crate::segment::files::{LogFiles, gone_below};
+use crate::segment::files::{LogFiles, Presence, gone_below};
 use crate::segment::reader::{ChainEnd, follow_chain};
 use crate::storage::{Disk, parse_segment_name};
 use quorate_base::frame::Predecessor;
@@ -53,7 +53,14 @@ impl<D: Disk> LogFiles<'_, D> {
         reply: MatchReply,
     ) -> MatchReply {
         let at = |position| self.predecessor_at(group, position).ok().flatten();
+        let is_inside_frame = |position| {
+            position < durable && matches!(self.look_at(group, position), Ok(Presence::Nothing))
+        };
         let known = match reply {
+            // A restore can end a term inside a frame of this log, which cannot be truncated there.
+            MatchReply::Agreed { position, .. } if is_inside_frame(position) => {
+                Some(MatchReply::BelowOwn)
+            }
             MatchReply::Agreed { position, chain } if position < hot_base => {
                 let has_left = matches!(gone_below(self.disk, position), Ok(Some(_)));
                 let filed = at(position).map(|own| MatchReply::AgreedFiled { own, chain });

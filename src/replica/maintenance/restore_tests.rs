@@ -483,7 +483,7 @@ fn half_copied_segment_is_used_as_far_as_it_goes_or_replaced_by_another_copy() {
 }
 
 #[test]
-fn entries_that_no_file_records_as_committed_are_not_restored() {
+fn entries_that_no_file_records_as_committed_are_restored_only_with_the_tail() {
     let (mut history, backup) = three_segments();
     let committed = history.last();
     history.send(&[5, 5, 5], None);
@@ -491,6 +491,11 @@ fn entries_that_no_file_records_as_committed_are_not_restored() {
     assert_restores(&plan(&backup, &sources, Target::End, GROUP).unwrap(), &history, committed);
     let beyond = plan(&backup, &sources, entry(committed + 1), GROUP);
     assert!(matches!(beyond, Err(PlanError::TooLate { uncommitted: 3, gap: None, .. })));
+    assert_restores(
+        &plan(&backup, &sources, Target::Tail, GROUP).unwrap(),
+        &history,
+        committed + 3,
+    );
 }
 
 #[test]

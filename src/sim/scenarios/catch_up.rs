@@ -52,7 +52,7 @@ fn source_that_never_answers_is_abandoned_after_half_a_second() {
 }
 
 #[test]
-fn divergence_from_another_generation_below_the_own_log_is_reported() {
+fn divergence_from_another_generation_below_the_own_log_or_inside_a_frame_is_reported() {
     let mut rig = Rig::started();
     rig.fill_to(3 * SEGMENT);
     rig.sync_all();
@@ -60,7 +60,10 @@ fn divergence_from_another_generation_below_the_own_log_is_reported() {
     rig.disk.remove(&segment_name(Position(0))).unwrap();
     let generation = Generation { counter: GENERATION.counter + 1, ..GENERATION };
     let deleted = MatchReply::Agreed { position: Position(SEGMENT / 2), chain: Chain(1) };
-    for reply in [deleted, MatchReply::AskBelow(Leadership::default())] {
+    let inside = |base| MatchReply::Agreed { position: Position(base + 32), chain: Chain(1) };
+    for reply in
+        [deleted, inside(SEGMENT), inside(2 * SEGMENT), MatchReply::AskBelow(Leadership::default())]
+    {
         let files = LogFiles::new(&rig.disk, SEGMENT);
         let reply = files.own(GROUP, (Position(2 * SEGMENT), tail), reply);
         let (mut catch_up, number, from) = asking(Leadership { generation, term: Term(2) });

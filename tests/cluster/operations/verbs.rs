@@ -112,6 +112,8 @@ fn restore_of_one_node_never_rolls_the_cluster_back_and_a_recovery_does_without_
     refused(&group, 1, "recover", &from, "still serving");
     let plan = out(&group.run(1, "restore", &from));
     assert!(plan.contains("Leave the other nodes as they are"), "{plan}");
+    assert!(!group.data(1).join("snapshots/.awaited-history").exists());
+    succeeds(&group, 1, "rejoin", &from);
     group.stop_all();
     group.start_node(1);
     wait_for_advice(&mut group, 1, "only if the other history is lost");

@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! * Only entries that some file records as committed are restored.
+//! * Only entries that some file records as committed are restored, except for [`Target::Tail`].
 //! * The restored state at the last entry is the one that the cluster had there. A run is therefore
 //!   shortened to that entry, and later skip records for the kept entries are appended after it.
 //! * The restored log ends with the newest member list at hand, which is appended if necessary.
@@ -46,6 +46,8 @@ pub use undone::{NewerLog, Revival, Undone};
 pub enum Target {
     /// At the last committed entry of the sources.
     End,
+    /// At their last entry. After a crash, no file records the last acknowledged ones as committed.
+    Tail,
     Entry(Sequence),
     /// Before the first entry with a later timestamp, even if timestamps fall again after it.
     Time(Timestamp),
@@ -140,10 +142,13 @@ impl<'a, D: Disk> Plan<'a, D> {
         restoring: Restoring,
     ) -> Result<Self, PlanError> {
         let backup = verify_for(from, &restoring, &mut |_| Ok(()))?;
-        let log = JoinedLog::join(from, &backup, sources)?;
+        let mut log = JoinedLog::join(from, &backup, sources)?;
+        if target == Target::Tail {
+            log.committed = log.end.position;
+        }
         let (mut contents, mut joined) = Contents::read(&log, &backup, target)?;
         let is_reached = match target {
-            Target::End => log.gap.is_none(),
+            Target::End | Target::Tail => log.gap.is_none(),
             Target::Entry(sequence) => sequence <= contents.last.sequence,
             // Without a later entry, the sources may lack entries from before that time.
             Target::Time(_) => contents.is_past,
@@ -229,7 +234,7 @@ impl Contents {
         let Found { header, payload, .. } = found;
         self.last = Entry { sequence: header.sequence(), time: header.timestamp() };
         self.is_past |= match target {
-            Target::End => false,
+            Target::End | Target::Tail => false,
             Target::Entry(sequence) => header.first_sequence() > sequence,
             Target::Time(time) => header.timestamp() > time,
         };

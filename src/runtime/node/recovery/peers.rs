@@ -75,7 +75,7 @@ impl Peers {
         }
         // The leader may have needed this node, or have been this node. It takes one timeout to step
         // down, and its followers another to notice.
-        if peers.witness().is_some() && !peers.are_quorum() {
+        if peers.witness().is_some_and(|(_, log)| !peers.are_quorum(log.last.generation)) {
             std::thread::sleep(Duration::from_nanos(
                 node_settings(settings).leader_timeout_ns * 9 / 4,
             ));
@@ -84,19 +84,25 @@ impl Peers {
         Ok(peers)
     }
 
-    fn are_quorum(&self) -> bool {
+    /// Whether the members with a log of `generation` can elect a leader.
+    fn are_quorum(&self, generation: Generation) -> bool {
         let votes = |(node, answer): &&(NodeId, PreVoteReply)| {
-            self.list.votes(*node) && answer.standing == VoterStatus::Clean
+            self.list.votes(*node)
+                && answer.standing == VoterStatus::Clean
+                && answer.recency.last.generation == generation
         };
         2 * self.answers.iter().filter(votes).count()
             > self.list.members().filter(|it| it.is_voter()).count()
     }
 
-    /// Of the members that have a leader, or are about to elect one, that with the newest log.
+    /// Of the members that have a leader, or else are about to elect one, that with the newest log.
     #[must_use]
     pub fn witness(&self) -> Option<(NodeId, Recency)> {
-        let led = self.answers.iter().filter(|(_, answer)| answer.hears || self.are_quorum());
-        led.map(|(node, answer)| (*node, answer.recency)).max_by_key(|(_, log)| *log)
+        self.answers
+            .iter()
+            .filter(|(_, it)| it.hears || self.are_quorum(it.recency.last.generation))
+            .max_by_key(|(_, it)| (it.hears, it.recency))
+            .map(|(node, it)| (*node, it.recency))
     }
 
     /// The member with the newest log.
@@ -140,6 +146,37 @@ impl Peers {
             Copies::Nowhere
         } else {
             Copies::Unknown(silent)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_base::frame::members::MemberRole;
+    use quorate_control::monitor::disk::DiskState;
+
+    #[test]
+    fn waiting_node_of_a_higher_generation_is_no_witness() {
+        let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
+        let list = MemberList::of((0..5).map(member)).unwrap();
+        let answer = |counter, hears| {
+            let mut recency = Recency::default();
+            recency.last.generation.counter = counter;
+            PreVoteReply {
+                round: 0,
+                hears,
+                seen_leader: true,
+                standing: VoterStatus::Clean,
+                recency,
+                disk: DiskState::Good,
+            }
+        };
+        for hears in [true, false] {
+            let mut answers: Vec<_> = (0..3).map(|node| (NodeId(node), answer(1, hears))).collect();
+            answers.push((NodeId(4), answer(2, false)));
+            let peers = Peers { own: NodeId(3), list, answers };
+            assert_eq!(peers.witness().unwrap().1.last.generation.counter, 1);
         }
     }
 }
