@@ -160,8 +160,9 @@ impl Controller {
                 && self.other_generation(&envelope).is_some());
         if is_genuine {
             // A late confirmation of an earlier term does not say which process follows now.
+            // After a failed transfer, a leader has promised a later term than the one that it leads.
             let is_late = matches!(envelope.message, Message::Following { .. })
-                && envelope.leadership != self.election.promised();
+                && Some(envelope.leadership) != self.election.role();
             if !is_late {
                 self.levels.record_instance(now, node, &envelope.message);
             }
