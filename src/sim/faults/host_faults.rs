@@ -14,6 +14,8 @@ use crate::world::{Event, World};
 use quorate_base::limits::{SEGMENT_BYTES_MIN, SEGMENT_HEADER_BYTES};
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Position};
+use quorate_journal::state::node_state::NODE_STATE_NAME;
+use quorate_journal::state::recorded_end::newest_state;
 use quorate_journal::{Disk, parse_segment_name, segment_name};
 
 const DAY_NS: u64 = 86_400 * Nanos::SECOND;
@@ -185,6 +187,16 @@ impl World {
             && !self.machines[node].is_failing()
             && !at_risk(node)
             && count + 1 < self.plan.majority()
+            && !self.has_gone_on_alone(node)
+    }
+
+    /// Whether the node is a designated primary with the only copy of its generation.
+    fn has_gone_on_alone(&self, node: usize) -> bool {
+        let entered = |node: usize| {
+            let file = self.machines[node].disk.open(NODE_STATE_NAME).ok()?;
+            Some(newest_state(&file)?.leadership.generation)
+        };
+        self.plan.solo && (0..self.plan.nodes).any(|other| entered(other) < entered(node))
     }
 
     /// Stops a node, mostly with the loss of its hot tier, and damages one of its segments.
