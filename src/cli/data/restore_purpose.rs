@@ -71,7 +71,7 @@ impl Sequel {
             Purpose::Unstated if job.source.as_new_group.is_some() => Ok(Self::Open),
             Purpose::Unstated => {
                 let warn = |why: &Failure| {
-                    complain(&format_args!("warning: cannot ask the other members: {why}"))
+                    complain(&format_args!("warning: cannot ask the other members: {why}"));
                 };
                 let follows = ask(None).inspect_err(warn).ok().and_then(follows);
                 if follows.is_some() && job.source.point.names_a_point() {

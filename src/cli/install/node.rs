@@ -131,7 +131,7 @@ impl Node {
         let systemd = settings.systemd();
         let (user, group) = units::account(host, systemd.user.as_deref());
         let always_follower = always_follower(host, &name, &settings)?;
-        let mut node = Self { always_follower, name, file, settings, systemd, user, group, copies };
+        let mut node = Self { name, file, settings, systemd, user, group, always_follower, copies };
         node.check(host, staged, program).map_err(|failure| failure.hint("nothing was changed"))?;
         node.copies.retain(|copy| !is_same_file(&copy.from, &host.path(&copy.to)));
         Ok(node)

@@ -137,6 +137,7 @@ pub enum Input<'a> {
 }
 
 /// The state machines of one node's control thread.
+#[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct Controller {
     own: NodeId,
     shared: Shared,

@@ -140,7 +140,7 @@ impl Overwrite {
     pub(crate) fn on_catch_up(&mut self, event: &Event) {
         match event {
             Event::CatchUpFailed { why: CatchUpFailure::OtherGeneration, .. } => {
-                self.on_unusable_log()
+                self.on_unusable_log();
             }
             Event::CatchUpStarted { .. } => self.conflict = None,
             _ => {}

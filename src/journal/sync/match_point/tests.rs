@@ -133,7 +133,11 @@ fn peer_reply_below_the_hot_tier_is_completed_from_the_files() {
         assert_eq!(files.own(GROUP, known, reply), told, "at {position}");
         if position.0 > 0 && position < hot_base {
             let within = MatchReply::Agreed { position: Position(position.0 - 32), chain };
-            assert_eq!(files.own(GROUP, known, within), MatchReply::BelowOwn, "no frame ends there");
+            assert_eq!(
+                files.own(GROUP, known, within),
+                MatchReply::BelowOwn,
+                "no frame ends there"
+            );
         }
     }
     for (term, end) in ends {

@@ -97,7 +97,7 @@ impl ControlThread {
     fn report_store(&mut self, stored: std::io::Result<()>) -> bool {
         let report = |error| {
             self.events
-                .host_refused(format!("cannot update a record about another history: {error}"))
+                .host_refused(format!("cannot update a record about another history: {error}"));
         };
         stored.map_err(report).is_ok()
     }
@@ -121,7 +121,7 @@ impl ControlThread {
                 events.member_discarded(node, generation, first, last, commands, is_whole_log);
             }
             Report::Superseded(why @ Superseded::Restored { kept, .. }) => {
-                events.restore_undone(kept, &why)
+                events.restore_undone(kept, &why);
             }
             Report::Superseded(why) => events.history_superseded(why.generation(), &why),
             Report::PeerExcluded { node, level, in_use } => {
