@@ -16,8 +16,9 @@ const STEADY_MS: u64 = 3000;
 const LARGE_BYTES: u64 = 65_536;
 /// Commands in each message of [`Load::Packed`].
 const PACK: u64 = 32;
-/// How long a new Quorate cluster runs an open loop before it is measured. It prepares its first segments meanwhile.
-const OPEN_LOOP_LEAD_IN_MS: u64 = 600;
+/// How long a new Quorate cluster runs an open loop before it is measured. It allocates its hot segments meanwhile, as
+/// Aeron's warm clusters have done.
+const OPEN_LOOP_LEAD_IN_MS: u64 = 5000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Load {
