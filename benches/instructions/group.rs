@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use quorate::client::{Client, ClientSettings, ClientState, Gateway, SessionEvent, SessionOptions};
 use quorate::journal::output::{OutputRetention, OutputSettings, OutputStore, QueueWakers};
@@ -13,6 +14,7 @@ use quorate::limits::{
 };
 use quorate::link::NoWake;
 use quorate::node::{CoreParts, test_settings};
+use quorate::replica::waits::{LastCycle, Waits};
 use quorate::replica::{CoreSettings, Now};
 use quorate::stream::channel::loans::Lent;
 use quorate::stream::channel::send::ChannelPath;
@@ -60,7 +62,10 @@ struct End {
     batch: Letters,
 }
 
-type Node = CoreParts<End, Memory, Numbering>;
+struct Node {
+    parts: CoreParts<End, Memory, Numbering>,
+    waits: Waits,
+}
 
 /// The group, and its client.
 pub(crate) struct Group {
@@ -174,7 +179,7 @@ impl Group {
             let log = (SEGMENT_BYTES_DEFAULT, Position(0));
             let opened = OutputStore::open(&MemoryDisk::new(), settings, wakers, log);
             let (store, producer, _) = opened.expect("the disk is empty");
-            nodes[1].publish_to(producer);
+            nodes[1].parts.publish_to(producer);
             store
         });
         let client = client.expect("the defaults are good");
@@ -193,7 +198,7 @@ impl Group {
 
     /// Makes the leader log each command in a frame of its own. The client still sends runs.
     pub(crate) fn without_packing(mut self) -> Self {
-        self.nodes[0].core.set_pack_runs(false);
+        self.nodes[0].parts.core.set_pack_runs(false);
         self
     }
 
@@ -290,7 +295,7 @@ fn cluster(
         // Nothing waits for a disk, and one segment is enough.
         let parts = CoreParts::empty(settings, service.clone(), end(node), Some(Memory::new()));
         parts.bootstrap(NodeId(node), NodeId(0));
-        parts
+        Node { parts, waits: Waits::default() }
     };
     let members = (0..NODES).map(address).collect();
     ((0..NODES).map(node).collect(), ClientSettings::new(GROUP, members, 7), end(NODES))
@@ -298,15 +303,24 @@ fn cluster(
 
 /// Runs one duty cycle of each node.
 fn step(nodes: &mut [Node], now: Nanos, party: Option<Party>) {
-    for (number, node) in nodes.iter_mut().enumerate() {
+    for (number, Node { parts, waits }) in nodes.iter_mut().enumerate() {
         // One follower counts: the other does the same.
         let counts = match party {
             Some(Party::Leader) => number == 0,
             Some(Party::Follower) => number == 1,
             Some(Party::Output | Party::Client) | None => false,
         };
-        count_if(counts, || node.core.step(Now { at: now, time: Timestamp(now.0) }));
-        node.control.from_core.try_iter().for_each(drop);
+        let applied_before = parts.shared.words().applied_sequence.load(Relaxed);
+        let next = now.plus(TURN_NS);
+        count_if(counts, || {
+            parts.core.step(Now { at: now, time: Timestamp(now.0) });
+            if waits.is_due(next) {
+                let cycle =
+                    LastCycle { began: now, ended: now, applied_before, ..LastCycle::default() };
+                parts.core.look_at_waits(waits, &cycle, next, &mut |_| {});
+            }
+        });
+        parts.control.from_core.try_iter().for_each(drop);
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_base::types::GroupId;
 use quorate_host::config::Settings;
+use quorate_runtime::LocationCaller;
 use quorate_runtime::admin::channel::AdminChannel;
 pub(crate) use quorate_runtime::admin::client::AdminClient as Admin;
 use quorate_runtime::admin::deadline::Deadline;
@@ -16,7 +17,6 @@ use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Request, Route};
 use quorate_runtime::admin::{health_socket, remote_list};
 use quorate_runtime::status::Health;
-use quorate_runtime::{AdminError, LocationCaller};
 
 use super::failure::Failure;
 use super::flags::{ConfigFlags, directory};
@@ -160,16 +160,5 @@ impl Target {
     /// The text of a file that the node exports; `None` if it has no such file.
     pub(crate) fn export(&self, file: &Request) -> Result<Option<String>, Failure> {
         Ok(self.admin().ask::<Exported>(file)?.text)
-    }
-}
-
-impl From<AdminError> for Failure {
-    fn from(error: AdminError) -> Self {
-        #[deny(clippy::wildcard_enum_match_arm)]
-        match error {
-            AdminError::Refused(_) | AdminError::TimedOut(_) => Self::refused(error),
-            AdminError::Unreachable { .. } | AdminError::Answer(_) => Self::failed(error),
-            _ => unreachable!("the lint above rejects a missing variant"),
-        }
     }
 }

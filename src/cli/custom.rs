@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use super::cluster::service_events::NewHandler;
-use super::data::codec::Codec;
 use quorate_base::link::outlet::EventKey;
 use quorate_base::link::{EventReceiver, ServiceEvent};
 use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
+use quorate_machine::testing::probe::Probe;
 use quorate_machine::typed::{Machine, Message};
 use quorate_runtime::Client;
 use quorate_runtime::ClientConfig;
@@ -114,7 +114,9 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
             })
         });
         super::program::set_custom();
-        super::run(&|_: &GroupSettings| factory(), handler, &|| Some(Codec::custom(factory())))
+        super::run(&|_: &GroupSettings| factory(), handler, &|| {
+            Some(Probe::new(Box::new(factory())))
+        })
     }
 
     fn with_handler<M: 'static, T, E: Display>(

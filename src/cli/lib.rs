@@ -10,7 +10,6 @@ mod data;
 mod demo;
 mod drill;
 mod edge;
-pub mod failure;
 mod fix;
 mod flags;
 pub mod follow;
@@ -18,16 +17,19 @@ mod install;
 pub mod launcher;
 mod program;
 mod security;
+mod tools;
 
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
+use quorate_machine::testing::probe::Probe;
 use quorate_runtime::terminal::help::{self, Completions, Groups, Manual};
 
 #[cfg(feature = "sim")]
 use quorate_sim::command as simulate;
+pub use quorate_tools::failure;
 
 use self::cluster::service_events::NewHandler;
 use self::cluster::{
@@ -62,7 +64,8 @@ const GROUPS: Groups = &[
     ),
     ("Configure", &["install", "config", "set", "members", "member", "site", "readdress"]),
     ("Maintain", &["restart", "transfer", "step-down", "upgrade", "snapshot", "skip", "fix"]),
-    ("Read the log", &["tail", "replay", "schema"]),
+    ("Read the log", &["trace", "log", "tail", "replay", "schema"]),
+    ("Measure latency", &["slow", "drive", "report"]),
     ("Recover", &["backup", "recover", "rejoin", "drill"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
@@ -113,6 +116,8 @@ enum Command {
     Tail(tail::Args),
     Replay(replay::Args),
     Schema(schema::Args),
+    #[command(flatten)]
+    Tool(tools::Tool),
     Transfer(transfer::TransferArgs),
     StepDown(transfer::StepDownArgs),
     Set(set::Args),
@@ -173,12 +178,14 @@ pub fn built_in_main<S: Service + Clone + 'static>(
     run(&factory, None, &|| None)
 }
 
-/// Runs the subcommand that the command line names. `own_service` needs no configuration.
+/// Runs the subcommand that the command line names. `new_service` needs no configuration.
 fn run(
     program: &dyn Program,
     handler: Option<NewHandler>,
-    own_service: &dyn Fn() -> Option<Codec>,
+    new_service: &dyn Fn() -> Option<Probe>,
 ) -> ExitCode {
+    quorate_tools::program::NAME.get_or_init(program::name);
+    let own_service = || new_service().map(Codec::custom);
     let outcome = match help::parse::<Cli>(GROUPS).command {
         Command::Init(args) => init::run(&args, own_service().map(Codec::name)),
         Command::Install(args) => install::run(&args, program),
@@ -190,6 +197,7 @@ fn run(
         Command::Send(args) => send::run(&args, program),
         Command::Query(args) => query::run(args, program),
         Command::Subscribe(args) => subscribe::run(&args, program),
+        Command::Tool(tool) => tools::run(&tool, new_service),
         Command::Tail(args) => tail::run(&args, program),
         Command::Replay(args) => replay::run(&args, program),
         Command::Schema(args) => schema::run(&args, own_service()),

@@ -14,7 +14,7 @@ pub(crate) const QUEUE_LINES: usize = 4096;
 pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_micros(200);
 /// Small, because `threads.lock_memory` locks every stack in full.
-const STACK_BYTES: usize = 256 * 1024;
+pub const STACK_BYTES: usize = 256 * 1024;
 
 /// A handle to a writer thread. The thread ends when all handles are dropped and the queue is empty.
 #[derive(Clone, Debug)]

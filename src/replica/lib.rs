@@ -104,6 +104,7 @@
 //! | `apply/` | Apply committed entries; output, state hashes and service versions | `Applier` |
 //! | `cluster/` | Replicated configuration: members, settings, feature level and locations | `ClusterConfig` |
 //! | `maintenance/` | Outside the core thread: replay, snapshots, retention and checkpoints | none |
+//! | `waits/` | Between duty cycles: find the slow entries and their causes | none |
 //! | `tests/` | Clusters of cores on a simulated network | none |
 
 #![forbid(unsafe_code)]
@@ -128,6 +129,7 @@ mod settings;
 mod stages;
 #[cfg(test)]
 pub(crate) mod tests;
+pub mod waits;
 
 #[doc(hidden)]
 pub use self::compat::{

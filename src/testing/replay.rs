@@ -4,26 +4,14 @@ use core::fmt;
 use core::marker::PhantomData;
 use std::path::{Path, PathBuf};
 
-use crate::frame::{Kind, Predecessor};
-use crate::io::disk::read_only::BesideDisk;
-use crate::io::log_reader::{LogReader, ReadOptions};
-use crate::journal::backup::{MANIFEST_NAME, read_manifest};
-use crate::journal::snapshot::{SnapshotReader, Stamp, snapshots};
-use crate::journal::state::description::Description;
-use crate::journal::state::service_name;
-use crate::limits::{REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX};
-use crate::replica::ReplayLog;
 use crate::runtime::config::ConfigBuilder;
+use crate::runtime::node::player::{Fallible, Player};
 use crate::runtime::node::state_limits;
 use crate::service::Service;
-use crate::session::StateLimits;
 use crate::text::escape;
-use crate::types::{Position, Sequence};
-use quorate_machine::testing::instance::Instance;
+use crate::types::Sequence;
 use quorate_machine::testing::probe::{Probe, downcast};
-use quorate_machine::testing::step::{Entry, Step};
-
-type Fallible<T> = Result<T, Box<dyn core::error::Error>>;
+use quorate_machine::testing::step::Step;
 
 /// Applies a stored log to a service, one entry at a time.
 ///
@@ -108,7 +96,7 @@ impl<S: Service + 'static> Replay<S> {
         options: &ReplayOptions,
     ) -> Result<Self, ReplayError> {
         let path = path.as_ref().to_owned();
-        match Player::open(&path, Probe::new(Box::new(service)), options) {
+        match open_player(&path, Probe::new(Box::new(service)), options) {
             Ok(player) => Ok(Self { path, player, service: PhantomData }),
             Err(error) => Err(ReplayError { path, reason: error.to_string() }),
         }
@@ -120,7 +108,7 @@ impl<S: Service + 'static> Replay<S> {
     /// The entry is damaged or missing, this build does not run its version, or the results so far
     /// differ from the node's.
     pub fn step(&mut self) -> Result<Option<Step<S>>, ReplayError> {
-        match self.player.step() {
+        match self.player.step(|_| ()) {
             Ok(entry) => Ok(entry.map(|entry| Step::new(entry, self.state().text_form()))),
             Err(error) => Err(ReplayError { path: self.path.clone(), reason: error.to_string() }),
         }
@@ -145,144 +133,16 @@ impl<S> fmt::Debug for Replay<S> {
     }
 }
 
-struct Player {
-    reader: LogReader,
-    instance: Instance,
-    /// The snapshots with which the state is compared.
-    stamps: Vec<Stamp>,
-    /// The last entry of a backup; 0 for a data directory.
-    end: Sequence,
-}
-
-impl Player {
-    fn open(path: &Path, probe: Probe, options: &ReplayOptions) -> Fallible<Self> {
-        if path.is_file() {
-            return Err("expected a data directory or a backup, not a file".into());
-        }
-        let disk = BesideDisk::new(path);
-        let mut reader = LogReader::open(path, ReadOptions::default())?;
-        reader.end_here();
-        let (group, segment_bytes) = (reader.group(), reader.segment_bytes());
-        service_name::check(&disk, group, segment_bytes, probe.name())?;
-        let limits = match &options.config_file {
-            Some(file) => state_limits(&ConfigBuilder::new().file(file).check()?),
-            None => recorded_limits(&Description::read(&disk)?.unwrap_or_default())?,
-        };
-        let files = snapshots(&disk)?
-            .into_iter()
-            .filter_map(|at| SnapshotReader::open(&disk, group, at).ok());
-        let stamps: Vec<_> = files.map(|file| file.stamp().clone()).collect();
-        let end = if path.join(MANIFEST_NAME).exists() {
-            read_manifest(&disk)?.end.sequence
-        } else {
-            Sequence(0)
-        };
-        let mut player = Self { reader, instance: Instance::new(probe, limits), stamps, end };
-        let log = ReplayLog { disk: &disk, group, segment_bytes };
-        if !options.unchecked {
-            log.check_against_records(&mut player.instance.state)?;
-        }
-        player.restore(&log, options.after)?;
-        if options.unchecked {
-            player.stamps.clear();
-        }
-        *player.instance.state.skipped_mut() = player.reader.skipped_entries();
-        let after = options.after.unwrap_or(Sequence(0));
-        while player.instance.state.sequence() < after {
-            let last = player.instance.state.sequence();
-            player
-                .step()?
-                .ok_or_else(|| format!("the log ends at entry {last}, before entry {after}"))?;
-        }
-        Ok(player)
+fn open_player(path: &Path, probe: Probe, options: &ReplayOptions) -> Fallible<Player> {
+    let settings = options.config_file.as_ref().map(|file| ConfigBuilder::new().file(file).check());
+    let limits = settings.transpose()?.as_ref().map(state_limits);
+    let mut player = Player::open(path, probe, limits, options.after, !options.unchecked)?;
+    let after = options.after.unwrap_or(Sequence(0));
+    while player.instance.state.sequence() < after {
+        let last = player.instance.state.sequence();
+        player
+            .step(|_| ())?
+            .ok_or_else(|| format!("the log ends at entry {last}, before entry {after}"))?;
     }
-
-    /// Restores the newest snapshot up to entry `after`. Without `after`, starts as early as possible.
-    fn restore(
-        &mut self,
-        log: &ReplayLog<'_, BesideDisk>,
-        after: Option<Sequence>,
-    ) -> Fallible<()> {
-        let first = self.reader.before();
-        let is_whole = first.position == Position(0);
-        let mut ends = self.stamps.iter().map(|stamp| stamp.before);
-        let candidates: Vec<_> = match after {
-            Some(after) => ends.rfind(|end| end.sequence <= after).into_iter().collect(),
-            None => ends.filter(|_| !is_whole).collect(),
-        };
-        let mut reasons = vec![format!(
-            "the log starts after entry {}, and no usable snapshot is old enough",
-            first.sequence
-        )];
-        for end in candidates {
-            let (stamp, refused) = log.restore(end.position, &mut self.instance.state);
-            if let Some(stamp) = stamp {
-                self.reader.restart(stamp.before);
-                return Ok(());
-            }
-            reasons.extend(
-                refused.first().map(|(at, why)| format!("snapshot at position {at}: {why}")),
-            );
-        }
-        if is_whole { Ok(()) } else { Err(reasons.join("; ").into()) }
-    }
-
-    fn step(&mut self) -> Fallible<Option<Entry>> {
-        loop {
-            self.verify()?;
-            let (last, end) = (self.instance.state.sequence(), self.end);
-            let found =
-                self.reader.next_frame().map_err(|error| format!("after entry {last}: {error}"))?;
-            let Some(found) = found else {
-                if last < end {
-                    return Err(format!(
-                        "the log ends at entry {last}, but the backup's manifest lists entry {end}"
-                    )
-                    .into());
-                }
-                return Ok(None);
-            };
-            if found.header.kind() != Some(Kind::Padding) {
-                return Ok(Some(self.instance.apply(&found.header, found.payload)));
-            }
-        }
-    }
-
-    /// Compares the state with what the node has recorded for this position.
-    fn verify(&mut self) -> Fallible<()> {
-        let before @ Predecessor { position, chain, sequence, .. } = self.reader.before();
-        let state = &mut self.instance.state;
-        state.verify(position, chain);
-        if let Some(why) = state.stopped() {
-            return Err(why.into());
-        }
-        if self.stamps.iter().any(|it| it.before == before && it.state_hash != state.state_hash()) {
-            return Err(format!(
-                "the state after entry {sequence} differs from the node's snapshot; use the node's build and settings"
-            ).into());
-        }
-        Ok(())
-    }
-}
-
-/// The recorded limits, or the defaults where there are none.
-fn recorded_limits(description: &Description) -> Fallible<StateLimits> {
-    let read = |key: &str, limit: &mut usize, max: usize| {
-        let text = description.get(key).map_or_else(|| limit.to_string(), str::to_owned);
-        let value = text.parse().ok().filter(|value| (1..=max).contains(value));
-        value.map(|value| *limit = value).ok_or_else(|| {
-            format!("the recorded {key} is {}; expected 1 to {max}", escape::quoted(&text))
-        })
-    };
-    let mut limits = StateLimits::default();
-    let sessions = &mut limits.sessions;
-    read("group.sessions_max", &mut sessions.sessions_max, SESSIONS_MAX)?;
-    read("group.session_in_flight_max", &mut sessions.in_flight_max, SESSION_IN_FLIGHT_MAX)?;
-    read("group.reply_bytes_total", &mut sessions.reply_bytes_total, REPLY_SPACE_BYTES_MAX)?;
-    read(
-        "group.session_reply_bytes",
-        &mut sessions.session_reply_bytes,
-        sessions.reply_bytes_total,
-    )?;
-    Ok(limits)
+    Ok(player)
 }

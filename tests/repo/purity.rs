@@ -19,6 +19,7 @@ const HOST: &[&str] = &[
     "src/runtime/",
     "src/sim/command.rs",
     "src/testing/",
+    "src/tools/",
 ];
 
 /// What only the host's side may name: paths as they stand in code.

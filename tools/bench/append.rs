@@ -117,7 +117,7 @@ fn fill_log<M: SegmentMemory>(
         assert!(added.is_ok(), "segments in order, of the log's size");
     }
     let mut number = 0;
-    Distribution::of_batches(|| {
+    of_batches(|| {
         for _ in 0..BATCH {
             append(&mut log, source.payload(number, payload_bytes)).ok()?;
             number += 1;
@@ -144,7 +144,7 @@ fn fill_bare<M: SegmentMemory>(
     let mut segments = segments.iter_mut();
     let mut current = segments.next();
     let (mut bare, mut offset, mut number) = (Bare::new(), 0, 0);
-    let distribution = Distribution::of_batches(|| {
+    let distribution = of_batches(|| {
         if offset + batch_bytes > SEGMENT_BYTES_DEFAULT {
             current = segments.next();
             offset = 0;
@@ -160,19 +160,17 @@ fn fill_bare<M: SegmentMemory>(
     distribution
 }
 
-impl Distribution {
-    /// Runs batches until one cannot be completed. The clock is read once per batch, as the core reads it once per cycle.
-    fn of_batches(mut batch: impl FnMut() -> Option<()>) -> Self {
-        let mut distribution = Self::new();
-        let mut begin = Instant::now();
-        while batch().is_some() {
-            let end = Instant::now();
-            let ns = u64::try_from((end - begin).as_nanos()).unwrap_or(u64::MAX);
-            distribution.record_ns(ns);
-            begin = end;
-        }
-        distribution
+/// Runs batches until one cannot be completed. The clock is read once per batch, as the core reads it once per cycle.
+fn of_batches(mut batch: impl FnMut() -> Option<()>) -> Distribution {
+    let mut distribution = Distribution::new();
+    let mut begin = Instant::now();
+    while batch().is_some() {
+        let end = Instant::now();
+        let ns = u64::try_from((end - begin).as_nanos()).unwrap_or(u64::MAX);
+        distribution.record_ns(ns);
+        begin = end;
     }
+    distribution
 }
 
 /// The payload bytes, the same for log and baseline.

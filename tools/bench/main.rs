@@ -1,25 +1,19 @@
 //! `quorate-bench`: measures Quorate next to baselines taken on the same machine in the same run.
 
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use clap::{Parser, Subcommand};
 use quorate::cli::failure::{Failure, Outcome};
 use quorate::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use quorate_tools::bench::{
+    distribution, drive, environment, output, page, run_file, stop_on_signal,
+};
 
 /// This and `println!` shadow the standard macros, which panic on a closed pipe (`| head`). A run must
 /// still stop its processes and write its files.
 macro_rules! print {
-    ($($text:tt)*) => {{
-        // Reports repeat names from run files, which may come from anywhere.
-        let text = format!($($text)*);
-        let lines: Vec<_> = text.split('\n').map(quorate::text::escape::text).collect();
-        let text = lines.join("\n");
-        quorate::runtime::terminal::with_stdout(|out| out.write_all(text.as_bytes()).map(|()| 0));
-    }};
+    ($($text:tt)*) => { quorate_tools::bench::show(&format!($($text)*)) };
 }
 macro_rules! println {
     ($($text:tt)*) => { print!("{}\n", format_args!($($text)*)) };
@@ -36,10 +30,7 @@ mod commit;
 mod compare;
 mod costs;
 mod crowd;
-mod distribution;
 mod doctor;
-mod drive;
-mod environment;
 mod failover;
 mod faults;
 mod flood;
@@ -52,16 +43,11 @@ mod jitter;
 mod journal;
 mod load;
 mod namespaces;
-mod output;
-mod page;
-mod percentiles;
-mod pictures;
 mod ping_pong;
 mod publish;
 mod report;
 mod round_trip;
 mod rounds;
-mod run_file;
 mod schedule;
 mod scratch;
 mod service;
@@ -72,7 +58,6 @@ mod stages;
 mod stream_end;
 mod subject;
 mod sustain;
-mod svg;
 mod sweep;
 mod tag;
 mod uses;
@@ -148,10 +133,7 @@ Examples:
     ///
     /// Each load runs in a new cluster: first the full rate, then each of `--rates`.
     Service(ServiceArgs),
-    /// Send commands to a running cluster at fixed rates, and measure their latency
-    ///
-    /// The cluster applies the commands and keeps them in its log.
-    Drive(DriveArgs),
+    Drive(Box<DriveArgs>),
     /// Measure round trips over the replication transport, with optional loss
     Stream(StreamArgs),
     /// Measure one-way throughput of the replication transport
@@ -166,7 +148,6 @@ Examples:
     Tag(TagArgs),
     /// Test whether two saved runs differ significantly
     Compare(CompareArgs),
-    /// Show a saved run in the terminal or as an HTML page
     Report(ReportArgs),
     #[command(after_help = "\
 Examples:
@@ -226,14 +207,4 @@ fn run(verb: &Verb) -> Outcome {
         Verb::Become(args) => Err(group::run_become(args)),
     }?;
     Ok(if is_valid { EXIT_DONE } else { EXIT_FINDINGS })
-}
-
-/// Returns a flag that SIGINT and SIGTERM set. The run then stops, and cleans up its processes.
-fn stop_on_signal() -> Result<Arc<AtomicBool>, Failure> {
-    let stop = Arc::new(AtomicBool::new(false));
-    for signal in [SIGINT, SIGTERM] {
-        signal_hook::flag::register(signal, Arc::clone(&stop))
-            .map_err(Failure::host("installing signal handlers"))?;
-    }
-    Ok(stop)
 }

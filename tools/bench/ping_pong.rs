@@ -133,7 +133,7 @@ pub(crate) fn run(args: &StreamArgs, stop: &AtomicBool) -> Result<bool, Failure>
     let mut validity = Validity::of_host(&environment, stop);
     for case in &cases {
         let plan = args.turns.plan(case.rate)?;
-        case.all.iter().for_each(|series| validity.judge(series, &plan));
+        case.all.iter().for_each(|series| crate::report::judge(&mut validity, series, &plan));
     }
     print!("{}", validity.to_text());
     let mut report = Map::new();

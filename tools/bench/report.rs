@@ -1,103 +1,33 @@
-//! Formats results as text tables and JSON, and decides whether a run is valid.
+//! Formats results as text tables and JSON, and judges a series.
 
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde_json::{Map, Value, json};
+pub(crate) use quorate_tools::bench::report::{RATE_REACHED_MIN, Validity, heading, row};
+use serde_json::{Value, json};
 
-use crate::distribution::{Distribution, PERCENTILES, Unit};
-use crate::environment::{Environment, is_debug_build};
+use crate::distribution::{PERCENTILES, Unit};
 use crate::load::Outcome;
 use crate::rounds::{Plan, Series};
 
-/// CPU time stolen by the hypervisor, in percent, above which a run is invalid.
-const STOLEN_PERCENT_MAX: f64 = 5.0;
-/// CPU time of unrelated processes, in percent, above which a run is invalid.
-const OTHERS_PERCENT_MAX: f64 = 10.0;
-/// Fraction of the requested rate that must be reached.
-pub(crate) const RATE_REACHED_MIN: f64 = 0.99;
-
-/// The reasons why a run is invalid. Empty if it is valid.
-#[derive(Default)]
-pub(crate) struct Validity(Vec<String>);
-
-impl Validity {
-    /// Checks only that the run was not interrupted.
-    pub(crate) fn of_time(stop: &AtomicBool) -> Self {
-        let text = || "interrupted: the results are partial".to_owned();
-        Self(stop.load(Ordering::Relaxed).then(text).into_iter().collect())
+/// Checks a series for lost replies, no replies and a missed rate.
+pub(crate) fn judge(validity: &mut Validity, series: &Series, plan: &Plan) {
+    let lost = series.sum(|outcome| outcome.lost);
+    if lost > 0 {
+        validity.add(format!("{}: {lost} replies were lost", series.name));
     }
-
-    /// Checks for interruption and a debug build.
-    pub(crate) fn of_build(stop: &AtomicBool) -> Self {
-        let Self(mut why) = Self::of_time(stop);
-        if is_debug_build() {
-            why.push("debug build: measure with --release".to_owned());
-        }
-        Self(why)
+    if series.sum(|outcome| outcome.answered) == 0 {
+        validity.add(format!("{}: no replies", series.name));
     }
-
-    /// Checks for interruption, a debug build, and CPU contention.
-    pub(crate) fn of_host(environment: &Environment, stop: &AtomicBool) -> Self {
-        let Self(mut why) = Self::of_build(stop);
-        if let Some(found) = environment.disturbance() {
-            let (stolen, others) = (found.stolen, found.others);
-            if stolen > STOLEN_PERCENT_MAX {
-                why.push(format!("the hypervisor stole {stolen:.1} % of the CPU time"));
-            }
-            if others > OTHERS_PERCENT_MAX {
-                why.push(format!("other processes used {others:.1} % of the CPU time"));
-            }
-        }
-        Self(why)
-    }
-
-    /// Checks a series for lost replies, no replies and a missed rate.
-    pub(crate) fn judge(&mut self, series: &Series, plan: &Plan) {
-        let lost = series.sum(|outcome| outcome.lost);
-        if lost > 0 {
-            self.0.push(format!("{}: {lost} replies were lost", series.name));
-        }
-        if series.sum(|outcome| outcome.answered) == 0 {
-            self.0.push(format!("{}: no replies", series.name));
-        }
-        let missed = series.rounds.iter().filter_map(|outcome| missed_rate(outcome, plan));
-        let missed: Vec<_> = missed.collect();
-        let slowest =
-            missed.iter().copied().reduce(|one, other| if one.0 < other.0 { one } else { other });
-        if let Some((sent, rate)) = slowest {
-            let (name, some, all) = (series.name, missed.len(), series.rounds.len());
-            self.0.push(format!(
-                "{name}: missed the rate of {rate}/s in {some} of {all} rounds; the slowest \
+    let missed = series.rounds.iter().filter_map(|outcome| missed_rate(outcome, plan));
+    let missed: Vec<_> = missed.collect();
+    let slowest =
+        missed.iter().copied().reduce(|one, other| if one.0 < other.0 { one } else { other });
+    if let Some((sent, rate)) = slowest {
+        let (name, some, all) = (series.name, missed.len(), series.rounds.len());
+        validity.add(format!(
+            "{name}: missed the rate of {rate}/s in {some} of {all} rounds; the slowest \
                  reached {sent:.0}/s"
-            ));
-        }
-    }
-
-    /// Marks the run as invalid for this reason.
-    pub(crate) fn add(&mut self, why: String) {
-        self.0.push(why);
-    }
-
-    pub(crate) fn is_valid(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// `valid`, or one prominent line per reason.
-    pub(crate) fn to_text(&self) -> String {
-        if self.is_valid() {
-            return "valid\n".to_owned();
-        }
-        self.0.iter().fold(String::new(), |mut text, why| {
-            let _ = writeln!(text, "*** INVALID: {why}"); // cannot fail
-            text
-        })
-    }
-
-    /// Puts `valid` and `why` into a report.
-    pub(crate) fn insert(&self, report: &mut Map<String, Value>) {
-        report.insert("valid".to_owned(), json!(self.is_valid()));
-        report.insert("why".to_owned(), json!(self.0));
+        ));
     }
 }
 
@@ -108,25 +38,6 @@ pub(crate) fn missed_rate(outcome: &Outcome, plan: &Plan) -> Option<(f64, u64)> 
     // The last send is intended one interval before the end, so allow for one more.
     let missed = (outcome.sent + 1) as f64 / seconds < rate as f64 * RATE_REACHED_MIN;
     missed.then(|| (outcome.sent as f64 / seconds, rate))
-}
-
-/// Heading of [`row`].
-pub(crate) fn heading(what: &str) -> String {
-    let columns = ["count", "p50", "p90", "p99", "p99.9", "max"];
-    columns.iter().fold(format!("{what:<30}"), |mut line, column| {
-        let _ = write!(line, "{column:>10}");
-        line
-    })
-}
-
-/// One distribution as a line of a table.
-pub(crate) fn row(name: &str, distribution: &Distribution, unit: Unit) -> String {
-    let mut line = format!("{name:<30}{:>10}", distribution.count());
-    for percentile in &PERCENTILES {
-        let _ = write!(line, "{:>10}", unit.to_text(distribution.at_ns(percentile)));
-    }
-    let _ = write!(line, "{:>10}", unit.to_text(distribution.max_ns()));
-    line
 }
 
 /// Ratios as a line of the same table.
@@ -185,6 +96,7 @@ mod tests {
     use std::num::NonZeroU64;
 
     use super::*;
+    use crate::distribution::Distribution;
     use crate::load::Load;
     use crate::schedule::Schedule;
 
@@ -200,8 +112,12 @@ mod tests {
     }
 
     fn judged(outcome: Outcome, plan: &Plan) -> Vec<String> {
-        let mut validity = Validity(Vec::new());
-        validity.judge(&Series { name: "it", rounds: vec![outcome], beside: Vec::new() }, plan);
+        let mut validity = Validity::default();
+        judge(
+            &mut validity,
+            &Series { name: "it", rounds: vec![outcome], beside: Vec::new() },
+            plan,
+        );
         validity.0
     }
 
@@ -218,17 +134,6 @@ mod tests {
         lossy.lost = 3;
         assert_eq!(judged(lossy, &plan(1_000)), ["it: 3 replies were lost"]);
         assert_eq!(judged(outcome(0, 0), &plan(0)), ["it: no replies"]);
-    }
-
-    #[test]
-    fn an_invalid_run_is_loud_in_both_forms() {
-        assert!(Validity(Vec::new()).is_valid());
-        let validity = Validity(vec!["the reason".to_owned()]);
-        assert_eq!(validity.to_text(), "*** INVALID: the reason\n");
-        let mut report = Map::new();
-        validity.insert(&mut report);
-        assert_eq!(report["valid"], false);
-        assert_eq!(report["why"][0], "the reason");
     }
 
     #[test]

@@ -71,7 +71,7 @@ fn measure(
 
     let mut validity = Validity::of_host(&environment, stop);
     for series in &all {
-        validity.judge(series, &plan);
+        crate::report::judge(&mut validity, series, &plan);
     }
     println!("quorate-bench {verb}: {}", args.to_text(&cpus));
     if let Some(group) = group {

@@ -12,14 +12,15 @@ use quorate::cli::failure::Failure;
 use quorate::cli::launcher;
 use quorate::io::process::cpu::pin_thread;
 use quorate::limits::PIPELINE_MAX;
-use quorate::service::StreamName;
+use quorate::service::{ServiceKind, StreamName};
 use quorate::typed::Schema;
+use quorate_tools::codec::Codec;
 use serde_json::{Map, json};
 
 use self::series::Comparison;
 use self::turn::{Candidate, Offer};
 use crate::crowd::{SATURATING, Workload, deep};
-use crate::drive::commands::CommandArgs;
+use crate::drive::commands::{CommandArgs, Syntax};
 use crate::drive::{RATES_MAX, SESSIONS_MAX};
 use crate::environment::Environment;
 use crate::group::{GroupSettings, program_beside};
@@ -96,13 +97,17 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
         ..group.settings(turns.nodes, &cpus)?
     };
     let schema = schema_of(&settings.program)?;
-    let commands = args.commands.load(schema.as_ref())?;
-    let setup = args.setup.as_ref().map(|path| args.commands.load_lines(path, schema.as_ref()));
+    let codec = schema.clone().map_or(Codec::BuiltIn(ServiceKind::Echo), Codec::json);
+    let commands = args.commands.load(&mut || Ok(Syntax::Service(codec)), None)?;
+    let setup = args
+        .setup
+        .as_ref()
+        .map(|path| args.commands.load_lines(path, &mut || Ok(Syntax::Service(codec)), None));
     let setup = setup.transpose()?.unwrap_or_default();
     let bytes = commands.iter().map(Vec::len).sum::<usize>() / commands.len();
     let offers = args.offers(bytes)?;
     let program = settings.program.to_string_lossy().into_owned();
-    let candidates = args.candidates(settings, schema.as_ref(), &setup, &commands)?;
+    let candidates = args.candidates(settings, schema.as_ref(), codec, &setup, &commands)?;
     turns.output.prepare()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
@@ -183,6 +188,7 @@ impl ServiceArgs {
         &self,
         settings: GroupSettings,
         schema: Option<&'a Schema>,
+        codec: Codec,
         setup: &'a [Vec<u8>],
         commands: &'a [Vec<u8>],
     ) -> Result<Vec<Candidate<'a>>, Failure> {
@@ -190,6 +196,7 @@ impl ServiceArgs {
             name: "service",
             settings,
             schema,
+            codec,
             setup,
             commands,
             stream: self.subscribe,

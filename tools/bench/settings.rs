@@ -10,6 +10,7 @@ use quorate::cli::failure::Failure;
 use quorate::io::process::cpu::allowed_cpus;
 use quorate::limits::{DATAGRAM_BYTES_MAX, DATAGRAM_HEADER_BYTES, NODES_MAX};
 use quorate::runtime::config::{Idle, RungName, TransportKind, units};
+pub(crate) use quorate_tools::bench::limits::{RATE_MAX, distinct, seconds, within};
 use serde_json::{Map, Value, json};
 
 use crate::floor::{Cpus, Floor, FloorSettings};
@@ -18,8 +19,6 @@ use crate::output::Output;
 use crate::rounds::Plan;
 use crate::waiting::Waiting;
 
-/// Highest rate that may be requested, per second.
-pub(crate) const RATE_MAX: u64 = 10_000_000;
 /// Largest payload of a baseline datagram, after as many bytes as Quorate's header takes.
 pub(crate) const FLOOR_PAYLOAD_MAX: usize = DATAGRAM_BYTES_MAX - DATAGRAM_HEADER_BYTES;
 
@@ -235,28 +234,6 @@ pub(crate) fn levels(durability: &str) -> [String; 2] {
     let (leader, followers) =
         durability.split_once('/').unwrap_or((durability, RungName::Memory.name()));
     [leader, followers].map(str::to_owned)
-}
-
-/// Returns a usage error that names `flag` if the value is outside `min..=max`.
-pub(crate) fn within(flag: &str, value: u64, min: u64, max: u64) -> Result<(), Failure> {
-    if (min..=max).contains(&value) {
-        return Ok(());
-    }
-    Err(Failure::usage(format!("{flag} {value} is not between {min} and {max}")))
-}
-
-/// Rejects a list with duplicates, whose series would have the same name.
-pub(crate) fn distinct<T: PartialEq + Debug>(flag: &str, values: &[T]) -> Result<(), Failure> {
-    let twice = values.iter().enumerate().find(|(place, value)| values[..*place].contains(value));
-    twice.map_or(Ok(()), |(_, value)| Err(Failure::usage(format!("{flag} lists {value:?} twice"))))
-}
-
-/// Validates `--seconds` and converts it.
-pub(crate) fn seconds(seconds: f64) -> Result<Duration, Failure> {
-    if (0.05..=600.0).contains(&seconds) {
-        return Ok(Duration::from_secs_f64(seconds));
-    }
-    Err(Failure::usage(format!("--seconds {seconds} is not between 0.05 and 600")))
 }
 
 /// The CPUs of a list such as `0,1`; without one, all that this process may use.

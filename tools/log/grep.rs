@@ -24,7 +24,7 @@ use crate::dump::{Look, say_end};
 use crate::ignored::marked;
 use crate::list::{Entry, Listed, Listing, Visit};
 use crate::parallel::{Jobs, Pieces, each};
-use crate::parse::pattern;
+use crate::pattern::pattern;
 use crate::problem::Problem;
 use crate::render;
 use crate::select::{digits, own_bytes};

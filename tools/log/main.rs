@@ -1,59 +1,31 @@
 //! `quorate-log` inspects, exports and repairs the log of a running or stopped node.
 
-mod args;
-mod backup;
-mod by_hand;
-mod counters;
-mod cursor;
-mod decode;
-mod decoder;
 mod diff;
 mod dissector;
-mod dump;
 mod events;
 mod export;
-mod find;
 mod gaps;
-mod get;
 mod grep;
 mod hash;
-mod ignored;
 mod import;
-mod info;
 mod latency;
-mod list;
 mod locations;
-mod loss;
-mod loss_reports;
-mod ls;
 mod members;
 #[cfg(test)]
 mod mutated;
-mod parallel;
-mod parse;
-mod pass;
+mod pattern;
 mod pcap;
-mod peer;
 mod plugin;
-mod problem;
-mod render;
 mod replay;
-mod resume;
 mod retention;
 mod sbe;
-mod schema;
-mod select;
-mod sessions;
 mod slice;
-mod snapshots;
 mod stats;
-mod streams;
 mod tail;
 mod terms;
-mod trace;
 mod tui;
-mod verify;
-mod walk;
+#[cfg(test)]
+mod verify_tests;
 
 use core::sync::atomic::Ordering;
 use std::process::ExitCode;
@@ -62,6 +34,12 @@ use clap::{Parser, Subcommand};
 
 use quorate::cli::failure::Failure;
 use quorate::runtime::terminal::help::{self, Completions, Groups, Manual};
+use quorate_tools::log::{
+    args, decode, decoder, dump, get, ignored, info, list, parallel, parse, pass, peer, problem,
+    render, select, snapshots, trace, walk,
+};
+use quorate_tools::program::{PARSERS, Parsers};
+use quorate_tools::slow;
 
 const GROUPS: Groups = &[
     ("Read entries", &["dump", "tail", "get", "find", "grep", "tui"]),
@@ -81,7 +59,7 @@ const GROUPS: Groups = &[
     ),
     ("Read output streams", &["streams", "messages"]),
     ("Check", &["verify", "diff", "hash", "gaps", "loss", "retention"]),
-    ("Diagnose", &["events", "counters", "trace", "latency", "replay"]),
+    ("Diagnose", &["events", "counters", "trace", "slow", "latency", "replay"]),
     ("Copy", &["export", "import", "slice"]),
     ("Repair a stopped node", &["repair", "index", "truncate"]),
     ("Integrate", &["plugin", "completions", "man"]),
@@ -108,40 +86,27 @@ struct Cli {
 #[derive(Subcommand)]
 #[command(defer = true)]
 enum Action {
-    Info(info::Args),
-    Ls(ls::Args),
-    Dump(dump::Args),
+    #[command(flatten)]
+    Shared(quorate_tools::log::Action),
     Tail(tail::Args),
-    Get(get::Args),
-    Find(find::Args),
     Grep(grep::Args),
     Stats(stats::Args),
     Gaps(gaps::Args),
-    Verify(verify::Args),
     Diff(diff::Args),
     Hash(hash::Args),
     Trace(trace::Args),
+    Slow(slow::list::Args),
     Latency(latency::Args),
     Terms(terms::Args),
-    Sessions(sessions::Args),
     Members(members::Args),
     Locations(locations::Args),
-    Snapshots(snapshots::Args),
-    Schema(schema::Args),
-    Streams(streams::Streams),
-    Messages(streams::Messages),
-    Counters(counters::Args),
     Events(events::Args),
-    Loss(loss::Args),
     Retention(retention::Args),
     Export(export::Args),
     Import(import::Args),
     Slice(slice::Args),
     Replay(replay::Args),
     Tui(tui::Args),
-    Repair(by_hand::Repair),
-    Index(by_hand::Index),
-    Truncate(by_hand::Truncate),
     Plugin(plugin::Args),
     #[command(after_help = "\
 Examples:
@@ -155,7 +120,13 @@ Examples:
     Man(Manual),
 }
 
+/// Must precede the parsing of arguments.
+fn offer_parsers() {
+    PARSERS.get_or_init(|| Parsers { pattern: pattern::matcher, sbe: sbe::load });
+}
+
 fn main() -> ExitCode {
+    offer_parsers();
     ExitCode::from(run(help::parse(GROUPS)))
 }
 
@@ -163,40 +134,26 @@ fn main() -> ExitCode {
 fn run(cli: Cli) -> u8 {
     args::HURRY.store(cli.hurry, Ordering::Relaxed);
     let exit = match cli.action {
-        Action::Info(args) => info::run(&args),
-        Action::Ls(args) => ls::run(&args),
-        Action::Dump(args) => dump::run(&args),
+        Action::Shared(action) => action.run(),
         Action::Tail(args) => tail::run(&args),
-        Action::Get(args) => get::run(&args),
-        Action::Find(args) => find::run(&args),
         Action::Grep(args) => grep::run(&args),
         Action::Stats(args) => stats::run(&args),
         Action::Gaps(args) => gaps::run(&args),
-        Action::Verify(args) => verify::run(&args),
         Action::Diff(args) => diff::run(&args),
         Action::Hash(args) => hash::run(&args),
-        Action::Trace(args) => trace::run(&args),
+        Action::Trace(args) => trace::run(&args, None, None),
+        Action::Slow(args) => slow::list::run(&args, None),
         Action::Latency(args) => latency::run(&args),
         Action::Terms(args) => terms::run(&args),
-        Action::Sessions(args) => sessions::run(&args),
         Action::Members(args) => members::run(&args),
         Action::Locations(args) => locations::run(&args),
-        Action::Snapshots(args) => snapshots::run(&args),
-        Action::Schema(args) => schema::run(&args),
-        Action::Streams(args) => streams::streams(&args),
-        Action::Messages(args) => streams::messages(&args),
-        Action::Counters(args) => Ok(counters::run(&args)),
         Action::Events(args) => events::run(&args),
-        Action::Loss(args) => loss::run(&args),
         Action::Retention(args) => retention::run(&args),
         Action::Export(args) => export::run(&args),
         Action::Import(args) => import::run(&args),
         Action::Slice(args) => slice::run(&args),
         Action::Replay(args) => replay::run(&args),
         Action::Tui(args) => tui::run(&args),
-        Action::Repair(args) => by_hand::repair(&args),
-        Action::Index(args) => by_hand::index(&args),
-        Action::Truncate(args) => by_hand::truncate(&args),
         Action::Plugin(args) => plugin::run(&args),
         Action::Completions(args) => Ok(args.run::<Cli>()),
         Action::Man(args) => Ok(args.run::<Cli>(GROUPS)),

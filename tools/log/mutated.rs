@@ -242,6 +242,7 @@ fn call_every_verb(mut report: fs::File) {
             let args: Vec<_> = args.chain(json.iter().copied()).collect();
             let begun = Instant::now();
             *call.lock().unwrap() = (format!("seed {seed}: {}", args.join(" ")), begun);
+            crate::offer_parsers();
             let code = crate::run(Cli::try_parse_from(&args).unwrap());
             times[number] += begun.elapsed();
             assert!(code <= 3, "exit code {code}");

@@ -19,6 +19,7 @@ use quorate::runtime::terminal::complain;
 use quorate::text::counted;
 use quorate::text::escape;
 use quorate::types::{CutEpoch, Generation, Position};
+use quorate_tools::log::schema::{Recorded, beside};
 
 use crate::args::{EVERYTHING, Source};
 use crate::info::header_generation;
@@ -33,6 +34,7 @@ const PIECE_BYTES: u64 = 1024 * 1024;
 /// Copy a range of the log into one file
 ///
 /// The other subcommands can read the file. Bytes are copied unchanged, so corruption stays at the same position.
+/// A typed service's schema goes into FILE.schema; keep the two files together.
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
@@ -71,6 +73,11 @@ fn slice(out: &mut dyn Write, args: &Args, reader: &mut LogReader) -> io::Result
         return Ok(passed.code.max(EXIT_FINDINGS));
     };
     write(&args.file, reader, &piece).map_err(|error| Failure::failed(error).at(&args.file))?;
+    if let Some(recorded) = Recorded::find(args.source.path()) {
+        let file = beside(&args.file);
+        fs::write(&file, recorded.newest().to_json())
+            .map_err(|error| Failure::file(&file, error))?;
+    }
     let (from, to) = (piece.before, piece.end);
     let entries = to.sequence.0 - from.sequence.0;
     if args.source.json {

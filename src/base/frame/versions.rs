@@ -93,7 +93,7 @@ pub enum ApplyStop {
     /// The build's types differ from those that wrote the data.
     #[error(
         "this build cannot read the service's data as of entry {entry}: {change}. Start a build \
-         with the recorded types, which `quorate-log schema` prints"
+         with the recorded types, which `quorate log schema` prints"
     )]
     Schema {
         /// The entry at which the difference showed.

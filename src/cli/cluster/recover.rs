@@ -6,7 +6,6 @@ use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_host::config::{Settings, units};
-use quorate_io::disk::files::DiskError;
 use quorate_io::net::peer::Peer;
 use quorate_journal::recovery::RecoveryError;
 use quorate_runtime::NodeError;
@@ -185,18 +184,6 @@ fn report(args: &Args, plan: &Plan, opened: Option<&str>, next: &str) -> u8 {
         }
         Ok(if opened.is_some() { EXIT_DONE } else { EXIT_FINDINGS })
     })
-}
-
-impl From<ForcedRecoveryError> for Failure {
-    fn from(error: ForcedRecoveryError) -> Self {
-        match &error {
-            ForcedRecoveryError::Node(cause) => match &**cause {
-                NodeError::Disk(DiskError::InUse { .. }) => Self::usage(error),
-                _ => Self::failed(error),
-            },
-            _ => Self::refused(error),
-        }
-    }
 }
 
 fn plan_of(settings: &Settings, found: &Survey) -> Plan {

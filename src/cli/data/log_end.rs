@@ -31,7 +31,7 @@ pub(super) fn check(directory: &Path, limit: Position) -> Result<(), Failure> {
     if let Some(recorded) = reader.recorded_end().filter(|it| it.position > end.position) {
         let why = format!(
             "the log is readable only up to position {}, but {recorded}; use another node's log, \
-             or see `quorate-log verify`",
+             or see `quorate log verify`",
             end.position
         );
         return Err(Failure::file(directory, why));

@@ -2,13 +2,11 @@
 
 pub(crate) mod backup;
 mod backup_series;
-pub(crate) mod codec;
 mod connection;
 mod dead_commands;
 mod dump;
 pub(crate) mod events;
 pub(crate) mod input;
-mod json_input;
 mod local_node;
 mod log_end;
 mod output;
@@ -27,3 +25,5 @@ pub(crate) mod set_aside;
 pub(crate) mod snapshot;
 pub(crate) mod subscribe;
 pub(crate) mod tail;
+
+pub(crate) use quorate_tools::codec;

@@ -88,7 +88,7 @@ pub(super) fn print(
     for kind in &undone.decisions.omitted {
         row(
             "undoes",
-            format!("further entries of the kind {kind}; `quorate-log dump` lists them"),
+            format!("further entries of the kind {kind}; `quorate log dump` lists them"),
         )?;
     }
     if let Some(members) = &undone.members {

@@ -23,6 +23,7 @@ use quorate_machine::service::describe::Description;
 use quorate_machine::service::{MessageKind, Rejection};
 use quorate_runtime::UdpClient;
 use quorate_runtime::terminal::complain;
+use quorate_tools::leader_schema;
 
 use super::connection::{ClientFlags, Connection};
 use super::input::{Format, Input, InputFlags, Next, Requests};
@@ -123,14 +124,14 @@ pub(super) fn run_with(
     let checked = if asks_cluster {
         let learned = match saved.ticket {
             Some(_) => super::schema::of_resumed(connection, &mut client, timeout_ns),
-            None => super::schema::of_leader(&mut client, timeout_ns),
+            None => leader_schema::of_leader(&mut client, timeout_ns),
         };
         learned.and_then(|(schema, mut queries)| {
             if guesses && schema.is_none() && saved.ticket.is_some() {
                 let (mut reader, nodes) = connection.reader()?;
                 input.set_service(super::schema::service_of_nodes(&mut reader, &nodes, 0));
             } else if guesses && schema.is_none() {
-                let (service, asked) = super::schema::service_of_leader(&mut client, timeout_ns)?;
+                let (service, asked) = leader_schema::service_of_leader(&mut client, timeout_ns)?;
                 input.set_service(service);
                 queries += asked;
             }
@@ -138,7 +139,7 @@ pub(super) fn run_with(
             Ok(queries)
         })
     } else {
-        super::schema::check_leader(&mut client, format.service, timeout_ns)
+        leader_schema::check_leader(&mut client, format.service, timeout_ns)
     };
     // A resumed session stays open for a later run.
     if checked.is_err() && saved.commands.is_empty() {

@@ -11,6 +11,7 @@ use quorate_host::config::{
 use quorate_io::random::random_u64;
 use quorate_runtime::{ClientConfig, read_keys};
 use quorate_stream::auth::keys::KeyKind;
+use quorate_tools::bench::drive::drill_name;
 
 use super::directory::MARKER_NAME;
 use super::layout::Layout;
@@ -96,7 +97,7 @@ pub(super) fn write(
     let mut settings: Pairs = DEFAULTS.map(|(key, text)| (key.to_owned(), text.to_owned())).into();
     settings.extend(tuning);
     settings.extend([
-        ("group.name".to_owned(), format!("DRILL of {:016x}", real.0)),
+        ("group.name".to_owned(), drill_name(real)),
         path_setting("group.drill", &dir.join(MARKER_NAME)),
         path_setting("keys.file", &dir.join(KEY_FILE)),
     ]);

@@ -139,7 +139,7 @@ catalogue! {
         "Keep both logs and report it. This is a bug, or the files were modified.",
     1104 TAIL_DISCARDED Info
         "At start: a torn write at the end of the log was truncated. Later, as an error: truncated entries had been acknowledged and may have been committed."
-        "After an error, run `quorate-log dump` on the quarantined file and compare it with the replies that clients received.",
+        "After an error, run `quorate log dump` on the quarantined file and compare it with the replies that clients received.",
     1105 STATE_HASH_MISMATCH Error
         "This node's state hash differs from the majority's. The node halts."
         "The service is not deterministic, or memory is faulty. Fix the cause, then run `quorate recover --rebuild-state`.",
@@ -181,10 +181,10 @@ catalogue! {
         "No response: check `members.*.catch_up` and the firewall. Cannot write: check this node's disk. Other generation: if the leader's history is the real one, run `quorate rejoin`. Log could not be used: check that there is a leader, and look for Q-1103 or Q-1182. If only this node was restored, run `quorate rejoin`.",
     1122 TRUNCATION_REPORT Warning
         "Counts the entries, commands and sessions that were truncated (Q-1014, Q-1104, Q-1184) or replaced by a snapshot (Q-1154)."
-        "If `promised_entries` is not 0, inspect the named file with `quorate-log dump`.",
+        "If `promised_entries` is not 0, inspect the named file with `quorate log dump`.",
     1123 TRUNCATION_REPORT_FAILED Warning
         "Truncated entries could not be counted."
-        "Run `quorate-log loss`.",
+        "Run `quorate log loss`.",
     1124 GROUP_STOPPED Info "The whole cluster stops at the same entry." "",
     1125 GROUP_STOP_FAILED Warning
         "`quorate stop --cluster` failed and the cluster keeps running."
@@ -470,7 +470,7 @@ catalogue! {
         "Remove the variable.",
     1373 LOG_OVERWRITTEN Warning
         "A start-up overwrite, `recover --from` or `rejoin --site` makes this node discard entries that may have been acknowledged. Q-1122 follows."
-        "Inspect the entries in `quarantine/` with `quorate-log loss`.",
+        "Inspect the entries in `quarantine/` with `quorate log loss`.",
     1374 RECOVERY_FAILED Error
         "A confirmed recovery, a start-up overwrite or the resulting discard failed. The node starts again."
         "Correct the cause that the text names, then run `quorate recover`.",
@@ -494,7 +494,7 @@ catalogue! {
         "Run `quorate recover` on the node with the longest log, or `quorate recover --from` with an old data directory or a backup.",
     1424 MEMBER_DISCARDED Warning
         "On the leader: a member has discarded entries in order to follow this history. The event counts them and their commands."
-        "Print them on that member with `quorate-log loss`, and reconcile them with the clients.",
+        "Print them on that member with `quorate log loss`, and reconcile them with the clients.",
     1460 SITE_SWITCH_BEGUN Info
         "A site switch has begun."
         "",

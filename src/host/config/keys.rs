@@ -358,7 +358,7 @@ pub const KEYS: &[Key] = &[
         "node.stages_every",
         number(0, 1 << 32, "entries"),
         Default::Number(64),
-        "Record per-stage latency timestamps for one entry in N, for `quorate-log trace`. Rounded up to a power of two; 0 disables.",
+        "Record per-stage latency timestamps for one entry in N, for `quorate trace`. Rounded up to a power of two; 0 disables.",
     ),
     key(
         "keys.file",

@@ -66,7 +66,7 @@ pub struct AcceptedLoss {
 pub enum AcceptError {
     #[error(
         "this node is not the only voter, so other members should have the entries; start it while \
-         they run. If none has them, use `quorate-log truncate`"
+         they run. If none has them, use `quorate log truncate`"
     )]
     NotAlone,
     #[error("{0}")]

@@ -127,6 +127,12 @@ impl OutputTap {
         self.full && self.check_room()
     }
 
+    /// The last result of [`Self::is_full`].
+    #[inline]
+    pub(crate) fn was_full(&self) -> bool {
+        self.full
+    }
+
     /// Whether a full queue has room again.
     pub(crate) fn is_unblocked(&self) -> bool {
         self.full && self.producer.as_ref().is_some_and(Producer::is_unblocked)

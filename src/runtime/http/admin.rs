@@ -2,14 +2,16 @@
 
 use hyper::header::{ALLOW, HeaderValue, WWW_AUTHENTICATE};
 use hyper::{Method, StatusCode};
+use zerocopy::IntoBytes;
 
 use super::bridge::{BridgeError, Caller};
 use super::context::Context;
 use super::message::{Request, Response, json};
 use crate::admin::operators::{Operator, OperatorList};
-use crate::admin::protocol::response::Outage;
+use crate::admin::protocol::response::{Exported, Outage};
 use crate::admin::protocol::{self, Refusal, codec};
 use crate::telemetry::event_page::EventPage;
+use crate::telemetry::slow_files::SlowRecord;
 
 const REJECTED: &str = "this node does not accept the operator credential: its secret is unknown \
                         or revoked; check `quorate operator list` on the node";
@@ -47,18 +49,17 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
         return json(StatusCode::OK, &codec::to_json(&Outage { health }));
     }
     // Read here, so that the control thread does not wait for the disk. Every role may view.
+    let directory = context.settings.node.data_dir.clone();
     if let Ok(protocol::Request::Events(cursor)) = parsed {
-        let (directory, cursor) =
-            (context.settings.node.data_dir.clone(), cursor.unwrap_or_default());
+        let read = move || EventPage::read(&directory, &cursor.unwrap_or_default());
+        return from_files(context, "events", read).await;
+    }
+    if let Ok(protocol::Request::Slow(since_ns, until_ns)) = parsed {
         let read = move || {
-            let page = EventPage::read(&directory, &cursor);
-            page.map_err(|error| format!("cannot read the events: {error}"))
+            let records = SlowRecord::read(&directory, &(since_ns..until_ns))?;
+            Ok(Exported { text: Some(hex::encode(records.as_bytes())) })
         };
-        let page = context.event_reader.run(read).await;
-        return match page {
-            Ok(page) => json(StatusCode::OK, &codec::to_json(&page)),
-            Err(why) => refuse(StatusCode::OK, &Refusal::invalid(why)),
-        };
+        return from_files(context, "slow batches", read).await;
     }
     match context.bridge.ask(&caller(&operator, request), line).await {
         Ok(answer) => json(StatusCode::OK, &answer),
@@ -70,6 +71,18 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
             let refusal = Refusal::Unavailable { why: error.to_string(), may_have_run };
             refuse(StatusCode::SERVICE_UNAVAILABLE, &refusal)
         }
+    }
+}
+
+async fn from_files<T: serde::Serialize + Send + 'static>(
+    context: &Context,
+    what: &'static str,
+    read: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+) -> Response {
+    let read = move || read().map_err(|error| format!("cannot read the {what}: {error}"));
+    match context.event_reader.run(read).await {
+        Ok(answer) => json(StatusCode::OK, &codec::to_json(&answer)),
+        Err(why) => refuse(StatusCode::OK, &Refusal::invalid(why)),
     }
 }
 

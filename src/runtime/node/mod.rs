@@ -3,6 +3,7 @@
 pub(crate) mod catch_up;
 pub(crate) mod control;
 pub(crate) mod maintenance;
+pub mod player;
 pub mod process;
 pub mod recovery;
 pub mod start;

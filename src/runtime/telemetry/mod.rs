@@ -11,4 +11,5 @@ pub mod event_sink;
 pub(crate) mod histogram;
 pub mod liveness;
 mod node_event;
+pub(crate) mod slow_files;
 pub mod stages;

@@ -64,7 +64,10 @@ fn write_program(out: &mut String, program: &Command, groups: Groups) -> fmt::Re
 fn collect<'a>(command: &'a Command, inherited: &[Row], all: &mut Vec<(&'a Command, Vec<Row>)>) {
     let rows: Vec<_> = rows(command).collect();
     all.push((command, rows.iter().filter(|row| !inherited.contains(row)).cloned().collect()));
-    visible(command).for_each(|sub| collect(sub, &rows, all));
+    // The subcommands of `log` are described in the reference of `quorate-log`.
+    if command.get_name() != "log" {
+        visible(command).for_each(|sub| collect(sub, &rows, all));
+    }
 }
 
 /// The long description. Paragraphs with their own layout become code blocks.

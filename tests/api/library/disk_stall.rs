@@ -1,5 +1,7 @@
 //! Nodes in this process on disks that a test lets stand still or run out of room, and what the settings of `[disk]` do then.
 
+mod causes;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -17,7 +19,7 @@ use quorate::runtime::config::{
 };
 use quorate::runtime::environment::{InMemory, InProcess, OwnedDisk, Storage};
 use quorate::runtime::{Ended, NodeError};
-use quorate::service::{Role, Sequencer};
+use quorate::service::{Role, Sequencer, Service};
 use quorate::types::GroupId;
 
 /// Long enough for a machine that does much else.
@@ -130,6 +132,15 @@ struct Group {
 
 impl Group {
     fn start(name: &str, nodes: usize, set: &[(&str, &str)]) -> Self {
+        Self::start_with(name, nodes, set, |_| Sequencer::new())
+    }
+
+    fn start_with<S: Service + Clone + 'static>(
+        name: &str,
+        nodes: usize,
+        set: &[(&str, &str)],
+        service: impl Fn(usize) -> S,
+    ) -> Self {
         let folder =
             std::env::temp_dir().join(format!("quorate-disk-{name}-{}", std::process::id()));
         let _ = std::fs::remove_dir_all(&folder);
@@ -154,7 +165,7 @@ impl Group {
                 .set("timing.leader_timeout_ms", "1500")
                 .set("timing.session_timeout_min_ms", "3000");
             let builder = set.iter().fold(builder, |builder, (key, text)| builder.set(key, text));
-            builder.environment((place.clone(), disk.clone())).open(Sequencer::new()).unwrap()
+            builder.environment((place.clone(), disk.clone())).open(service(node)).unwrap()
         };
         let nodes = disks.iter().enumerate().map(open).collect();
         Self { nodes, disks, folder }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use crate::group::{Group, PATIENCE, SMALL, STEADY};
 use crate::services::example::{Example, LEDGER};
+use crate::services::tools::shows;
 
 const PAYOUTS: Example = Example("payouts");
 /// As in the example.
@@ -240,4 +241,14 @@ fn step_down_prints_no_line_twice_for_a_slow_reader() {
     let mut numbers = numbers.lock().unwrap().clone();
     numbers.sort_unstable();
     assert_eq!(numbers, (1..=EVENTS).collect::<Vec<_>>());
+}
+
+#[test]
+fn trace_follows_a_call_to_its_result() {
+    let mut bank = Bank::open(Duration::ZERO);
+    let group = bank.cluster(1, &[]);
+    bank.pay(&group, [7, 8].into_iter());
+    let story = ["call or event", "the result of call 2", r#"{"id":2,"status":"Paid"}"#];
+    let text = shows(&story, || PAYOUTS.ok(&group, 0, &["trace", "--hurry", "account=8"], ""));
+    assert!(!text.contains(r#""id":1"#), "{text}");
 }

@@ -36,4 +36,5 @@ mod sites;
 mod slow;
 mod subscribers;
 mod survivors;
+mod tools;
 mod upgrade;

@@ -173,6 +173,7 @@ fn every_subcommand_has_two_working_examples() {
     let group = crate::group::Group::start(1, "echo", &[]);
     fs::write(folder.path().join("client.toml"), crate::drive::client_file(&group)).unwrap();
     fs::write(folder.path().join("commands.hex"), "6869\n").unwrap();
+    fs::write(folder.path().join("commands.jsonl"), "{n}\n").unwrap();
     crate::service::prepare(folder.path());
     let help = out(&shell(folder.path(), "quorate-bench --help"));
     let verbs = help.lines().skip_while(|line| !line.starts_with("Usage:"));

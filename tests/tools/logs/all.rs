@@ -44,6 +44,7 @@ const CALLS: &[(&str, &[&str], [u8; 5])] = &[
     ("counters", &[], [1, 1, 1, 1, 0]),
     // Where a node has written some.
     ("events", &[], [1, 1, 1, 1, 1]),
+    ("slow", &[], [1, 1, 1, 1, 1]),
     // A directory is no file of lines.
     ("import", &["NEW"], [3, 3, 3, 3, 3]),
     ("slice", &["NEW"], [2, 0, 0, 3, 0]),
@@ -220,7 +221,7 @@ fn no_subcommand_reports_a_closed_pipe() {
     let made = Log::with_commands(3000);
     made.write(&folder.0, made.tail.position);
     // There is no node for these, or nothing to show.
-    let nothing = ["counters", "events", "locations", "messages", "schema"];
+    let nothing = ["counters", "events", "locations", "messages", "schema", "slow"];
     let quiet = |verb: &&str| !WRITE.contains(verb) && !nothing.contains(verb);
     for (verb, more, _) in CALLS.iter().filter(|(verb, ..)| quiet(verb)) {
         let more = more.iter().map(|word| format!("'{word}'")).collect::<Vec<_>>().join(" ");

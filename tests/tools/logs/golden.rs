@@ -156,6 +156,7 @@ fn intact_log_matches_golden_output() {
 /// What a node shares, told its operators and knows of its locations.
 const BESIDE: &[&[&str]] = &[
     &["counters"],
+    &["slow"],
     &["events"],
     &["events", "--code", "Q-1190", "-r", "-n", "1"],
     &["events", "--since", "2026-11-22T09:00:00.003Z", "--entries=command,location"],

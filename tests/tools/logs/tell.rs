@@ -190,20 +190,29 @@ fn trace_follows_a_command_from_session_to_reply() {
     let chain = made.before(10).chain.0;
     let (end, at) = (made.tail.position, made.position_of(9));
     let expected = format!(
-        "EVENT           TIME                            DETAIL\n\
-         session opened  2026-11-22T09:00:00.008000000Z  session=8 name=desk 7\n\
-         term began      2026-11-22T09:00:00.007000000Z  term=3 leader=0\n\
-         appended        2026-11-22T09:00:00.009000000Z  sequence=9 position={at} client_sequence=1 chain={chain:08x}\n\
-         reply received  2026-11-22T09:00:00.010000000Z  sequence=10 after_ns=1000000\n\
-         committed       -                               known_commit={end}\n\
-         durable here    -                               certain={end}\n\
-         no stages here  -                               recorded=nothing\n"
+        "session opened  2026-11-22T09:00:00.008000000Z session=8 name=desk 7\n\
+         term began      2026-11-22T09:00:00.007000000Z term=3 leader=0\n\
+         appended        2026-11-22T09:00:00.009000000Z sequence=9 position={at} client_sequence=1 chain={chain:08x}\n\
+         command         sender=desk 7 one\n\
+         no result       only the program of the service can show replies and messages; run its subcommand `trace`\n\
+         reply received  sequence=10\n\
+         committed       known_commit={end}\n\
+         durable here    certain={end}\n\
+         no stages here  recorded=nothing\n"
     );
     assert_eq!((out(&told), code(&told)), (expected, 0));
     let (lines, _) = json(&["trace", &path, "--session", "8", "--client-sequence", "4"]);
     let events: Vec<_> = lines.iter().map(|line| line["event"].as_str().unwrap()).collect();
-    let expected =
-        ["session opened", "term began", "appended", "session closed", "committed", "durable here"];
+    let expected = [
+        "session opened",
+        "term began",
+        "appended",
+        "command",
+        "no result",
+        "session closed",
+        "committed",
+        "durable here",
+    ];
     assert_eq!(events, [&expected[..], &["no stages here"]].concat());
     for absent in [&["99"][..], &["7"], &["--session", "8", "--client-sequence", "3"]] {
         let output = log(&[&["trace", &path], absent].concat());

@@ -8,6 +8,7 @@ use quorate::client::ClientConfig;
 use quorate::runtime::config::Settings;
 use quorate::service::StreamName;
 use quorate::typed::Schema;
+use quorate_tools::codec::Codec;
 
 use super::observers::{Observed, observe};
 use crate::crowd::{Crowd, Script, Workload, wait_for_final_level};
@@ -37,6 +38,7 @@ pub(super) struct Candidate<'a> {
     pub(super) name: &'static str,
     pub(super) settings: GroupSettings,
     pub(super) schema: Option<&'a Schema>,
+    pub(super) codec: Codec,
     pub(super) setup: &'a [Vec<u8>],
     pub(super) commands: &'a [Vec<u8>],
     /// The stream that a subscriber reads.
@@ -105,7 +107,8 @@ impl Candidate<'_> {
                 let mut config = ClientConfig::of(node);
                 (config.in_flight_max, config.timeout) = (in_flight, TIMEOUT);
                 config.shared_memory = false;
-                let mut generator = Generator::connect(&config, 1, self.commands.to_vec(), stop)?;
+                let mut generator = Generator::new(self.commands.to_vec(), TIMEOUT);
+                generator.open(&config, self.codec, stop)?;
                 let pace = Pace { rate, warm_up_ns: plan.warm_up_ns, measure_ns: plan.measure_ns };
                 watch(&mut || {
                     let measured = generator.measure(pace, stop)?;

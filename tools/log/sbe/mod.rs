@@ -15,7 +15,10 @@ use self::charset::Charset;
 use self::primitive::{Primitive, Scalar};
 pub(crate) use self::schema::Schema;
 use self::schema::{Body, Field, Group, Shape, Type};
+use crate::decoder::SchemaFile;
 use crate::render::{hex, pair};
+use quorate::cli::failure::Failure;
+use quorate::runtime::terminal::complain;
 
 /// The most fields and group entries in one message. Constants take no bytes, so the message's size is no bound.
 const VALUES_MAX: usize = 1 << 20;
@@ -237,4 +240,23 @@ fn string(bytes: &[u8], charset: Option<Charset>) -> Value {
         None => escape::printable(bytes).map(str::to_owned),
     };
     text.unwrap_or_else(|| format!("0x{}", hex(bytes))).into()
+}
+
+/// Reads the file of `--sbe`, and prints its warnings.
+pub(crate) fn load(file: &std::path::Path) -> core::result::Result<Box<dyn SchemaFile>, Failure> {
+    let schema = Schema::read(file).map_err(Failure::usage)?;
+    for warning in &schema.warnings {
+        complain(warning);
+    }
+    Ok(Box::new(schema))
+}
+
+impl SchemaFile for Schema {
+    fn command_text(&self, command: &[u8]) -> String {
+        self.text(command)
+    }
+
+    fn command_json(&self, command: &[u8]) -> Value {
+        self.json(command)
+    }
 }

@@ -20,7 +20,8 @@ use super::view::{self, Line};
 use crate::decode::Commands;
 use crate::get::whole;
 use crate::list::starts;
-use crate::parse::{number, pattern, time};
+use crate::parse::{number, time};
+use crate::pattern::pattern;
 use crate::problem::{Problem, What};
 use crate::walk::{Step, Why, walk};
 

@@ -29,7 +29,18 @@ impl Schema {
     /// The bytes do not match, contain a value of unknown layout, nest deeper than 128 levels, or
     /// would take more than 128 MiB. Neither the schema nor the bytes need to be trusted.
     pub fn decode(&self, shape: &Shape, bytes: &[u8]) -> Result<Value, DecodeError> {
-        let mut decoder = Decoder::new(self, u32::MAX, bytes);
+        self.decode_with(shape, bytes, |_| None)
+    }
+
+    /// As [`Schema::decode`], but a list or an array of bytes becomes the string that `as_text` has for it.
+    #[doc(hidden)]
+    pub fn decode_with(
+        &self,
+        shape: &Shape,
+        bytes: &[u8],
+        as_text: fn(&[u8]) -> Option<String>,
+    ) -> Result<Value, DecodeError> {
+        let mut decoder = Decoder { as_text, ..Decoder::new(self, u32::MAX, bytes) };
         let reason = match decoder.value(shape, 0) {
             Ok(value) if decoder.rest.is_empty() => return Ok(value),
             Ok(_) => "the message is longer than its type".to_owned(),
@@ -40,12 +51,7 @@ impl Schema {
 
     /// Decodes the stored value at the start of `bytes`, and advances past it. Snapshots leave out
     /// the fields that a version above `layout` has added.
-    pub(super) fn decode_stored(
-        &self,
-        shape: &Shape,
-        layout: u32,
-        bytes: &mut &[u8],
-    ) -> Result<Value, String> {
+    pub(super) fn decode_stored(&self, shape: &Shape, layout: u32, bytes: &mut &[u8]) -> Decoded {
         let mut decoder = Decoder::new(self, layout, bytes);
         let value = decoder.value(shape, 0).map_err(|reason| printable(&reason))?;
         *bytes = &bytes[bytes.len() - decoder.rest.len()..];
@@ -53,16 +59,20 @@ impl Schema {
     }
 }
 
+/// The error becomes the reason of a [`DecodeError`].
+type Decoded = Result<Value, String>;
+
 struct Decoder<'a> {
     schema: &'a Schema,
     rest: &'a [u8],
     room: usize,
     layout: u32,
+    as_text: fn(&[u8]) -> Option<String>,
 }
 
 impl<'a> Decoder<'a> {
     fn new(schema: &'a Schema, layout: u32, rest: &'a [u8]) -> Self {
-        Self { schema, rest, room: DECODED_BYTES_MAX, layout }
+        Self { schema, rest, room: DECODED_BYTES_MAX, layout, as_text: |_| None }
     }
 
     fn take<T: Deserialize<'a>>(&mut self) -> Result<T, String> {
@@ -81,7 +91,7 @@ impl<'a> Decoder<'a> {
         self.spend(size_of::<String>() + text.len()).map(|()| text.to_owned())
     }
 
-    fn value(&mut self, shape: &Shape, depth: usize) -> Result<Value, String> {
+    fn value(&mut self, shape: &Shape, depth: usize) -> Decoded {
         if depth == DEPTH_MAX {
             return Err(format!("it nests deeper than {DEPTH_MAX} levels"));
         }
@@ -101,9 +111,10 @@ impl<'a> Decoder<'a> {
             Shape::Option(_) if !self.take::<bool>()? => Ok(Value::Null),
             Shape::Option(inner) | Shape::Since(_, inner) => self.value(inner, depth),
             Shape::List(item) => {
-                (0..self.take::<u64>()?).map(|_| self.value(item, depth)).collect()
+                let length = self.take()?;
+                self.items(length, item, depth)
             }
-            Shape::Array(length, item) => (0..*length).map(|_| self.value(item, depth)).collect(),
+            Shape::Array(length, item) => self.items(*length, item, depth),
             Shape::Tuple(items) => items.iter().map(|item| self.value(item, depth)).collect(),
             Shape::Struct(fields) => {
                 let fields = fields.iter();
@@ -133,7 +144,18 @@ impl<'a> Decoder<'a> {
         }
     }
 
-    fn primitive(&mut self, shape: &Shape) -> Result<Value, String> {
+    fn items(&mut self, length: usize, item: &Shape, depth: usize) -> Decoded {
+        if *item == Shape::U8
+            && let Some((bytes, rest)) = self.rest.split_at_checked(length)
+            && let Some(text) = (self.as_text)(bytes)
+        {
+            self.rest = rest;
+            return Ok(text.into());
+        }
+        (0..length).map(|_| self.value(item, depth)).collect()
+    }
+
+    fn primitive(&mut self, shape: &Shape) -> Decoded {
         Ok(match shape {
             Shape::Unit => Value::Null,
             Shape::Bool => self.take::<bool>()?.into(),

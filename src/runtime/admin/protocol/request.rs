@@ -107,9 +107,11 @@ requests! {
     /// What `Stages` asks the other node.
     OwnStages(entry: Sequence, checksum: Chain) = "stages ENTRY CHECKSUM", View, Local;
     ProbeDisk = "probe-disk", View, Local;
-    /// The HTTP thread answers this and `Outage` itself.
+    /// The HTTP thread answers this and the next two itself.
     Events(cursor: Option<String>) = "events [CURSOR]", View, Local;
     Outage = "outage", View, Local;
+    /// The records of slow batches between two times, in hexadecimal.
+    Slow(since_ns: u64, until_ns: u64) = "slow SINCE UNTIL", View, Local;
 
     ExportConfiguration = "export configuration", Operate, Local, audited;
     ExportTrust = "export trust", Operate, Local, audited;

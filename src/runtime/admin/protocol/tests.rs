@@ -14,6 +14,7 @@ frame 1 4096
 stages 1 12 345
 stages 12 345
 events 5:120
+slow 5 120
 export guard-key london
 restart check 1 00000000000000ff
 restart claim 1

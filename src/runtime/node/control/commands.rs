@@ -239,7 +239,7 @@ impl ControlThread {
             Request::ProbeDisk => {
                 Ok(Response::Queued(disk_health::request_probe(&self.storage.activity)))
             }
-            Request::Events(_) | Request::Outage => {
+            Request::Events(_) | Request::Outage | Request::Slow(..) => {
                 Err(Refusal::invalid("only the HTTP server answers this command"))
             }
 

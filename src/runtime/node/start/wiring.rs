@@ -53,6 +53,7 @@ use crate::node::threads::checked_time::CheckedTime;
 use crate::node::threads::output::{OutputBells, output_threads};
 use crate::node::threads::panic_guard::PanicGuard;
 use crate::node::threads::run_queue::RunQueueWatch;
+use crate::node::threads::slow_batches::slow_batches;
 use crate::node::threads::spawn::Threads;
 use crate::node::threads::{
     Common, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
@@ -185,7 +186,9 @@ pub(crate) fn wire(
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
-    let core_thread = CoreThread::new(core_sleep, wall.reader(), &common, &settings.threads);
+    let (batches, batch_writer) = slow_batches(settings).map_err(host("starting a thread"))?;
+    let core_thread =
+        CoreThread::new(core_sleep, wall.reader(), batches, &common, &settings.threads);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));
     let sync_thread = SyncThread::new(syncer, sync_sleep, bells.allocator.1, settings, &common);
     let (keeper_thread, from_keeper) =
@@ -210,7 +213,8 @@ pub(crate) fn wire(
     };
     let (output_threads, output) = output_threads(output.store, bells.output, time, &ended);
     let run_queue = RunQueueWatch::new(Arc::clone(&core_number), shared_cpu);
-    let of_core = (run_queue, SlowMonitor::new(Arc::clone(&core_thread.watch), schema));
+    let of_core =
+        (run_queue, SlowMonitor::new(Arc::clone(&core_thread.watch), batch_writer, schema));
     let durations = Arc::clone(&sync_thread.durations);
     let control_thread = ControlThread {
         group: settings.group.id,

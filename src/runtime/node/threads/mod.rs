@@ -13,6 +13,7 @@ mod polling;
 pub(crate) mod query_shield;
 pub(crate) mod run_queue;
 pub(crate) mod service_watch;
+pub(crate) mod slow_batches;
 pub(crate) mod spawn;
 
 use std::sync::Arc;
@@ -24,6 +25,7 @@ use self::cycle_timer::{CpuWaits, Cycles};
 use self::disk_activity::DiskActivity;
 use self::longest_cycle::{Cycle, LongestCycle};
 use self::service_watch::{SLOW_NS, ServiceWatch, Slow};
+use self::slow_batches::BatchWatch;
 use crate::erased::{AnyDisk, AnyView};
 use crate::telemetry::histogram::Histogram;
 use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
@@ -112,6 +114,7 @@ pub(crate) struct CoreThread {
     wall: WallOffset,
     own_cycles: bool,
     pub(crate) watch: Arc<ServiceWatch>,
+    batches: BatchWatch,
     /// Memory for a service that allocates.
     reserve: Option<Reserve>,
     ended: Arc<AtomicBool>,
@@ -122,6 +125,7 @@ impl CoreThread {
     pub(crate) fn new(
         (idler, hurry): (Idler, Hurry),
         wall: WallOffset,
+        batches: BatchWatch,
         common: &Common,
         settings: &ThreadSettings,
     ) -> Self {
@@ -134,6 +138,7 @@ impl CoreThread {
             wall,
             own_cycles,
             watch: Arc::default(),
+            batches,
             reserve: None,
             ended,
             shared,
@@ -150,6 +155,7 @@ impl CoreThread {
         let mut cycles = Cycles::new(ThreadOf::Core);
         let mut waits = self.own_cycles.then(CpuWaits::of_this_thread).unwrap_or_default();
         let mut longest = LongestCycle::new(at);
+        self.batches.run_queue = CpuWaits::of_this_thread();
         let (mut share_at, mut reserve_at) = (Nanos(0), Nanos(0));
         loop {
             let applied_before = self.shared.words().applied_sequence.load(Ordering::Relaxed);
@@ -181,12 +187,16 @@ impl CoreThread {
             let queries = query_shield::take_times();
             let cycle = Cycle { began, ended: at, applied_before, slowest, queries };
             longest.note(&cycle, self.shared.words());
+            self.batches.cycle_ended(at);
             let network = core.network();
             let mail = || core.has_mail() || network.waits();
             self.idler.idle(work, deadlines, at, network.descriptors(), mail);
             if work == 0 {
                 at = self.clock.now();
                 waits.take_ns();
+            }
+            if self.batches.waits.is_due(at) {
+                self.batches.look(core, &cycle, soft, at, &self.wall);
             }
         }
     }

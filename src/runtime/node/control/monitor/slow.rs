@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::admin::status::{SlowRequest, SlowRequests};
 use crate::node::threads::service_watch::{Query, ServiceWatch, Slow};
+use crate::node::threads::slow_batches::BatchWriter;
 use crate::telemetry::event_sink::EventSink;
 use crate::telemetry::liveness::{STALL_NS, core_age_ns};
 use quorate_base::link::SharedWords;
@@ -14,6 +15,7 @@ use quorate_replica::apply::batch::Step;
 
 pub(crate) struct SlowMonitor {
     pub(crate) watch: Arc<ServiceWatch>,
+    batches: BatchWriter,
     /// The variants of a typed service's query.
     queries: Vec<String>,
     /// The entry that was last seen being applied, and since when.
@@ -28,10 +30,19 @@ pub(crate) struct SlowMonitor {
 
 impl SlowMonitor {
     /// `schema` is the service's in JSON, or empty.
-    pub(crate) fn new(watch: Arc<ServiceWatch>, schema: &[u8]) -> Self {
+    pub(crate) fn new(watch: Arc<ServiceWatch>, batches: BatchWriter, schema: &[u8]) -> Self {
         let queries = Schema::from_json(schema).map(|it| it.query_names()).unwrap_or_default();
         let (report_at, status) = (Nanos(0), SlowRequests::default());
-        Self { watch, queries, applying: None, lingered: None, reported: None, report_at, status }
+        Self {
+            watch,
+            batches,
+            queries,
+            applying: None,
+            lingered: None,
+            reported: None,
+            report_at,
+            status,
+        }
     }
 
     /// Looks at the core, and reports what was slow.
@@ -41,6 +52,7 @@ impl SlowMonitor {
         words: &SharedWords,
         events: &mut EventSink,
     ) -> CoreSample {
+        self.batches.poll(now);
         while let Some(slow) = self.watch.next_slow() {
             let request = match slow {
                 Slow::Query(query, ns) => self.of_query(query, ns),

@@ -26,6 +26,7 @@ mod settings;
 #[cfg(feature = "sim")]
 mod simulation;
 mod steps;
+mod tools;
 mod transport;
 mod venue;
 mod versions;

@@ -1,0 +1,278 @@
+//! The commands that `drive` and `service` send: filler bytes, or the user's own from a file.
+
+use std::error::Error;
+use std::fs::File;
+use std::io::{Read, Write};
+use std::path::{Path, PathBuf};
+
+use quorate_base::error::EXIT_USAGE;
+use quorate_base::limits::COMMAND_BYTES_MAX;
+use quorate_base::text::{Lines, escape};
+use quorate_machine::service::ServiceKind;
+use quorate_runtime::terminal::complain;
+
+use super::fix_session;
+use crate::bench::limits::within;
+use crate::codec::Codec;
+use crate::failure::Failure;
+use crate::input::{self, is_binary};
+use crate::json_input::LINE_BYTES_MAX;
+use crate::protocols::nasdaq;
+
+/// Most memory for the commands of `--input`, which are all loaded before the run.
+pub(super) const INPUT_BYTES_MAX: usize = 1 << 30;
+/// A short input with a counter is encoded this many commands at a time, because starting a parser is slow.
+const CHUNK_COMMANDS: usize = 4096;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct CommandArgs {
+    /// Send this many filler bytes as each command
+    #[arg(long, default_value_t = 32, conflicts_with_all = ["payload_file", "input"])]
+    payload: usize,
+    /// Send the bytes of this file as each command
+    #[arg(long, value_name = "FILE", conflicts_with = "input")]
+    payload_file: Option<PathBuf>,
+    /// Send the commands in this file, and start again at its end; - is standard input; up to 1 GiB
+    #[arg(long, value_name = "FILE")]
+    input: Option<PathBuf>,
+    /// Format of those lines
+    #[arg(long, value_enum, default_value_t = Format::Text, requires = "input")]
+    #[arg(conflicts_with_all = ["payload", "payload_file"])]
+    format: Format,
+}
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+enum Format {
+    /// What `send` takes, such as JSON for a typed service
+    Text,
+    /// The command's bytes in hexadecimal
+    Hex,
+    /// An order for the `book` service
+    Book,
+}
+
+/// What lines of text mean to their receiver.
+#[derive(Clone, Copy)]
+pub enum Syntax {
+    Service(Codec),
+    Fix,
+    Ouch,
+    Hex,
+}
+
+/// Fills in `{n}`, for as many commands as a run sends.
+#[derive(Clone, Copy)]
+pub struct Counter {
+    pub(super) next: u64,
+    /// The user has chosen the first number.
+    pub(super) is_asked_for: bool,
+    pub(super) commands: u64,
+}
+
+type Commands = Result<Vec<Vec<u8>>, Failure>;
+/// It may have to ask the cluster, so it is called only for an input that needs it.
+type AskSyntax<'a> = &'a mut dyn FnMut() -> Result<Syntax, Failure>;
+
+impl CommandArgs {
+    /// Returns at least one command.
+    pub fn load(&self, syntax: AskSyntax<'_>, counter: Option<Counter>) -> Commands {
+        match (&self.payload_file, &self.input) {
+            (Some(path), _) => {
+                whole_file(path).map(|one| vec![one]).map_err(|why| Failure::usage(why).at(path))
+            }
+            (_, Some(path)) => self.load_lines(path, syntax, counter),
+            (None, None) => {
+                within("--payload", self.payload as u64, 0, COMMAND_BYTES_MAX as u64)?;
+                Ok(vec![(0..self.payload).map(|index| (index % 251) as u8).collect()])
+            }
+        }
+    }
+
+    /// Reads a file that has the format of `--input`.
+    pub fn load_lines(
+        &self,
+        path: &Path,
+        syntax: AskSyntax<'_>,
+        counter: Option<Counter>,
+    ) -> Commands {
+        let text = read_text(path).map_err(|why| Failure::usage(why).at(path))?;
+        let syntax = match self.format {
+            Format::Text if !text.trim_ascii().is_empty() => syntax()?,
+            Format::Book => Syntax::Service(Codec::BuiltIn(ServiceKind::Book)),
+            Format::Text | Format::Hex => Syntax::Hex,
+        };
+        let commands = match counter.filter(|_| placeholder(&text).is_some()) {
+            // Any bytes are a valid command of such a service, and earlier releases sent them unchanged.
+            Some(counter)
+                if !counter.is_asked_for
+                    && matches!(syntax, Syntax::Service(codec) if codec.is_assumed()) =>
+            {
+                complain(
+                    &"warning: this service takes bytes, so {n} is a counter only with --first-id",
+                );
+                syntax.encode(path, &text)?
+            }
+            Some(counter) => counter.encode(syntax, path, &text)?,
+            None => syntax.encode(path, &text)?,
+        };
+        if commands.is_empty() {
+            return Err(Failure::usage("contains no command").at(path));
+        }
+        Ok(commands)
+    }
+}
+
+impl Counter {
+    fn encode(mut self, syntax: Syntax, path: &Path, text: &[u8]) -> Commands {
+        let wanted = self.commands as usize;
+        let hint = format!("{{n}} counts from {}; --first-id changes that", self.next);
+        let mut encode =
+            |passes| syntax.encode(path, &self.fill(text, passes)).map_err(|it| it.hint(&hint));
+        // The first pass is alone, so that an error has the line number of the file.
+        let mut commands = encode(1)?;
+        let Some(each) =
+            commands.iter().map(|it| memory(it)).sum::<usize>().checked_div(commands.len())
+        else {
+            return Ok(commands);
+        };
+        if wanted > INPUT_BYTES_MAX / each {
+            let why =
+                format!("{wanted} different commands need over 1 GiB of memory; lower --seconds");
+            return Err(Failure::usage(why).at(path));
+        }
+        // A file of orders may have a title, which is valid only at its start.
+        let is_book = matches!(syntax, Syntax::Service(codec) if codec.is_book());
+        let per_pass = commands.len();
+        while commands.len() < wanted {
+            let passes = (wanted - commands.len()).min(CHUNK_COMMANDS).div_ceil(per_pass);
+            commands.extend(encode(if is_book { 1 } else { passes })?);
+        }
+        Ok(commands)
+    }
+
+    /// Repeats `text`. Each `{n}` takes the next number, and `{n-K}` is the Kth last number of the earlier lines.
+    fn fill(&mut self, text: &[u8], passes: usize) -> Vec<u8> {
+        let mut filled = Vec::new();
+        let lines = text.split_inclusive(|byte| *byte == b'\n');
+        for mut rest in std::iter::repeat_n(lines, passes).flatten() {
+            let first = self.next;
+            while let Some((before, back, after)) = placeholder(rest) {
+                filled.extend_from_slice(before);
+                let number = if back == 0 { self.next } else { first.saturating_sub(back) };
+                write!(filled, "{number}").expect("writes to memory");
+                self.next = self.next.wrapping_add((back == 0).into());
+                rest = after;
+            }
+            filled.extend_from_slice(rest);
+        }
+        filled
+    }
+}
+
+/// The text before the first `{n}` or `{n-K}`, then 0 or K, and the text after it.
+fn placeholder(text: &[u8]) -> Option<(&[u8], u64, &[u8])> {
+    memchr::memchr_iter(b'{', text).find_map(|at| {
+        let rest = text[at..].strip_prefix(b"{n")?;
+        let end = rest.iter().take(22).position(|byte| *byte == b'}')?;
+        let back = if end == 0 {
+            0
+        } else {
+            str::from_utf8(rest[..end].strip_prefix(b"-")?).ok()?.parse().ok()?
+        };
+        Some((&text[..at], back, &rest[end + 1..]))
+    })
+}
+
+pub(super) fn memory(command: &[u8]) -> usize {
+    size_of::<Vec<u8>>() + command.len()
+}
+
+fn whole_file(path: &Path) -> Result<Vec<u8>, Box<dyn Error>> {
+    let mut command = Vec::new();
+    File::open(path)?.take(COMMAND_BYTES_MAX as u64 + 1).read_to_end(&mut command)?;
+    limited(command)
+}
+
+fn limited(command: Vec<u8>) -> Result<Vec<u8>, Box<dyn Error>> {
+    if command.len() > COMMAND_BYTES_MAX {
+        return Err(format!("the command exceeds the limit of {COMMAND_BYTES_MAX} bytes").into());
+    }
+    Ok(command)
+}
+
+/// A file in any encoding, as UTF-8 with plain line ends.
+fn read_text(path: &Path) -> Result<Vec<u8>, Box<dyn Error>> {
+    let file: Box<dyn Read> = if path == Path::new("-") {
+        Box::new(std::io::stdin())
+    } else {
+        Box::new(File::open(path)?)
+    };
+    let mut lines = Lines::text(file, LINE_BYTES_MAX);
+    let mut text = Vec::new();
+    let mut bytes = 0;
+    while let Some((number, line)) = lines.next_line()? {
+        bytes += memory(line);
+        if bytes > INPUT_BYTES_MAX {
+            return Err(format!("line {number}: the commands need over 1 GiB of memory").into());
+        }
+        text.extend_from_slice(line);
+        text.push(b'\n');
+    }
+    Ok(text)
+}
+
+impl Syntax {
+    fn encode(self, path: &Path, text: &[u8]) -> Commands {
+        if let Self::Service(service) = self
+            && (service.is_book() || service.has_text_form())
+            && !is_binary(text)
+        {
+            let format = input::Format {
+                service,
+                queries: false,
+                payload_bytes_max: COMMAND_BYTES_MAX,
+                too_long_code: EXIT_USAGE,
+            };
+            return format.encode_all(&escape::path(path), text);
+        }
+        let lines = (1..).zip(text.split(|byte| *byte == b'\n'));
+        let encode = |(number, line): (u64, _)| {
+            self.encode_line(line)
+                .map_err(|why| Failure::usage(format!("line {number}: {why}")).at(path))
+        };
+        lines.filter(|(_, line)| !line.trim_ascii().is_empty()).map(encode).collect()
+    }
+
+    fn encode_line(self, line: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
+        limited(match self {
+            Self::Service(_) => line.to_vec(),
+            Self::Fix => fix_session::encode(line)?,
+            Self::Ouch => nasdaq::encode(str::from_utf8(line)?)?,
+            Self::Hex => {
+                let text = String::from_utf8_lossy(line);
+                let decode = |word: &str| hex::decode(word.strip_prefix("0x").unwrap_or(word));
+                let parts = text.split_whitespace().map(decode).collect::<Result<Vec<_>, _>>();
+                parts.map_err(|why| format!("expected hexadecimal bytes: {why}"))?.concat()
+            }
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counter_gives_new_ids_and_refers_to_earlier_ones() {
+        let raw = Syntax::Service(Codec::BuiltIn(ServiceKind::Echo));
+        let encode = |commands| {
+            Counter { next: 7, is_asked_for: true, commands }.encode(
+                raw,
+                Path::new("load"),
+                b"new {n} {no}\n\ncancel {n} {n-1}\n",
+            )
+        };
+        assert_eq!(encode(3).unwrap().join(&b','), b"new 7 {no},cancel 8 7,new 9 {no},cancel 10 9");
+        assert!(encode(1 << 30).is_err());
+    }
+}

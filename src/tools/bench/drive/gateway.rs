@@ -1,0 +1,218 @@
+//! A trader's TCP connection to a gateway. An order is answered by the first report that has its id.
+
+use std::collections::VecDeque;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorate_base::text::escape;
+use quorate_base::types::Nanos;
+use quorate_client::Outcome;
+use quorate_io::clock::SystemClock;
+
+use super::link::{Link, Replies, Reply};
+use crate::failure::Failure;
+
+/// No order is queued while this much waits for the socket. It also bounds an inbound message.
+const BUFFER_BYTES: usize = 256 * 1024;
+const NAP: Duration = Duration::from_millis(1);
+
+/// How a report names its order.
+#[derive(PartialEq, Eq)]
+pub(super) enum Key {
+    Id(Vec<u8>),
+    /// The number of a FIX message.
+    Number(u64),
+}
+
+pub(super) enum Inbound {
+    LoggedOn,
+    /// With the reason, if the order is rejected.
+    Report(Key, Option<String>),
+    Other,
+}
+
+/// The trader's side of a session. Each method appends what it sends to `out`.
+pub(super) trait Protocol {
+    fn log_on(&mut self, out: &mut Vec<u8>);
+    fn heartbeat(&mut self, out: &mut Vec<u8>);
+    fn log_out(&mut self, out: &mut Vec<u8>);
+    /// Returns the keys that a report of this order may have.
+    fn order(&mut self, order: &[u8], out: &mut Vec<u8>) -> [Key; 2];
+    /// Reads the first message, if it is complete, and also returns its size. An error ends the session.
+    fn read(&mut self, input: &[u8], out: &mut Vec<u8>) -> io::Result<Option<(Inbound, usize)>>;
+}
+
+pub(super) struct Gateway {
+    socket: TcpStream,
+    protocol: Box<dyn Protocol>,
+    input: Vec<u8>,
+    filled: usize,
+    output: Vec<u8>,
+    wrote_at: Nanos,
+    /// The orders from the oldest unanswered one on.
+    orders: VecDeque<([Key; 2], Option<Reply>)>,
+    in_flight_max: usize,
+    is_logged_on: bool,
+    error: Option<io::Error>,
+}
+
+impl Gateway {
+    pub(super) fn connect(
+        address: &str,
+        protocol: Box<dyn Protocol>,
+        in_flight_max: usize,
+        timeout: Duration,
+        stop: &AtomicBool,
+    ) -> Result<Self, Failure> {
+        let operation = format!("logging on to {}", escape::text(address));
+        let mut gateway = Self {
+            socket: dial(address, timeout).map_err(Failure::host(&operation))?,
+            protocol,
+            input: vec![0; BUFFER_BYTES],
+            filled: 0,
+            output: Vec::new(),
+            wrote_at: SystemClock.now(),
+            orders: VecDeque::new(),
+            in_flight_max,
+            is_logged_on: false,
+            error: None,
+        };
+        gateway.protocol.log_on(&mut gateway.output);
+        gateway
+            .wait(timeout.as_nanos() as u64, |it| it.is_logged_on || stop.load(Ordering::Relaxed));
+        match gateway.error.take() {
+            None if gateway.is_logged_on => Ok(gateway),
+            None if stop.load(Ordering::Relaxed) => Err(Failure::interrupted()),
+            None => Err(Failure::during(&operation, "no answer within --timeout")),
+            Some(error) => Err(Failure::during(&operation, error)
+                .hint("check the credential and the protocol; the gateway's events have the reason, and its port must not need TLS")),
+        }
+    }
+
+    fn wait(&mut self, wait_ns: u64, is_done: impl Fn(&Self) -> bool) {
+        let deadline = SystemClock.now().plus(wait_ns);
+        while self.error.is_none() && !is_done(self) && SystemClock.now() < deadline {
+            self.poll(&mut Replies::default());
+            std::thread::sleep(NAP);
+        }
+    }
+
+    fn exchange(&mut self, replies: &mut Replies) -> io::Result<()> {
+        if self.is_logged_on
+            && self.output.is_empty()
+            && SystemClock.now().since(self.wrote_at) >= Nanos::SECOND
+        {
+            self.protocol.heartbeat(&mut self.output);
+        }
+        if !self.output.is_empty()
+            && let Some(written) = unless_blocked(self.socket.write(&self.output))?
+        {
+            self.output.drain(..written);
+            self.wrote_at = SystemClock.now();
+        }
+        if self.filled == BUFFER_BYTES || self.output.len() > 16 * BUFFER_BYTES {
+            return Err(io::Error::other(
+                "the gateway sends an overlong message, or reads nothing",
+            ));
+        }
+        match unless_blocked(self.socket.read(&mut self.input[self.filled..]))? {
+            None => return Ok(()),
+            Some(0) => return Err(io::Error::other("the gateway closed the connection")),
+            Some(count) => self.filled += count,
+        }
+        let now = SystemClock.now();
+        let mut used = 0;
+        while let Some((inbound, bytes)) =
+            self.protocol.read(&self.input[used..self.filled], &mut self.output)?
+        {
+            used += bytes;
+            match inbound {
+                Inbound::LoggedOn => self.is_logged_on = true,
+                Inbound::Report(key, rejection) => self.answer(&key, rejection, now, replies),
+                Inbound::Other => {}
+            }
+        }
+        self.input.copy_within(used..self.filled, 0);
+        self.filled -= used;
+        Ok(())
+    }
+
+    fn answer(&mut self, key: &Key, rejection: Option<String>, now: Nanos, replies: &mut Replies) {
+        let order =
+            self.orders.iter_mut().find(|(keys, reply)| reply.is_none() && keys.contains(key));
+        let Some((_, reply)) = order else { return };
+        let outcome =
+            if rejection.is_some() { Outcome::Rejected { code: 0 } } else { Outcome::Applied };
+        *reply = Some(Reply { at: Some(now), ..outcome.into() });
+        replies.first_rejection = replies.first_rejection.take().or(rejection);
+        while let Some((_, Some(reply))) = self.orders.front() {
+            replies.all.push(*reply);
+            self.orders.pop_front();
+        }
+    }
+}
+
+fn dial(address: &str, timeout: Duration) -> io::Result<TcpStream> {
+    let none = Err(ErrorKind::NotFound.into());
+    let attempt =
+        |last: io::Result<_>, to| last.or_else(|_| TcpStream::connect_timeout(&to, timeout));
+    let socket = address.to_socket_addrs()?.fold(none, attempt)?;
+    socket.set_nodelay(true)?;
+    socket.set_nonblocking(true)?;
+    Ok(socket)
+}
+
+fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
+    match result {
+        Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::Interrupted) => {
+            Ok(None)
+        }
+        result => result.map(Some),
+    }
+}
+
+impl Link for Gateway {
+    fn send(&mut self, order: &[u8], _: bool) -> Result<bool, Failure> {
+        let has_room = self.orders.len() < self.in_flight_max && self.output.len() < BUFFER_BYTES;
+        if has_room {
+            self.orders.push_back((self.protocol.order(order, &mut self.output), None));
+        }
+        Ok(has_room)
+    }
+
+    /// The poll that follows writes the orders.
+    fn flush(&mut self, _: Nanos) -> bool {
+        true
+    }
+
+    fn poll(&mut self, replies: &mut Replies) {
+        if self.error.is_none() {
+            self.error = self.exchange(replies).err();
+        }
+    }
+
+    fn ended(&self) -> Option<String> {
+        self.error.as_ref().map(ToString::to_string)
+    }
+
+    fn obstacle(&self) -> Option<String> {
+        let ([Key::Id(id), _], _) = self.orders.front()? else { return None };
+        let id = escape::quoted(id.trim_ascii());
+        Some(format!(
+            "no report names {id}; a venue may ignore a repeated id, or the cancel of a finished order"
+        ))
+    }
+
+    fn channels(&self) -> u64 {
+        1
+    }
+
+    fn close(&mut self, wait_ns: u64) {
+        if std::mem::take(&mut self.is_logged_on) {
+            self.protocol.log_out(&mut self.output);
+        }
+        self.wait(wait_ns, |_| false);
+    }
+}

@@ -1,0 +1,170 @@
+//! The commands of a log, with their times and senders, for `drive --replay`.
+
+use core::ops::ControlFlow;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use quorate_base::frame::Kind;
+use quorate_base::types::{GroupId, Nanos};
+use quorate_runtime::terminal::complain;
+
+use super::commands::{INPUT_BYTES_MAX, memory};
+use super::tally::Timetable;
+use crate::failure::Failure;
+use crate::log::args::Source;
+use crate::log::ignored::mark;
+use crate::log::printer::Printer;
+use crate::log::select::{Stretch, own_bytes};
+use crate::log::trace::entry::client;
+use crate::log::walk::{Step, walk};
+
+const LENGTH_NS_MAX: u64 = 24 * 3600 * Nanos::SECOND;
+
+#[derive(Default)]
+pub(super) struct Recording {
+    pub(super) commands: Vec<Vec<u8>>,
+    /// The places of the atomic batches among the commands.
+    pub(super) batches: BTreeSet<usize>,
+    pub(super) timetable: Timetable,
+    /// The identity of each session of the timetable. Anonymous clients share one, which keeps their order.
+    pub(super) identities: Vec<Option<String>>,
+}
+
+impl Recording {
+    /// Reads the commands that are due within `length`, for the cluster `target`.
+    pub(super) fn read(
+        path: &Path,
+        stretch: &Stretch,
+        speed: f64,
+        length: Option<Duration>,
+        target: GroupId,
+    ) -> Result<Self, Failure> {
+        let source = Source::at(path);
+        let mut reader = source.open()?;
+        if reader.group() == target || is_drill_of(path, target) {
+            let why = format!(
+                "this log is from cluster {:016x} or a drill of it, so that cluster would apply commands a second time",
+                target.0
+            );
+            return Err(Failure::usage(why)
+                .at(path)
+                .hint("replay it to a test cluster, or to a copy from `drill start`"));
+        }
+        let mut starts = source.open()?;
+        let mut ignored = reader.ignored_commands();
+        let mut recording = Self::default();
+        let mut sessions = BTreeMap::new();
+        let mut logons = Logons { printer: Printer::of(path), settled: BTreeSet::new() };
+        let mut first_time = None;
+        let mut bytes = 0;
+        stretch.start(&mut reader);
+        let walked = walk(&mut reader, |step| {
+            let (found, after) = match step {
+                Step::Frame(_, found, _) if stretch.is_over(&found) => {
+                    return Ok(ControlFlow::Break(()));
+                }
+                Step::Frame(_, found, after) => (found, after),
+                Step::Problem(problem) => return Err(Failure::failed(problem).into()),
+            };
+            let session = found
+                .session()
+                .filter(|_| stretch.holds(&found, after) && mark(&mut ignored, &found).is_none());
+            let Some(session) = session else { return Ok(ControlFlow::Continue(())) };
+            let time = found.header.timestamp().0;
+            let due = Duration::from_nanos(time.saturating_sub(*first_time.get_or_insert(time)))
+                .div_f64(speed);
+            if length.is_some_and(|length| due >= length) {
+                return Ok(ControlFlow::Break(()));
+            }
+            bytes += memory(found.payload);
+            if bytes > INPUT_BYTES_MAX || due > Duration::from_nanos(LENGTH_NS_MAX) {
+                let entry = found.header.sequence();
+                return Err(Failure::usage(format!(
+                    "a replay is limited to 1 GiB and 24 hours; pass --sequence ..{entry}"
+                ))
+                .into());
+            }
+            logons.check(session.0, own_bytes(&found))?;
+            let place = sessions
+                .entry(session)
+                .or_insert_with(|| recording.place_of(session.0, client(&mut starts, session.0)));
+            recording.timetable.push(due.as_nanos() as u64, *place);
+            if found.header.kind() == Some(Kind::CommandBatch) {
+                recording.batches.insert(recording.commands.len());
+            }
+            recording.commands.push(own_bytes(&found).to_vec());
+            Ok(ControlFlow::Continue(()))
+        });
+        walked.map_err(|error| error.downcast().unwrap_or_else(Failure::failed).at(path))?;
+        if recording.commands.is_empty() {
+            return Err(Failure::usage("the selected range has no command").at(path));
+        }
+        Ok(recording)
+    }
+
+    fn place_of(&mut self, session: u64, client: Option<(String, bool)>) -> usize {
+        if client.is_none() {
+            complain(&format_args!(
+                "warning: session {session} began before this log, so its commands get the identity of the client file"
+            ));
+        }
+        let identity = client.and_then(|(name, is_identity)| is_identity.then_some(name));
+        self.identities.iter().position(|known| *known == identity).unwrap_or_else(|| {
+            self.identities.push(identity);
+            self.identities.len() - 1
+        })
+    }
+}
+
+/// The name that `drill start` gives its copy of the cluster `real`.
+pub fn drill_name(real: GroupId) -> String {
+    format!("DRILL of {:016x}", real.0)
+}
+
+/// A drill has its own id, so only the configuration beside a node's data tells where it came from.
+fn is_drill_of(path: &Path, real: GroupId) -> bool {
+    let Ok(path) = path.canonicalize() else { return false };
+    let mut files = path.ancestors().take(2).map(|data| data.with_extension("toml"));
+    files.any(|file| {
+        std::fs::read_to_string(file).is_ok_and(|text| text.contains(&drill_name(real)))
+    })
+}
+
+/// A service ignores the FIX messages of a connection whose Logon it has not seen, so they would measure nothing.
+struct Logons {
+    printer: Printer,
+    /// The sessions that have logged on, or that do not carry FIX.
+    settled: BTreeSet<u64>,
+}
+
+impl Logons {
+    fn check(&mut self, session: u64, command: &[u8]) -> Result<(), Failure> {
+        if self.settled.contains(&session) {
+            return Ok(());
+        }
+        let command = self.printer.exact_command(command).unwrap_or_default();
+        let request = fix_request(&command);
+        if request.is_some_and(|request| request.get("Message").is_some()) {
+            let failure = Failure::usage(format!(
+                "the FIX Logon of session {session} is before the selected entries, so the cluster would ignore its orders"
+            ));
+            return Err(failure.hint(format_args!("pass --sequence {session}.., to a cluster with the state before that entry; --warm-up-ms leaves out the start")));
+        }
+        let logs_on = |request: &Value| {
+            ["Logon", "Open", "Start", "Dial"].iter().any(|name| request.get(name).is_some())
+        };
+        if request.is_none_or(logs_on) {
+            self.settled.insert(session);
+        }
+        Ok(())
+    }
+}
+
+/// The request of the `fix::Input` in a command. The keys are part of the released schema.
+fn fix_request(value: &Value) -> Option<&Value> {
+    let own = value.get("transmitted").and(value.get("request"));
+    own.or_else(|| value.as_object()?.values().find_map(fix_request))
+}

@@ -1,0 +1,217 @@
+//! Explains the slowest commands of a run by the waits that the leaders have recorded in the same time.
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use quorate_base::types::GroupId;
+use quorate_replica::waits::{Cause, SLOW_BATCH_NS};
+use quorate_runtime::SlowRecord;
+
+use super::svg::{Axis, Chart, Line, escape};
+use crate::failure::Failure;
+use crate::slow::{Recorders, awaited, milliseconds};
+
+const QUICK: &str = "under 1 ms";
+const GENERATOR: &str = "generator";
+const HEADINGS: [&str; 5] = ["tail by cause", "samples", "slowest", "entry", "waited for"];
+
+/// The slowest command of one slice of a run.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Sample {
+    /// Nanoseconds since 1970.
+    due_ns: u64,
+    latency_ns: u64,
+    /// A gateway does not reveal it.
+    entry: Option<u64>,
+    /// The part of the latency that the cause accounts for.
+    explained_ns: u64,
+    cause: String,
+    waited_for: String,
+}
+
+impl Sample {
+    /// `paused_ns` is the part of the latency in which the generator did not run.
+    pub(super) fn new(due_ns: u64, latency_ns: u64, entry: Option<u64>, paused_ns: u64) -> Self {
+        let (cause, waited_for, explained_ns) = if latency_ns < SLOW_BATCH_NS {
+            (QUICK, "", latency_ns)
+        } else if paused_ns >= latency_ns / 2 {
+            (GENERATOR, "the CPU of the load generator", paused_ns)
+        } else {
+            ("unknown", "no node was read; pass --remote or --also", 0)
+        };
+        Self {
+            due_ns,
+            latency_ns,
+            entry,
+            explained_ns,
+            cause: cause.into(),
+            waited_for: waited_for.into(),
+        }
+    }
+
+    fn period(&self) -> Range<u64> {
+        self.due_ns..self.due_ns.saturating_add(self.latency_ns)
+    }
+
+    /// `records` are in the order of their beginnings.
+    fn explain(&mut self, records: &[SlowRecord]) {
+        let period = self.period();
+        let shared =
+            |it: &SlowRecord| it.batch.began().max(period.start)..it.batch.ended().min(period.end);
+        // A command does not wait for later entries, except for the one that opens a term.
+        let is_ahead = |it: &SlowRecord| {
+            self.entry.is_none_or(|entry| it.batch.first <= entry)
+                || it.batch.cause() == Cause::Election
+        };
+        let near: Vec<_> =
+            records.iter().filter(|it| !shared(it).is_empty() && is_ahead(it)).collect();
+        let of = |cause: Cause| near.iter().copied().filter(move |it| it.batch.cause() == cause);
+        let cause = Cause::ALL.into_iter().max_by_key(|cause| covered_ns(of(*cause).map(shared)));
+        let longest = of(cause.unwrap_or_default()).max_by_key(|it| covered_ns([shared(it)]));
+        let explained_ns = covered_ns(near.iter().copied().map(shared));
+        // A generator that shares its CPU pauses often, but that matters only while no node waits.
+        let rival_ns =
+            if self.cause == GENERATOR { self.explained_ns / 4 * 3 } else { self.explained_ns };
+        if let Some(record) = longest.filter(|_| explained_ns > rival_ns.max(self.latency_ns / 3)) {
+            self.explained_ns = explained_ns;
+            self.cause = record.batch.cause().name().into();
+            self.waited_for = awaited(record);
+        } else if self.explained_ns == 0 {
+            self.cause = "elsewhere".into();
+            self.waited_for =
+                "the network, a gateway, a client's queue, or a node that was not read".into();
+        }
+    }
+}
+
+/// The length of the union of periods, which are in the order of their starts.
+pub(super) fn covered_ns(periods: impl IntoIterator<Item = Range<u64>>) -> u64 {
+    let mut reached = 0;
+    let new_ns = |period: Range<u64>| {
+        let start = period.start.max(reached);
+        reached = reached.max(period.end);
+        period.end.saturating_sub(start)
+    };
+    periods.into_iter().map(new_ns).sum()
+}
+
+/// Gives the samples their causes. The other arguments are those of [`Recorders::collect`].
+pub(super) fn explain(
+    samples: &mut [Sample],
+    recorders: &Recorders,
+    own: Option<&Path>,
+    group: Option<GroupId>,
+) -> Result<(), Failure> {
+    let periods = samples.iter().map(Sample::period);
+    let period = periods.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
+    let collected = recorders.collect(own, group, &period.unwrap_or_default())?;
+    for sample in samples.iter_mut().filter(|it| collected.nodes > 0 && it.cause != QUICK) {
+        sample.explain(&collected.records);
+        let is_lost = |&(time, bound_ns): &(u64, u64)| {
+            sample.due_ns < time && sample.latency_ns / 3 < bound_ns
+        };
+        if sample.explained_ns == 0 && collected.overwritten.iter().any(is_lost) {
+            sample.cause = "unknown".into();
+            sample.waited_for = "the node has overwritten its records".into();
+        }
+    }
+    Ok(())
+}
+
+/// The samples of each cause. The slowest sample is first, and so is its cause.
+fn by_cause(samples: &[Sample]) -> Vec<Vec<&Sample>> {
+    let mut sorted: Vec<_> = samples.iter().collect();
+    sorted.sort_by_key(|sample| u64::MAX - sample.latency_ns);
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for sample in sorted {
+        groups.entry(&sample.cause).or_default().push(sample);
+    }
+    let mut groups: Vec<_> = groups.into_values().collect();
+    groups.sort_by_key(|group| u64::MAX - group[0].latency_ns);
+    groups
+}
+
+/// The headings and a row for each cause, or nothing.
+fn rows(samples: &[Sample]) -> Vec<[String; HEADINGS.len()]> {
+    let row = |group: Vec<&Sample>| {
+        let Sample { cause, latency_ns, entry, waited_for, .. } = group[0].clone();
+        let entry = entry.map_or("-".to_owned(), |entry| entry.to_string());
+        [cause, group.len().to_string(), milliseconds(latency_ns), entry, waited_for]
+    };
+    let headings = (!samples.is_empty()).then(|| HEADINGS.map(str::to_owned));
+    headings.into_iter().chain(by_cause(samples).into_iter().map(row)).collect()
+}
+
+pub(super) fn to_text(samples: &[Sample]) -> String {
+    let mut text = String::new();
+    for [cause, count, slowest, entry, waited_for] in rows(samples) {
+        let line = format!("{cause:<14}{count:>8}{slowest:>12}{entry:>12}  {waited_for}");
+        let _ = writeln!(text, "{}", line.trim_end()); // writing to a `String` cannot fail
+    }
+    text
+}
+
+pub(super) fn to_html(samples: &[Sample]) -> String {
+    let Some(start_ns) = samples.iter().map(|it| it.due_ns).min() else { return String::new() };
+    let dot = |it: &&Sample| ((it.due_ns - start_ns) as f64 / 1e9, it.latency_ns as f64 / 1e6);
+    let line = |group: Vec<&Sample>| Line {
+        name: group[0].cause.clone(),
+        points: Vec::new(),
+        dots: group.iter().map(dot).collect(),
+    };
+    let chart = Chart {
+        title: "The slowest commands over time, by cause".to_owned(),
+        x: Axis::linear("seconds since the start"),
+        y: Axis::logarithmic("ms"),
+        lines: by_cause(samples).into_iter().map(line).collect(),
+        ..Chart::default()
+    };
+    let mut html = chart.to_svg() + "<table class=\"tail\">";
+    for (index, [first, rest @ ..]) in rows(samples).into_iter().enumerate() {
+        let tag = if index == 0 { "th" } else { "td" };
+        let cells = rest.map(|cell| format!("<{tag}>{}</{tag}>", escape(&cell))).concat();
+        let _ = writeln!(html, "<tr><th>{}</th>{cells}</tr>", escape(&first));
+    }
+    html + "</table>\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MS: u64 = SLOW_BATCH_NS;
+
+    #[test]
+    fn sample_gets_only_a_cause_that_covers_much_of_its_wait() {
+        let waits = [(Cause::Cpu, 100, 9), (Cause::Cpu, 100, 9), (Cause::Disk, 105, 15)];
+        let records = waits.map(|(cause, at, ms)| {
+            let mut record = SlowRecord::default();
+            record.batch.first = 5;
+            record.batch.received = at * MS;
+            record.batch.waits_ns[cause as usize] = ms * MS;
+            record
+        });
+        for (latency, entry, paused, cause) in [
+            (21, 5, 0, "disk"),
+            (21, 5, 21, "disk"),
+            (21, 4, 0, "elsewhere"),
+            (90, 5, 0, "elsewhere"),
+            (50, 5, 45, "generator"),
+        ] {
+            let mut sample = Sample::new(100 * MS, latency * MS, Some(entry), paused * MS);
+            sample.explain(&records);
+            assert_eq!(sample.cause, cause, "{sample:?}");
+        }
+    }
+
+    #[test]
+    fn text_of_a_run_file_stays_text_in_the_page() {
+        let sample =
+            Sample { cause: "<b>".into(), waited_for: "<b>".into(), ..Sample::new(0, MS, None, 0) };
+        assert_eq!(to_html(&[sample]).matches("&lt;b&gt;").count(), 3);
+    }
+}

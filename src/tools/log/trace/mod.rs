@@ -1,0 +1,370 @@
+//! `trace`: what happened to a command.
+//!
+//! `search` finds the first command with a `term`, and `entry` reads what the engine knows of it. `replay`
+//! then runs the service from the nearest snapshot, and `story` picks what concerns the command.
+
+pub(crate) mod entry;
+mod event;
+mod replay;
+mod search;
+mod story;
+mod term;
+
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::text::{counted, escape};
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_host::config::Settings;
+use quorate_io::log_reader::{LogReader, ReadOptions, Target};
+use quorate_machine::service::IdentityName;
+use quorate_machine::testing::Action;
+use quorate_machine::testing::probe::Probe;
+use quorate_runtime::terminal::complain;
+
+use self::entry::Command;
+use self::event::Event;
+use self::replay::{Replay, Started};
+use self::search::Search;
+use self::story::Story;
+use self::term::Term;
+use super::args::Source;
+use super::get::gone;
+use super::parse::{number, time};
+use super::printer::Printer;
+use super::render;
+use crate::failure::{Failure, Outcome};
+use crate::slow::Recorders;
+
+/// The value of PATH if it is left out.
+const NO_PATH: &str = "-";
+
+/// Show what happened to a command or an order, and why it was slow
+///
+/// Shows the command, its sender, what it waited for, and the later entries that mention it. The service's own program also
+/// shows the reply or rejection, and the messages and calls, by replaying the log from the nearest snapshot. That program reads
+/// its node's log if PATH is left out. Exits with 1 if the command is not in the log.
+#[derive(clap::Args)]
+#[command(mut_arg("path", |arg| {
+    arg.index(1).required(false).default_value(NO_PATH).hide_default_value(true)
+}))]
+#[command(after_help = crate::program::spelled("\
+Examples:
+  quorate-log trace cluster/node-0 ORD4711
+  quorate-log trace cluster/node-0 amount=4242 --since 09:30
+  quorate-log trace cluster/node-0 64 --also cluster/node-1
+  quorate-log trace cluster/node-0 --session 2 --client-sequence 3 --json"))]
+pub struct Args {
+    #[command(flatten)]
+    source: Source,
+    /// The number of an entry; a value, such as an order's id; FIELD=VALUE; or =NUMBER for a number in any field
+    #[arg(index = 2, conflicts_with = "session")]
+    what: Option<String>,
+    /// Find the command by its session id, with --client-sequence
+    #[arg(long, value_name = "ID", requires = "client_sequence")]
+    session: Option<u64>,
+    /// The client's sequence number of the command
+    #[arg(long, value_name = "NUMBER", requires = "session")]
+    client_sequence: Option<u64>,
+    /// Look for the value only in the commands of this identity or client name
+    #[arg(long, value_name = "NAME")]
+    sender: Option<String>,
+    /// Start at this time: 2026-11-22T09:30:00Z, 09:30 (today, UTC) or "2 hours ago"
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    since: Option<Timestamp>,
+    /// End at this time
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    until: Option<Timestamp>,
+    /// Show at most this many later entries; with 0, the replay ends at the command
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
+    limit: u64,
+    /// Start the replay in this backup, if PATH is an archive that continues it
+    #[arg(long, value_name = "DIR")]
+    backup: Option<PathBuf>,
+    /// Also query the other members; the node at PATH must be running
+    #[arg(long)]
+    nodes: bool,
+    #[command(flatten)]
+    recorders: Recorders,
+}
+
+impl Args {
+    /// Whether the only word, if there is one, names the command instead of the log.
+    pub fn lacks_path(&self) -> bool {
+        let is_absent = self.source.path() == Path::new(NO_PATH);
+        if self.session.is_some() {
+            is_absent
+        } else {
+            self.what.is_none() && !is_absent && !self.source.path().is_dir()
+        }
+    }
+}
+
+/// `settings` name the log if the arguments do not. `service` is the program's own, in its initial state.
+pub fn run(args: &Args, settings: Option<&Settings>, service: Option<Probe>) -> Outcome {
+    let mut path = args.source.path();
+    let mut what = args.what.as_deref();
+    if let Some(settings) = settings.filter(|_| args.lacks_path()) {
+        what = path.to_str().filter(|_| args.session.is_none());
+        path = &settings.node.data_dir;
+    }
+    if args.session.is_none() && what.is_none_or(|what| Term::parse(what, None).value.is_empty()) {
+        return Err(Failure::usage(
+            "after the log's path, name an entry, a value or FIELD=VALUE, or pass --session",
+        ));
+    }
+    args.recorders.operator()?;
+    let source = &args.source.beside(path);
+    source.read(|out, reader| {
+        let printer = &Printer::of(args.backup.as_deref().unwrap_or(path));
+        let story = Story { printer, terms: Vec::new(), started: Vec::new(), slow: Vec::new() };
+        let mut tracer =
+            Tracer { args, source, out, reader, story, code: EXIT_DONE, reached: None };
+        let command = tracer.find(what)?;
+        let replay = tracer.show_first(&command, settings, service)?;
+        tracer.show_later(command.header.sequence().0, replay)?;
+        Ok(tracer.code)
+    })
+}
+
+struct Tracer<'a> {
+    args: &'a Args,
+    source: &'a Source,
+    out: &'a mut dyn Write,
+    reader: &'a mut LogReader,
+    story: Story<'a>,
+    code: u8,
+    /// The last entry that a search or the replay has read. A copy or a follower may end early.
+    reached: Option<(u64, Timestamp)>,
+}
+
+impl Tracer<'_> {
+    fn print(&mut self, events: impl IntoIterator<Item = Event>) -> io::Result<()> {
+        events.into_iter().try_for_each(|event| event.print(self.out, self.source.json))
+    }
+
+    fn find(&mut self, what: Option<&str>) -> io::Result<Command> {
+        let what = what.unwrap_or_default();
+        let found = match (self.args.session.zip(self.args.client_sequence), number(what)) {
+            (Some((session, number)), _) => entry::by_session(self.reader, session, number),
+            (None, Some(sequence)) => entry::by_sequence(self.reader, sequence),
+            (None, None) => return self.find_value(what),
+        };
+        let is_found = matches!(found, Ok(Some(_)));
+        if !what.is_empty() && (!is_found || self.story.printer.decodes()) {
+            complain(&format_args!(
+                "{what} is read as the number of an entry; for an order's id, pass ={what}"
+            ));
+        }
+        let absent = Failure::finding("no such command in this log");
+        Ok(found.map_err(|error| gone(self.reader, &error))?.ok_or(absent)?)
+    }
+
+    fn find_value(&mut self, what: &str) -> io::Result<Command> {
+        let mut term = Term::parse(what, self.args.sender.as_deref());
+        // Names and flags are encoded as numbers.
+        let name = json!(term.value).to_string();
+        let is_name = self.story.printer.schema().is_some_and(|it| it.to_json().contains(&name));
+        if is_name || term.value.parse::<bool>().is_ok() {
+            term.encodings.clear();
+        }
+        self.story.terms.push(term);
+        if let Some(since) = self.args.since {
+            // The search reports any damage at which this stops.
+            let _ = self.reader.go_to(Target::Time(since));
+        }
+        let from = self.reader.before().sequence.next().0;
+        let mut found = self.search(from)?;
+        if found.is_none() && self.code == EXIT_DONE && !self.story.terms[0].encodings.is_empty() {
+            complain(&"not found as text or as an integer; decoding every command");
+            self.story.terms[0].encodings.clear();
+            found = self.search(from)?;
+        }
+        Ok(found.ok_or_else(|| self.absent(what, from))?)
+    }
+
+    fn absent(&self, what: &str, from: u64) -> Failure {
+        let printer = self.story.printer;
+        let sender = self.args.sender.as_ref().map(|name| format!(" of {}", escape::quoted(name)));
+        let end = self.reached.map(|(last, time)| {
+            format!("; the search ended with entry {last} at {}", render::time_text(time))
+        });
+        let [sender, end] = [sender, end].map(Option::unwrap_or_default);
+        let text =
+            format!("no command{sender} from entry {from} on has {}{end}", escape::quoted(what));
+        Failure::new(self.code.max(EXIT_FINDINGS), text).hint(
+            if printer.decodes() || printer.built_in().is_some() {
+                "replies, messages, quarantine/ and .set-aside-N/ were not searched"
+            } else {
+                "this log has no schema, so only text was searched; use the service's own program"
+            },
+        )
+    }
+
+    fn search(&mut self, from: u64) -> io::Result<Option<Command>> {
+        let Story { printer, terms, .. } = &self.story;
+        let hit =
+            Search { source: self.source, printer, terms, from, until: self.args.until }.run()?;
+        self.reached = hit.last;
+        for problem in &hit.problems {
+            render::problem(self.out, self.source.json, problem)?;
+            self.code = self.code.max(problem.what.code(false));
+        }
+        let Some(sequence) = hit.entry else { return Ok(None) };
+        Ok(entry::by_sequence(self.reader, sequence).map_err(|error| gone(self.reader, &error))?)
+    }
+
+    /// The lines of a command, and its sender's identity as far as the log shows it.
+    fn describe(&mut self, command: &Command) -> (Vec<Event>, Option<String>) {
+        let client = entry::client(self.reader, command.prefix.session.get());
+        let events = self.story.commands(&command.parts, client.as_ref().map(|(name, _)| &**name));
+        (events, client.and_then(|(name, is_identity)| is_identity.then_some(name)))
+    }
+
+    /// Returns the replay, which stands after the command, if one is possible.
+    fn show_first(
+        &mut self,
+        command: &Command,
+        settings: Option<&Settings>,
+        service: Option<Probe>,
+    ) -> io::Result<Option<Replay>> {
+        let path = self.source.path();
+        let sequence = command.header.sequence();
+        let time = command.header.timestamp();
+        let origin =
+            entry::origin(self.reader, command).map_err(|error| gone(self.reader, &error))?;
+        // The command comes before the replay, in which the service may panic on it.
+        let (described, mut identity) = self.describe(command);
+        self.print(origin.into_iter().chain(described))?;
+
+        let mut replay = None;
+        let backup = self.args.backup.as_deref().filter(|_| path.is_dir());
+        match Replay::open(backup.unwrap_or(path), self.story.printer, service, settings, sequence)
+        {
+            Ok(mut opened) => {
+                opened.continuation =
+                    backup.map(|_| self.source.open_with(ReadOptions::default())).transpose()?;
+                self.show_result(replay.insert(opened), command, &mut identity)?;
+            }
+            Err(why) => self.print([no_result(&why.to_string())])?,
+        }
+        self.story.follow_ids(&command.parts, identity.as_deref());
+
+        let period = time.0.saturating_sub(Nanos::SECOND)..u64::MAX;
+        let collected =
+            self.args.recorders.collect(Some(path), Some(self.reader.group()), &period)?;
+        self.story.slow = collected.records;
+        let mut waits = self.story.waits(sequence, time);
+        if waits.is_empty() && collected.nodes > 0 && collected.overwritten.is_empty() {
+            let nodes = counted(collected.nodes, "node");
+            let text = format!(
+                "none of 1 ms or more is recorded on the {nodes} read; only the term's leader records waits, from release 0.1.5 (see --remote)"
+            );
+            waits.push(Event::new("no wait", json!({ "text": text })));
+        }
+        let reader = &mut self.source.open()?;
+        let mut events = entry::replication(self.args, path, reader, command)
+            .map_err(|error| gone(reader, &error))?;
+        if !self.source.json && !waits.is_empty() {
+            events.retain(|event| event.detail.get("recorded_every").is_none());
+        }
+        self.print(waits.into_iter().chain(events))?;
+        Ok(replay)
+    }
+
+    fn show_result(
+        &mut self,
+        replay: &mut Replay,
+        command: &Command,
+        identity: &mut Option<String>,
+    ) -> io::Result<()> {
+        let Some((applied, timers)) = replay.reach(command.header.sequence())? else {
+            return self.print([no_result("the command is not known to be committed")]);
+        };
+        if self.args.backup.is_some() && applied.entry.time != command.header.timestamp() {
+            return Err(Failure::usage(
+                "--backup has another entry with this number, so it is of another history",
+            )
+            .into());
+        }
+        let mut events = vec![Event::new("replayed", replay.basis.take())];
+        // The snapshot still knows a session whose start retention has deleted.
+        if let (None, Some(name)) =
+            (&identity, applied.entry.identity.as_ref().map(IdentityName::as_str))
+        {
+            events.push(Event::new("sender", json!({ "value": name })));
+            *identity = Some(name.to_owned());
+        }
+        if !matches!(applied.entry.action, Action::Commands { .. }) {
+            events.push(no_result("the engine did not pass this entry to the service"));
+        }
+        self.story.started = timers;
+        events.extend(self.story.results(&applied, true));
+        self.print(events)
+    }
+
+    fn show_later(&mut self, mut after: u64, mut replay: Option<Replay>) -> io::Result<()> {
+        for shown in 1..=self.args.limit {
+            let events = match &mut replay {
+                Some(replay) => self.next_replayed(replay)?,
+                None => self.next_logged(&mut after)?,
+            };
+            if events.is_empty() {
+                let end = |(sequence, time)| Event {
+                    what: "searched to",
+                    time: Some(time),
+                    detail: json!({ "sequence": sequence }),
+                };
+                return self.print(self.reached.map(end));
+            }
+            if !self.source.json {
+                writeln!(self.out)?;
+            }
+            self.print(events)?;
+            if shown == self.args.limit {
+                complain(&format_args!("stopped at -n {shown}; more entries may follow"));
+            }
+        }
+        Ok(())
+    }
+
+    fn next_replayed(&mut self, replay: &mut Replay) -> io::Result<Vec<Event>> {
+        while !(self.story.terms.is_empty() && self.story.started.is_empty())
+            && let Some(applied) = replay.step()?
+            && self.args.until.is_none_or(|until| applied.entry.time < until)
+        {
+            self.reached = Some((applied.entry.sequence.0, applied.entry.time));
+            let client = |session| Some(entry::client(self.reader, session)?.0);
+            let events = self.story.later(&applied, client);
+            self.story.started.retain(|started| match started {
+                Started::Call(event) => replay.is_unfinished(*event),
+                Started::Timer(_) => applied.finishes != Some(*started),
+            });
+            if !events.is_empty() {
+                return Ok(events);
+            }
+        }
+        Ok(Vec::new())
+    }
+
+    /// Without a replay, only commands can be searched.
+    fn next_logged(&mut self, after: &mut u64) -> io::Result<Vec<Event>> {
+        let found = if self.story.terms.is_empty() { None } else { self.search(*after + 1)? };
+        let Some(command) = found else { return Ok(Vec::new()) };
+        let header = command.header;
+        *after = header.sequence().0;
+        let (mut events, identity) = self.describe(&command);
+        self.story.follow_ids(&command.parts, identity.as_deref());
+        let detail = json!({ "sequence": after, "session": command.prefix.session.get() });
+        events.insert(0, Event { what: "later entry", time: Some(header.timestamp()), detail });
+        events.extend(self.story.waits(header.sequence(), header.timestamp()));
+        Ok(events)
+    }
+}
+
+fn no_result(why: &str) -> Event {
+    Event::new("no result", json!({ "text": why }))
+}

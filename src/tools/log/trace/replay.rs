@@ -1,0 +1,191 @@
+//! Applies the log to the service, because replies and the causes of messages are not stored.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+use zerocopy::FromBytes;
+
+use quorate_base::frame::Kind;
+use quorate_base::frame::payload::{TimerFired, call_result};
+use quorate_base::types::{Position, Sequence};
+use quorate_host::config::Settings;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::log_reader::LogReader;
+use quorate_io::process::background::Pace;
+use quorate_journal::state::description::Description;
+use quorate_machine::service::built_in::book::BookLimits;
+use quorate_machine::service::{BuiltIn, Rejection, Service};
+use quorate_machine::testing::Entry;
+use quorate_machine::testing::probe::Probe;
+use quorate_runtime::node::player::Player;
+use quorate_runtime::state_limits;
+use quorate_runtime::terminal::complain;
+
+use crate::failure::Failure;
+use crate::log::printer::Printer;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Why a command's result cannot be shown.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Unavailable {
+    #[error("only the program of {0} can show replies and messages; run its subcommand `trace`")]
+    OtherService(String),
+    #[error("a single file has no snapshot from which to replay the command")]
+    File,
+    #[error("cannot replay the command: {0}; --backup can name an earlier backup")]
+    Replay(Box<dyn core::error::Error>),
+}
+
+/// What an earlier entry has started, and a later one finishes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Started {
+    /// The number of the service event.
+    Call(u64),
+    /// The number of the timer's scheduling.
+    Timer(u64),
+}
+
+pub(super) struct Applied {
+    pub(super) entry: Entry,
+    pub(super) finishes: Option<Started>,
+    /// The command that holds the result of a call, and why the service has rejected that.
+    pub(super) call_result: Option<(Vec<u8>, Option<Rejection>)>,
+    /// The number of the first of `entry.emitted`.
+    pub(super) first_event: u64,
+}
+
+pub(super) struct Replay {
+    player: Player,
+    /// The log that follows the player's, if that is a backup.
+    pub(super) continuation: Option<LogReader>,
+    /// How the replay has started, for the trace.
+    pub(super) basis: Value,
+    start: Position,
+    pace: Pace,
+    reported: Instant,
+}
+
+impl Replay {
+    /// Restores the last snapshot before `entry`.
+    pub(super) fn open(
+        path: &Path,
+        printer: &Printer,
+        own: Option<Probe>,
+        settings: Option<&Settings>,
+        entry: Sequence,
+    ) -> Result<Self, Unavailable> {
+        if path.is_file() {
+            return Err(Unavailable::File);
+        }
+        let description = Description::read(&BesideDisk::new(path)).ok().flatten();
+        let own = own.filter(|own| printer.service.as_ref().is_none_or(|name| name == own.name()));
+        let built_in = || {
+            let recorded = || book_limits(&description.clone().unwrap_or_default());
+            let book = settings.map_or_else(recorded, |settings| settings.group.book);
+            Some(Probe::new(Box::new(BuiltIn::new(printer.built_in()?, book))))
+        };
+        let name = printer.service.as_deref().unwrap_or("the service");
+        let service =
+            own.or_else(built_in).ok_or_else(|| Unavailable::OtherService(name.to_owned()))?;
+        let before = Sequence(entry.0.saturating_sub(1));
+        let player = Player::open(path, service, settings.map(state_limits), Some(before), true);
+        let player = player.map_err(Unavailable::Replay)?;
+        let is_guess = description.is_none() && settings.is_none();
+        let basis = json!({
+            "from": player.instance.state.sequence().next().0,
+            "value": is_guess.then_some("with the default limits, as none are recorded here"),
+        });
+        let start = player.reader.before().position;
+        Ok(Self {
+            player,
+            continuation: None,
+            basis,
+            start,
+            pace: Pace::default(),
+            reported: Instant::now(),
+        })
+    }
+
+    /// Applies the log through `entry`, and also returns the timers that it has set.
+    pub(super) fn reach(
+        &mut self,
+        entry: Sequence,
+    ) -> Result<Option<(Applied, Vec<Started>)>, Failure> {
+        while self.player.instance.state.sequence().next() < entry && self.step()?.is_some() {}
+        let newest = self.timers().max();
+        let applied = self.step()?;
+        let set = self.timers().filter(|number| Some(*number) > newest).map(Started::Timer);
+        Ok(applied.map(|applied| (applied, set.collect())))
+    }
+
+    fn timers(&self) -> impl Iterator<Item = u64> {
+        let effects = self.player.instance.state.effects();
+        let numbers: Vec<_> = effects.timers.unordered().iter().map(|it| it.schedule).collect();
+        numbers.into_iter()
+    }
+
+    /// Whether the event with this number still awaits its acknowledgement or result.
+    pub(super) fn is_unfinished(&self, event: u64) -> bool {
+        self.player.instance.state.effects().outbox.event(event).is_some()
+    }
+
+    /// Returns `None` at the end of the committed log.
+    pub(super) fn step(&mut self) -> Result<Option<Applied>, Failure> {
+        let first_event = self.player.instance.state.effects().outbox.last() + 1;
+        let rejected_before = self.player.instance.state.effects().outbox.rejected_results();
+        let mut finishes = None;
+        let mut result = None;
+        let entry = self.player.step(|found| {
+            self.pace.give_way_at(found.position);
+            if found.header.kind() == Some(Kind::Timer)
+                && let Ok((fired, _)) = TimerFired::read_from_prefix(found.payload)
+            {
+                finishes = Some(Started::Timer(fired.schedule.get()));
+            } else if found.header.kind() == Some(Kind::EventCursor)
+                && let Some((number, command)) = call_result(found.payload)
+            {
+                finishes = Some(Started::Call(number));
+                result = Some(command.to_vec());
+            }
+        });
+        let Some(entry) = entry.map_err(|error| Failure::during("the replay", error))? else {
+            let Some(mut reader) = self.continuation.take() else { return Ok(None) };
+            // The checksum of the next entry proves that it continues the backup.
+            reader.restart(self.player.reader.before());
+            *self.player.instance.state.skipped_mut() = reader.skipped_entries();
+            self.player.reader = reader;
+            return self.step();
+        };
+        if entry.sequence.0.is_multiple_of(256) && self.reported.elapsed() >= PROGRESS_INTERVAL {
+            self.report_progress(entry.sequence);
+        }
+        let rejected = self.player.instance.state.effects().outbox.rejected_results();
+        let rejection = rejected.filter(|_| rejected != rejected_before).map(|(.., why)| why);
+        let call_result = result.map(|command| (command, rejection));
+        Ok(Some(Applied { entry, finishes, call_result, first_event }))
+    }
+
+    fn report_progress(&mut self, entry: Sequence) {
+        self.reported = Instant::now();
+        let reader = &self.player.reader;
+        let [done, all] =
+            [reader.before().position, reader.limit()].map(|at| at.0.saturating_sub(self.start.0));
+        let percent = done * 100 / all.max(1);
+        complain(&format_args!(
+            "replaying entry {entry}, {percent} % of the way to the end of the log"
+        ));
+    }
+}
+
+fn book_limits(description: &Description) -> BookLimits {
+    let usual = BookLimits::default();
+    let recorded = |key| description.get(key)?.parse().ok();
+    BookLimits {
+        orders_max: recorded("group.book.orders_max").unwrap_or(usual.orders_max),
+        levels_max: recorded("group.book.levels_max").unwrap_or(usual.levels_max),
+        changes_max: recorded("group.book.changes_max").unwrap_or(usual.changes_max),
+        ..usual
+    }
+}

@@ -1,0 +1,184 @@
+//! Decides which entries and messages belong to a trace, and describes them.
+
+use serde_json::{Value, json};
+
+use quorate_base::types::{Nanos, Sequence, Timestamp};
+use quorate_machine::service::{IdentityName, MessageKind, Published, Rejection};
+use quorate_machine::testing::{Action, Rejected};
+use quorate_replica::waits::Cause;
+use quorate_runtime::SlowRecord;
+
+use super::event::Event;
+use super::replay::{Applied, Started};
+use super::term::Term;
+use crate::log::printer::Printer;
+use crate::slow;
+
+/// After a wait this long, clients may have held back their commands or looked for another node.
+const OUTAGE_NS: u64 = 20 * Nanos::MILLISECOND;
+
+pub(super) struct Story<'a> {
+    pub(super) printer: &'a Printer,
+    /// What the user has asked for, and the ids of the orders found.
+    pub(super) terms: Vec<Term>,
+    pub(super) started: Vec<Started>,
+    pub(super) slow: Vec<SlowRecord>,
+}
+
+impl Story<'_> {
+    /// From now on, also looks for the ids in these commands. That follows an order through its replacements.
+    pub(super) fn follow_ids(&mut self, commands: &[Vec<u8>], identity: Option<&str>) {
+        let values = commands.iter().map(|bytes| self.printer.value(MessageKind::Command, bytes));
+        self.terms.extend(values.filter_map(|command| Term::id_in(&command, identity)));
+    }
+
+    pub(super) fn commands(&self, commands: &[Vec<u8>], sender: Option<&str>) -> Vec<Event> {
+        let values = commands.iter().map(|bytes| self.printer.value(MessageKind::Command, bytes));
+        values
+            .map(|value| Event::new("command", json!({ "sender": sender, "value": value })))
+            .collect()
+    }
+
+    fn mentions(&self, bytes: &[u8], party: Option<&str>, decode: impl Fn() -> Value) -> bool {
+        self.terms.iter().any(|it| it.admits(party) && it.may_be_in(bytes) && it.is_in(&decode()))
+    }
+
+    fn is_in(&self, kind: MessageKind, bytes: &[u8], party: Option<&str>) -> bool {
+        self.mentions(bytes, party, || self.printer.value(kind, bytes))
+    }
+
+    fn is_published_in(&self, Published { stream, bytes, .. }: &Published) -> bool {
+        let owner = stream.owner();
+        self.mentions(bytes, owner.as_ref().map(IdentityName::as_str), || {
+            self.printer.published(*stream, bytes)
+        })
+    }
+
+    /// Describes a later entry, or returns nothing if it is unrelated. `client` looks up the name of a session.
+    pub(super) fn later(
+        &mut self,
+        applied: &Applied,
+        client: impl FnOnce(u64) -> Option<String>,
+    ) -> Vec<Event> {
+        let entry = &applied.entry;
+        let identity = entry.identity.as_ref().map(IdentityName::as_str);
+        let commands = match (&entry.action, &applied.call_result) {
+            (Action::Commands { commands, .. }, _) => &commands[..],
+            (_, Some((command, _))) => core::slice::from_ref(command),
+            _ => &[],
+        };
+        let has_value =
+            |party| commands.iter().any(|it| self.is_in(MessageKind::Command, it, party));
+        let is_caused = applied.finishes.is_some_and(|it| self.started.contains(&it));
+        let is_mentioned = is_caused
+            || entry.messages.iter().any(|message| self.is_published_in(message))
+            || entry.emitted.iter().any(|event| self.is_in(MessageKind::Event, event, None));
+        if !is_mentioned && !has_value(identity) {
+            return Vec::new();
+        }
+        // The name of an anonymous client takes a search, so it is only now compared.
+        let session = entry.session.map(|session| session.0);
+        let sender = identity.map(str::to_owned).or_else(|| client(session?));
+        let is_own = has_value(sender.as_deref());
+        if is_own {
+            self.follow_ids(commands, identity);
+        } else if !is_mentioned {
+            return Vec::new();
+        }
+        let cause = match (&entry.action, applied.finishes) {
+            (Action::Commands { .. }, _) => None,
+            (_, Some(Started::Call(number))) => Some(format!("the result of call {number}")),
+            _ => Some(entry.call_text(None)),
+        };
+        let detail = json!({ "sequence": entry.sequence.0, "session": session, "value": cause });
+        let mut events = vec![Event { what: "later entry", time: Some(entry.time), detail }];
+        events.extend(self.commands(commands, sender.as_deref()));
+        events.extend(self.results(applied, is_own || is_caused));
+        events.extend(self.waits(entry.sequence, entry.time));
+        events
+    }
+
+    /// An entry's reply and output. Unless `is_own`, that is only the output that mentions a term.
+    pub(super) fn results(&mut self, applied: &Applied, is_own: bool) -> Vec<Event> {
+        let Applied { entry, call_result, first_event, .. } = applied;
+        let rejected = |why: Rejection, bytes: &[u8]| {
+            let value = self.printer.value(MessageKind::Rejection(why), bytes);
+            vec![Event::new("rejected", json!({ "code": why.0, "value": value }))]
+        };
+        let reply = |bytes: &Vec<u8>| {
+            Event::new("applied", json!({ "reply": self.printer.value(MessageKind::Reply, bytes) }))
+        };
+        let mut events = match (&entry.action, call_result) {
+            (Action::Commands { result: Ok(replies), .. }, _) => {
+                replies.iter().map(reply).collect()
+            }
+            (Action::Commands { result: Err(Rejected::Code(why, bytes)), .. }, _) => {
+                rejected(*why, bytes)
+            }
+            (Action::Timer { result: Err(why), .. }, _) | (_, Some((_, Some(why)))) => {
+                rejected(*why, &[])
+            }
+            _ => Vec::new(),
+        };
+        for message in entry.messages.iter().filter(|it| is_own || self.is_published_in(it)) {
+            let Published { stream, number, bytes, .. } = message;
+            let value = self.printer.published(*stream, bytes);
+            let detail = json!({ "stream": stream.as_str(), "number": number, "value": value });
+            events.push(Event::new("published", detail));
+        }
+        for (number, bytes) in (*first_event..).zip(&entry.emitted) {
+            if is_own || self.is_in(MessageKind::Event, bytes, None) {
+                let value = self.printer.value(MessageKind::Event, bytes);
+                events
+                    .push(Event::new("call or event", json!({ "number": number, "value": value })));
+                self.started.push(Started::Call(number));
+            }
+        }
+        events
+    }
+
+    /// What the leaders have recorded of an entry's wait, and of an outage just before it.
+    pub(super) fn waits(
+        &self,
+        Sequence(entry): Sequence,
+        Timestamp(time): Timestamp,
+    ) -> Vec<Event> {
+        let mut events = Vec::new();
+        let mut longest_ns = 0;
+        // After a truncation or a restore, another entry may have had the same number. Only a new leader
+        // has entries that are older than their batch.
+        let holds = |it: &&SlowRecord| {
+            (it.batch.first..=it.batch.last).contains(&entry)
+                && time <= it.batch.ended().saturating_add(OUTAGE_NS)
+                && (time.saturating_add(OUTAGE_NS) >= it.batch.began()
+                    || it.batch.cause() == Cause::Election)
+        };
+        for record in self.slow.iter().filter(holds) {
+            // The entry's timestamp is the start of the cycle that read it.
+            let waited_ns = record.batch.ended().saturating_sub(time.max(record.batch.received));
+            longest_ns = longest_ns.max(record.batch.longest_ns());
+            let mut detail = slow::to_json(record);
+            detail["waited_ns"] = waited_ns.into();
+            detail["text"] = slow::sentence(record, waited_ns).into();
+            events.push(Event::new("slow", detail));
+        }
+        let precedes = |SlowRecord { batch, .. }: &&SlowRecord| {
+            batch.last < entry
+                && batch.longest_ns() >= OUTAGE_NS.max(longest_ns.saturating_mul(2))
+                && time.abs_diff(batch.ended()) <= batch.longest_ns().min(Nanos::SECOND / 2)
+        };
+        if let Some(record) =
+            self.slow.iter().filter(precedes).max_by_key(|it| it.batch.longest_ns())
+        {
+            let mut detail = slow::to_json(record);
+            let length = slow::milliseconds(record.batch.longest_ns());
+            let awaited = slow::awaited(record);
+            detail["text"] = format!(
+                "the cluster waited {length} for {awaited}, which may have delayed this command"
+            )
+            .into();
+            events.push(Event::new("just before", detail));
+        }
+        events
+    }
+}

@@ -1,0 +1,175 @@
+//! A value to look for in commands and messages.
+
+use memchr::memmem::Finder;
+use serde_json::Value;
+
+use crate::log::render::plain;
+use crate::protocols::fix::tag_named;
+
+/// The fields in which a sender names its own order. Another sender may use the same value.
+const SENDERS_IDS: [&str; 4] = ["11", "token", "cl_ord_id", "client_order_id"];
+const SHARED_IDS: [&str; 2] = ["id", "order_id"];
+/// The fields that refer to an earlier order.
+const REFERENCES: [&str; 4] = ["41", "old", "maker", "order"];
+
+#[derive(Clone)]
+enum Fields {
+    Any,
+    Named(String),
+    Ids,
+}
+
+#[derive(Clone)]
+pub(super) struct Term {
+    fields: Fields,
+    pub(super) value: String,
+    /// The only sender, or owner of a private stream, that counts.
+    pub(super) party: Option<String>,
+    /// The usual encodings of the value. Only bytes that contain one are decoded, or all if this is empty.
+    pub(super) encodings: Vec<Finder<'static>>,
+}
+
+impl Term {
+    /// Parses `VALUE`, `=VALUE` or `FIELD=VALUE`.
+    pub(super) fn parse(text: &str, party: Option<&str>) -> Self {
+        // Base64 may end in equals signs.
+        let is_field = |(_, value): &(&str, &str)| value.contains(|letter| letter != '=');
+        let (field, value) = text.split_once('=').filter(is_field).unwrap_or(("", text));
+        let fields = if field.is_empty() { Fields::Any } else { Fields::Named(field.to_owned()) };
+        Self::new(fields, value, party)
+    }
+
+    fn new(fields: Fields, value: &str, party: Option<&str>) -> Self {
+        let encodings = encodings(value).iter().map(|it| Finder::new(it).into_owned()).collect();
+        Self { fields, value: value.to_owned(), party: party.map(str::to_owned), encodings }
+    }
+
+    /// The id that a command gives its order.
+    pub(super) fn id_in(command: &Value, identity: Option<&str>) -> Option<Self> {
+        let mut id = None;
+        any_field(command, "", &mut |name, value| {
+            let is_senders = SENDERS_IDS.contains(&name);
+            if (is_senders || SHARED_IDS.contains(&name)) && !value.is_empty() {
+                id = Some(Self::new(Fields::Ids, value, identity.filter(|_| is_senders)));
+            }
+            id.is_some()
+        });
+        id
+    }
+
+    pub(super) fn may_be_in(&self, bytes: &[u8]) -> bool {
+        self.encodings.is_empty() || self.encodings.iter().any(|it| it.find(bytes).is_some())
+    }
+
+    /// An unknown party may be anyone.
+    pub(super) fn admits(&self, party: Option<&str>) -> bool {
+        self.party
+            .as_deref()
+            .zip(party)
+            .is_none_or(|(wanted, found)| wanted.eq_ignore_ascii_case(found))
+    }
+
+    pub(super) fn is_in(&self, message: &Value) -> bool {
+        any_field(message, "", &mut |name, value| {
+            value == self.value
+                && match &self.fields {
+                    Fields::Any => true,
+                    Fields::Named(wanted) => {
+                        wanted.eq_ignore_ascii_case(name) || tag_named(wanted) == Some(name)
+                    }
+                    Fields::Ids => [&SENDERS_IDS[..], &SHARED_IDS, &REFERENCES]
+                        .iter()
+                        .any(|ids| ids.contains(&name)),
+                }
+        })
+    }
+}
+
+/// Whether `holds` is true for the name and the value of any field. The name of a variant is a value too.
+fn any_field(value: &Value, name: &str, holds: &mut dyn FnMut(&str, &str) -> bool) -> bool {
+    match value {
+        Value::Null => false,
+        Value::Object(members) => {
+            members.iter().any(|(key, member)| holds("", key) || any_field(member, key, holds))
+        }
+        Value::Array(items) => items.iter().any(|item| any_field(item, name, holds)),
+        Value::String(text) if text.starts_with("35=") || text.starts_with("8=FIX") => {
+            let mut fields = text.split('|').filter_map(|field| field.split_once('='));
+            fields.any(|(tag, value)| holds(tag, value))
+        }
+        Value::String(text) => holds(name, text) || any_word(text, holds),
+        _ => holds(name, &plain(value)),
+    }
+}
+
+/// In free text such as `buy 5 id 7` or `Executed { token: "T 1" }`, a word's name is the word before it.
+fn any_word(text: &str, holds: &mut dyn FnMut(&str, &str) -> bool) -> bool {
+    let words = text.split('"').enumerate().flat_map(|(index, part)| {
+        part.split(move |letter| index % 2 == 0 && " ,;:=(){}[]".contains(letter))
+    });
+    let mut name = "";
+    words
+        .filter(|word| !word.is_empty())
+        .any(|word| holds(std::mem::replace(&mut name, word), word))
+}
+
+/// The value as text, as a UUID, and as an integer of postcard or of a fixed width.
+fn encodings(value: &str) -> Vec<Vec<u8>> {
+    let mut all = vec![value.as_bytes().to_vec()];
+    all.extend(hex::decode(value.replace('-', "")).ok().filter(|bytes| bytes.len() == 16));
+    if let Ok(number) = value.parse::<i128>() {
+        all.push(varint(((number << 1) ^ (number >> 127)).cast_unsigned()));
+    }
+    if let Ok(number) = value.parse::<u128>() {
+        let little = &number.to_le_bytes()[..=number.max(1).ilog2() as usize / 8];
+        all.extend([varint(number), little.to_vec(), little.iter().rev().copied().collect()]);
+    }
+    all.sort_unstable();
+    all.dedup();
+    all
+}
+
+fn varint(mut number: u128) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    while number >= 0x80 {
+        bytes.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number as u8);
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_machine::typed::Message;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_whole_value_in_the_named_field_matches() {
+        let message = json!({"New": {"to": 42, "fix": "35=D|11=A 1|38=7|1=QQ==|", "note": "Done { token: \"T 9\" }"}});
+        for text in ["to=42", "=42", "A 1", "ClOrdID=A 1", "38=7", "token=T 9", "New", "QQ=="] {
+            assert!(Term::parse(text, None).is_in(&message), "{text}");
+        }
+        for text in ["to=4", "from=42", "A", "=38", "11=7", "T"] {
+            assert!(!Term::parse(text, None).is_in(&message), "{text}");
+        }
+    }
+
+    #[test]
+    fn order_id_belongs_to_its_sender_and_is_no_quantity() {
+        let id = Term::id_in(&json!("35=D|11=100|"), Some("alice")).unwrap();
+        assert!(id.is_in(&json!("35=F|11=101|41=100|")) && !id.is_in(&json!("35=D|11=5|38=100|")));
+        assert!(id.admits(Some("alice")) && !id.admits(Some("bob")));
+    }
+
+    #[test]
+    fn encoded_numbers_pass_the_filter() {
+        let mut bytes = 70_000_u32.to_be_bytes().to_vec();
+        (4242_u64, -300_i32, 900_i64).encode(&mut bytes).unwrap();
+        let passes = ["70000", "4242", "-300", "900", "4243"]
+            .map(|it| Term::parse(it, None).may_be_in(&bytes));
+        assert_eq!(passes, [true, true, true, true, false]);
+    }
+}

@@ -1,0 +1,46 @@
+//! FIX without a dictionary. The tools read FIX logs even in a build without the feature `fix`.
+
+use std::fmt::Write;
+
+pub(crate) const SOH: u8 = 1;
+
+/// The tags that `trace` also knows by name.
+const NAMES: [(&str, &str); 7] = [
+    ("Account", "1"),
+    ("ClOrdID", "11"),
+    ("MsgSeqNum", "34"),
+    ("MsgType", "35"),
+    ("OrderID", "37"),
+    ("OrigClOrdID", "41"),
+    ("Symbol", "55"),
+];
+
+pub(crate) fn tag_named(name: &str) -> Option<&'static str> {
+    NAMES.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)).map(|(_, tag)| *tag)
+}
+
+/// A message, with or without its framing, as printable text with `|` after each field.
+pub(crate) fn text(bytes: &[u8]) -> Option<String> {
+    let is_fix = (bytes.starts_with(b"35=") || bytes.starts_with(b"8=FIX")) && bytes.contains(&SOH);
+    let fields = bytes.split(|byte| *byte == SOH).map(|field| field.escape_ascii().to_string());
+    is_fix.then(|| fields.collect::<Vec<_>>().join("|"))
+}
+
+/// The same for an inbound message in the log, whose layout `src/machine/fix/message.rs` defines.
+pub(crate) fn stored_text(mut bytes: &[u8]) -> Option<String> {
+    bytes.strip_prefix(&35_u32.to_le_bytes())?;
+    let mut text = String::new();
+    while !bytes.is_empty() {
+        let (&[tag @ .., low, high, _, _], rest) = bytes.split_first_chunk::<8>()?;
+        let (value, rest) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;
+        write!(text, "{}={}|", u32::from_le_bytes(tag), value.escape_ascii()).ok()?;
+        bytes = rest;
+    }
+    Some(text)
+}
+
+/// The first value of a tag.
+pub(crate) fn field<'a>(message: &'a [u8], tag: &str) -> Option<&'a [u8]> {
+    let mut fields = message.split(|byte| *byte == SOH);
+    fields.find_map(|field| field.strip_prefix(tag.as_bytes())?.strip_prefix(b"="))
+}

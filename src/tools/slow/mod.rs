@@ -1,0 +1,225 @@
+//! Collects the slow batches that leaders have recorded, and puts them into words.
+
+pub mod list;
+
+use std::fs;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use serde_json::{Value, json};
+
+use quorate_base::text::escape;
+use quorate_base::types::{GroupId, Timestamp};
+use quorate_replica::waits::{Cause, SlowBatch};
+use quorate_runtime::SlowRecord;
+use quorate_runtime::admin::client::AdminClient;
+use quorate_runtime::admin::operator_file::OperatorFile;
+use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::admin::protocol::response::Exported;
+use quorate_runtime::admin::remote_list;
+use quorate_runtime::terminal::complain;
+
+use crate::failure::Failure;
+use crate::log::render::time_text;
+
+// Not a doc comment: clap would use it as the help of the enclosing subcommand.
+#[derive(clap::Args, Clone, Debug, Default)]
+pub(crate) struct Recorders {
+    /// Also read the timings in this data directory, or in this directory of a local cluster (repeatable)
+    #[arg(long, value_name = "DIR")]
+    pub(crate) also: Vec<PathBuf>,
+    /// Also fetch the slow batches from these HTTP addresses of nodes, comma-separated
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    remote: Vec<String>,
+    /// Credential for --remote, from `quorate operator issue` [default: `QUORATE_OPERATOR`]
+    #[arg(long, value_name = "FILE", requires = "remote")]
+    operator: Option<PathBuf>,
+}
+
+/// What the nodes have recorded, oldest first.
+#[derive(Default)]
+pub(crate) struct Collected {
+    pub(crate) records: Vec<SlowRecord>,
+    /// How many nodes were read, and how many could not be.
+    pub(crate) nodes: usize,
+    pub(crate) failures: usize,
+    /// See [`SlowRecord::overwritten`].
+    pub(crate) overwritten: Vec<(u64, u64)>,
+}
+
+impl Recorders {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.also.is_empty() && self.remote.is_empty()
+    }
+
+    /// Reads the credential, if one is needed.
+    pub(crate) fn operator(&self) -> Result<Option<OperatorFile>, Failure> {
+        if self.remote.is_empty() {
+            return Ok(None);
+        }
+        let file = self.operator.clone().or(std::env::var_os("QUORATE_OPERATOR").map(Into::into));
+        let file = file.ok_or_else(|| Failure::usage("--remote needs --operator FILE"))?;
+        OperatorFile::read(&file).map(Some).map_err(Failure::usage)
+    }
+
+    /// Reads the nodes of the flags, and those at `own`. One that fails is reported and left out,
+    /// because the failure of a node is often what is being investigated.
+    pub(crate) fn collect(
+        &self,
+        own: Option<&Path>,
+        group: Option<GroupId>,
+        period: &Range<u64>,
+    ) -> Result<Collected, Failure> {
+        let mut results = Vec::new();
+        let mut directories = own.map(data_directories).unwrap_or_default();
+        for path in &self.also {
+            let found = data_directories(path);
+            if found.is_empty() {
+                results.push(Err(Failure::file(path, "not the data directory of a node")));
+            }
+            directories.extend(found);
+        }
+        directories.sort_unstable();
+        directories.dedup();
+        for path in &directories {
+            results
+                .push(SlowRecord::read(path, period).map_err(|error| Failure::file(path, error)));
+        }
+        for address in &self.remote {
+            results.extend(self.operator()?.map(|operator| fetch(address, operator, period)));
+        }
+        let mut all = Collected::default();
+        for result in results {
+            match result {
+                Ok(records) => {
+                    all.nodes += 1;
+                    all.overwritten.extend(
+                        SlowRecord::overwritten(&records).filter(|(time, _)| *time > period.start),
+                    );
+                    all.records.extend(records.iter().filter(|record| record.overlaps(period)));
+                }
+                Err(failure) => {
+                    all.failures += 1;
+                    complain(&format_args!("cannot read slow batches: {failure}"));
+                }
+            }
+        }
+        all.records.retain(|record| group.is_none_or(|group| group.0 == record.group));
+        all.records.sort_by_key(|record| (record.batch.began(), record.batch.first));
+        all.records.dedup_by_key(|record| record.batch);
+        for &(time, bound_ns) in &all.overwritten {
+            let bound = (bound_ns < u64::MAX).then(|| format!(" under {}", milliseconds(bound_ns)));
+            complain(&format_args!(
+                "a node has overwritten waits{} from before {}",
+                bound.unwrap_or_default(),
+                time_text(Timestamp(time))
+            ));
+        }
+        let missed = all.records.iter().fold(0, |sum, record| record.missed.saturating_add(sum));
+        if missed > 0 {
+            complain(&format_args!(
+                "warning: a full or slow disk has kept {missed} slow batches from being recorded"
+            ));
+        }
+        Ok(all)
+    }
+}
+
+/// `path` if a node has run there, and the other nodes of a cluster that is laid out as `init` does it.
+fn data_directories(path: &Path) -> Vec<PathBuf> {
+    let Ok(mut path) = path.canonicalize() else { return Vec::new() };
+    // The files stay behind when a log is set aside.
+    if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".set-aside-")) {
+        path.pop();
+    }
+    let is_named = |path: &Path| {
+        path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"node-"))
+    };
+    let cluster = path.parent().filter(|_| is_named(&path)).unwrap_or(&path);
+    let entries = fs::read_dir(cluster).into_iter().flatten().flatten().map(|entry| entry.path());
+    let mut all: Vec<_> = entries.filter(|path| is_named(path)).collect();
+    all.push(path);
+    all.retain(|path| SlowRecord::may_be_in(path));
+    all
+}
+
+fn fetch(
+    address: &str,
+    operator: OperatorFile,
+    period: &Range<u64>,
+) -> Result<Vec<SlowRecord>, Failure> {
+    let failed = |error: &dyn std::fmt::Display| {
+        Failure::failed(format_args!("{}: {error}", escape::text(address)))
+    };
+    let channel = remote_list::open(address, operator).map_err(|error| failed(&error))?;
+    let answer = AdminClient(&*channel).ask(&Request::Slow(period.start, period.end));
+    let Exported { text } = answer.map_err(|error| failed(&error))?;
+    let bytes = hex::decode(text.unwrap_or_default()).map_err(|error| failed(&error))?;
+    Ok(SlowRecord::decode(&bytes))
+}
+
+pub(crate) fn milliseconds(ns: u64) -> String {
+    format!("{:.1} ms", ns as f64 / 1e6)
+}
+
+fn followers(batch: &SlowBatch) -> Vec<u16> {
+    batch.followers.iter().filter_map(|stored| stored.checked_sub(1)).collect()
+}
+
+/// What the batch has mostly waited for.
+pub(crate) fn awaited(SlowRecord { node, batch, .. }: &SlowRecord) -> String {
+    match batch.cause() {
+        Cause::Disk => format!("the disk of node {node}"),
+        Cause::Followers => {
+            let ids: Vec<_> = followers(batch).iter().map(u16::to_string).collect();
+            match &ids[..] {
+                [] => "the followers".to_owned(),
+                [only] => format!("follower {only}"),
+                [others @ .., last] => format!("followers {} and {last}", others.join(", ")),
+            }
+        }
+        Cause::Command => match batch.slow_entries {
+            [first, last] if first == last => format!("the service to apply entry {first}"),
+            [first, last] => format!("the service to apply entries {first} to {last}"),
+        },
+        Cause::Query => format!("a slow query on node {node}"),
+        Cause::Election => format!("the election of node {node} in term {}", batch.term),
+        Cause::Cpu => format!("the CPU of node {node}"),
+        Cause::Backlog => format!("the backlog of entries on node {node}"),
+    }
+}
+
+/// A sentence on an entry of the batch that has waited `measured_ns` since the leader read it.
+pub(crate) fn sentence(record: &SlowRecord, measured_ns: u64) -> String {
+    let batch = &record.batch;
+    let unread = match batch.unread_ns {
+        0 => String::new(),
+        ns => format!(", and up to {} before the leader read it,", milliseconds(ns)),
+    };
+    let ending =
+        if batch.applied_ns == SlowBatch::UNREACHED { ", until the leadership ended" } else { "" };
+    format!("waited {}{unread} for {}{ending}", milliseconds(measured_ns), awaited(record))
+}
+
+pub(crate) fn to_json(record: &SlowRecord) -> Value {
+    let batch = &record.batch;
+    let stage = |ns: u64| (ns != SlowBatch::UNREACHED).then_some(ns);
+    let waits = Cause::ALL.map(Cause::name).into_iter().zip(batch.waits_ns);
+    json!({
+        "cause": batch.cause().name(),
+        "waited_for": awaited(record),
+        "time": time_text(Timestamp(batch.received)),
+        "node": record.node,
+        "term": batch.term,
+        "first": batch.first,
+        "last": batch.last,
+        "waited_ns": batch.measured_ns(),
+        "unread_ns": batch.unread_ns,
+        "durable_ns": stage(batch.durable_ns),
+        "quorum_ns": stage(batch.quorum_ns),
+        "applied_ns": stage(batch.applied_ns),
+        "waits_ns": waits.filter(|(_, ns)| *ns > 0).collect::<Value>(),
+        "followers": followers(batch),
+        "slow_entries": (batch.slow_entries != [0; 2]).then_some(batch.slow_entries),
+    })
+}

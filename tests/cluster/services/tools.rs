@@ -1,0 +1,151 @@
+//! `trace`, `slow`, `log`, `drive` and `report` in a user's program.
+
+use std::fs;
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use crate::group::{Group, PATIENCE, err, out};
+use crate::services::example::LEDGER;
+
+/// Runs a program in the cluster's folder, and returns all that it prints.
+pub(super) fn printed(mut program: Command, group: &Group, line: &str) -> String {
+    let output = program.args(line.split(' ')).current_dir(group.path()).output().unwrap();
+    out(&output) + &err(&output)
+}
+
+pub(super) fn log_tool() -> Command {
+    let mut tool = Command::new(env!("CARGO_BIN_EXE_quorate-log"));
+    tool.arg("--hurry");
+    tool
+}
+
+/// Waits until `print` returns these parts in this order.
+#[track_caller]
+pub(super) fn shows(parts: &[&str], print: impl Fn() -> String) -> String {
+    let began = Instant::now();
+    loop {
+        let text = print();
+        if parts.iter().try_fold(&*text, |rest, part| Some(rest.split_once(part)?.1)).is_some() {
+            return text;
+        }
+        assert!(began.elapsed() < PATIENCE, "{parts:?} is not in:\n{text}");
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// Runs `drive`, requires these numbers of applied and rejected commands, and returns its report.
+#[track_caller]
+pub(super) fn drive(program: Command, group: &Group, flags: &str, counts: [u64; 2]) -> Value {
+    let text =
+        printed(program, group, &format!("drive --json --warm-up-ms 0 --timeout 40 {flags}"));
+    let report: Value = text.lines().find_map(|line| serde_json::from_str(line).ok()).expect(&text);
+    let rate = &report["rates"][0];
+    assert_eq!(json!([rate["applied"], rate["rejected"]]), json!(counts), "{}", report["why"]);
+    report
+}
+
+#[test]
+fn rejection_is_traced_and_printed_wherever_the_log_is() {
+    let group = LEDGER.start(1, &[]);
+    let ledger = |line: &str| printed(LEDGER.command(), &group, line);
+    LEDGER.ok(&group, 0, &["send"], r#"{"Open":{"account":1,"balance":9000}}"#);
+    LEDGER.ok(&group, 0, &["snapshot"], "");
+    LEDGER.ok(&group, 0, &["backup", "--to", group.path().join("early").to_str().unwrap()], "");
+    let commands = r#"{"Transfer":{"from":1,"to":77,"amount":4242}} {"Hold":{"account":1,"amount":555,"millis":1}}"#;
+    LEDGER.run(&group, 0, &["send"], commands);
+    let rejected = ["sender=quorate send", r#""amount":4242"#, "rejected", r#"{"NoAccount":77}"#];
+    let live = shows(&rejected, || ledger("trace --hurry amount=4242 --config group/node-0.toml"));
+    assert!(
+        live.contains("replayed") && !live.contains("from=1\n"),
+        "it uses the snapshot: {live}"
+    );
+    shows(&["reply=8445", "timer 1 fires", "call or event"], || {
+        ledger("trace --hurry group/node-0 Hold")
+    });
+    shows(&["no command from entry 1 on"], || ledger("trace --hurry group/node-0 to=4242"));
+
+    let data = group.data(0);
+    let archive = group.path().join("archive");
+    let segment = "0000000000000000.qlog";
+    LEDGER.ok(&group, 0, &["backup", "--to", group.path().join("backup").to_str().unwrap()], "");
+    fs::create_dir(&archive).unwrap();
+    fs::hard_link(data.join(segment), archive.join(segment)).unwrap();
+    for place in ["backup", "archive"] {
+        shows(&rejected, || ledger(&format!("trace {place} =4242")));
+    }
+
+    let continued = shows(&rejected, || ledger("trace archive =4242 --backup early"));
+    assert!(
+        !continued.contains("default limits") && !continued.contains("from=1\n"),
+        "{continued}"
+    );
+
+    // The slice begins after the entries that hold the schema.
+    let entry = live.split_once(" sequence=").unwrap().1.split(' ').next().unwrap();
+    let tool = |line: &str| printed(log_tool(), &group, line);
+    tool(&format!("slice group/node-0 piece.qlog --sequence {entry}"));
+    shows(&["Transfer"], || tool("dump piece.qlog"));
+    fs::remove_file(group.path().join("piece.qlog.schema")).unwrap();
+    assert!(!tool("dump piece.qlog").contains("Transfer"));
+    shows(&["Transfer"], || ledger("log dump piece.qlog"));
+    fs::create_dir_all(data.join("quarantine")).unwrap();
+    fs::copy(group.path().join("piece.qlog"), data.join("quarantine/cut.qlog")).unwrap();
+    shows(&["Transfer"], || tool("dump group/node-0/quarantine/cut.qlog"));
+}
+
+#[test]
+fn driven_commands_are_replayed_only_to_another_cluster() {
+    let [group, other] = [(); 2].map(|()| LEDGER.start(1, &[]));
+    fs::write(group.path().join("load"), "{\"Open\": {\n\"account\": {n}, \"balance\": 5}}")
+        .unwrap();
+    let own = "--config group/node-0.toml";
+    let load = format!("{own} --input load --rates 100 --seconds 0.5 --first-id");
+    drive(Command::new(env!("CARGO_BIN_EXE_quorate-bench")), &group, &format!("{load} 1"), [50, 0]);
+    let report = drive(LEDGER.command(), &group, &format!("{load} 41"), [40, 10]);
+    assert!(report["why"].to_string().contains(r#"{\"Exists\":41}"#), "{report}");
+
+    shows(&["a second time"], || {
+        printed(LEDGER.command(), &group, &format!("drive {own} --replay group/node-0"))
+    });
+    let replay =
+        format!("--config {} --replay group/node-0 --speed 4x", other.nodes[0].file.display());
+    drive(LEDGER.command(), &group, &replay, [90, 10]);
+    assert_eq!(LEDGER.ok(&other, 0, &["query"], "90"), "5\n");
+}
+
+#[test]
+fn paused_followers_explain_the_tail_and_the_trace_after_a_restart() {
+    let mut group = Group::start(3, "echo", &[]);
+    let quorate = crate::group::quorate;
+    group.settle();
+    let report = std::thread::scope(|scope| {
+        let flags = "--config group/node-0.toml --rates 50 --seconds 3 --out run";
+        let driver = scope.spawn(|| drive(quorate(), &group, flags, [150, 0]));
+        shows(&["true"], || (group.word(0, "commands_applied") > 0).to_string());
+        for signal in ["STOP", "CONT"] {
+            (1..3).for_each(|node| group.signal(node, signal));
+            std::thread::sleep(Duration::from_secs(1));
+        }
+        driver.join().unwrap()
+    });
+    let samples = report["tail"].as_array().unwrap().iter();
+    let slowest = samples.max_by_key(|it| it["latency_ns"].as_u64()).unwrap();
+    assert_eq!(slowest["waited_for"], "followers 1 and 2", "{slowest}");
+    printed(quorate(), &group, "report run --html run.html");
+    shows(&["by cause", ">followers<", "<circle"], || {
+        fs::read_to_string(group.path().join("run.html")).unwrap()
+    });
+
+    group.kill(0);
+    let http = group.free_address();
+    printed(quorate(), &group, "operator issue ann --role view --dir . --config group/node-0.toml");
+    group.start_node_with(0, &[&format!("http.listen={http}")]);
+    for line in [
+        format!("slow --remote {http} --operator ann.operator"),
+        format!("trace --hurry group/node-1 {}", slowest["entry"]),
+    ] {
+        shows(&["waited", "for followers 1 and 2"], || printed(quorate(), &group, &line));
+    }
+}
