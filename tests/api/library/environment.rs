@@ -60,7 +60,9 @@ fn one_node_keeps_its_log_where_the_program_says() {
 
     assert_eq!(engine.stop(), Ended::Orderly);
     let markers = [3, 4, 5, 6, 7].map(|level| format!("needs-newer-quorate-feature-level-{level}"));
-    let names = files(folder.path());
+    let mut names = files(folder.path());
+    // These exist only if a command happened to be slow.
+    names.retain(|name| !name.starts_with(".slow-"));
     assert_eq!(names[..3], ["engine.toml", "events.jsonl", "lock"]);
     assert_eq!(names[3..], markers);
     assert!(memory.memory_disk().list().unwrap().contains(&"0000000000000000.qlog".to_owned()));
