@@ -350,14 +350,14 @@ fn setting_threads_idle() {
     }
 }
 
-/// Whether a thread of this process has its own waits for a CPU read by itself: otherwise only control reads those of the core.
+/// Whether a core's waits for a CPU have a third reader, besides control and the search for slow batches.
 fn core_counts_its_waits() -> bool {
     let open = fs::read_dir("/proc/self/fd")
         .unwrap()
         .filter_map(|file| fs::read_link(file.ok()?.path()).ok());
     let mut records: Vec<_> = open.filter(|path| path.ends_with("schedstat")).collect();
     records.sort_unstable();
-    records.windows(2).any(|pair| pair[0] == pair[1])
+    records.windows(3).any(|three| three[0] == three[2])
 }
 
 #[test]
