@@ -17,6 +17,7 @@ use std::io::{self, Read, Write};
 use super::cleared::{Cleared, trim};
 use super::encoded::{Decoder, write_sequence};
 use super::hasher::hash;
+use super::repeats::{Repeats, is_large};
 use super::review::{Pending, Review, Unstorable, check, is_plain};
 use super::schema::{Shape, Types};
 use super::state::{Replicated, Value};
@@ -82,6 +83,8 @@ macro_rules! map {
             entries: $store<K, V>,
             /// What each change of the transaction replaced.
             undo: Vec<(K, Option<V>)>,
+            /// Its unhashed entries are missing from `hash`.
+            repeats: Repeats<K>,
             /// The hash that the last change gave its entry, unless it removed that.
             last_hash: u64,
             /// Ending the transaction may have something to do. Most maps of a state have not.
@@ -99,6 +102,7 @@ macro_rules! map {
                 Self {
                     entries: $store::default(),
                     undo: Vec::new(),
+                    repeats: Repeats::default(),
                     last_hash: 0,
                     is_touched: false,
                     hash: 0,
@@ -144,6 +148,10 @@ macro_rules! map {
             /// Inserts an entry, or replaces its value. An existing entry keeps its key, which
             /// matters if equal keys differ in their form, as the decimals `1.5` and `1.50` do.
             pub fn insert(&mut self, key: K, value: V) {
+                if let Some(old) = self.changed_again(&key) {
+                    *old = value;
+                    return;
+                }
                 let old = match self.entries.entry(key.clone()) {
                     $module::Entry::Vacant(entry) => {
                         self.last_hash = self.pending.hash(&(&key, &value));
@@ -169,6 +177,9 @@ macro_rules! map {
 
             /// Removes an entry, and returns its value.
             pub fn remove(&mut self, key: &K) -> Option<V> {
+                if is_large::<V>() && self.repeats.unmark(key) {
+                    self.add_hash(key);
+                }
                 let (key, old) = self.entries.remove_entry(key)?;
                 let removed = hash_now(&self.undo, self.last_hash, &key, &old);
                 self.hash = self.hash.wrapping_sub(removed);
@@ -178,9 +189,12 @@ macro_rules! map {
             }
 
             /// Changes the value of `key` in place. Returns the result of `change`, or `None` if
-            /// the map lacks the key.
+            /// the map lacks the key. For a `&str`, use [`update_by`](Self::update_by).
             #[inline]
             pub fn update<R>(&mut self, key: &K, change: impl FnOnce(&mut V) -> R) -> Option<R> {
+                if let Some(value) = self.changed_again(key) {
+                    return Some(change(value));
+                }
                 // Only an `Entry` gives the stored key together with a mutable value.
                 let mut other_form = None;
                 let value = if is_plain::<K>() {
@@ -205,6 +219,67 @@ macro_rules! map {
                 }
                 self.end_change();
                 Some(result)
+            }
+
+            /// As [`update`](Self::update), with a borrowed form of the key, such as a `&str`.
+            pub fn update_by<Q: $($key)+ + ?Sized, R>(
+                &mut self,
+                key: &Q,
+                change: impl FnOnce(&mut V) -> R,
+            ) -> Option<R> where K: Borrow<Q> {
+                let key = self.entries.get_key_value(key)?.0.clone();
+                self.update(&key, change)
+            }
+
+            /// As [`remove`](Self::remove), with a borrowed form of the key, such as a `&str`.
+            pub fn remove_by<Q: $($key)+ + ?Sized>(&mut self, key: &Q) -> Option<V> where K: Borrow<Q> {
+                let key = self.entries.get_key_value(key)?.0.clone();
+                self.remove(&key)
+            }
+
+            /// The value of `key`, if it is large and this transaction has saved it already.
+            #[inline(always)]
+            fn changed_again(&mut self, key: &K) -> Option<&mut V> {
+                if is_large::<V>() && !self.undo.is_empty() { self.unhash(key) } else { None }
+            }
+
+            #[inline(never)]
+            fn unhash(&mut self, key: &K) -> Option<&mut V> {
+                let (stored, value) = self.entries.get_key_value(key)?;
+                let place = self.repeats.place(&self.undo, key)?;
+                if differ(key, stored) {
+                    // The drift depends on each single change.
+                    if self.repeats.unmark(key) {
+                        self.add_hash(key);
+                    }
+                    return None;
+                }
+                if self.repeats.mark(key) {
+                    let before = hash_now(&self.undo, self.last_hash, stored, value);
+                    self.hash = self.hash.wrapping_sub(before);
+                    self.pending.reopen(place);
+                }
+                self.end_change();
+                self.entries.get_mut(key)
+            }
+
+            /// Adds an entry that was unhashed to the map's hash.
+            fn add_hash(&mut self, key: &K) {
+                let Some(entry) = self.entries.get_key_value(key) else { return };
+                let hash = self.pending.hash(&entry);
+                self.hash = self.hash.wrapping_add(hash);
+                if self.undo.last().is_some_and(|(changed, _)| changed == key) {
+                    self.last_hash = hash;
+                }
+            }
+
+            #[inline(always)]
+            fn hash_repeats(&mut self) {
+                if is_large::<V>() && self.repeats.has_unhashed() {
+                    while let Some(key) = self.repeats.pop() {
+                        self.add_hash(&key);
+                    }
+                }
             }
 
             /// Ends a change. From feature level 5, the hash then covers only what is stored.
@@ -262,11 +337,16 @@ macro_rules! map {
                 if !self.entries.is_empty() {
                     self.cleared.push(self.undo.len(), self.entries.take());
                 }
+                self.repeats.unmark_all();
                 (self.hash, self.drift, self.is_touched) = (0, 0, true);
             }
 
             #[inline]
             fn commit(&mut self) {
+                if is_large::<V>() {
+                    self.hash_repeats();
+                    self.repeats.forget_places();
+                }
                 self.cleared.keep(&mut self.undo);
                 self.kept_hash = self.hash;
                 if !is_plain::<K>() || !is_plain::<V>() {
@@ -282,6 +362,7 @@ macro_rules! map {
                 if !is_plain::<K>() && self.drift != 0 && review.is_enforced() {
                     self.drift = 0;
                 }
+                self.hash_repeats();
                 let changes = self.pending.take::<K, V, _>(&self.undo, review);
                 let mut entries = changes.iter().filter_map(|it| self.entries.get_key_value(&it.0));
                 entries.try_for_each(|entry| check::<(K, V)>(&entry))
@@ -315,6 +396,10 @@ macro_rules! map {
                     }
                 }
                 trim(&mut self.undo);
+                if is_large::<V>() {
+                    self.repeats.unmark_all();
+                    self.repeats.forget_places();
+                }
                 (self.hash, self.drift) = (self.kept_hash, self.kept_drift);
                 self.pending.reset();
             }
@@ -327,7 +412,13 @@ macro_rules! map {
                 self.entries.is_empty()
             }
             fn state_hash(&self) -> u64 {
-                if is_plain::<K>() { self.hash } else { self.hash.wrapping_add(self.drift) }
+                let mut sum = self.hash;
+                // A service may ask in the middle of a transaction.
+                if is_large::<V>() && self.repeats.has_unhashed() {
+                    let entries = self.repeats.unhashed().filter_map(|key| self.entries.get_key_value(key));
+                    sum = entries.fold(sum, |sum, entry| sum.wrapping_add(hash(&entry)));
+                }
+                if is_plain::<K>() { sum } else { sum.wrapping_add(self.drift) }
             }
             fn state_shape(types: &mut Types, _: Option<&Self>) -> Shape {
                 Shape::Map(types.stored::<K>().into(), types.stored::<V>().into())
@@ -341,6 +432,7 @@ macro_rules! map {
             }
             fn restore(&mut self, reader: Option<&mut dyn Read>) -> io::Result<()> {
                 (self.undo, self.cleared) = (Vec::new(), Cleared::default());
+                self.repeats = Repeats::default();
                 self.entries.release();
                 let read = reader.map_or(Ok(()), |reader| {
                     let mut decoder = Decoder::of::<Vec<(K, V)>>(reader)?;

@@ -56,6 +56,7 @@ mod map;
 mod message;
 mod nesting;
 mod queue;
+mod repeats;
 mod review;
 pub mod schema;
 mod since;

@@ -93,6 +93,11 @@ impl Pending {
         hash
     }
 
+    /// The value of the change at `place` has changed again.
+    pub(super) fn reopen(&mut self, place: usize) {
+        self.reviewed = self.reviewed.min(place);
+    }
+
     /// The undo log has been emptied.
     #[inline]
     pub(super) fn reset(&mut self) {
