@@ -55,6 +55,12 @@ pub fn automatic(node: NodeId, drawn: u32) -> u32 {
     chosen(node, Timestamp(0), drawn)
 }
 
+/// Whether `generation` has the form that [`automatic`] gives it on `node`.
+#[must_use]
+pub fn is_automatic(node: NodeId, generation: Generation) -> bool {
+    may_be_forced_on(node, generation) && generation.random / NODE_BASE < UNTIMED_TICKS
+}
+
 /// Whether `generation` can have been forced on `node`. This also holds for those of older releases.
 #[must_use]
 pub fn may_be_forced_on(node: NodeId, generation: Generation) -> bool {

@@ -17,6 +17,7 @@
 //! * The core does not change its log between `CoreToSync::Cut` and `SyncToCore::CutDone`.
 //! * The core sends a new member list before it handles another `ControlToCore` request.
 
+pub mod calls;
 mod counters;
 mod durability;
 mod members;

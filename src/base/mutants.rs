@@ -257,6 +257,8 @@ pub enum Mutant {
     BootstrapFromCopy,
     /// A node does not store that it waits for an operator.
     ForgetWait,
+    /// A history that may have lost entries makes its calls at once.
+    CallAfterLoss,
 }
 
 impl Mutant {
@@ -392,6 +394,7 @@ impl Mutant {
         (Self::NameWithoutFence, "name-without-fence", &["fenced"]),
         (Self::BootstrapFromCopy, "bootstrap-from-copy", &["accepted_loss"]),
         (Self::ForgetWait, "forget-wait", &["one_history"]),
+        (Self::CallAfterLoss, "call-after-loss", &["one_key"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

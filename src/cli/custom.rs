@@ -90,12 +90,14 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     where
         S: Machine,
     {
-        Self { handler: Some(Box::new(move |_, events| calls.start(events))), ..self }
+        let start = Box::new(move |_, events| calls.start(events));
+        Self { handler: Some(NewHandler { start, makes_calls: true }), ..self }
     }
 
     /// Like [`Program::calls`], for the result of [`Calls::raw`].
     pub fn raw_calls(self, calls: Calls<Box<[u8]>, Vec<u8>>) -> Self {
-        Self { handler: Some(Box::new(move |_, events| calls.start(events))), ..self }
+        let start = Box::new(move |_, events| calls.start(events));
+        Self { handler: Some(NewHandler { start, makes_calls: true }), ..self }
     }
 
     /// Gives the handler's client an identity. It is anonymous otherwise.
@@ -107,11 +109,12 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     #[must_use = "return it from `main`"]
     pub fn main(self) -> ExitCode {
         let Self { factory, handler, credential_file } = self;
-        let handler = handler.map(|new| -> NewHandler {
-            Box::new(move |mut config: ClientConfig, events| {
+        let handler = handler.map(|NewHandler { start, makes_calls }| NewHandler {
+            makes_calls,
+            start: Box::new(move |mut config: ClientConfig, events| {
                 (config.name, config.credential_file) = ("events".to_owned(), credential_file);
-                new(config, events)
-            })
+                start(config, events)
+            }),
         });
         super::program::set_custom();
         super::run(&|_: &GroupSettings| factory(), handler, &|| {
@@ -131,6 +134,6 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
             };
             handle_in_order(handle, events)
         };
-        Self { handler: Some(Box::new(new)), ..self }
+        Self { handler: Some(NewHandler { start: Box::new(new), makes_calls: false }), ..self }
     }
 }

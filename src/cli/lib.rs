@@ -33,8 +33,8 @@ pub use quorate_tools::failure;
 
 use self::cluster::service_events::NewHandler;
 use self::cluster::{
-    config, doctor, health, init, members, node, readdress, recover, rejoin, restart, set, site,
-    skip, status, stop, transfer, upgrade,
+    calls, config, doctor, health, init, members, node, readdress, recover, rejoin, restart, set,
+    site, skip, status, stop, transfer, upgrade,
 };
 use self::data::codec::Codec;
 use self::data::{
@@ -66,7 +66,7 @@ const GROUPS: Groups = &[
     ("Maintain", &["restart", "transfer", "step-down", "upgrade", "snapshot", "skip", "fix"]),
     ("Read the log", &["trace", "log", "tail", "replay", "schema"]),
     ("Measure latency", &["slow", "drive", "report"]),
-    ("Recover", &["backup", "recover", "rejoin", "drill"]),
+    ("Recover", &["backup", "recover", "rejoin", "calls", "drill"]),
     ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
@@ -103,6 +103,7 @@ enum Command {
     SetAside(set_aside::Args),
     Recover(recover::Args),
     Rejoin(rejoin::Args),
+    Calls(calls::Args),
     #[command(subcommand)]
     Drill(drill::Args),
     Status(status::Args),
@@ -223,6 +224,7 @@ fn run(
         Command::Site(args) => site::run(&args),
         Command::Readdress(args) => readdress::run(&args),
         Command::Upgrade(args) => upgrade::run(&args),
+        Command::Calls(args) => calls::run(&args, own_service()),
         Command::Fix(args) => fix::run(&args, own_service()),
         Command::Location(args) => location::run(&args),
         Command::Edge(args) => agent::run(&args),

@@ -178,6 +178,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let (failures, given_up) = outlet.failures();
             words.event_failures.store(failures, Relaxed);
             words.calls_given_up.store(given_up, Relaxed);
+            let held = if outlet.expects_results() { effects.outbox.held() } else { 0 };
+            words.calls_held.store(held, Relaxed);
+            words.events_backlogged.store(self.has_event_backlog().into(), Relaxed);
         }
     }
 

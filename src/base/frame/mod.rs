@@ -18,6 +18,7 @@ pub mod crc;
 pub mod entry_id;
 pub mod fix_operation;
 mod header;
+pub mod held_calls;
 pub mod holder;
 pub mod identities;
 mod kind;

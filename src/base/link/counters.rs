@@ -445,6 +445,10 @@ shared_words! {
     rejected_result,
     /// Its rejection code (core).
     rejected_result_code,
+    /// Calls that wait for an operator after a recovery (core).
+    calls_held,
+    /// 1 while a session or the timers wait for room in the queue of service events (core).
+    events_backlogged,
     ;
     /// A leader's record of each peer; empty on other nodes (core).
     followers: FollowerWords * NODES_MAX,

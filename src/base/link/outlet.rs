@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
+use super::calls::CallChannels;
 use crate::limits::{CALL_RESULT_BYTES_MAX, EVENT_BYTES_MAX, EVENTS_MAX};
 use crate::types::Nanos;
 
@@ -36,11 +37,39 @@ const GRACE_MAX: Duration = Duration::from_secs(60);
 /// Every delivery of an event has the same key, on any node and after any recovery. Other events
 /// have other keys, even in another cluster, or if a restore has reused the event's number. The
 /// exception is an event that was emitted below feature level 6. It shares its key with an event
-/// of the same number, bytes and cluster id.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+/// of the same number, bytes and cluster id. A service can also choose an event's key itself.
+#[derive(Clone, Copy, Debug)]
 pub struct EventKey {
-    origin: u64,
+    value: u128,
+    /// Comparisons ignore it, because a service's own key can return under another number.
     number: u64,
+}
+
+impl PartialEq for EventKey {
+    fn eq(&self, other: &Self) -> bool {
+        self.value == other.value
+    }
+}
+
+impl Eq for EventKey {}
+
+impl PartialOrd for EventKey {
+    fn partial_cmp(&self, other: &Self) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for EventKey {
+    fn cmp(&self, other: &Self) -> core::cmp::Ordering {
+        self.value.cmp(&other.value)
+    }
+}
+
+impl core::hash::Hash for EventKey {
+    fn hash<H: core::hash::Hasher>(&self, state: &mut H) {
+        state.write_u64((self.value >> 64) as u64);
+        state.write_u64(self.value as u64);
+    }
 }
 
 impl EventKey {
@@ -48,8 +77,16 @@ impl EventKey {
     #[doc(hidden)]
     #[must_use]
     pub const fn new(origin: u64, number: u64) -> Self {
-        Self { origin, number }
+        Self { value: (origin as u128) << 64 | number as u128, number }
     }
+
+    /// The key that the service has chosen for the event `number`.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn chosen(value: u128, number: u64) -> Self {
+        Self { value, number }
+    }
+
     /// The event's [number](ServiceEvent::number).
     #[must_use]
     pub const fn number(self) -> u64 {
@@ -58,7 +95,7 @@ impl EventKey {
     /// The key as one number.
     #[must_use]
     pub fn to_u128(self) -> u128 {
-        u128::from(self.origin) << 64 | u128::from(self.number)
+        self.value
     }
 }
 
@@ -78,7 +115,9 @@ pub struct ServiceEvent {
 
 impl ServiceEvent {
     /// Copies the event. Events are never longer than [`EVENT_BYTES_MAX`].
-    fn new(key: EventKey, event: &[u8]) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(key: EventKey, event: &[u8]) -> Self {
         let length = event.len().min(EVENT_BYTES_MAX);
         let mut bytes = [0; EVENT_BYTES_MAX];
         bytes[..length].copy_from_slice(&event[..length]);
@@ -108,9 +147,16 @@ pub struct Delivery {
     restarts: u64,
     round: u64,
     number: u64,
+    is_held: bool,
 }
 
 impl Delivery {
+    /// Whether no call may be made for the event. A later round brings it again if an operator releases it.
+    #[must_use]
+    pub const fn is_held(self) -> bool {
+        self.is_held
+    }
+
     #[must_use]
     pub const fn round(self) -> u64 {
         self.round
@@ -182,6 +228,7 @@ impl Consumer {
 pub struct EventSender {
     to: Sender<(Delivery, ServiceEvent)>,
     results: Receiver<CallResult>,
+    operator: CallChannels,
     consumer: Arc<Consumer>,
 }
 
@@ -199,7 +246,12 @@ pub fn outlet() -> (EventSender, EventReceiver) {
     let ((to, from), results) = (bounded(DEPTH), bounded(RESULTS_DEPTH));
     let consumer = Arc::new(Consumer { grace_ns: GRACE_NS.into(), ..Consumer::default() });
     (
-        EventSender { to, results: results.1, consumer: Arc::clone(&consumer) },
+        EventSender {
+            to,
+            results: results.1,
+            operator: CallChannels::new(),
+            consumer: Arc::clone(&consumer),
+        },
         EventReceiver { from, results: results.0, consumer },
     )
 }
@@ -207,11 +259,17 @@ pub fn outlet() -> (EventSender, EventReceiver) {
 impl EventSender {
     /// Sends an event to the consumer. Returns whether the channel had room.
     #[allow(clippy::must_use_candidate)] // called for its effect
-    pub fn hand_out(&self, round: u64, key: EventKey, event: &[u8]) -> bool {
+    pub fn hand_out(&self, round: u64, key: EventKey, event: &[u8], is_held: bool) -> bool {
         let restarts = self.consumer.restarts.load(Relaxed);
-        let delivery = Delivery { restarts, round, number: key.number };
+        let delivery = Delivery { restarts, round, number: key.number, is_held };
         self.to.try_send((delivery, ServiceEvent::new(key, event))).is_ok()
     }
+    #[inline]
+    #[must_use]
+    pub fn operator(&self) -> &CallChannels {
+        &self.operator
+    }
+
     /// Returns the next result for an event of this run of the node.
     #[must_use]
     pub fn next_result(&self) -> Option<CallResult> {
@@ -428,7 +486,7 @@ mod tests {
     use super::*;
 
     fn send(outlet: &EventSender, number: u64) {
-        assert!(outlet.hand_out(outlet.round(), EventKey::new(1, number), b"event"));
+        assert!(outlet.hand_out(outlet.round(), EventKey::new(1, number), b"event", false));
     }
 
     #[test]

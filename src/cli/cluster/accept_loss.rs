@@ -7,6 +7,7 @@ use quorate_host::config::Settings;
 use quorate_io::net::peer::Peer;
 use quorate_journal::recovery::AcceptedLoss;
 use quorate_runtime::Host;
+use quorate_runtime::admin::calls::HOLD_NOTICE;
 use quorate_runtime::node::recovery::accept_loss::{accept, plan};
 use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
@@ -68,7 +69,8 @@ fn describe(out: &mut dyn Write, loss: &AcceptedLoss) -> io::Result<()> {
             "\nThe state loses no command. The segments are saved in quarantine/."
         );
     }
-    writeln!(out, "lost      every later entry; their number is unknown\n")?;
+    writeln!(out, "lost      every later entry; their number is unknown")?;
+    writeln!(out, "holds     {HOLD_NOTICE}\n")?;
     writeln!(out, "Clients may have had replies for the lost entries.")?;
     writeln!(out, "What is left of them is saved in quarantine/.")
 }

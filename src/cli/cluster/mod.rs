@@ -1,6 +1,7 @@
 //! Subcommands that create, run, inspect and change a cluster.
 
 mod accept_loss;
+pub(crate) mod calls;
 mod client_file;
 pub(crate) mod config;
 pub(crate) mod config_files;

@@ -29,8 +29,15 @@ const WINDOW: (usize, usize) = (2, 64 * 1024);
 /// A line that stays unread for longer than this shrinks the window.
 const READ_DELAY: Duration = Duration::from_millis(200);
 
-/// Starts the program's threads that consume the events, given the configuration for a client.
-pub(crate) type NewHandler = Box<dyn FnOnce(ClientConfig, EventReceiver) -> io::Result<()>>;
+/// A drill keeps this many of the newest calls open for `calls answer`. More would slow its clients.
+const DRILL_CALLS_MAX: u64 = 8192;
+
+pub(crate) struct NewHandler {
+    /// Starts the program's threads that consume the events, given the configuration for a client.
+    pub(crate) start: Box<dyn FnOnce(ClientConfig, EventReceiver) -> io::Result<()>>,
+    /// The service expects an outcome for each event.
+    pub(crate) makes_calls: bool,
+}
 
 /// Starts the consumer of the events. In a drill, it only appends them to `drill_file`. `service`
 /// supplies the text form, and `has_keys` starts each line with the key in place of the number.
@@ -42,12 +49,23 @@ pub(super) fn start(
     let (outlet, event_receiver) = outlet();
     let line = move |event: &ServiceEvent| line_of(&service, event, has_keys);
     if let Some(mut file) = drill_file {
-        let record = move |event: &ServiceEvent| {
+        let mut record = move |event: &ServiceEvent| {
             file.write_all(line(event).as_bytes()).map_err(|error| error.to_string())
         };
-        handle_in_order(record, event_receiver)?;
-    } else if let Some((start, config)) = handler {
-        start(config, event_receiver)?;
+        if handler.is_some_and(|(handler, _)| handler.makes_calls) {
+            let run = move || {
+                note_calls(&event_receiver, &mut |event| {
+                    if let Err(why) = record(event) {
+                        complain(&format!("cannot write service event {}: {why}", event.number()));
+                    }
+                })
+            };
+            std::thread::Builder::new().name("service-events".to_owned()).spawn(run)?;
+        } else {
+            handle_in_order(record, event_receiver)?;
+        }
+    } else if let Some((handler, config)) = handler {
+        (handler.start)(config, event_receiver)?;
     } else {
         std::thread::Builder::new().name("service-events".to_owned()).spawn(move || {
             if let Err(error) = print(&line, &event_receiver) {
@@ -59,6 +77,22 @@ pub(super) fn start(
         })?;
     }
     Ok(outlet)
+}
+
+/// Passes each event of a drill to `note`, and leaves the newest ones unfinished.
+fn note_calls(events: &EventReceiver, note: &mut dyn FnMut(&ServiceEvent)) {
+    let mut noted = 0;
+    loop {
+        match events.receive(IDLE) {
+            Ok((_, event)) if event.number() > noted => {
+                note(&event);
+                noted = event.number();
+                events.taken_through(noted.saturating_sub(DRILL_CALLS_MAX));
+            }
+            Ok(_) | Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+    }
 }
 
 /// An event as `NUMBER TEXT` or `KEY TEXT`, with a line end.

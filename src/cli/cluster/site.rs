@@ -9,6 +9,7 @@ use quorate_base::frame::members::sites::SiteName;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::text::escape;
 use quorate_host::config::units;
+use quorate_runtime::admin::calls::HOLD_NOTICE;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::response::OfferedPlan;
@@ -293,7 +294,8 @@ fn show(out: &mut dyn Write, site: &Site, plan: &Plan) -> io::Result<()> {
         out,
         "Site {name} would become the active site, led by node {}.\n\n\
          kept      the newest log of the nodes that answer, up to entry {entry}\n\
-         lost      later entries: at worst, every command and revocation acknowledged since {time}\n",
+         lost      later entries: at worst, every command and revocation acknowledged since {time}\n\
+         holds     {HOLD_NOTICE}\n",
         plan.node
     )?;
     for member in plan.members.iter().filter(|member| member.node != plan.node) {

@@ -538,6 +538,12 @@ catalogue! {
     1511 EVENTS_INTERRUPTED Warning
         "A leader handed over or stopped while service events were under way. The next leader delivers them again."
         "Shorten the handler's timeouts, or raise `finish_within`.",
+    1512 EVENT_BACKLOG Warning
+        "For 5 s, sessions or timers with many unfinished service events have had to wait for the handler. Repeated each minute."
+        "Check the system that the handler calls, or raise `concurrency`.",
+    1513 CALLS_HELD Error
+        "A recovery may have lost entries, so calls wait for an operator. Repeated each minute."
+        "Compare `quorate calls list` with the other system, and answer, drop or release each call.",
     1540 FIX_LOGGED_ON Info
         "A counterparty logged on. FIX events appear only on a gateway's stderr."
         "",

@@ -278,6 +278,19 @@ impl<'a> Context<'a> {
     /// [`Rejection::EVENTS_FULL`] or [`Rejection::EVENT_TOO_LONG`].
     pub fn emit(&self, event: &[u8]) -> Result<u64, Rejection> {
         let effects = self.effects.ok_or(Rejection::EVENTS_FULL)?;
-        effects.borrow_mut().outbox.emit(event)
+        effects.borrow_mut().outbox.emit_from(self.session, None, event)
+    }
+
+    /// Like [`Context::emit`], with `key` as the event's idempotency key. Its call is not held after
+    /// a recovery, so the key must name the same action in every history. An id that the client has
+    /// chosen does, and a counter in the state does not.
+    ///
+    /// Below feature level 7, the event gets an ordinary key instead.
+    ///
+    /// # Errors
+    /// As [`Context::emit`].
+    pub fn emit_with_key(&self, key: u128, event: &[u8]) -> Result<u64, Rejection> {
+        let effects = self.effects.ok_or(Rejection::EVENTS_FULL)?;
+        effects.borrow_mut().outbox.emit_from(self.session, Some(key), event)
     }
 }

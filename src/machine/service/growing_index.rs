@@ -10,7 +10,7 @@ use super::hash::mix;
 const NONE: u32 = u32::MAX;
 
 #[derive(Clone, Debug)]
-pub(super) struct GrowingIndex {
+pub(crate) struct GrowingIndex {
     /// The first node of each chain. There is at least one bucket, and at least one for each node.
     buckets: Vec<u32>,
     nodes: Vec<Node>,
@@ -26,21 +26,21 @@ struct Node {
 }
 
 impl GrowingIndex {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { buckets: vec![NONE], nodes: Vec::new(), vacant: NONE }
     }
 
     /// Reserves untouched memory for `keys` in all. Up to that many, no other method allocates.
-    pub(super) fn reserve(&mut self, keys: usize) {
+    pub(crate) fn reserve(&mut self, keys: usize) {
         self.buckets.reserve_exact(keys.saturating_sub(self.buckets.len()));
         self.nodes.reserve_exact(keys.saturating_sub(self.nodes.len()));
     }
 
-    pub(super) fn get(&self, key: u64) -> Option<u32> {
+    pub(crate) fn get(&self, key: u64) -> Option<u32> {
         self.find(key).map(|(_, at)| self.nodes[at].value)
     }
 
-    pub(super) fn set(&mut self, key: u64, value: u32) {
+    pub(crate) fn set(&mut self, key: u64, value: u32) {
         if let Some((_, at)) = self.find(key) {
             self.nodes[at].value = value;
             return;
@@ -57,7 +57,7 @@ impl GrowingIndex {
         }
     }
 
-    pub(super) fn remove(&mut self, key: u64) -> Option<u32> {
+    pub(crate) fn remove(&mut self, key: u64) -> Option<u32> {
         let (before, at) = self.find(key)?;
         let Node { value, next, .. } = self.nodes[at];
         if let Some(before) = self.nodes.get_mut(before as usize) {
@@ -71,7 +71,7 @@ impl GrowingIndex {
     }
 
     /// Removes all keys, in constant time.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.nodes.clear();
         self.buckets.truncate(1);
         (self.buckets[0], self.vacant) = (NONE, NONE);

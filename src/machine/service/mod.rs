@@ -13,7 +13,7 @@ pub mod describe;
 pub mod effects;
 #[doc(hidden)]
 pub mod fix_acceptor;
-mod growing_index;
+pub(crate) mod growing_index;
 #[doc(hidden)]
 pub mod hash;
 #[doc(hidden)]
@@ -146,7 +146,8 @@ pub trait Service: Send {
     ///
     /// # Errors
     /// A [`Rejection`] rolls the transaction back. The timer fires again after [`TIMER_RETRY_NS`];
-    /// if it keeps failing, nodes report Q-1501.
+    /// if it keeps failing, nodes report Q-1501. From feature level 7, a timer that fails with
+    /// [`Rejection::EVENTS_FULL`] keeps its place instead, and fires when the queue has room.
     fn timer(&mut self, _context: &Context<'_>, _id: u64) -> Result<(), Rejection> {
         Ok(())
     }

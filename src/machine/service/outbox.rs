@@ -4,16 +4,21 @@
 //! acknowledgement finishes all events up to a number. From feature level 6, the result of a call
 //! finishes one event, in any order.
 
+mod hold;
+mod senders;
+
 use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 
+use self::hold::Standing;
+use self::senders::Senders;
 use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
 use super::schema::TypeRules;
 use quorate_base::limits::{EVENT_BYTES_MAX, EVENTS_MAX, RAISED_EVENTS_MAX};
 use quorate_base::link::EventKey;
-use quorate_base::types::GroupId;
+use quorate_base::types::{GroupId, SessionId};
 
 /// One event.
 #[derive(Clone, Copy, Debug)]
@@ -21,13 +26,23 @@ pub(crate) struct Slot {
     number: u64,
     /// The id of the term in which it was emitted; 0 below feature level 6.
     origin: u64,
+    standing: Standing,
+    /// The session whose entry emitted it, unless it was restored from a snapshot. Not replicated.
+    sender: SessionId,
     length: u16,
     bytes: [u8; EVENT_BYTES_MAX],
 }
 
 impl Slot {
     fn zeroed(number: u64, origin: u64, length: usize) -> Self {
-        Self { number, origin, length: length as u16, bytes: [0; EVENT_BYTES_MAX] }
+        Self {
+            number,
+            origin,
+            standing: Standing::Free,
+            sender: senders::UNKNOWN,
+            length: length as u16,
+            bytes: [0; EVENT_BYTES_MAX],
+        }
     }
     fn bytes(&self) -> &[u8] {
         &self.bytes[..usize::from(self.length)]
@@ -50,6 +65,13 @@ pub struct Outbox {
     limit: usize,
     /// Feature level 6 is in force.
     takes_results: bool,
+    /// Feature level 7 is in force.
+    can_hold: bool,
+    /// New events without a key of their own are held.
+    is_holding: bool,
+    /// How many of `slots` are held.
+    held: u64,
+    senders: Senders,
     /// The [`Slot::origin`] of new events.
     origin: u64,
     /// Identifies the set of all events that a result has finished.
@@ -80,7 +102,9 @@ impl Clone for Outbox {
     fn clone(&self) -> Self {
         let mut slots = VecDeque::with_capacity(limit(self.base_max, true));
         slots.extend(&self.slots);
-        Self { slots, type_rules: self.type_rules.clone(), ..*self }
+        let mut senders = self.senders.clone();
+        senders.reserve(limit(self.base_max, true));
+        Self { slots, senders, type_rules: self.type_rules.clone(), ..*self }
     }
 }
 
@@ -100,6 +124,10 @@ impl Outbox {
             base_max: events_max,
             limit: events_max,
             takes_results: false,
+            can_hold: false,
+            is_holding: false,
+            held: 0,
+            senders: Senders::new(limit(events_max, true)),
             origin: 0,
             finished: 0,
             rejected: None,
@@ -151,6 +179,10 @@ impl Outbox {
     #[must_use]
     pub fn event_after(&self, number: u64, group: GroupId) -> Option<(u64, EventKey, &[u8])> {
         let slot = self.slots.get(self.index_after(number))?;
+        if let Standing::Keyed(key) = slot.standing {
+            let key = EventKey::chosen(u128::from_le_bytes(key), slot.number);
+            return Some((slot.number, key, slot.bytes()));
+        }
         let origin = match slot.origin {
             // Older images have no origins, and every node must find the same key.
             0 => Fingerprint::new(group.0).bytes(slot.bytes()).finish(),
@@ -161,6 +193,7 @@ impl Outbox {
     /// Removes one event, and returns it unless it was finished before.
     pub(crate) fn finish(&mut self, number: u64) -> Option<Slot> {
         let slot = self.slots.remove(self.index_of(number)?)?;
+        self.uncount(&slot);
         self.finished ^= slot.mark();
         if self.slots.is_empty() {
             self.slots.clear(); // returns to the start of the memory
@@ -170,8 +203,37 @@ impl Outbox {
     /// Undoes [`Outbox::finish`].
     pub(crate) fn reopen(&mut self, slot: &Slot) {
         self.slots.insert(self.index_after(slot.number), *slot);
+        self.count(slot);
         self.finished ^= slot.mark();
     }
+    fn count(&mut self, slot: &Slot) {
+        self.senders.add(slot.sender);
+        self.held += u64::from(slot.standing == Standing::Held);
+    }
+
+    fn uncount(&mut self, slot: &Slot) {
+        self.senders.remove(slot.sender);
+        self.held -= u64::from(slot.standing == Standing::Held);
+    }
+
+    fn remove(&mut self, indexes: core::ops::Range<usize>) {
+        for slot in self.slots.drain(indexes) {
+            self.senders.remove(slot.sender);
+            self.held -= u64::from(slot.standing == Standing::Held);
+        }
+        if self.slots.is_empty() {
+            // This returns to the start of the memory, so that little of it is ever touched.
+            self.slots.clear();
+        }
+    }
+
+    /// The unfinished events that `session` has emitted. Timers and results have the session 0.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_from(&self, session: SessionId) -> u64 {
+        self.senders.count(session).into()
+    }
+
     pub(crate) fn count_rejected(&mut self, number: u64, why: Rejection) {
         self.rejected = Some((self.rejected.map_or(1, |(count, ..)| count + 1), number, why));
     }
@@ -196,6 +258,16 @@ impl Outbox {
     /// # Errors
     /// [`Rejection::EVENTS_FULL`] when nobody takes them, [`Rejection::EVENT_TOO_LONG`].
     pub fn emit(&mut self, bytes: &[u8]) -> Result<u64, Rejection> {
+        self.emit_from(SessionId(0), None, bytes)
+    }
+
+    /// The service's own `key` counts from feature level 7, because older images cannot store it.
+    pub(crate) fn emit_from(
+        &mut self,
+        sender: SessionId,
+        key: Option<u128>,
+        bytes: &[u8],
+    ) -> Result<u64, Rejection> {
         if bytes.len() > EVENT_BYTES_MAX {
             return Err(Rejection::EVENT_TOO_LONG);
         }
@@ -206,6 +278,14 @@ impl Outbox {
         self.burst = self.burst.max(self.last - self.before.0);
         let mut slot = Slot::zeroed(self.last, self.origin, bytes.len());
         slot.bytes[..bytes.len()].copy_from_slice(bytes);
+        slot.sender = sender;
+        if let Some(key) = key.filter(|_| self.can_hold).map(u128::to_le_bytes) {
+            slot.standing = Standing::Keyed(key);
+            self.hash = Fingerprint::new(self.hash).bytes(&key).finish();
+        } else if self.is_holding {
+            slot.standing = Standing::Held;
+        }
+        self.count(&slot);
         self.slots.push_back(slot);
         self.hash = Fingerprint::new(self.hash).word(self.last).bytes(bytes).finish();
         Ok(self.last)
@@ -220,14 +300,9 @@ impl Outbox {
     }
     /// Everything through `number` was delivered; never more than there is, never back.
     pub fn delivered(&mut self, number: u64) {
-        let count = self.index_after(number);
-        if count == self.slots.len() {
-            // This also returns to the start of the memory, so that little of it is ever touched.
-            self.slots.clear();
-        } else {
-            self.slots.drain(..count);
-        }
+        self.remove(0..self.index_after(number));
     }
+
     /// A unit begins.
     #[inline]
     pub fn begin(&mut self) {
@@ -235,17 +310,18 @@ impl Outbox {
     }
     /// The unit leaves no trace.
     pub fn roll_back(&mut self) {
-        self.slots.truncate(self.index_after(self.before.0));
+        self.remove(self.index_after(self.before.0)..self.slots.len());
         (self.last, self.hash) = self.before;
     }
     /// Fingerprint of it.
     #[must_use]
     pub fn state_hash(&self) -> u64 {
-        Fingerprint::new(self.hash ^ self.finished).word(self.cursor()).word(self.last).finish()
+        let hash = Fingerprint::new(self.hash ^ self.finished).word(self.cursor()).word(self.last);
+        if self.is_holding { hash.word(self.held).finish() } else { hash.finish() }
     }
     /// Writes `events_max u64 | event_bytes_max u64 | cursor u64 | last u64 | hash u64 | each since the cursor: length u64,
     /// bytes`. From feature level 6, `origin u64 | finished u64 | count u64` follow the hash, and each unfinished event starts
-    /// with `number u64 | origin u64`.
+    /// with `number u64 | origin u64`. From level 7, the hold follows the events.
     ///
     /// # Errors
     /// The writer's.
@@ -262,6 +338,9 @@ impl Outbox {
             write_words(writer, &[slot.length.into()])?;
             writer.write_all(slot.bytes())?;
         }
+        if self.can_hold {
+            self.snapshot_hold(writer)?;
+        }
         Ok(())
     }
     /// Replaces all of it by what [`Outbox::snapshot`] wrote.
@@ -277,7 +356,8 @@ impl Outbox {
             if self.takes_results { read_words(reader)? } else { [0, 0, last - cursor] };
         require(count <= self.capacity().min(last - cursor), "event cursor", cursor)?;
         (self.last, self.hash, self.origin, self.finished) = (last, hash, origin, finished);
-        self.slots.clear();
+        self.remove(0..self.slots.len());
+        self.is_holding = false;
         let mut previous = cursor;
         for _ in 0..count {
             let [number, origin] =
@@ -291,6 +371,9 @@ impl Outbox {
             self.slots.push_back(slot);
         }
         require(self.cursor() == cursor, "event cursor", cursor)?;
+        if self.can_hold {
+            self.restore_hold(reader)?;
+        }
         self.begin();
         Ok(())
     }

@@ -26,7 +26,7 @@ pub struct Timer {
 }
 
 impl Timer {
-    fn rank(&self) -> (Timestamp, u64) {
+    pub(crate) fn rank(&self) -> (Timestamp, u64) {
         (self.due, self.schedule)
     }
     fn fingerprint(&self) -> u64 {

@@ -7,6 +7,7 @@ mod commands;
 mod fix_operations;
 mod limits;
 mod results;
+mod timers;
 
 use core::cell::{Ref, RefCell};
 use std::io::{self, Read, Write};
@@ -15,6 +16,7 @@ use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
 pub use self::commands::{Pace, Reach};
 use self::limits::Limits;
+use self::timers::Waiting;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
 use super::replies::Answer;
@@ -31,13 +33,13 @@ use crate::service::schema::{
     BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
 };
 use crate::service::schema::{LEVEL_6_ANSWER, LEVEL_6_QUERY, SERVICE_ANSWER, SERVICE_QUERY};
-use crate::service::timers::TIMER_RETRY_NS;
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
 };
 use quorate_base::frame::capacity::{LimitId, PerLimit};
 use quorate_base::frame::controls::{GroupControl, InForce, Who};
 use quorate_base::frame::fix_operation::Operation;
+use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Change, SessionCredential};
 use quorate_base::frame::levels::{
@@ -50,9 +52,7 @@ use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::{LIST_IMAGE, ListImage, MemberList};
 use quorate_base::frame::order::strict_order_in;
 use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
-use quorate_base::frame::payload::{
-    GroupSetting, SessionClose, SessionOpen, TermStart, TimerFired,
-};
+use quorate_base::frame::payload::{GroupSetting, SessionClose, SessionOpen, TermStart};
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::{ApplyStop, SETTING_SERVICE_VERSION, VersionRange};
@@ -248,6 +248,7 @@ pub struct State<S> {
     /// Not in snapshots or the state hash: it is known before the entries that say so are applied.
     skipped: Skipped,
     timer_failures: TimerFailures,
+    waiting_timer: Waiting,
     /// Room for the longest reply, for those that no session keeps.
     scratch: Box<[u8]>,
     /// The length of the last applied command's reply.
@@ -288,6 +289,7 @@ impl<S: Service> State<S> {
             stopped: None,
             skipped: Skipped::default(),
             timer_failures: TimerFailures::default(),
+            waiting_timer: Waiting::NONE,
             scratch: vec![0; limits.reply_bytes_max].into_boxed_slice(),
             reply_bytes: 0,
             run_next: Default::default(),
@@ -322,6 +324,7 @@ impl<S: Service> State<S> {
             stopped: self.stopped,
             skipped: self.skipped,
             timer_failures: self.timer_failures,
+            waiting_timer: self.waiting_timer,
             scratch: self.scratch,
             reply_bytes: self.reply_bytes,
             run_next: self.run_next,
@@ -388,6 +391,7 @@ impl<S: Service> State<S> {
         effects.timers.use_raised_limits(self.feature_level >= LEVEL_4);
         effects.outbox.use_raised_limit(self.feature_level >= LEVEL_5);
         effects.outbox.use_results(self.feature_level >= LEVEL_6);
+        effects.outbox.use_holds(self.feature_level >= LEVEL_7);
     }
     /// See `Outbox::take_burst`.
     pub fn take_event_burst(&mut self) -> u64 {
@@ -704,11 +708,12 @@ impl<S: Service> State<S> {
         if self.limits.hash != 0 {
             hash = hash.word(self.limits.hash);
         }
-        self.schema.add_to_hash(hash).finish()
+        self.schema.add_to_hash(self.waiting_timer.add_to_hash(hash)).finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
     /// service version u64 | controls | locations | schema (from version 8) | raised limits (from version 10) | sessions |
     /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
+    /// waiting timer (from version 12) |
     /// output and identities (from version 7) | service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
@@ -756,6 +761,9 @@ impl<S: Service> State<S> {
             self.sessions.snapshot_orders(writer)?;
         }
         self.effects.borrow().snapshot(writer)?;
+        if self.feature_level >= LEVEL_7 {
+            self.waiting_timer.snapshot(writer)?;
+        }
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.borrow().snapshot(writer)?;
             if self.feature_level >= LEVEL_4 {
@@ -854,6 +862,8 @@ impl<S: Service> State<S> {
         self.verifier.restored(self.sequence, self.sessions.all_replies());
         self.select_limits_of_effects();
         self.effects.get_mut().restore(reader)?;
+        self.waiting_timer =
+            if self.feature_level >= LEVEL_7 { Waiting::read(reader)? } else { Waiting::NONE };
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().restore(reader)?;
@@ -899,6 +909,11 @@ impl<S: Service> State<S> {
             && let Some(id) = strict_order_in(payload).filter(|id| !self.sessions.is_strict(*id))
         {
             self.sessions.set_order(id, Order::Strict);
+        }
+        if self.feature_level >= LEVEL_7
+            && let Some((decision, _)) = Decision::read(payload)
+        {
+            self.effects.get_mut().outbox.decide(decision);
         }
         let value = setting.value.get();
         if let Some(id) = LimitId::of_key(setting.key.get())
@@ -949,6 +964,7 @@ impl<S: Service> State<S> {
             (start.service_version.get(), Generation::from_u64(start.generation.get()));
         let (entry, uncertain) = (self.stamp(), UncertainTail::read_from_bytes(rest).ok());
         self.output.get_mut().enter_term(term, entry, start, uncertain);
+        self.hold_calls_after_loss(start, uncertain.is_some());
         self.raise_level(start.reserved.get().into(), generation);
         self.schema.start_term();
         if self.sequence.0 == 1
@@ -1065,47 +1081,6 @@ impl<S: Service> State<S> {
     /// Takes a rule out, to prove that this is noticed.
     pub fn plant(&mut self, mutants: Mutants) {
         self.mutants = mutants;
-    }
-    /// A timer fires, if it is the one that is pending, and due.
-    fn fire(&mut self, payload: &[u8], skip: bool) -> Outcome {
-        let Ok((fired, _)) = TimerFired::ref_from_prefix(payload) else {
-            return Outcome::Malformed;
-        };
-        let (id, schedule) = (fired.id.get(), fired.schedule.get());
-        let effects = self.effects.get_mut();
-        let holds = effects.timers.pending(id).is_some_and(|timer| {
-            let early = self.mutants.has(Mutant::FireEarly);
-            timer.schedule == schedule && (timer.due <= self.time || early)
-        });
-        if !holds && !self.mutants.has(Mutant::FireCancelled) {
-            return Outcome::None;
-        }
-        effects.begin();
-        if !self.mutants.has(Mutant::FireTwice) {
-            effects.timers.cancel(id).expect("the first change of a unit has room");
-        }
-        if skip {
-            effects.keep();
-            return Outcome::None;
-        }
-        let context = self.context(SessionId(0), ClientSequence(0));
-        self.service.begin();
-        let fired = self.service.timer(&context.with(&self.effects).publishing(&self.output), id);
-        let effects = self.effects.get_mut();
-        if fired.is_ok() {
-            self.service.keep();
-            effects.keep();
-            return Outcome::TimerFired;
-        }
-        self.service.roll_back();
-        effects.roll_back();
-        self.output.get_mut().roll_back();
-        self.timer_failures.total += 1;
-        self.timer_failures.last = fired.err().map(|why| (id, why));
-        let again = Timestamp(self.time.0.saturating_add(TIMER_RETRY_NS));
-        effects.timers.schedule(id, again).expect("it is pending, so it only moves");
-        self.stop_if_undecided();
-        Outcome::None
     }
 }
 

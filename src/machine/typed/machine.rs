@@ -171,10 +171,23 @@ impl<'a, M: Machine> Cx<'a, M> {
 
     /// Emits an event. See [`Context::emit`].
     pub fn emit(&mut self, event: &M::Event) {
+        self.emit_by(event, Context::emit);
+    }
+
+    /// Emits an event with an idempotency key of the service's own. See [`Context::emit_with_key`].
+    pub fn emit_with_key(&mut self, key: u128, event: &M::Event) {
+        self.emit_by(event, |context, bytes| context.emit_with_key(key, bytes));
+    }
+
+    fn emit_by(
+        &mut self,
+        event: &M::Event,
+        emit: impl FnOnce(&Context<'a>, &[u8]) -> Result<u64, Rejection>,
+    ) {
         let mut buffer = [0; EVENT_BYTES_MAX];
         let mut bytes = Reply::new(&mut buffer);
         let encoded = encode(event, &mut bytes).map_err(|_| Rejection::EVENT_TOO_LONG);
-        self.record(encoded.and_then(|()| self.context.emit(bytes.written())));
+        self.record(encoded.and_then(|()| emit(self.context, bytes.written())));
     }
 
     /// Publishes a message of at most 32 KiB when encoded. See [`Context::publish`]. Subscribers

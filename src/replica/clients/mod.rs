@@ -183,6 +183,8 @@ pub(super) struct Ingress {
     queries: bool,
     /// The client has sent a run, so it understands runs of replies.
     pub(super) packs: bool,
+    /// The session was seen to have unfinished service events.
+    pub(super) has_emitted: bool,
 }
 
 #[derive(Clone, Copy, Debug)]

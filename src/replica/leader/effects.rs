@@ -10,7 +10,7 @@ use crossbeam_channel::Sender;
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::U64;
 
-use super::event_pacer::{EventLoad, EventPacer};
+use super::held_calls::Deciding;
 use crate::core::{Core, Deadlines, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::LEVEL_6;
@@ -33,8 +33,6 @@ const CURSOR_CHECK_NS: u64 = 10 * Nanos::MILLISECOND;
 const NO_ROOM_NS: u64 = Nanos::MILLISECOND;
 /// Maximum events delivered in one duty cycle.
 const EVENTS_OUT_MAX: usize = 1024;
-/// While intake waits for the consumer, the leader checks its acknowledgement this often, ns.
-const HELD_CHECK_NS: u64 = 200 * Nanos::MICROSECOND;
 /// How often an idle leader checks for results, and for the end of a drain, ns.
 const RESULT_CHECK_NS: u64 = Nanos::MILLISECOND;
 
@@ -46,7 +44,7 @@ enum Drain {
     Over,
 }
 
-/// The leader's state for timers and events. Each term resets all but the outlet and the pacing.
+/// The leader's state for timers and events. Each term resets all but the outlet.
 #[derive(Debug, Default)]
 pub(crate) struct Outgoing {
     outlet: Option<EventSender>,
@@ -63,11 +61,7 @@ pub(crate) struct Outgoing {
     timers_end: Position,
     cursor_end: Position,
     cursor_at: Nanos,
-    /// The value of the last cursor entry.
-    cursor: u64,
-    pacer: EventPacer,
-    /// The last sequence number that a request may get, so that its events find room.
-    intake_end: Option<u64>,
+    pub(super) deciding: Option<Deciding>,
     /// When timers or events next need attention.
     pub(crate) due: Deadlines,
 }
@@ -88,12 +82,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut results = core::mem::take(&mut self.as_leader.outgoing.results);
         results.clear();
         let outlet = self.as_leader.outgoing.outlet.take();
-        let (pacer, intake_end) = (
-            core::mem::take(&mut self.as_leader.outgoing.pacer),
-            self.as_leader.outgoing.intake_end,
-        );
-        self.as_leader.outgoing =
-            Outgoing { outlet, results, pacer, intake_end, ..Outgoing::default() };
+        // These were meant for an earlier term, whose event numbers may have been reused.
+        while outlet.as_ref().is_some_and(|it| it.operator().next_request().is_some()) {}
+        self.as_leader.outgoing = Outgoing { outlet, results, ..Outgoing::default() };
     }
 
     /// Starts or continues a drain. Returns whether it is over.
@@ -135,44 +126,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         (self.as_leader.outgoing.drain, self.as_leader.outgoing.successor) = (Drain::None, None);
     }
 
-    /// How many requests may enter the log before the event queue could overflow.
-    #[inline(always)]
-    pub(super) fn event_room(&self) -> u64 {
-        self.as_leader
-            .outgoing
-            .intake_end
-            .map_or(u64::MAX, |end| end.saturating_sub(self.log.tail().sequence.0))
-    }
-
-    /// Updates [`Core::event_room`]. Returns 1 if that lets waiting requests continue.
-    #[inline(never)]
-    fn pace_intake(&mut self, now: Now, opened: bool) -> usize {
-        let Some(taken) = self.as_leader.outgoing.outlet.as_ref().map(EventSender::taken) else {
-            return 0;
-        };
-        let (was_held, burst) = (self.event_room() == 0, self.state.take_event_burst());
-        let effects = self.state.effects();
-        // Results finish events in any order. For the queue's room, only their number matters.
-        let finished = effects.outbox.last() - effects.outbox.waiting();
-        let taken = taken.max(finished);
-        // A cursor entry of an earlier term may have been truncated.
-        let cursor = finished.max(if opened { self.as_leader.outgoing.cursor } else { 0 });
-        let (capacity, last) = (effects.outbox.capacity(), effects.outbox.last());
-        let (applied, appended) = (self.state.sequence().0, self.log.tail().sequence.0);
-        let has_consumer =
-            self.as_leader.outgoing.outlet.as_ref().is_some_and(EventSender::has_consumer);
-        let load =
-            EventLoad { capacity, last, cursor, taken, has_consumer, burst, applied, appended };
-        let budget = self.as_leader.outgoing.pacer.budget(now.at, &load);
-        self.as_leader.outgoing.intake_end = appended.checked_add(budget);
-        if budget == 0 {
-            let (due, check_at) = (&mut self.as_leader.outgoing.due, now.at.plus(HELD_CHECK_NS));
-            due.sharp = Some(due.sharp.map_or(check_at, |at| at.min(check_at)));
-        }
-        usize::from(was_held && budget > 0)
-    }
-
-    /// Fires timers, delivers events and paces intake for one duty cycle. Returns the amount of work.
+    /// Fires timers, delivers events and wakes their senders for one duty cycle. Returns the amount of work.
     pub(crate) fn serve_outgoing(&mut self, now: Now) -> usize {
         let Work::Leader(leading) = &self.work else { return 0 };
         self.as_leader.outgoing.due = Deadlines::default();
@@ -180,12 +134,21 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return 0;
         }
         let opened = leading.opened;
-        let mut work = if opened { self.fire_timers(now) } else { 0 };
-        if self.as_leader.outgoing.outlet.is_some() {
-            if opened {
-                work += self.deliver_events() + self.record_cursor(now) + self.serve_calls(now);
+        if self.as_leader.outgoing.outlet.is_none() {
+            return if opened { self.fire_timers(now) } else { 0 };
+        }
+        let mut work = self.update_event_room(now);
+        if opened {
+            work += self.fire_timers(now);
+            if self.as_leader.outgoing.deciding.is_some()
+                || self.outlet().is_some_and(|outlet| outlet.operator().has_request())
+            {
+                work += self.serve_operator(now);
             }
-            work += self.pace_intake(now, opened);
+            work += self.deliver_events() + self.record_cursor(now) + self.serve_calls(now);
+        }
+        if let Some(check_at) = self.event_room_deadline(now) {
+            self.as_leader.outgoing.due.soft = Some(check_at);
         }
         work
     }
@@ -196,6 +159,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if self.applied.0 < self.as_leader.outgoing.timers_end {
             return 0;
         }
+        self.as_leader.event_room.timers_wait = false;
         let time = self.cluster_time(now);
         let Some(first) = self.state.effects().timers.first() else { return 0 };
         let first_due = first.due;
@@ -209,7 +173,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return 0;
         }
         let mut due = [Timer::default(); DUE_MAX];
-        let count = self.state.effects().timers.due(through, &mut due);
+        let room = self.timer_room().min(DUE_MAX as u64) as usize;
+        // One more shows whether any timer has to wait.
+        let found = self.state.effects().timers.due(through, &mut due[..DUE_MAX.min(room + 1)]);
+        let allowed = due[..found].iter().take(room);
+        let count = allowed.take_while(|timer| !self.state.timer_awaits_room(**timer)).count();
+        self.as_leader.event_room.timers_wait = count < found;
         for (index, timer) in due[..count].iter().enumerate() {
             let fired = TimerFired { id: U64::new(timer.id), schedule: U64::new(timer.schedule) };
             if !self.append_entry(now, Kind::Timer, &[fired.as_bytes()]) {
@@ -250,7 +219,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         while count < EVENTS_OUT_MAX
             && let Some((number, key, event)) =
                 effects.outbox.event_after(*delivered, self.settings.group)
-            && outlet.hand_out(current, key, event)
+            && outlet.hand_out(current, key, event, effects.outbox.is_held(number))
         {
             *delivered = number;
             count += 1;
@@ -294,10 +263,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && self.state.feature_level() >= LEVEL_6
             && let Some(result) = self.outlet().and_then(EventSender::next_result)
         {
-            let cursor = EventCursor { through: self.state.effects().outbox.cursor().into() };
             let number = result.number();
-            let parts = [cursor.as_bytes(), &number.to_le_bytes(), result.command()];
-            if !self.append_entry(now, Kind::EventCursor, &parts) {
+            if !self.append_result(now, number, result.command()) {
                 let _ = result.receipts.try_send(Receipt { number, is_finished: false });
                 break;
             }
@@ -306,6 +273,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             count += 1;
         }
         count
+    }
+
+    /// Appends the entry that finishes an event with `command`. Returns whether the log had room.
+    pub(super) fn append_result(&mut self, now: Now, number: u64, command: &[u8]) -> bool {
+        let cursor = EventCursor { through: self.state.effects().outbox.cursor().into() };
+        self.append_entry(
+            now,
+            Kind::EventCursor,
+            &[cursor.as_bytes(), &number.to_le_bytes(), command],
+        )
     }
 
     fn record_cursor(&mut self, now: Now) -> usize {
@@ -333,8 +310,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if !self.append_entry(now, Kind::EventCursor, &[entry.as_bytes()]) {
             return 0;
         }
-        (self.as_leader.outgoing.cursor, self.as_leader.outgoing.cursor_end) =
-            (through, self.log.tail().position);
+        self.as_leader.outgoing.cursor_end = self.log.tail().position;
         self.as_leader.outgoing.cursor_at = now.at.plus(CURSOR_INTERVAL_NS);
         1
     }

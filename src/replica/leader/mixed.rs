@@ -71,7 +71,7 @@ impl Allowance {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// What a mixed run may hold now, or `None` if none may begin.
     pub(crate) fn mixing_allowance(&self, now: Now) -> Option<Allowance> {
-        let commands = self.event_room();
+        let commands = self.open_event_room();
         let may_begin = self.clients.pack_runs
             && self.state.feature_level() >= MIXED_RUNS_LEVEL
             && commands > 0
@@ -135,6 +135,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let time = self.cluster_time(now);
         self.log.append_mixed(self.fence.term, time, further, payload_bytes);
         self.frames_joined(before, now);
+        self.note_sent();
         usize::from(further) + 1
     }
 }

@@ -14,7 +14,9 @@
 
 pub(super) mod cluster_stop;
 mod effects;
-mod event_pacer;
+mod event_room;
+mod event_shares;
+mod held_calls;
 mod intake;
 mod mixed;
 mod packed;
@@ -29,6 +31,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 
 use self::cluster_stop::{Closing, EarlyStop};
 use self::effects::Outgoing;
+use self::event_room::EventRoom;
 use self::intake::Intake;
 use self::paths::Paths;
 use self::quorum::{LeaderSide, Progress};
@@ -66,6 +69,7 @@ pub(super) struct LeaderPart {
     pub(super) sender: Sender,
     paths: Paths,
     outgoing: Outgoing,
+    event_room: EventRoom,
     /// The next term start must say that committed entries may be lost.
     pub(super) may_lack_committed: bool,
 }
@@ -76,6 +80,7 @@ impl LeaderPart {
             sender: sender(settings, tail),
             paths: Paths::new(settings, network.path_options()),
             outgoing: Outgoing::default(),
+            event_room: EventRoom::new(settings.lanes_max),
             may_lack_committed: false,
         }
     }
@@ -247,6 +252,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         });
         self.publish_role();
         self.restart_paths(now);
+        self.note_sent();
+        self.update_event_room(now);
         self.open_term(now);
     }
 

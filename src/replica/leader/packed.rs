@@ -61,7 +61,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let next = RequestHeader { length, client_sequence: start.into(), ..*request };
         let appended = self.admit(now, channel, &next).and_then(|room| {
             start = if self.planted(Mutant::RepeatRunPrefix) { first } else { start };
-            let room = room.min(self.event_room());
             if self.packs() {
                 self.append_packed(now, channel, request, start, room)
             } else {
@@ -77,6 +76,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             assert!(count > 0 && start + count <= last + 1, "they are all from this request");
             assert!(!self.clients.ingress[channel.0 as usize].closing, "none follows the close");
         }
+        self.note_sent();
         if start + count > last {
             self.consume_request(now, channel);
         } else {

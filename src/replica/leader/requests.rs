@@ -37,9 +37,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(crate) fn take_requests(&mut self, now: Now) -> usize {
         let (mut requests, start) = (0, self.log.tail().position);
         for _ in 0..BURSTS_MAX {
-            if self.event_room() == 0 {
-                break;
-            }
             let Some(channel) = self.clients.channels.next_ready() else { break };
             let Some(taken) = self.take_front(now, channel) else {
                 self.clients.channels.put_back(channel);
@@ -139,7 +136,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         appended.map_or_else(|why| self.drop_request(now, channel, first, why), Some)
     }
 
-    /// Consumes a request that is not appended. Returns `None` if there is no room for its refusal.
+    /// Consumes a request that is not appended, unless it only waits. Returns `None` if there is no room
+    /// for its refusal.
     pub(super) fn drop_request(
         &mut self,
         now: Now,
@@ -150,6 +148,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         match why {
             NotAppended::Duplicate => self.counters.duplicates += 1,
             NotAppended::Closing => {}
+            NotAppended::AwaitsEvents => {
+                self.await_event_room(channel);
+                return Some(1);
+            }
             NotAppended::Refused(why) => {
                 self.notify_client(channel, why, request.client_sequence()).then_some(())?;
             }
@@ -199,7 +201,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.counters.back_pressure += 1;
                 Err(NotAppended::Refused(AnswerKind::BackPressure))
             }
-            room => Ok(room),
+            room => match room.min(self.event_room(channel)) {
+                0 => Err(NotAppended::AwaitsEvents),
+                room => Ok(room),
+            },
         }
     }
 
@@ -213,7 +218,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         first: &RequestHeader,
         room: u64,
     ) -> Result<usize, NotAppended> {
-        let room = room.min(self.event_room());
         // An entry whose latency is sampled ends its burst.
         let room = room.min(self.stages.until_next(self.log.tail().sequence) as u64);
         let session = U64::new(self.clients.ingress[channel.0 as usize].session.0);
@@ -256,6 +260,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return Err(self.no_room());
         }
         self.joined(now);
+        self.note_sent();
         self.clients.ingress[channel.0 as usize].appended = ClientSequence(next - 1);
         self.clients.channels.consume_burst(now.at, channel, &self.network.lent(), bytes);
         Ok((next - start) as usize)
@@ -280,6 +285,8 @@ pub(super) enum NotAppended {
     Duplicate,
     /// Its session is about to close. A refusal would overtake the replies to earlier commands.
     Closing,
+    /// It stays in its channel until the queue of service events has room for its sender.
+    AwaitsEvents,
     /// The answer for the client.
     Refused(AnswerKind),
 }

@@ -1,6 +1,8 @@
 //! Admin commands: the local socket, remote operators, authorization, and forwarding to the leader.
 
 pub mod authorization;
+#[doc(hidden)]
+pub mod calls;
 pub mod channel;
 pub mod client;
 #[cfg(feature = "main")]

@@ -128,8 +128,9 @@ impl fmt::Display for Plan {
         writeln!(
             f,
             "lost      entries that other nodes committed after entry {entry}: at worst, everything \
-             acknowledged since {time}\n"
+             acknowledged since {time}"
         )?;
+        writeln!(f, "holds     {}\n", super::calls::HOLD_NOTICE)?;
         for member in &self.members {
             write!(f, "node {:<4} {:<16} ", member.node, escape::text(&member.name))?;
             match member.tail {

@@ -7,6 +7,7 @@
 //! * A lane has at most one call under way, even across rounds of delivery.
 //! * A call starts only after the earlier calls of its lane have finished.
 //! * A call that waits for its next attempt occupies no worker.
+//! * A held call does not start, and so neither do the later calls of its lane.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -21,6 +22,7 @@ pub(super) struct Job {
     pub(super) delivery: Delivery,
     pub(super) event: ServiceEvent,
     pub(super) attempts: u32,
+    pub(super) is_held: bool,
     /// The command that the call has produced, if the log has not taken it yet.
     pub(super) result: Option<Vec<u8>>,
     /// The error of the last attempt, once no further one may be made.
@@ -28,8 +30,21 @@ pub(super) struct Job {
 }
 
 impl Job {
+    /// A service may give one key to several events, and a recovery may reuse a number.
+    fn identity(&self) -> (u64, EventKey) {
+        (self.event.number(), self.event.key())
+    }
+
     pub(super) const fn new(lane: u64, delivery: Delivery, event: &ServiceEvent) -> Self {
-        Self { lane, delivery, event: *event, attempts: 0, result: None, failure: None }
+        Self {
+            lane,
+            delivery,
+            event: *event,
+            attempts: 0,
+            is_held: false,
+            result: None,
+            failure: None,
+        }
     }
 }
 
@@ -59,7 +74,7 @@ pub(super) struct Schedule {
     /// The lanes whose first job waits for a time.
     delayed: BTreeSet<(Nanos, u64)>,
     /// The newest jobs that ended with [`End::DoneLate`].
-    done_late: VecDeque<EventKey>,
+    done_late: VecDeque<(u64, EventKey)>,
 }
 
 impl Schedule {
@@ -73,11 +88,11 @@ impl Schedule {
                 lane.is_busy
             });
         }
-        if self.done_late.contains(&job.event.key()) {
+        if self.done_late.contains(&job.identity()) {
             return;
         }
         let lane = self.lanes.entry(job.lane).or_default();
-        if lane.waiting.is_empty() && !lane.is_busy {
+        if lane.waiting.is_empty() && !lane.is_busy && !job.is_held {
             self.ready.insert(job.event.number(), job.lane);
         }
         lane.waiting.push_back(job);
@@ -97,7 +112,7 @@ impl Schedule {
     }
 
     pub(super) fn end(&mut self, job: Job, end: End) {
-        let (id, key) = (job.lane, job.event.key());
+        let (id, key) = (job.lane, job.identity());
         let lane = self.lanes.entry(id).or_default();
         lane.is_busy = false;
         match end {
@@ -107,7 +122,7 @@ impl Schedule {
                 return;
             }
             End::DoneLate => {
-                lane.waiting.retain(|again| again.event.key() != key);
+                lane.waiting.retain(|again| again.identity() != key);
                 self.done_late.truncate(CALLS_MAX - 1);
                 self.done_late.push_front(key);
             }
@@ -119,6 +134,7 @@ impl Schedule {
     /// Lets the first job of a lane start.
     fn release(&mut self, id: u64) {
         match self.lanes.get(&id).and_then(|lane| lane.waiting.front()) {
+            Some(job) if job.is_held => {}
             Some(job) => _ = self.ready.insert(job.event.number(), id),
             None => _ = self.lanes.remove(&id),
         }
@@ -144,7 +160,7 @@ mod tests {
     fn add(schedule: &mut Schedule, round: u64, jobs: &[(u64, u64)]) {
         let (sender, receiver) = outlet();
         for &(number, lane) in jobs {
-            sender.hand_out(round, EventKey::new(1, number), b"");
+            sender.hand_out(round, EventKey::new(1, number), b"", false);
             let (delivery, event) = receiver.receive(Duration::ZERO).unwrap();
             schedule.add(Job::new(lane, delivery, &event));
         }

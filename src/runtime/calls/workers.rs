@@ -37,6 +37,10 @@ struct Pool {
 
 pub(super) fn start(plan: Plan, events: EventReceiver) -> io::Result<()> {
     let Plan { handlers, results, retry } = plan;
+    if results.is_some() {
+        // Asking tells the node that its program makes calls, even before the first event.
+        let _ = events.takes_results();
+    }
     let schedule = Mutex::new(Some(Schedule::default()));
     let pool = Arc::new(Pool { events, results, retry, schedule, changed: Condvar::new() });
     let named = || thread::Builder::new().name("service-events".to_owned());
@@ -108,7 +112,8 @@ impl Pool {
                 }
             }
             if let Some(schedule) = &mut *self.lock() {
-                schedule.add(Job::new(lane, delivery, &event));
+                let is_held = self.results.is_some() && delivery.is_held();
+                schedule.add(Job { is_held, ..Job::new(lane, delivery, &event) });
                 if schedule.has_ready() {
                     self.changed.notify_one();
                 }

@@ -195,6 +195,13 @@ fn service(page: &mut Page, status: &Status) {
         .value(status.counter("timer_failures"));
     page.metric("service_events_waiting", "Unacknowledged service events.")
         .value(status.counter("events_waiting"));
+    page.metric(
+        "service_events_backlogged",
+        "1 while sessions or timers wait for the event handler.",
+    )
+    .value(status.counter("events_backlogged"));
+    page.metric("calls_held", "Calls that wait for an operator after a recovery.")
+        .value(status.counter("calls_held"));
     page.metric("service_event_failures_total", "Failed attempts to handle a service event.")
         .value(status.counter("event_failures"));
     page.metric("calls_given_up_total", "Calls that were reported to the service as failed.")

@@ -52,6 +52,8 @@ const STATES: [&str; 33] = [
     "run_found",
     "old_client_count",
     "events_waiting",
+    "calls_held",
+    "events_backlogged",
     "rejected_result",
     "rejected_result_code",
 ];

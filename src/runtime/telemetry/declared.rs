@@ -295,6 +295,10 @@ events! {
     call_result_rejected(event: u64, rejected: u64; why: Rejection)
         => CALL_RESULT_REJECTED { rejection: why.0 }
         "the result of service event {event} was {why}; {rejected} rejected so far";
+    event_backlog(waiting: u64) => EVENT_BACKLOG
+        "{waiting} service events are unfinished; the sessions or timers that emitted them wait for the handler";
+    calls_held(held: u64) => CALLS_HELD
+        "calls are held, {held} so far, because lost entries may have made them already; see `quorate calls list`";
     events_interrupted(waited_ms: u64) => EVENTS_INTERRUPTED
         "service events are still under way after {waited_ms} ms; the next leader delivers them again";
     state_disputed(entry: Sequence, peer: NodeId) => STATE_DISPUTED

@@ -5,9 +5,11 @@ use zerocopy::FromBytes;
 use super::{Outcome, State};
 use crate::service::{Rejection, Reply, Service};
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::LEVEL_6;
-use quorate_base::frame::payload::{EventCursor, call_result};
-use quorate_base::types::{ClientSequence, SessionId};
+use quorate_base::frame::levels::{LEVEL_6, LEVEL_7};
+use quorate_base::frame::payload::{EventCursor, TermStart, call_result};
+use quorate_base::generations;
+use quorate_base::mutants::Mutant;
+use quorate_base::types::{ClientSequence, NodeId, SessionId};
 
 impl<S: Service> State<S> {
     pub(super) fn finish_events(&mut self, payload: &[u8], skip: bool) -> Outcome {
@@ -49,6 +51,21 @@ impl<S: Service> State<S> {
         }
         if self.schema.lacks(Kind::Command, command, self.version, why) {
             self.stopped = self.schema.blame_command(self.sequence);
+        }
+    }
+
+    /// Holds the calls if committed entries may be missing before the term that has just begun.
+    pub(super) fn hold_calls_after_loss(&mut self, start: &TermStart, has_uncertain_tail: bool) {
+        // A designated primary has every committed entry. Any other new generation may not.
+        let leader = NodeId(start.leader.get());
+        let succession = self.output.get_mut().lineage().last_succession();
+        let may_have_lost = has_uncertain_tail
+            || succession.is_some_and(|it| !generations::is_automatic(leader, it.to));
+        if may_have_lost
+            && self.feature_level >= LEVEL_7
+            && !self.mutants.has(Mutant::CallAfterLoss)
+        {
+            self.effects.get_mut().outbox.start_hold();
         }
     }
 

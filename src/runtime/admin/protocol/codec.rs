@@ -173,6 +173,7 @@ fn encode_response(response: &Response) -> Value {
         Response::Credential(credential) => to_json(credential),
         Response::IdentityAccepted(change) => to_json(change),
         Response::FixSessions(page) => to_json(page),
+        Response::Calls(answer) => to_json(answer),
         Response::MemberKeys(keys) => to_json(keys),
         Response::TaskResult(result) => to_json(result),
         Response::Started => json!({"asked": true}),

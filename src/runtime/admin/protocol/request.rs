@@ -169,6 +169,18 @@ requests! {
     Withdraw(name: IdentityName, owner: Owner)
         = "identity withdraw NAME OWNER", Operate, Leader, audited;
 
+    /// `CallReport` fetches the result of this and the next four requests, by their ticket.
+    ListCalls(after: u64, ticket: Hex) = "calls list AFTER TICKET", Operate, Leader;
+    EndHold(ticket: Hex) = "calls end-hold TICKET", Operate, Leader, audited;
+    ReleaseCalls(first: u64, last: u64, ticket: Hex)
+        = "calls release FIRST LAST TICKET", Operate, Leader, audited;
+    DropCalls(first: u64, last: u64, ticket: Hex)
+        = "calls drop FIRST LAST TICKET", Operate, Leader, audited;
+    /// The command is hexadecimal. The service trusts it as it does the other system.
+    AnswerCall(number: u64, ticket: Hex, command: Option<String>)
+        = "calls answer NUMBER TICKET [COMMAND]", Unsafe, Leader, audited;
+    CallReport(ticket: Hex) = "calls report TICKET", Operate, Leader;
+
     ListFix(after: Option<IdentityName>) = "fix list [AFTER]", View, Local;
     ShowFix(name: String) = "fix show NAME", View, Any;
     LogOutFix(name: IdentityName, ticket: Ticket)

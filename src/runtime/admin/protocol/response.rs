@@ -8,6 +8,7 @@ use serde_json::Value;
 use super::locations::{Fields, LocationList, Lookup};
 use super::request::{Hex, Setting};
 use super::views::Verbatim;
+use crate::admin::calls::CallAnswer;
 use crate::admin::fix_sessions::FixPage;
 use crate::admin::group::GroupStatus;
 use crate::admin::members::{ChangeAccepted, Members};
@@ -77,6 +78,7 @@ pub enum Response {
     Credential(DerivedCredential),
     IdentityAccepted(IdentityAccepted),
     FixSessions(FixPage),
+    Calls(CallAnswer),
     MemberKeys(Box<MemberKeys>),
     TaskResult(TaskResult),
     /// A task, a change of a location's owner or of a FIX session, a restart or a step of a rotation has begun.

@@ -24,6 +24,7 @@ use crate::node::process::Running;
 use crate::telemetry::stages;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
+use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::identities::Change;
 use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::frame::skip::Resolution;
@@ -334,6 +335,19 @@ impl ControlThread {
             Request::Withdraw(name, owner) => {
                 self.change_identity(by, &|all| identities::withdraw(all, name, owner))
             }
+
+            Request::ListCalls(after, ticket) => self.calls.list(after, ticket),
+            Request::EndHold(ticket) => self.calls.decide(Decision::EndHold, by, ticket),
+            Request::ReleaseCalls(first, last, ticket) => {
+                self.calls.decide(Decision::Release { first, last }, by, ticket)
+            }
+            Request::DropCalls(first, last, ticket) => {
+                self.calls.decide(Decision::Drop { first, last }, by, ticket)
+            }
+            Request::AnswerCall(number, ticket, command) => {
+                self.calls.answer(number, &command.unwrap_or_default(), ticket)
+            }
+            Request::CallReport(ticket) => Ok(self.calls.report(ticket)),
 
             Request::ListFix(after) => self.list_fix_sessions(after, now),
             Request::ShowFix(name) => self.show_fix_session(&name, now),

@@ -20,6 +20,7 @@
 //! thin adapters, so a user's program does not compile this thread again.
 
 pub(crate) mod admin;
+pub(crate) mod calls;
 pub(crate) mod cluster;
 mod commands;
 pub(crate) mod core_link;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use super::admin::Admin;
+use super::calls::CallHandler;
 use super::cluster::Cluster;
 use super::cluster::departure::Departure;
 use super::core_link::CoreLink;
@@ -36,6 +37,7 @@ pub(crate) struct ControlThread {
     pub(crate) locations: LocationHandler,
     /// `None` if the service does not accept FIX sessions.
     pub(crate) fix: Option<FixHandler>,
+    pub(crate) calls: CallHandler,
     /// `None` if the node serves no output streams.
     pub(crate) subscribers: Option<SubscriberHandler>,
     pub(crate) shared: Shared,

@@ -21,6 +21,7 @@ use crate::node::control::ControlThread;
 use crate::node::control::admin::Admin;
 #[cfg(feature = "http")]
 use crate::node::control::admin::http::HttpHandler;
+use crate::node::control::calls::CallHandler;
 use crate::node::control::cluster::Cluster;
 use crate::node::control::cluster::departure::Departure;
 use crate::node::control::cluster::feature_level::{LevelHandler, level_markers};
@@ -253,6 +254,7 @@ pub(crate) fn wire(
             allocator: from_keeper,
             sync_failures: bounded(1),
         },
+        calls: CallHandler::new(options.outlet.as_ref(), Arc::new(bells.core.1.clone())),
         core: CoreLink { channels: control_link, waker: Arc::new(bells.core.1) },
         catch_up: transfers,
         locations,

@@ -24,6 +24,8 @@ pub(crate) struct ServiceMonitor {
     next_result_at: Nanos,
     acknowledged: u64,
     stalled_consumer: Lasting,
+    backlog: Lasting,
+    held_calls: Lasting,
     dispute: Lasting,
 }
 
@@ -40,6 +42,8 @@ impl ServiceMonitor {
             next_result_at: Nanos(0),
             acknowledged: 0,
             stalled_consumer: Lasting::new(5 * Nanos::SECOND, 0),
+            backlog: Lasting::new(5 * Nanos::SECOND, Nanos::SECOND),
+            held_calls: Lasting::new(Nanos::SECOND, 0),
             dispute: Lasting::new(2 * Nanos::SECOND, Nanos::SECOND),
         }
     }
@@ -111,7 +115,14 @@ impl ServiceMonitor {
         let acknowledged = words.events_acknowledged.load(Relaxed);
         let waiting = words.events_waiting.load(Relaxed);
         let is_unchanged = replace(&mut self.acknowledged, acknowledged) == acknowledged;
-        if self.stalled_consumer.observe(now, leads && waiting > 0 && is_unchanged) {
+        let held = words.calls_held.load(Relaxed);
+        if self.held_calls.observe(now, leads && held > 0) {
+            events.calls_held(held);
+        }
+        if self.backlog.observe(now, words.events_backlogged.load(Relaxed) != 0) {
+            events.event_backlog(waiting);
+        }
+        if self.stalled_consumer.observe(now, leads && waiting > 0 && held == 0 && is_unchanged) {
             events.consumer_stalled(acknowledged + 1, waiting);
         }
     }

@@ -1,0 +1,165 @@
+//! Applies the rule of [`event_shares`](super::event_shares) to client channels and timers.
+//!
+//! A channel whose next command must wait leaves the ready list, so that it delays no other channel.
+
+use std::collections::VecDeque;
+
+use super::event_shares::{Queue, Sender, Shares};
+use crate::core::{Core, Now, Work};
+use quorate_base::types::{Nanos, SessionId};
+use quorate_journal::SegmentMemory;
+use quorate_machine::service::Service;
+use quorate_stream::channel::table::ChannelIndex;
+use quorate_stream::transport::network::Network;
+
+/// The most waiting channels that one duty cycle looks at.
+const LOOKS: usize = 64;
+/// While a sender waits, an idle leader looks for room this often, ns.
+const CHECK_NS: u64 = Nanos::MILLISECOND;
+
+#[derive(Debug)]
+pub(super) struct EventRoom {
+    shares: Shares,
+    /// The last sequence number that fits in the open part of the queue.
+    open_end: u64,
+    /// The entry of the newest command. The end of the log will not do, because results keep moving it.
+    sent_end: u64,
+    waiting: VecDeque<ChannelIndex>,
+    /// By channel: it is in `waiting`.
+    is_waiting: Box<[bool]>,
+    pub(super) timers_wait: bool,
+}
+
+impl EventRoom {
+    pub(super) fn new(channels: usize) -> Self {
+        Self {
+            shares: Shares::default(),
+            open_end: u64::MAX,
+            sent_end: 0,
+            waiting: VecDeque::with_capacity(channels),
+            is_waiting: vec![false; channels].into(),
+            timers_wait: false,
+        }
+    }
+}
+
+impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// How many commands may enter the log, whoever sends them.
+    #[inline(always)]
+    pub(super) fn open_event_room(&self) -> u64 {
+        self.as_leader.event_room.open_end.saturating_sub(self.log.tail().sequence.0)
+    }
+
+    /// How many of a channel's commands may enter the log.
+    #[inline(always)]
+    pub(super) fn event_room(&mut self, channel: ChannelIndex) -> u64 {
+        match self.open_event_room() {
+            0 => self.shared_event_room(channel),
+            room => room,
+        }
+    }
+
+    #[cold]
+    fn shared_event_room(&mut self, channel: ChannelIndex) -> u64 {
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
+        let applied = self.state.sessions().info(ingress.session).map_or(0, |info| info.last.0);
+        let events = self.state.effects().outbox.waiting_from(ingress.session);
+        ingress.has_emitted |= events > 0;
+        let unapplied = ingress.appended.0.saturating_sub(applied);
+        let sender = Sender { events, unapplied, is_quiet: applied > 0 && !ingress.has_emitted };
+        self.as_leader.event_room.shares.shared_entries(sender, self.sent_in_flight())
+    }
+
+    /// How many timers may fire. No timer's entry is unapplied.
+    pub(super) fn timer_room(&self) -> u64 {
+        if self.outlet().is_none() {
+            return u64::MAX;
+        }
+        let shares = &self.as_leader.event_room.shares;
+        let events = self.state.effects().outbox.waiting_from(SessionId(0));
+        // The commands in flight do not count, so that busy clients cannot starve the timers.
+        let shared = shares.shared_entries(Sender { events, unapplied: 0, is_quiet: true }, 0);
+        shared.max(shares.open_entries_for_timers())
+    }
+
+    fn sent_in_flight(&self) -> u64 {
+        self.as_leader.event_room.sent_end.saturating_sub(self.state.sequence().0)
+    }
+
+    /// Counts the whole log as entries that may emit.
+    #[inline(always)]
+    pub(super) fn note_sent(&mut self) {
+        self.as_leader.event_room.sent_end = self.log.tail().sequence.0;
+    }
+
+    #[cold]
+    pub(super) fn await_event_room(&mut self, channel: ChannelIndex) {
+        let room = &mut self.as_leader.event_room;
+        if !core::mem::replace(&mut room.is_waiting[channel.0 as usize], true) {
+            room.waiting.push_back(channel);
+        }
+    }
+
+    /// Looks at the queue after entries were applied. Returns how many channels may go on.
+    #[inline(never)]
+    pub(super) fn update_event_room(&mut self, now: Now) -> usize {
+        let Some(outlet) = self.outlet() else { return 0 };
+        let has_handler = outlet.has_consumer();
+        let burst = self.state.take_event_burst();
+        let applied = self.state.sequence().0;
+        let queue = {
+            let outbox = &self.state.effects().outbox;
+            Queue {
+                capacity: outbox.capacity(),
+                waiting: outbox.waiting(),
+                emitted: outbox.last(),
+                burst,
+                applied,
+                has_handler,
+            }
+        };
+        let room = &mut self.as_leader.event_room;
+        room.shares.look(now.at, queue);
+        room.open_end = applied.saturating_add(room.shares.open_entries());
+        if room.waiting.is_empty() { 0 } else { self.wake_senders() }
+    }
+
+    #[cold]
+    fn wake_senders(&mut self) -> usize {
+        let mut woken = [ChannelIndex(0); LOOKS];
+        let mut count = 0;
+        for _ in 0..LOOKS.min(self.as_leader.event_room.waiting.len()) {
+            let Some(channel) = self.as_leader.event_room.waiting.pop_front() else { break };
+            self.as_leader.event_room.is_waiting[channel.0 as usize] = false;
+            let session = self.clients.ingress[channel.0 as usize].session;
+            if self.clients.channels.find(session) != Some(channel) {
+                continue;
+            }
+            if self.event_room(channel) == 0 {
+                self.await_event_room(channel);
+            } else {
+                woken[count] = channel;
+                count += 1;
+            }
+        }
+        // Each goes to the front, and the one that has waited longest must end up first.
+        woken[..count].iter().rev().for_each(|channel| self.clients.channels.put_back(*channel));
+        count
+    }
+
+    fn has_waiting_sender(&self) -> bool {
+        self.as_leader.event_room.timers_wait || !self.as_leader.event_room.waiting.is_empty()
+    }
+
+    /// When to look for room again.
+    pub(super) fn event_room_deadline(&self, now: Now) -> Option<Nanos> {
+        self.has_waiting_sender().then(|| now.at.plus(CHECK_NS))
+    }
+
+    /// Whether a session or the timers wait for the handler.
+    pub(crate) fn has_event_backlog(&self) -> bool {
+        matches!(self.work, Work::Leader(_))
+            && self.has_waiting_sender()
+            && self.as_leader.event_room.shares.is_crowded()
+    }
+}

@@ -1,0 +1,193 @@
+//! Shares the queue of service events between its senders: each session, and the timers.
+//!
+//! The first half of the queue is open to all. Beyond it, a sender waits while its own unfinished
+//! events exceed its *share* of the free places. So the senders that fill the queue slow down to the
+//! handler's pace, and a sender without events does not wait for the handler.
+//!
+//! What an entry emits is known only once it is applied. Until then it counts with the most events
+//! that a recent entry has emitted. That limits the entries in flight, which wait only for their commit.
+
+use quorate_base::types::Nanos;
+
+/// A sender's share is the free places divided by this. Thousands of senders can then arrive one
+/// after the other, and each still finds room.
+const SHARES: u64 = 512;
+/// A handler that finishes nothing for this long no longer keeps a full queue from rejecting, ns.
+const STALL_NS: u64 = Nanos::SECOND;
+/// The estimate covers between one and two times this many entries.
+const EPOCH_ENTRIES: u64 = 4096;
+/// Before there can be an estimate, the entries in flight start at this number, and double with
+/// each round trip.
+const FIRST_WINDOW: u64 = 8;
+/// The bounds on the estimate while no recent entry has emitted.
+const ASSUMED_BURST: (u64, u64) = (2, 16);
+
+/// The event queue after the last applied entry.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Queue {
+    pub(super) capacity: u64,
+    pub(super) waiting: u64,
+    pub(super) emitted: u64,
+    /// The most events of one entry since the previous look.
+    pub(super) burst: u64,
+    pub(super) applied: u64,
+    pub(super) has_handler: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Sender {
+    /// Its unfinished events.
+    pub(super) events: u64,
+    /// Its entries that are not applied yet.
+    pub(super) unapplied: u64,
+    /// It has applied commands, and was never seen to emit.
+    pub(super) is_quiet: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shares {
+    queue: Queue,
+    /// The most events of one entry: in the current and the previous epoch, and ever.
+    bursts: [u64; 2],
+    largest_burst: u64,
+    epoch_start: u64,
+    /// The last applied entry at the first look.
+    first: Option<u64>,
+    /// When the handler last finished an event, or had none.
+    progress_at: Nanos,
+    is_stalled: bool,
+}
+
+impl Shares {
+    pub(super) fn look(&mut self, now: Nanos, queue: Queue) {
+        if queue.applied - self.epoch_start >= EPOCH_ENTRIES {
+            self.epoch_start = queue.applied;
+            self.bursts = [0, self.bursts[0]];
+        }
+        self.bursts[0] = self.bursts[0].max(queue.burst);
+        self.largest_burst = self.largest_burst.max(queue.burst);
+        // A long log without events is evidence enough.
+        self.first.get_or_insert(if queue.emitted > 0 { queue.applied } else { 0 });
+        let finished = |queue: Queue| queue.emitted - queue.waiting;
+        if self.queue.waiting == 0 || finished(queue) != finished(self.queue) {
+            self.progress_at = now;
+        }
+        self.is_stalled = now.since(self.progress_at) >= STALL_NS;
+        self.queue = queue;
+    }
+
+    /// How many unapplied entries fit in so many places.
+    fn entries_in(&self, places: u64) -> u64 {
+        match self.bursts[0].max(self.bursts[1]) {
+            0 => {
+                let seen = self.queue.applied - self.first.unwrap_or(0);
+                let assumed = self.largest_burst.clamp(ASSUMED_BURST.0, ASSUMED_BURST.1);
+                (places / assumed).min(FIRST_WINDOW + seen)
+            }
+            burst => places / burst,
+        }
+    }
+
+    /// How many entries may be unapplied, whoever sends them.
+    pub(super) fn open_entries(&self) -> u64 {
+        let Queue { capacity, waiting, emitted, applied, has_handler, .. } = self.queue;
+        // Nobody waits for a handler that the program does not have.
+        if !has_handler && (self.is_stalled || emitted == 0 && applied >= EPOCH_ENTRIES) {
+            return u64::MAX;
+        }
+        self.entries_in((capacity / 2).saturating_sub(waiting))
+    }
+
+    /// The same for timers. They leave half of the open part to the clients, who wait for replies.
+    pub(super) fn open_entries_for_timers(&self) -> u64 {
+        self.open_entries().saturating_sub(self.entries_in(self.queue.capacity / 4))
+    }
+
+    /// How many entries `sender` may append beyond the open part, while `in_flight` entries of all
+    /// senders are unapplied.
+    pub(super) fn shared_entries(&self, sender: Sender, in_flight: u64) -> u64 {
+        let Queue { capacity, waiting, .. } = self.queue;
+        let free = capacity - waiting;
+        // Very many senders can use up all shares. One that may emit then waits for the next places.
+        let is_full = self.entries_in(free) == 0 && free < capacity / 8 && !self.is_stalled;
+        let share = if is_full && !sender.is_quiet { 0 } else { (free / SHARES).max(1) };
+        if sender.events >= share {
+            return 0;
+        }
+        let own = self.entries_in(share - sender.events).max(1).saturating_sub(sender.unapplied);
+        own.min(self.entries_in(free / 2).max(1).saturating_sub(in_flight))
+    }
+
+    /// Whether a sender that waits now does so for the handler, and not only for a commit.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.queue.waiting >= self.queue.capacity / 8
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const CAPACITY: u64 = 65_536;
+    const NEW: Sender = Sender { events: 0, unapplied: 0, is_quiet: false };
+    const QUIET: Sender = Sender { is_quiet: true, ..NEW };
+
+    fn shares(waiting: u64, burst: u64) -> Shares {
+        let mut shares = Shares::default();
+        let queue = Queue {
+            capacity: CAPACITY,
+            waiting,
+            emitted: waiting,
+            burst,
+            applied: 5,
+            has_handler: true,
+        };
+        shares.look(Nanos(0), queue);
+        shares
+    }
+
+    #[test]
+    fn only_the_sender_of_a_backlog_waits() {
+        for burst in [1, 34_000] {
+            let mut shares = shares(34_000, burst);
+            shares.look(Nanos(9 * STALL_NS), shares.queue);
+            assert_eq!(shares.open_entries(), 0);
+            assert_eq!(shares.shared_entries(Sender { events: 34_000, ..NEW }, 0), 0);
+            assert!(shares.shared_entries(Sender { events: 10, ..NEW }, 0) > 0);
+            assert!(shares.shared_entries(NEW, 0) > 0);
+        }
+    }
+
+    #[test]
+    fn senders_that_arrive_one_by_one_never_overflow_the_queue() {
+        for burst in [1, 7, 1024] {
+            let mut waiting = CAPACITY / 2;
+            for _ in 0..10_000 {
+                waiting += burst * shares(waiting, burst).shared_entries(NEW, 0);
+                assert!(waiting <= CAPACITY);
+            }
+            assert!(waiting + burst > CAPACITY);
+            assert_eq!(shares(waiting, burst).shared_entries(QUIET, 0), 1);
+        }
+    }
+
+    #[test]
+    fn full_queue_with_a_stalled_handler_admits_new_senders() {
+        let mut shares = shares(CAPACITY, 1);
+        assert_eq!(shares.shared_entries(NEW, 0), 0);
+        shares.look(Nanos(STALL_NS), shares.queue);
+        assert_eq!(shares.shared_entries(NEW, 0), 1);
+    }
+
+    #[test]
+    fn timers_leave_room_for_clients() {
+        let shares = shares(CAPACITY / 4, 1);
+        assert_eq!(shares.open_entries_for_timers(), 0);
+        assert_eq!(shares.open_entries(), CAPACITY / 4);
+    }
+
+    #[test]
+    fn young_log_starts_with_few_entries_in_flight() {
+        assert_eq!(shares(0, 0).open_entries(), FIRST_WINDOW + 5);
+    }
+}
