@@ -130,6 +130,19 @@ impl<N: Network> Client<N> {
     pub fn is_fenced(&self) -> bool {
         self.session.protocol.hold.is_fenced()
     }
+    /// Returns whether a takeover has been sent. It may then replace the session's earlier client, even
+    /// after this one has given up.
+    #[must_use]
+    pub fn has_sent_takeover(&self) -> bool {
+        self.session.protocol.has_claimed
+    }
+
+    /// Whether a named client has closed because a recovery has discarded its commands.
+    #[doc(hidden)]
+    pub fn has_stopped_at_loss(&self) -> bool {
+        self.session.protocol.has_stopped_at_loss()
+    }
+
     /// Authenticates the session. Call it before the first [`Client::poll`].
     #[doc(hidden)]
     pub fn set_prover(&mut self, prover: quorate_stream::auth::proof::Prover) {

@@ -15,7 +15,7 @@ use quorate_stream::transport::datagram::{
 pub enum Obstacle {
     /// The client and the nodes do not share a client key, or only one side has keys.
     WrongKey,
-    /// `group.sessions_max` sessions are open.
+    /// `group.sessions_max` sessions are open, or the cluster has no room for a new session name.
     SessionsFull,
     /// A new cluster elects its first leader only once all its voters are running.
     Bootstrapping {
@@ -104,7 +104,8 @@ impl fmt::Display for Obstacle {
             ),
             Self::SessionsFull => f.write_str(
                 "the session table is full (sessions_max): close other clients, wait for their \
-                 sessions to expire, or raise that limit",
+                 sessions to expire, or raise that limit. For a new name, the limit on names may be \
+                 reached instead: end the sessions of unused names",
             ),
             Self::Bootstrapping { absent } => {
                 f.write_str(

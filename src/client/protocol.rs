@@ -23,9 +23,12 @@ use quorate_stream::auth::proof::Prover;
 use quorate_stream::channel::claimant::Claimant;
 use quorate_stream::channel::message::{RequestHeader, RequestKind};
 use quorate_stream::transport::datagram::{
-    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_OLD_CLIENT, REFUSE_REPLACED, RefuseBody,
-    RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
+    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_LOW_EPOCH, REFUSE_NAME_KEPT, REFUSE_OLD_CLIENT,
+    REFUSE_REPLACED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
+
+/// A named client starts below this epoch, and so replaces nobody before a leader has answered it.
+const FIRST_NAMED_EPOCHS: u64 = 1 << 31;
 
 #[derive(Debug)]
 pub(super) struct Protocol {
@@ -51,6 +54,8 @@ pub(super) struct Protocol {
     /// The session's timeout, once a leader has reported it.
     pub(super) timeout_ns: Option<u64>,
     pub(super) losses: Losses,
+    /// The client has sent a hello that can replace another client of the session.
+    pub(super) has_claimed: bool,
 }
 
 /// A welcome that is meant for this client.
@@ -98,6 +103,7 @@ impl Protocol {
             next_query: 1,
             answered_through: ClientSequence(ticket.next.0 - 1),
             losses: Losses::default(),
+            has_claimed: false,
             timeout_ns: None,
         }
     }
@@ -180,6 +186,8 @@ impl Protocol {
             epoch: self.epoch.into(),
             timeout: timeout_ns.into(),
         };
+        self.has_claimed |=
+            self.hold.recalls() && (!self.is_named() || self.epoch >= FIRST_NAMED_EPOCHS);
         let invitation = core::mem::take(&mut self.invitation);
         let proof = self.prover.map(|prover| prover.prove(&hello, invitation));
         let trailer = proof.as_ref().map_or(name.as_bytes(), IntoBytes::as_bytes);
@@ -211,6 +219,11 @@ impl Protocol {
     /// its commands were kept.
     pub(super) fn note_replaced(&mut self, leader: Leadership) {
         self.losses.doubt_all(leader, self.id, self.acknowledged());
+    }
+
+    /// Whether a named client has closed because a recovery has discarded its commands.
+    pub(super) fn has_stopped_at_loss(&self) -> bool {
+        self.is_named() && self.losses.has_lost()
     }
 
     pub(super) fn is_named(&self) -> bool {
@@ -245,7 +258,7 @@ impl Protocol {
             return Err(CloseCause::SessionLost);
         }
         // Resending would make the leader close the session, which the name's next client needs.
-        if self.is_named() && self.losses.has_lost() {
+        if self.has_stopped_at_loss() {
             return Err(CloseCause::GaveUp);
         }
         if self.hold.recalls() {
@@ -292,6 +305,12 @@ impl Protocol {
                 self.obstacle = Obstacle::of(refusal).or(self.obstacle);
                 match RefuseReason::from_u32(reason) {
                     Some(RefuseReason::SayAgain) => Refused::Invited,
+                    // The session had expired before the close arrived, so that has not ended the name.
+                    Some(RefuseReason::UnknownSession)
+                        if self.is_named() && detail & REFUSE_NAME_KEPT != 0 =>
+                    {
+                        Refused::Unknown(CloseCause::SessionLost)
+                    }
                     // A close may take effect before it is acknowledged. Nothing is lost then.
                     Some(RefuseReason::UnknownSession) if wants_close => {
                         Refused::Unknown(CloseCause::Asked)

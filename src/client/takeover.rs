@@ -14,11 +14,12 @@ use quorate_stream::transport::datagram::FLAG_FENCED;
 #[non_exhaustive]
 pub struct Takeover {
     /// The number of the last command that the cluster applied or rejected, or 0 if there was none.
-    /// The next command gets the following number. A name whose session has expired or was ended
-    /// gets a new session, so this is 0 then too.
+    /// The next command gets the following number. From feature level 7, a name keeps this number when
+    /// its session expires, until a client ends the session.
     pub last_applied: ClientSequence,
     /// The replies that the cluster still stores, in order and ending with that to `last_applied`.
-    /// They include those that the previous client had not received.
+    /// They include those that the previous client had not received. An expiry discards them,
+    /// except a last rejection by the engine.
     pub replies: Vec<StoredReply>,
 }
 
@@ -134,7 +135,14 @@ impl Hold {
         if number <= takeover.last_applied
             && takeover.replies.last().is_none_or(|before| before.number < number)
         {
-            takeover.replies.push(StoredReply { number, outcome, sequence, reply: reply.to_vec() });
+            if outcome != Outcome::Forgotten {
+                takeover.replies.push(StoredReply {
+                    number,
+                    outcome,
+                    sequence,
+                    reply: reply.to_vec(),
+                });
+            }
             self.recalls = number < takeover.last_applied;
         }
     }

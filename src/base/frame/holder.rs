@@ -23,7 +23,7 @@ pub struct Holder {
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct HolderRecord {
-    /// The value is the session id. See [`HolderRecord::resets_order`] for `reserved`.
+    /// The value is the session id. Bit 0 of `reserved` resets the order, and bit 1 marks a name.
     setting: GroupSetting,
     client: U64,
     epoch: U64,
@@ -44,10 +44,27 @@ impl HolderRecord {
     #[doc(hidden)]
     #[must_use]
     pub fn with_order_reset(self, resets: bool) -> Self {
-        Self {
-            setting: GroupSetting { reserved: u32::from(resets).into(), ..self.setting },
-            ..self
-        }
+        self.with_bit(0, resets)
+    }
+
+    /// Sets what [`HolderRecord::is_named`] returns.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_name(self, is_named: bool) -> Self {
+        self.with_bit(1, is_named)
+    }
+
+    fn with_bit(mut self, bit: u32, is_set: bool) -> Self {
+        self.setting.reserved =
+            (self.setting.reserved.get() & !(1 << bit) | u32::from(is_set) << bit).into();
+        self
+    }
+
+    /// Whether the client has opened the session by its name, from feature level 7.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.setting.reserved.get() & 2 != 0
     }
 
     /// Whether a new client starts without the strict order of the last one, from feature level 6.

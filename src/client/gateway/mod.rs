@@ -298,6 +298,12 @@ impl<N: Network> Gateway<N> {
         self.sessions.get(key).is_some_and(|session| session.protocol.hold.is_fenced())
     }
 
+    /// See [`Client::has_sent_takeover`].
+    #[must_use]
+    pub fn has_sent_takeover(&self, key: SessionKey) -> bool {
+        self.sessions.get(key).is_some_and(|session| session.protocol.has_claimed)
+    }
+
     /// See [`Client::session_timeout_ns`].
     #[must_use]
     pub fn session_timeout_ns(&self, key: SessionKey) -> Option<u64> {

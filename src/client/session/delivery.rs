@@ -31,8 +31,8 @@ impl Session {
                 Some(Verdict::Nonsense) => self.counters.dropped += 1,
             }
         }
-        if matches!(self.phase, Phase::Closed(CloseCause::SessionLost)) {
-            self.end_with(CloseCause::SessionLost, handler);
+        if let Phase::Closed(cause) = self.phase {
+            self.end_with(cause, handler);
         }
     }
 

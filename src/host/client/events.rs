@@ -256,7 +256,13 @@ impl EventSender {
     }
 
     pub(super) fn send(&self, event: ClientEvent) {
+        self.send_with(event, || {});
+    }
+
+    /// To a reader of the events, the event and the effect of `together` appear at the same moment.
+    pub(super) fn send_with(&self, event: ClientEvent, together: impl FnOnce()) {
         self.change(|queue| {
+            together();
             if queue.events.len() == EVENTS_MAX {
                 queue.events.pop_front();
                 queue.dropped += 1;

@@ -265,7 +265,7 @@ impl PolledClient {
         match session.state() {
             ClientState::Open => Ok(true),
             state if matches!(state, ClientState::Closed(_)) || session.host.now() >= deadline => {
-                Err(ConnectError::NoLeader { state, waited_ns: self.timeout_ns })
+                Err(session.host.unconnected(self.timeout_ns))
             }
             _ => {
                 if let Some(name) = self.name.as_ref().filter(|_| session.host.now() >= late_at) {
@@ -398,6 +398,7 @@ impl PolledClient {
         match Status::of(&session.host.client) {
             Status::Lost(ClientEvent::Replaced(_)) => Some(StopCause::Replaced),
             Status::Lost(_) => Some(StopCause::SessionExpired),
+            _ if session.host.client.has_stopped_at_loss() => Some(StopCause::CommandsLost),
             _ if session.state() == ClientState::Closed(CloseCause::TooLong) => {
                 Some(StopCause::CommandNotSent)
             }
@@ -432,6 +433,9 @@ impl PolledClient {
         match session.state() {
             _ if session.host.client.is_replaced() => {
                 Err(ClientError::Stopped(StopCause::Replaced))
+            }
+            ClientState::Closed(CloseCause::SessionLost) if self.name.is_some() => {
+                Err(ClientError::Stopped(StopCause::SessionExpired))
             }
             ClientState::Closed(CloseCause::Asked | CloseCause::SessionLost) => Ok(()),
             _ => Err(ClientError::Unknown),

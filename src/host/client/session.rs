@@ -144,6 +144,11 @@ pub enum ConnectError {
     /// Another client has taken the session over.
     #[error("another client has taken over the session")]
     Replaced,
+    /// A takeover was sent, but not answered in time. It is safe to try again.
+    #[error(
+        "the takeover was not answered in time; it may still replace the session's earlier client"
+    )]
+    TakeoverUnknown,
 }
 
 /// The result of an applied command or an answered query.
@@ -347,12 +352,23 @@ impl<N: LiveNetwork> UdpClient<N> {
             self.check_credential()?;
             let ended = matches!(self.client.state(), ClientState::Closed(_));
             if ended || self.clock.now() >= deadline {
-                let state = self.client.state();
-                return Err(ConnectError::NoLeader { state, waited_ns: timeout_ns });
+                return Err(self.unconnected(timeout_ns));
             }
             self.turn(|_| {});
         }
         Ok(())
+    }
+
+    /// The error for a session that has not opened after `waited_ns`.
+    pub(super) fn unconnected(&self, waited_ns: u64) -> ConnectError {
+        let state = self.client.state();
+        let is_pending =
+            self.client.takeover().is_none() && !matches!(state, ClientState::Closed(_));
+        if is_pending && self.client.has_sent_takeover() {
+            ConnectError::TakeoverUnknown
+        } else {
+            ConnectError::NoLeader { state, waited_ns }
+        }
     }
 
     /// Returns the time on the client's monotonic clock.

@@ -21,6 +21,7 @@ mod checkpoints;
 mod chunk_store;
 mod digest;
 mod locations;
+mod names;
 #[cfg(test)]
 mod output_tests;
 mod pages;

@@ -6,6 +6,7 @@
 mod commands;
 mod fix_operations;
 mod limits;
+mod named;
 mod results;
 mod timers;
 
@@ -19,6 +20,7 @@ use self::limits::Limits;
 use self::timers::Waiting;
 use super::checkpoints::{Checkpoint, Mismatch, Verifier};
 use super::locations::Locations;
+use super::names::Names;
 use super::replies::Answer;
 use super::schema::RecordedSchema;
 use super::table::{Order, SessionLimits, Sessions, Verdict};
@@ -220,6 +222,7 @@ pub struct TimerFailures {
 #[derive(Clone, Debug)]
 pub struct State<S> {
     sessions: Sessions,
+    names: Names,
     service: S,
     /// Borrowed by the service for the time of a call, and by nobody else.
     effects: RefCell<Effects>,
@@ -268,6 +271,7 @@ impl<S: Service> State<S> {
         let effects = Effects::new(limits.timers_max, limits.events_max);
         let mut state = Self {
             sessions: Sessions::new(limits.sessions),
+            names: Names::new(),
             schema: RecordedSchema::new(schema_of(&service)),
             limits: Limits::new(limits.sessions, &effects.timers, &service),
             checks_types: can_check_types(&service),
@@ -303,6 +307,7 @@ impl<S: Service> State<S> {
     pub fn map_service<T>(self, convert: impl FnOnce(S) -> T) -> State<T> {
         State {
             sessions: self.sessions,
+            names: self.names,
             service: convert(self.service),
             effects: self.effects,
             output: self.output,
@@ -705,6 +710,7 @@ impl<S: Service> State<S> {
         if self.sessions.holders_hash() != 0 {
             hash = hash.word(self.sessions.holders_hash());
         }
+        hash = self.names.add_to_hash(hash);
         if self.limits.hash != 0 {
             hash = hash.word(self.limits.hash);
         }
@@ -713,7 +719,7 @@ impl<S: Service> State<S> {
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
     /// service version u64 | controls | locations | schema (from version 8) | raised limits (from version 10) | sessions |
     /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
-    /// waiting timer (from version 12) |
+    /// waiting timer and names (from version 12) |
     /// output and identities (from version 7) | service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
@@ -763,6 +769,7 @@ impl<S: Service> State<S> {
         self.effects.borrow().snapshot(writer)?;
         if self.feature_level >= LEVEL_7 {
             self.waiting_timer.snapshot(writer)?;
+            self.names.snapshot(writer)?;
         }
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.borrow().snapshot(writer)?;
@@ -864,6 +871,10 @@ impl<S: Service> State<S> {
         self.effects.get_mut().restore(reader)?;
         self.waiting_timer =
             if self.feature_level >= LEVEL_7 { Waiting::read(reader)? } else { Waiting::NONE };
+        self.names.clear();
+        if self.feature_level >= LEVEL_7 {
+            self.names.restore(reader)?;
+        }
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().restore(reader)?;
@@ -901,6 +912,9 @@ impl<S: Service> State<S> {
             let is_other = self.sessions.holder(id).is_none_or(|it| it.client != record.client());
             if is_other && record.resets_order() {
                 self.sessions.set_order(id, Order::Loose);
+            }
+            if record.is_named() && self.feature_level >= LEVEL_7 {
+                self.note_name(id);
             }
             let nonce = self.sessions.set_holder(id, record.holder());
             return nonce.map_or(Outcome::None, |nonce| Outcome::SessionOpened { id, nonce });
@@ -998,6 +1012,9 @@ impl<S: Service> State<S> {
         if before < LEVEL_5 && self.feature_level >= LEVEL_5 {
             self.sessions.start_digests();
         }
+        if before < LEVEL_7 && self.feature_level >= LEVEL_7 {
+            self.note_earlier_names();
+        }
         self.update_event_origin();
         self.update_allows_runs();
         self.update_type_rules();
@@ -1041,17 +1058,17 @@ impl<S: Service> State<S> {
             return Outcome::SessionOpened { id, nonce };
         }
         let id = SessionId(self.sequence.0);
-        let identities = &mut self.identities;
+        let identities = &self.identities;
         let credential =
             SessionCredential::read(name).filter(|_| self.feature_level >= OUTPUT_LEVEL);
         // Revoked since the leader checked it. The client's next hello gets the exact reason.
         let revoked =
             credential.is_some_and(|(name, id)| identities.registry().current(name, id).is_none());
-        if revoked || self.sessions.open(id, nonce, timeout, self.time).is_err() {
+        if revoked || self.open_session(id, nonce, timeout).is_err() {
             return Outcome::SessionsFull { nonce };
         }
         if let Some((name, credential)) = credential {
-            identities.open(id, name, credential);
+            self.identities.open(id, name, credential);
         }
         let context = self.context(id, ClientSequence(0));
         if !skip {
@@ -1068,6 +1085,7 @@ impl<S: Service> State<S> {
         let Some(reason) = CloseReason::from_u8(close.reason) else { return Outcome::Malformed };
         let id = SessionId(close.session.get());
         let Some(info) = self.sessions.info(id) else { return Outcome::None };
+        self.close_name(info, reason);
         self.sessions.close(id);
         let context = self.context(id, info.last);
         if !skip {

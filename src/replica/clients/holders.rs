@@ -117,6 +117,11 @@ fn decide_for_old(
 }
 
 impl PendingHello {
+    /// Only a name lets a client take over a session whose id it does not know.
+    pub(super) fn is_named(&self) -> bool {
+        self.opens && self.takes_over
+    }
+
     /// The hello's client, as a record would name it.
     pub(super) fn sender(&self) -> Holder {
         let client = match self.from {
@@ -258,7 +263,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         // A client that resumes may resend the commands that follow a rejected one.
         let resets = hello.takes_over || !hello.claimant.is_strict;
         let record = HolderRecord::new(session, hello.sender())
-            .with_order_reset(resets && self.state.feature_level() >= LEVEL_6);
+            .with_order_reset(resets && self.state.feature_level() >= LEVEL_6)
+            // A lower level ignores this, and the switch may be in the log before the record.
+            .with_name(hello.is_named());
         if !self.append_for_hello(now, *hello, Kind::GroupSetting, &[record.as_bytes()]) {
             return;
         }

@@ -76,8 +76,8 @@ use quorate_stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind
 use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody,
-    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody,
-    RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
+    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_NAME_KEPT, REFUSE_REPLACED, REFUSE_SUPERSEDED,
+    RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 use quorate_stream::transport::network::{Destination, Network};
 
@@ -414,6 +414,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     hello.claimant.id,
                 );
             }
+            if self.state.keeps_name_of(session, pending.nonce) {
+                let reason = RefuseReason::UnknownSession;
+                self.counters.refused(reason);
+                let detail = REFUSE_AT_LEVEL_5 | REFUSE_NAME_KEPT;
+                return self.refuse_claim(now, from, pending.nonce, reason as u32, detail, 0);
+            }
             return self.refuse(now, from, body.nonce, RefuseReason::UnknownSession);
         }
         if let Some(session) = self.state.sessions().find_nonce(pending.nonce) {
@@ -427,7 +433,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let sessions = self.state.sessions();
         let opening = self.clients.hellos.iter().filter(|hello| hello.opens).count();
-        if sessions.count() + opening >= sessions.limits().sessions_max {
+        if sessions.count() + opening >= sessions.limits().sessions_max
+            || pending.is_named() && !self.state.has_room_for_name(pending.nonce, opening)
+        {
             return self.refuse(now, from, body.nonce, RefuseReason::SessionsFull);
         }
         let timeout = body

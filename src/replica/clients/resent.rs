@@ -154,7 +154,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return self.close_session(now, channel, CloseReason::Protocol);
         }
         if let Some(info) = self.state.sessions().info(ingress.session) {
-            (ingress.answered, ingress.comparison) = (Some(info.forgotten_through), None);
+            // The client waits for an answer to the last command, even if an expiry has taken its reply.
+            let before_last = ClientSequence(info.last.0.saturating_sub(1));
+            ingress.answered = Some(info.forgotten_through.min(before_last));
+            ingress.comparison = None;
             self.clients.settle(channel, &self.state);
         }
         self.consume_request(now, channel);

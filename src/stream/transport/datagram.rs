@@ -78,6 +78,9 @@ pub const REFUSE_OLD_CLIENT: u32 = 1 << 18;
 /// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: another history has superseded
 /// that of the node's log.
 pub const REFUSE_SUPERSEDED: u32 = 1 << 19;
+/// With an unknown session: the session has expired, and its name still has its last number.
+#[doc(hidden)]
+pub const REFUSE_NAME_KEPT: u32 = 1 << 20;
 
 /// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

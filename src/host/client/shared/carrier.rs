@@ -52,6 +52,7 @@ pub(super) trait Carrier: Send {
     fn takeover(&self, line: LineId) -> Option<&Takeover>;
     /// Whether the log has recorded that the line took its session from an earlier client.
     fn is_fenced(&self, line: LineId) -> bool;
+    fn has_sent_takeover(&self, line: LineId) -> bool;
     /// The session's timeout, if the leader has reported it.
     fn session_timeout_ns(&self, line: LineId) -> Option<u64>;
     /// Starts to close the session.
@@ -116,6 +117,10 @@ impl Carrier for Direct {
 
     fn is_fenced(&self, _: LineId) -> bool {
         self.host.as_ref().is_some_and(|host| host.client.is_fenced())
+    }
+
+    fn has_sent_takeover(&self, _: LineId) -> bool {
+        self.host.as_ref().is_some_and(|host| host.client.has_sent_takeover())
     }
 
     fn session_timeout_ns(&self, _: LineId) -> Option<u64> {

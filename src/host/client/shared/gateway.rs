@@ -161,6 +161,11 @@ impl Carrier for Multiplexed {
         session.is_some_and(|(host, key)| host.gateway.is_fenced(*key))
     }
 
+    fn has_sent_takeover(&self, line: LineId) -> bool {
+        let session = self.host.as_ref().zip(self.keys.get(&line));
+        session.is_some_and(|(host, key)| host.gateway.has_sent_takeover(*key))
+    }
+
     fn session_timeout_ns(&self, line: LineId) -> Option<u64> {
         self.host.as_ref()?.gateway.session_timeout_ns(*self.keys.get(&line)?)
     }

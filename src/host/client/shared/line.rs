@@ -400,10 +400,8 @@ impl Line {
 
     /// Ends a named session, and waits until the cluster has applied that.
     fn end_named(&mut self, carrier: &mut dyn Carrier) -> Poll<Result<Step, ClientError>> {
-        // After these, the session may still be open, and is not this client's to end.
-        let bars =
-            |cause: &StopCause| !cause.keeps_session() && *cause != StopCause::SessionExpired;
-        if let Some(cause) = self.stop.filter(bars) {
+        // The session may belong to another client now. If it has expired, its name remains.
+        if let Some(cause) = self.stop.filter(|cause| !cause.keeps_session()) {
             return Poll::Ready(Err(ClientError::Stopped(cause)));
         }
         if self.session.closed_by.replace(NEVER).is_none() {
@@ -455,12 +453,19 @@ impl Line {
 
     /// Reports acknowledged commands that are lost. A later command must not pass them.
     pub(super) fn report_loss(&mut self, event: ClientEvent) {
-        match event {
-            ClientEvent::CommandsLost(_) if self.is_named() => self.stop(StopCause::CommandsLost),
-            ClientEvent::CommandsLost(_) => self.keep_order(),
-            _ => {}
+        let cause = match event {
+            ClientEvent::CommandsLost(_) if self.is_named() => Some(StopCause::CommandsLost),
+            ClientEvent::CommandsLost(_) => {
+                self.backlog.is_strict.load(Relaxed).then_some(StopCause::CommandNotSent)
+            }
+            _ => None,
+        };
+        // Whoever sees the stop or a failed request must find the event, and the other way round.
+        self.events
+            .send_with(event, || cause.into_iter().for_each(|it| self.backlog.stop.raise(it)));
+        if let Some(cause) = cause {
+            self.stop(cause);
         }
-        self.events.send(event);
     }
 
     fn report(&mut self, status: Status) {
@@ -512,7 +517,8 @@ impl Line {
     /// whose outcome is now unknown.
     pub(super) fn end_session(&mut self, end: &End) {
         let is_replaced = matches!(end, End::Replaced);
-        if self.session.closed_by.is_some() && !is_replaced {
+        let misses_name = matches!(end, End::Expired) && self.is_named();
+        if self.session.closed_by.is_some() && !is_replaced && !misses_name {
             return;
         }
         let loses_commands = !self.session.unanswered.is_empty()
@@ -589,10 +595,15 @@ impl Line {
                 job.responder.end(Err(ClientError::Unknown));
                 continue;
             }
+            let is_sent = self.takes_over(&job.operation) && carrier.has_sent_takeover(self.id);
             if let Some(cause) = self.note_failure(&job.operation, carrier) {
                 self.refuse_jobs(cause);
             }
-            job.responder.not_sent(format_args!("timed out: {cause}"));
+            if is_sent {
+                job.responder.end(Err(ClientError::Unknown));
+            } else {
+                job.responder.not_sent(format_args!("timed out: {cause}"));
+            }
         }
         self.stop = self.stop.or(earlier_stop);
         for job in std::mem::take(&mut self.waiters) {

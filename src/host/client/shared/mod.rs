@@ -255,7 +255,7 @@ impl<M: 'static> Client<M> {
     /// number after [`Takeover::last_applied`]. The new client has [`ClientConfig::strict_order`] and
     /// [`ClientConfig::stop_on_expiry`] set, and dropping it leaves the session open.
     ///
-    /// It fails with [`StopCause::SessionExpired`] if the session has ended. After a timeout or
+    /// It fails with [`StopCause::SessionExpired`] if the session has ended. After [`ClientError::Unknown`] or
     /// [`ClientError::Incompatible`], the earlier client may already be replaced. It is safe to try again.
     pub fn take_over(config: ClientConfig, ticket: SessionTicket) -> Pending<(Self, Takeover)> {
         match Self::unconnected(config) {
@@ -295,7 +295,7 @@ impl<M: 'static> Client<M> {
     /// and the name's next session starts with command 1.
     ///
     /// For a named session, it succeeds only once the cluster has applied the end. It fails if the client
-    /// was replaced, and with [`ClientError::Unknown`] after a timeout.
+    /// was replaced or the session has expired, and with [`ClientError::Unknown`] after a timeout.
     pub fn end_session(self) -> Pending<()> {
         Pending::new(self.start(Operation::EndSession), |ended| ended.map(drop))
     }

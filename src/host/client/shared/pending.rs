@@ -33,7 +33,7 @@ pub enum ClientError<E = Infallible> {
     #[error("the request was not sent: {0}")]
     NotSent(String),
     /// The request timed out or its session was lost. A command may have been applied, or may
-    /// still be.
+    /// still be. A takeover may likewise still replace the earlier client.
     #[error("no reply arrived; a command may have been applied")]
     Unknown,
     /// No node could answer a local read. This is the reason of the last one that was asked.

@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use super::{Client, ClientError, Completion, Operation, Pending, Response};
 use quorate_base::types::Sequence;
-use quorate_client::{Lag, ReadConsistency};
+use quorate_client::{Lag, ReadConsistency, StoredReply};
 use quorate_machine::service::batch_items;
 use quorate_machine::typed::{MACHINE_ERROR, Machine, Message, schema};
 
@@ -86,6 +86,15 @@ impl<M: Machine> Client<M> {
         pending(submitted, M::Error::decode, |(_, lag), bytes| lag.zip(M::Answer::decode(bytes)))
     }
 
+    /// Decodes one of the replies of a [`Takeover`](quorate_client::Takeover), as `execute` would have.
+    ///
+    /// # Errors
+    /// The command's own error, or [`ClientError::Undecodable`], as for the reply to a batch.
+    pub fn stored_reply(&self, stored: &StoredReply) -> Result<M::Reply, ClientError<M::Error>> {
+        let ended = Response::of(stored.outcome, stored.sequence, stored.reply.clone());
+        decoded(ended, M::Error::decode, |_, bytes| M::Reply::decode(bytes))
+    }
+
     fn command(&self, command: &M::Command) -> Submitted {
         Ok(self.start(Operation::Command(self.encode_command(command)?)))
     }
@@ -117,13 +126,19 @@ fn pending<T, E: Send + 'static>(
         Ok(response) => response,
         Err(why) => return Pending::failed(ClientError::NotSent(why)),
     };
-    Pending::new(response, move |ended| {
-        if let Err(ClientError::Rejected(MACHINE_ERROR, bytes)) = &ended
-            && let Some(error) = error(bytes)
-        {
-            return Err(ClientError::Service(error));
-        }
-        let Response { bytes, sequence, lag, .. } = ended.map_err(ClientError::widen)?;
-        decode((sequence, lag.map(|lag| *lag)), &bytes).ok_or(ClientError::Undecodable(bytes))
-    })
+    Pending::new(response, move |ended| decoded(ended, error, decode))
+}
+
+fn decoded<T, E>(
+    ended: Result<Response, ClientError>,
+    error: fn(&[u8]) -> Option<E>,
+    decode: impl FnOnce((Sequence, Option<Lag>), &[u8]) -> Option<T>,
+) -> Result<T, ClientError<E>> {
+    if let Err(ClientError::Rejected(MACHINE_ERROR, bytes)) = &ended
+        && let Some(error) = error(bytes)
+    {
+        return Err(ClientError::Service(error));
+    }
+    let Response { bytes, sequence, lag, .. } = ended.map_err(ClientError::widen)?;
+    decode((sequence, lag.map(|lag| *lag)), &bytes).ok_or(ClientError::Undecodable(bytes))
 }

@@ -34,9 +34,11 @@ impl Sessions {
         let mut image = Vec::new();
         let copied = self.snapshot(&mut image).and_then(|()| {
             self.snapshot_takeovers(&mut image)?;
+            self.snapshot_orders(&mut image)?;
             let mut reader = image.as_slice();
             larger.restore(&mut reader)?;
-            larger.restore_takeovers(&mut reader)
+            larger.restore_takeovers(&mut reader)?;
+            larger.restore_orders(&mut reader)
         });
         copied.expect("a table restores what it has written");
         larger.store.all_digests = self.store.all_digests;

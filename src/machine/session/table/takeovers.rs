@@ -121,6 +121,13 @@ impl Sessions {
         }
     }
 
+    /// Marks the digests of a session's commands so far as unknown.
+    pub(in crate::session) fn forget_digests(&mut self, session: SessionId) {
+        if let Some(open) = self.edit(session) {
+            open.slot.digests_after = open.slot.info.last.0;
+        }
+    }
+
     pub(in crate::session) fn snapshot_takeovers(&self, writer: &mut dyn Write) -> io::Result<()> {
         let (mut hash, mut bytes) = (Fingerprint::new(0x7A4E), Vec::new());
         let mut index = self.oldest;
