@@ -5,7 +5,8 @@ use core::ops::Range;
 use super::entry;
 use super::history::{Claim, Start};
 use super::notice::{
-    MEMBERS_NOTICE, Notice, READ_NOTICE, Reason, Refusal, fingerprint_notice, parse_fingerprint,
+    COMMITTED_NOTICE, MEMBERS_NOTICE, Notice, READ_NOTICE, Reason, Refusal, fingerprint_notice,
+    parse_fingerprint,
 };
 use super::position::StreamPosition;
 use super::server::HEARTBEAT_NS;
@@ -104,6 +105,8 @@ pub struct Follower {
     /// The node was not current at the login, so the stream may have more than it offered.
     offer_is_stale: bool,
     last_at_login: Option<u64>,
+    /// The first message that the program has not committed, if it reports that.
+    uncommitted: Option<u64>,
     input: Box<[u8]>,
     unread: Range<usize>,
     /// The current message in `input`, or in `parts` if it has several.
@@ -136,6 +139,7 @@ impl Follower {
             offered: None,
             offer_is_stale: false,
             last_at_login: None,
+            uncommitted: None,
             input: vec![0; BUFFER_BYTES].into(),
             unread: 0..0,
             message: 0..0,
@@ -229,6 +233,7 @@ impl Follower {
         if self.members.is_some() {
             Packet::Debug(MEMBERS_NOTICE.as_bytes()).append(&mut self.output);
         }
+        self.report_commit();
         let next = self.next_number();
         // A node up to 0.1.3 ignores the notice for `*`, and would take a blank for the user's stream.
         let session = if self.reads_all() { self.stream.as_str().as_bytes() } else { &[] };
@@ -241,12 +246,27 @@ impl Follower {
         if self.phase == Phase::Streaming && now >= self.heartbeat_at {
             self.heartbeat_at = now.plus(HEARTBEAT_NS / 2);
             if self.output.is_empty() {
-                let read = format!("{READ_NOTICE}{}", self.next_number());
+                self.report_commit();
+                // A node before 0.1.5 knows only this notice.
+                let next = self.uncommitted.unwrap_or(self.next_number());
+                let read = format!("{READ_NOTICE}{next}");
                 Packet::Debug(read.as_bytes()).append(&mut self.output);
                 Packet::ClientHeartbeat.append(&mut self.output);
             }
         }
         &self.output
+    }
+
+    /// Notes that the program has committed the messages through `number`.
+    pub fn commit(&mut self, number: u64) {
+        self.uncommitted = Some(number.saturating_add(1));
+    }
+
+    /// Queues the notice of what the program has committed, if it reports that.
+    pub fn report_commit(&mut self) {
+        if let Some(next) = self.uncommitted {
+            Packet::Debug(format!("{COMMITTED_NOTICE}{next}").as_bytes()).append(&mut self.output);
+        }
     }
 
     pub fn wrote(&mut self, count: usize) {

@@ -18,6 +18,8 @@ pub(super) const MEMBERS_NOTICE: &str = "members ";
 pub(super) const SCHEMA_NOTICE: &str = "schema";
 /// A client sends this with a heartbeat, followed by the number of the first message that it has not read.
 pub(super) const READ_NOTICE: &str = "read next=";
+/// Precedes the number of the first message that the subscriber has not stored for good.
+pub(super) const COMMITTED_NOTICE: &str = "committed next=";
 /// A client sends this and a logout to ask for a connection that carries many subscriptions.
 pub const TRUNK_NOTICE: &str = "trunk";
 /// Starts the text of a `too-old` notice for a hole that is being filled. Clients match it.

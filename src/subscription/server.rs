@@ -2,8 +2,8 @@
 
 use super::history::{Claim, History, Start, session_name, split_session};
 use super::notice::{
-    FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, READ_NOTICE, Refusal, SCHEMA_NOTICE, TRUNK_NOTICE,
-    fingerprint_notice, parse_fingerprint,
+    COMMITTED_NOTICE, FINGERPRINT_NOTICE, MEMBERS_NOTICE, Notice, READ_NOTICE, Refusal,
+    SCHEMA_NOTICE, TRUNK_NOTICE, fingerprint_notice, parse_fingerprint,
 };
 use super::soup::{PAYLOAD_BYTES_MAX, Packet, append_sequenced};
 use quorate_base::frame::lineage::Fingerprint;
@@ -76,6 +76,7 @@ pub struct Connection {
     wants_trunk: bool,
     /// See [`Connection::unread_from`].
     unread_from: Option<u64>,
+    uncommitted_from: Option<u64>,
     request: Option<Request>,
     /// The login's session field, unless a notice has replaced it.
     session: Option<Vec<u8>>,
@@ -83,6 +84,11 @@ pub struct Connection {
     input: Vec<u8>,
     output: Vec<u8>,
     written: usize,
+}
+
+/// The message number in a notice that starts with `prefix`.
+fn number_after(prefix: &str, text: &[u8]) -> Option<u64> {
+    str::from_utf8(text).ok()?.strip_prefix(prefix)?.parse().ok().filter(|number| *number > 0)
 }
 
 impl Connection {
@@ -100,6 +106,7 @@ impl Connection {
             wants_schema: false,
             wants_trunk: false,
             unread_from: None,
+            uncommitted_from: None,
             request: None,
             session: None,
             refusal: None,
@@ -168,6 +175,10 @@ impl Connection {
             return self.refuse(Refusal::unavailable(text), now);
         }
         match (packet, self.phase) {
+            (Packet::Debug(text), _) if text.starts_with(COMMITTED_NOTICE.as_bytes()) => {
+                self.uncommitted_from =
+                    number_after(COMMITTED_NOTICE, text).or(self.uncommitted_from);
+            }
             (Packet::Debug(text), Phase::Connected) => {
                 if let notice @ Some(Notice::Subscribe { .. }) = Notice::parse(text) {
                     self.notice = notice;
@@ -201,9 +212,7 @@ impl Connection {
                 self.deadline = now.plus(LAG_WAIT_NS + self.timeouts.silence_ns);
             }
             (Packet::Debug(text), Phase::Streaming) => {
-                let number = text.strip_prefix(READ_NOTICE.as_bytes());
-                let number = number.and_then(|it| str::from_utf8(it).ok()?.parse().ok());
-                self.unread_from = number.filter(|it| *it > 0).or(self.unread_from);
+                self.unread_from = number_after(READ_NOTICE, text).or(self.unread_from);
                 self.deadline = now.plus(self.timeouts.silence_ns);
             }
             (Packet::ClientHeartbeat, Phase::Streaming) => {
@@ -285,10 +294,10 @@ impl Connection {
     }
 
     /// The first message that a library had not read at its last heartbeat. Later ones may lie in
-    /// the buffers of a subscriber that hangs.
+    /// the buffers of a subscriber that hangs. For a program that commits, it is the first uncommitted one.
     #[must_use]
     pub fn unread_from(&self) -> Option<u64> {
-        self.unread_from
+        self.uncommitted_from.or(self.unread_from)
     }
 
     /// Ends a connection that the subscriber has closed in order. One that is killed with unread

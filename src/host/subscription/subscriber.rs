@@ -12,7 +12,7 @@ use super::log_source;
 use crate::client::background::Background;
 use crate::client::file::ClientConfig;
 use quorate_base::frame::output::StreamName;
-use quorate_base::types::{Generation, NodeId, Sequence, Timestamp};
+use quorate_base::types::{Generation, Nanos, NodeId, Sequence, Timestamp};
 use quorate_journal::segment::reader::Found;
 use quorate_subscription::client::SubscribeError;
 use quorate_subscription::history::{Claim, Start};
@@ -216,6 +216,15 @@ impl Subscriber {
         (is_idle && has_start).then(|| follower.position())
     }
 
+    /// Reports that the program has stored the messages through `number` for good. For
+    /// [`StreamName::ALL`], that is an [overall number](StreamPosition::number).
+    ///
+    /// From the first call on, a node measures this subscriber's margin from that number, and no longer
+    /// from what the library has received. Call it before the first read, and after each commit.
+    pub fn commit(&mut self, number: u64) {
+        self.feed.lock().connection.follower.commit(number);
+    }
+
     /// Whether every message that existed at the first login to a current node has been returned.
     #[must_use]
     pub fn is_caught_up(&self) -> bool {
@@ -307,6 +316,11 @@ impl Drop for Subscriber {
     fn drop(&mut self) {
         let mut feed = self.feed.lock();
         (feed.is_active, feed.waker) = (false, None);
+        if feed.connection.follower.node().is_some() {
+            feed.connection.follower.report_commit();
+            // If this fails, the node only sees a smaller margin. The time 0 adds no heartbeat.
+            let _ = feed.connection.send(Nanos(0));
+        }
         feed.connection.disconnect();
     }
 }

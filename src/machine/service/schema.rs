@@ -14,6 +14,11 @@ pub(crate) const SCHEMA_QUERY: &[u8] =
 /// What precedes the JSON in the answer.
 pub const SCHEMA_ANSWER: &[u8] = b"quorate schema 1\n";
 
+/// The query for the schema that the log has recorded. Releases 0.1.3 and 0.1.4 take it for an
+/// [`ADMISSION_QUERY`].
+pub const RECORDED_SCHEMA_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?\xFF\xFF\xFF\xFF\xFF\xFFrecorded?";
+
 /// The query for the name of a node's service. Release 0.1.3 takes it for an [`ADMISSION_QUERY`], so its
 /// service never sees it.
 pub const SERVICE_QUERY: &[u8] =

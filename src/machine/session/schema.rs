@@ -5,13 +5,14 @@
 //! a build that has additions rejects the commands that use them until the log has recorded them.
 //! Every build checks published messages against the recorded declarations, and stops if it cannot.
 
+use std::borrow::Cow;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use crate::service::image::{read_words, require, write_words};
 use crate::service::schema::{
-    ADMISSION_ANSWER, ADMISSION_QUERY, BuildSchema, Difference, RecordedLimits, SCHEMA_ANSWER,
-    SCHEMA_QUERY, Severity,
+    ADMISSION_ANSWER, ADMISSION_QUERY, BuildSchema, Difference, RECORDED_SCHEMA_QUERY,
+    RecordedLimits, SCHEMA_ANSWER, SCHEMA_QUERY, Severity,
 };
 use crate::service::{Fingerprint, Rejection, Reply};
 use quorate_base::frame::Kind;
@@ -38,6 +39,8 @@ pub struct RecordedSchema {
     build: Option<&'static dyn BuildSchema>,
     difference: Option<Difference>,
     limits: Option<Arc<dyn RecordedLimits>>,
+    /// Rises whenever `json` changes.
+    revision: u64,
 }
 
 impl RecordedSchema {
@@ -61,6 +64,7 @@ impl RecordedSchema {
             build,
             difference: None,
             limits: None,
+            revision: 0,
         }
     }
 
@@ -70,6 +74,17 @@ impl RecordedSchema {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.json.is_empty()
+    }
+
+    pub fn revision(&self) -> u64 {
+        self.revision
+    }
+
+    /// The schema by which readers decode published messages: the recorded one, or this build's while
+    /// the log has none. It allocates only if the two differ.
+    pub fn for_readers(&self) -> Cow<'static, [u8]> {
+        let own = self.build.map_or(&[][..], BuildSchema::json);
+        if self.is_empty() || self.json == own { own.into() } else { self.json.clone().into() }
     }
 
     /// How this build differs from the recorded schema, additions aside.
@@ -111,6 +126,7 @@ impl RecordedSchema {
     }
 
     fn compare(&mut self) {
+        self.revision += 1;
         let build = self.build.filter(|_| !self.is_empty());
         self.difference = build.and_then(|build| build.difference(&self.json));
         self.limits = build.and_then(|build| build.limits(&self.json));
@@ -179,25 +195,27 @@ impl RecordedSchema {
     }
 
     /// Answers the query for the schema with that of this build, which decodes the requests here.
-    /// Also answers [`ADMISSION_QUERY`], under the service version `version`.
+    /// Also answers [`RECORDED_SCHEMA_QUERY`], and [`ADMISSION_QUERY`] under the service version `version`.
     pub(super) fn answer(
         &self,
         query: &[u8],
         version: u32,
         reply: &mut Reply<'_>,
     ) -> Option<Result<(), Rejection>> {
-        if let Some(command) = query.strip_prefix(ADMISSION_QUERY) {
+        let wants_recorded = query == RECORDED_SCHEMA_QUERY;
+        if let Some(command) = query.strip_prefix(ADMISSION_QUERY).filter(|_| !wants_recorded) {
             let admits = self.admits(version, command);
             return Some(if admits { reply.write(ADMISSION_ANSWER) } else { Ok(()) });
         }
-        if query != SCHEMA_QUERY {
+        if query != SCHEMA_QUERY && !wants_recorded {
             return None;
         }
         let Some(build) = self.build else { return Some(Ok(())) };
-        Some(reply.claim(SCHEMA_ANSWER.len() + build.json().len()).map(|answer| {
+        let schema = if wants_recorded && !self.is_empty() { &self.json } else { build.json() };
+        Some(reply.claim(SCHEMA_ANSWER.len() + schema.len()).map(|answer| {
             let (start, json) = answer.split_at_mut(SCHEMA_ANSWER.len());
             start.copy_from_slice(SCHEMA_ANSWER);
-            json.copy_from_slice(build.json());
+            json.copy_from_slice(schema);
         }))
     }
 

@@ -5,6 +5,9 @@
 //! * A leader records only in an open term, so its build has passed every earlier schema.
 //! * A build whose version is not yet in force replaces no schema: it may still be withdrawn.
 
+use std::borrow::Cow;
+
+use crossbeam_channel::{Receiver, Sender, bounded};
 use zerocopy::IntoBytes;
 
 use crate::core::{Core, Now, Work};
@@ -21,12 +24,33 @@ use quorate_stream::transport::network::Network;
 pub(super) struct SchemaProgress {
     leadership: Leadership,
     bytes: usize,
+    /// The thread that serves subscribers, and the last revision of the recorded schema that it was sent.
+    watcher: Option<(Sender<Cow<'static, [u8]>>, u64)>,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Returns a channel that gets the schema for readers: at once, and whenever the log changes it.
+    pub fn watch_schema(&mut self) -> Receiver<Cow<'static, [u8]>> {
+        let (sender, receiver) = bounded(4);
+        self.cluster.schema.watcher = Some((sender, u64::MAX));
+        self.announce_schema();
+        receiver
+    }
+
+    fn announce_schema(&mut self) {
+        let schema = self.state.schema();
+        if let Some((watcher, sent)) = &mut self.cluster.schema.watcher
+            && *sent != schema.revision()
+            && watcher.try_send(schema.for_readers()).is_ok()
+        {
+            *sent = schema.revision();
+        }
+    }
+
     /// Appends the parts that are due. Those that find no room follow at a later call.
     #[cold]
     pub(crate) fn record_schema(&mut self, now: Now) {
+        self.announce_schema();
         let Some(json) = self.state.schema_to_record() else { return };
         let Work::Leader(leading) = &self.work else { return };
         let ready = leading.opened && !leading.pauses() && leading.accepts(now.at);
@@ -34,7 +58,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return;
         }
         if self.cluster.schema.leadership != self.fence {
-            self.cluster.schema = SchemaProgress { leadership: self.fence, bytes: 0 };
+            self.cluster.schema.leadership = self.fence;
+            self.cluster.schema.bytes = 0;
         }
         while let Some(part) = SchemaPart::of(json, self.cluster.schema.bytes)
             && self.append_entry(now, Kind::GroupSetting, &[part.setting().as_bytes(), part.bytes])

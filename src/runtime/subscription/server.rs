@@ -4,6 +4,7 @@
 
 mod trunks;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use crossbeam_channel::Receiver;
 use mio::net::TcpListener;
 use mio::unix::SourceFd;
 use mio::{Events, Interest, Poll, Token};
@@ -73,15 +75,16 @@ pub(crate) struct Links {
     pub(crate) state: SharedState,
     pub(crate) shared: Shared,
     pub(crate) ended: Arc<AtomicBool>,
-    /// The JSON of the service's schema, or empty.
-    pub(crate) schema: &'static [u8],
+    /// The JSON of each schema that the log records. It is empty for a service without one.
+    pub(crate) schemas: Receiver<Cow<'static, [u8]>>,
 }
 
 pub(crate) struct Server {
     settings: SubscriptionSettings,
     capacity: Capacity,
     data_dir: PathBuf,
-    schema: &'static [u8],
+    schema: Cow<'static, [u8]>,
+    schemas: Receiver<Cow<'static, [u8]>>,
     output: OutputReader,
     access: Access,
     /// The revision of the identities against which all subscribers were checked.
@@ -120,7 +123,7 @@ impl Server {
         links: Links,
     ) -> Result<Self, NodeError> {
         let host = |action| move |error| NodeError::Host { action, error };
-        let Links { output, identities, state, shared, ended, schema } = links;
+        let Links { output, identities, state, shared, ended, schemas } = links;
         let (poll, parker) = event_loop(&output).map_err(host("starting the output server"))?;
         let capacity = Capacity::of(node, open_files::raise_limit());
         let backlog = capacity.connections.max(BACKLOG_MIN).try_into().unwrap_or(i32::MAX);
@@ -141,7 +144,8 @@ impl Server {
             settings,
             capacity,
             data_dir: node.node.data_dir.clone(),
-            schema,
+            schema: Cow::default(),
+            schemas,
             output,
             revision: identities.revision(),
             access: Access { keys, identities, checked },
@@ -176,6 +180,9 @@ impl Server {
             let now = SystemClock.now();
             let applied = self.shared.words().applied_sequence.load(Ordering::Acquire);
             self.output.poll();
+            if let Some(schema) = self.schemas.try_iter().last() {
+                self.schema = schema;
+            }
             // Otherwise the lineage may lack the terms of the newest entries.
             if self.output.has_drained() {
                 self.applied = applied;
@@ -383,7 +390,7 @@ impl Server {
         let Some(peer) = self.peers.get_mut(&token) else { return };
         if let Some(request) = peer.connection.schema_request() {
             return match access.authenticate(request) {
-                Ok(_) => peer.connection.send_schema(self.schema, now),
+                Ok(_) => peer.connection.send_schema(&self.schema, now),
                 Err(refusal) => peer.connection.refuse(refusal, now),
             };
         }

@@ -173,7 +173,7 @@ pub(crate) fn wire(
         identities: Some(identity_link),
         fix: fix_link,
     };
-    let Assembled { core, syncer, allocator, mut control } =
+    let Assembled { mut core, syncer, allocator, mut control } =
         assemble(settings, &node, Inputs { log, replayed, network, connections });
     let (logged, changes) = (&control.logged, &mut control.settings.members);
     let members = Membership::new(settings, logged, changes, waker, &mut events);
@@ -206,7 +206,7 @@ pub(crate) fn wire(
             state: handler.state(),
             shared: Arc::clone(&shared),
             ended: Arc::clone(&ended),
-            schema,
+            schemas: core.watch_schema(),
         };
         (Some(Server::open(settings, subscription, links)?), Some(handler))
     } else {
