@@ -14,6 +14,7 @@
 //! Each submodule lists its further invariants. Most checks are suspended after a forced recovery,
 //! which may lose committed entries.
 
+pub(crate) mod bank;
 mod commands;
 mod effects;
 mod history;
@@ -23,6 +24,7 @@ mod log;
 mod output;
 mod sessions;
 
+use bank::Bank;
 use commands::Commands;
 use effects::Effects;
 use history::History;
@@ -170,6 +172,8 @@ pub(crate) struct Checks {
     sessions: Option<Sessions>,
     locals: Locals,
     effects: Effects,
+    /// Takes the place of `effects`, and is never suspended.
+    pub(crate) bank: Option<Bank>,
     /// Checks are suspended, because the quorum was lost permanently or the service panics.
     rests: bool,
     /// The last node whose service was made to diverge.
@@ -195,6 +199,7 @@ impl Checks {
             sessions: plan.guest.is_none().then(Sessions::default),
             locals: Locals::default(),
             effects: Effects::default(),
+            bank: plan.pays.then(Bank::default),
             rests: false,
             last_diverged: None,
             survivor: None,
@@ -238,6 +243,9 @@ impl Checks {
         process: &mut Process,
         coverage: &mut Coverage,
     ) -> Checked {
+        if let Some(bank) = &mut self.bank {
+            return bank.look(node, now, process, coverage);
+        }
         if self.rests {
             return Ok(());
         }

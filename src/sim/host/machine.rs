@@ -30,6 +30,7 @@ use quorate_base::frame::identities::Change;
 use quorate_base::frame::levels::BACKUP_MARKERS;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
+use quorate_base::link::calls::CallChannels;
 use quorate_base::link::{
     ControlLink, CoreWakers, DurabilityLevel, EventReceiver, HardState, NoWake, Shared,
     SharedWords, Wake, outlet,
@@ -168,6 +169,7 @@ pub(crate) struct Process {
     pub(crate) restart: Option<Restart>,
     /// The receiver of service events.
     pub(crate) event_receiver: EventReceiver,
+    pub(crate) operator: CallChannels,
     /// The number of the last service event that this process delivered.
     pub(crate) event_seen: u64,
     pub(crate) output: Option<SimOutput>,
@@ -548,6 +550,7 @@ impl Machine {
         let shared: Shared = Arc::new(SharedWords::default());
         let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());
         let (outlet, event_receiver) = outlet();
+        let operator = outlet.operator().clone();
         let (tap, output) = output
             .zip(wake_flag)
             .map(|(output, wake_flag)| (output.tap, SimOutput::new(output.store, wake_flag)))
@@ -601,6 +604,7 @@ impl Machine {
             stopping: Stopping::No,
             restart: None,
             event_receiver,
+            operator,
             event_seen: 0,
             output,
             guard: guard(plan, self.life),

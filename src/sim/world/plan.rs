@@ -122,6 +122,8 @@ pub struct Plan {
     pub streams: bool,
     /// See [`Plan::with_rising_limits`]. No seed sets it.
     pub raises_limits: bool,
+    /// A slow bank takes the calls, and the operator restores backups. Some history runs set it.
+    pub(crate) pays: bool,
 }
 
 /// The denominator of probabilities.
@@ -172,7 +174,7 @@ impl Plan {
 
     /// Whether the service uses timers and events.
     pub(crate) fn effects(&self) -> bool {
-        self.seed % 4 == EFFECTS_OF_FOUR || self.guest.is_some()
+        self.seed % 4 == EFFECTS_OF_FOUR || self.pays || self.guest.is_some()
     }
 
     /// Draws the plan of a seed. `nodes` fixes the cluster size.
@@ -247,6 +249,7 @@ impl Plan {
             upgrade: false,
             streams: false,
             raises_limits: false,
+            pays: false,
         };
         plan.calm_down(&mut random);
         plan.draw_priorities(&mut random);

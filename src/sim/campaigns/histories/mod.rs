@@ -2,12 +2,14 @@
 //!
 //! The seed selects one of the stories in `stories.rs`. The nodes then restart in any order, also
 //! while the link fails again, and the operator finally lets the losing side rejoin. `checks.rs`
-//! lists the invariants. Every second seed has the operator of `operator.rs` in place of a story.
+//! lists the invariants. Every second seed has the operator of `operator.rs` in place of a story, or else
+//! the bank of `payments.rs`.
 
 mod checks;
 mod leftovers;
 mod losses;
 mod operator;
+mod payments;
 mod stories;
 
 use self::checks::Watch;
@@ -54,6 +56,9 @@ pub const HISTORY_STATES: &[&str] = &[
     "client-kept-history",
     "superseded-node-restarted",
     "superseded-log-discarded",
+    "senders-wait-for-bank",
+    "held-call-dropped",
+    "released-call-repeated",
 ];
 
 const MS: u64 = Nanos::MILLISECOND;
@@ -74,6 +79,7 @@ impl Plan {
         let sizes = if has_sites { [4, 6] } else { [3, 5] };
         let nodes = sizes[random.below(2) as usize];
         let drawn = Self::draw_short(seed, Some(nodes));
+        let pays = seed % 16 == 15;
         let plan = Self {
             durability: Durability {
                 leader: DurabilityLevel::Disk,
@@ -85,7 +91,8 @@ impl Plan {
             readers: 0,
             askers: 1,
             commands: u32::MAX.into(),
-            think_ns: 25 * MS,
+            pays,
+            think_ns: if pays { 3 * MS } else { 25 * MS },
             command_bytes_max: 200,
             session_timeout_ns: 2 * Nanos::SECOND,
             loss: drawn.loss.min(1000),
@@ -120,6 +127,7 @@ impl Plan {
                 | Mutant::YieldToRemoved
                 | Mutant::BootstrapFromCopy
                 | Mutant::ForgetWait
+                | Mutant::CallAfterLoss
         )
     }
 }
@@ -180,6 +188,9 @@ impl Campaign {
         let first = self.leader_among(0..self.world.plan.nodes)?;
         self.require("commands", |it| it.world.checks.totals().0 > 20 && it.is_whole(first))?;
         self.watch.choose(first);
+        if self.world.plan.pays {
+            return self.pay_across_restores();
+        }
         let Some(story) = Story::of(self.world.plan.seed) else { return self.operate() };
         self.tell(story)?;
         self.watch.guard(&self.world, &self.side(false));
@@ -411,6 +422,7 @@ impl Campaign {
                 self.world.play()?;
             }
             match &mut self.losses {
+                _ if self.world.plan.pays => {}
                 Some(losses) => losses.look(&self.world)?,
                 None => self.watch.look(&self.world)?,
             }
