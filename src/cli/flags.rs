@@ -39,6 +39,11 @@ impl ConfigFlags {
     pub(crate) fn is_given(&self) -> bool {
         self.config.is_some() || !self.set.set.is_empty()
     }
+    /// Whether the caller has chosen a configuration file.
+    pub(crate) fn names_a_file(&self) -> bool {
+        self.config.is_some() || std::env::var_os("QUORATE_CONFIG").is_some()
+    }
+
     /// The flags that give another process the same settings.
     pub(crate) fn arguments(&self) -> Vec<OsString> {
         let file = self.config.iter().flat_map(|path| ["--config".into(), path.into()]);

@@ -3,6 +3,7 @@
 pub(crate) mod backup;
 mod backup_series;
 mod connection;
+mod copy_settings;
 mod dead_commands;
 mod dump;
 pub(crate) mod events;

@@ -84,7 +84,7 @@ enum Answer {
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let position_file = args.position_file.as_deref().map(Dump::open_position_file).transpose()?;
-    let settings = args.config.settings()?;
+    let settings = super::copy_settings::load(&args.config)?;
     let (group, directory) = (&settings.group, &settings.node.data_dir);
     let directory =
         &history_of(directory, group.id).map_err(|error| Failure::file(directory, error))?;

@@ -8,6 +8,7 @@ use quorate_base::types::{Generation, Leadership};
 use quorate_io::disk::files::{DiskError, FileDisk};
 use quorate_io::net::peer::Peer;
 use quorate_journal::state::history_notes::store_wait;
+use quorate_runtime::admin::calls::HOLD_NOTICE;
 use quorate_runtime::admin::recovery::majority_warning;
 use quorate_runtime::node::recovery::peers::Peers;
 use quorate_runtime::node::survivor::force_restored;
@@ -87,6 +88,9 @@ impl Sequel {
 
     /// Prints the end of the plan.
     pub(super) fn print(&self, out: &mut dyn Write, is_new_cluster: bool) -> io::Result<()> {
+        if !matches!(self, Self::Follows(_)) {
+            writeln!(out, "holds      {HOLD_NOTICE}")?;
+        }
         match self {
             Self::Follows(_) => writeln!(
                 out,

@@ -37,6 +37,9 @@ impl Schema {
             let definition = writer.definition(key, &name);
             writer.definitions.insert(name, definition);
         }
+        for (_, shape) in parts {
+            writer.add_java_class(shape);
+        }
         // Some generators skip a definition unless a property refers to it directly.
         let types = writer.definitions.keys().map(|name| (name.clone(), reference(name)));
         properties.insert("types".into(), object(types.collect()));
@@ -98,6 +101,20 @@ impl<'a> Writer<'a> {
         let (definition, reference) = (write(self, &name), reference(&name));
         self.definitions.insert(name, definition);
         reference
+    }
+
+    /// `jsonschema2pojo` writes no class for a `oneOf`. If `shape` is such an enum, this asks for a class
+    /// of its name, with the variants that have data.
+    fn add_java_class(&mut self, shape: &Shape) {
+        let Shape::Type(key) = shape else { return };
+        let Some((name, _)) = self.names.get(key.as_str()).cloned() else { return };
+        let Some(data) = self.definitions.get(&name).and_then(|it| it.pointer("/oneOf/1")) else {
+            return;
+        };
+        let class = json!({ "type": "object", "javaName": name, "extends": data });
+        if !self.definitions.values().any(|known| *known == class) {
+            self.define(&format!("{name} class"), |_, _| class);
+        }
     }
 
     /// Refers to `shape`, which gets the name `wanted` unless it has one.

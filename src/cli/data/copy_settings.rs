@@ -1,0 +1,43 @@
+//! The settings for reading a backup or an archive on a host that has no node's configuration.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use quorate_host::config::{Bootstrap, BootstrapMember, ConfigBuilder, Settings, TransportKind};
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::log_reader::{LogReader, ReadOptions};
+use quorate_journal::backup::read_manifest;
+
+use crate::drill::start::recorded;
+use crate::failure::Failure;
+use crate::flags::ConfigFlags;
+
+/// Without a configuration file, the directory in `--set node.data_dir` describes itself.
+pub(super) fn load(flags: &ConfigFlags) -> Result<Settings, Failure> {
+    let given = flags.set.pairs().iter().rfind(|(key, _)| key == "node.data_dir");
+    let Some((_, directory)) = given.filter(|_| !flags.names_a_file()) else {
+        return Ok(flags.settings()?);
+    };
+    let directory = Path::new(directory);
+    let disk = BesideDisk::new(directory);
+    let (group, settings) = match read_manifest(&disk) {
+        Ok(manifest) => {
+            let recorded = recorded(&disk, &manifest);
+            (manifest.group, recorded.map_err(|error| Failure::file(directory, error))?)
+        }
+        // An archive does not record the limits, so this host's own file knows more.
+        Err(_) if flags.file(None).is_ok_and(|file| file.exists()) => return Ok(flags.settings()?),
+        Err(_) => {
+            let log =
+                LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
+            (log.group(), vec![("group.segment_bytes".to_owned(), log.segment_bytes().to_string())])
+        }
+    };
+    // A configuration needs a member, but no socket is opened.
+    let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let members = vec![BootstrapMember { data: address(7000), control: address(7001) }];
+    let transport = TransportKind::Unicast;
+    let cluster = Bootstrap { group, transport, multicast_port: 0, members, settings };
+    let text = cluster.file(directory, 0)?;
+    Ok(flags.set.apply(ConfigBuilder::new().text(directory, &text)).check()?)
+}
