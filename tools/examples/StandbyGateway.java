@@ -19,14 +19,11 @@ public final class StandbyGateway {
     Gateway gateway = Gateway.open(config); // Checks the client file long before a takeover.
     DatagramSocket socket = new DatagramSocket(address(arguments[3]));
     InetSocketAddress peer = address(arguments[4]);
-    Path used = Path.of(arguments[1] + "." + arguments[2] + ".used");
-    long expected = Files.exists(used) ? 1 : 0;
-    expected = arguments[0].equals("standby") ? awaitSilence(socket) : expected;
+    long expected = arguments[0].equals("standby") ? awaitSilence(socket) : 0;
     Takeover<Client> session = gateway.openSession(config, arguments[2]);
     if ((answered = session.lastApplied()) < expected) {
-      fail("the session lacks order " + expected + " and may have expired; check the journal");
+      fail("the session lacks order " + expected + ", which had a result; check the journal");
     }
-    Files.writeString(used, "");
     System.err.println("continuing after order " + answered);
     Executors.newSingleThreadScheduledExecutor().scheduleWithFixedDelay(() -> {
       try {
@@ -38,13 +35,11 @@ public final class StandbyGateway {
     try (Client client = session.client()) {
       Schema schema = client.schema().get();
       for (StoredReply it : session.replies()) {
-        if (it.isRejected() && it.rejection() != ServiceException.CODE) {
-          fail("order " + it.number() + ": the engine has rejected it with code " + it.rejection());
+        try {
+          System.out.println(it.number() + " " + schema.storedReply(it) + " (stored)");
+        } catch (ServiceException rejected) { // A rejection by the engine stops the gateway.
+          System.out.println(it.number() + " " + rejected.getMessage() + " (stored)");
         }
-        String result = it.isRejected()
-            ? "rejected: " + schema.decode(Schema.Part.ERROR, it.bytes())
-            : schema.decode(Schema.Part.REPLY, it.bytes());
-        System.out.println(it.number() + " " + result + " (stored)");
       }
       BufferedReader input = new BufferedReader(new InputStreamReader(System.in, "UTF-8"));
       CompletableFuture<Void> printed = CompletableFuture.completedFuture(null);
@@ -67,10 +62,10 @@ public final class StandbyGateway {
     return null;
   }
 
-  /** Returns the order in the last heartbeat. Without any, it assumes that order 1 was applied. */
+  /** Returns the order in the last heartbeat. Without any, it returns 0. */
   private static long awaitSilence(DatagramSocket socket) throws IOException {
     System.err.println("standing by");
-    ByteBuffer heartbeat = ByteBuffer.allocate(8).putLong(0, 1);
+    ByteBuffer heartbeat = ByteBuffer.allocate(8);
     socket.setSoTimeout(2000);
     try {
       while (true) {

@@ -1,7 +1,7 @@
 //! A gateway that a standby can replace. Line N of standard input is the session's command N.
 
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::{fs, sync::mpsc, thread, time::Duration};
+use std::{sync::mpsc, thread, time::Duration};
 
 use quorate::Client;
 use quorate::client::{ClientConfig, ClientError, Outcome};
@@ -21,11 +21,6 @@ pub(crate) fn forward(
     config.session_timeout = Duration::from_secs(30);
     let (client, takeover): (Client, _) = Client::open_session(config, name).wait()?;
     let done = usize::try_from(takeover.last_applied.0)?;
-    let used = format!("{client_file}.{name}.used");
-    if done == 0 && (role == "standby" || fs::exists(&used)?) {
-        return Err("the session has no orders and may have expired; check the journal".into());
-    }
-    fs::write(used, "")?;
     for stored in takeover.replies {
         let result = match stored.outcome {
             Outcome::Applied => String::from_utf8_lossy(&stored.reply).into_owned(),

@@ -830,8 +830,8 @@ enum quorate_status quorate_shared_open_session(const struct quorate_config *con
 // of its commands were. Nothing is resent. The new client has strict order and stops on expiry,
 // so its commands have consecutive numbers. Freeing it leaves the session open.
 //
-// QUORATE_EXPIRED: the session no longer exists. QUORATE_UNAVAILABLE: no leader completed the
-// takeover; the other client may have been replaced all the same, and the call can be repeated.
+// QUORATE_EXPIRED: the session no longer exists. QUORATE_UNAVAILABLE: the takeover was refused or not
+// sent. QUORATE_UNKNOWN: it was sent, and may still replace the other client. Repeat the call.
 enum quorate_status quorate_shared_take_over(const struct quorate_config *config,
                                              const char *ticket,
                                              struct quorate_shared **shared,
@@ -970,6 +970,10 @@ enum quorate_status quorate_subscriber_progress(const struct quorate_subscriber 
 // Stores whether all messages that existed when the subscriber first connected have been returned.
 enum quorate_status quorate_subscriber_is_caught_up(const struct quorate_subscriber *subscriber,
                                                     bool *caught_up);
+
+// Reports that the program has stored the messages through `number` for good. For all streams, that
+// is an overall number. From the first call on, nodes measure the subscriber's margin from it.
+enum quorate_status quorate_subscriber_commit(const struct quorate_subscriber *subscriber, uint64_t number);
 
 // Disconnects and frees the subscriber.
 void quorate_subscriber_free(struct quorate_subscriber *subscriber);

@@ -11,6 +11,7 @@ import io.quorate.ReplacedException;
 import io.quorate.Reply;
 import io.quorate.SessionEvent;
 import io.quorate.Start;
+import io.quorate.StoppedException;
 import io.quorate.Subscriber;
 import io.quorate.Takeover;
 import io.quorate.UnknownOutcomeException;
@@ -87,6 +88,12 @@ final class Driver {
         return "ticket " + client.ticket().get();
       case "take-over":
         return adopt(Client.takeOver(config, words[1]));
+      case "try-over":
+        try {
+          return adopt(Client.takeOver(config.withTimeout(Duration.ofMillis(300)), words[1]));
+        } catch (UnknownOutcomeException expected) {
+          return "unknown";
+        }
       case "open":
         Duration timeout = Duration.ofMillis(Long.parseLong(words[2]));
         return adopt(Client.openSession(config.withTimeout(timeout), words[1]));
@@ -159,7 +166,8 @@ final class Driver {
       if (failure.getCause() instanceof UnknownOutcomeException) {
         return "unknown";
       }
-      if (failure.getCause() instanceof NotSentException) {
+      if (failure.getCause() instanceof NotSentException
+          || failure.getCause() instanceof StoppedException) {
         return "not-sent";
       }
       throw failure;

@@ -30,6 +30,7 @@ static void print_status(quorate_status status) {
     switch (status) {
     case QUORATE_AGAIN: puts("interrupted"); break;
     case QUORATE_UNKNOWN: puts("unknown"); break;
+    case QUORATE_STOPPED:
     case QUORATE_NOT_SENT: puts("not-sent"); break;
     case QUORATE_DENIED: puts("denied"); break;
     case QUORATE_REPLACED: puts("replaced"); break;
@@ -101,6 +102,14 @@ static void take_over(const char *ticket) {
     quorate_takeover *takeover;
     check(quorate_shared_take_over(config, ticket, &spare, &takeover));
     print_takeover(takeover);
+}
+
+static void try_over(const char *ticket) {
+    quorate_client *polled;
+    quorate_takeover *takeover;
+    check(quorate_config_set_timeout(config, 300000000));
+    print_status(quorate_client_take_over(config, ticket, &polled, &takeover));
+    check(quorate_config_set_timeout(config, PATIENCE_NS));
 }
 
 static void open_session(const char *arguments) {
@@ -191,6 +200,8 @@ int main(int count, char **arguments) {
             print_ticket();
         } else if (strcmp(instruction, "take-over") == 0) {
             take_over(argument);
+        } else if (strcmp(instruction, "try-over") == 0) {
+            try_over(argument);
         } else if (strcmp(instruction, "open") == 0) {
             open_session(argument);
         } else if (strcmp(instruction, "fail") == 0) {

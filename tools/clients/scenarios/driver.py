@@ -13,6 +13,8 @@ import quorate
 FAILURES: dict[type[BaseException], str] = {
     KeyboardInterrupt: "interrupted",
     quorate.UnknownOutcomeError: "unknown",
+    quorate.TakeoverUnknownError: "unknown",
+    quorate.StoppedError: "not-sent",
     quorate.NotSentError: "not-sent",
     quorate.DeniedError: "denied",
     quorate.ReplacedError: "replaced",
@@ -72,6 +74,9 @@ class Driver:
     def take_over(self, ticket: str) -> str:
         self.spare, takeover = quorate.Client.take_over(self.config, ticket)
         return describe(takeover)
+
+    def try_over(self, ticket: str) -> str:
+        return describe(quorate.Client.take_over(replace(self.config, timeout=0.3), ticket)[1])
 
     def open(self, name: str, timeout_ms: str) -> str:
         self.spare, takeover = quorate.Client.open_session(replace(self.config, timeout=int(timeout_ms) / 1000), name)

@@ -48,7 +48,9 @@ fn result(pending: &mut VecDeque<Pending<Vec<u8>>>, limit: Duration) -> Result<S
     pending.pop_front();
     Ok(match result {
         Err(ClientError::Unknown) => "unknown".into(),
-        Err(ClientError::NotSent(_)) => "not-sent".into(),
+        Err(ClientError::NotSent(_) | ClientError::Stopped(StopCause::CommandsLost)) => {
+            "not-sent".into()
+        }
         Err(ClientError::Replaced | ClientError::Stopped(StopCause::Replaced)) => "replaced".into(),
         Err(ClientError::NumberReused | ClientError::Stopped(StopCause::NumberReused)) => {
             "number-reused".into()
@@ -109,6 +111,14 @@ fn describe(takeover: &Takeover) -> String {
     format!("took {} {}", takeover.last_applied.0, replies.collect::<Vec<_>>().join(" "))
 }
 
+fn try_over(mut config: ClientConfig, ticket: quorate_client::SessionTicket) -> String {
+    config.timeout = Duration::from_millis(300);
+    match <quorate_host::client::shared::Client>::take_over(config, ticket).wait() {
+        Err(ClientError::Unknown) => "unknown".into(),
+        other => format!("{other:?}"),
+    }
+}
+
 fn main() -> Result<()> {
     let mut limit = Duration::from_secs(60);
     let mut config = ClientConfig::load(std::env::args().nth(1).ok_or("no client file")?)?;
@@ -146,6 +156,7 @@ fn main() -> Result<()> {
                 .wait()?;
                 (spare, answer) = (new, describe(&takeover));
             }
+            ("try-over", ticket) => answer = try_over(config.clone(), ticket.parse()?),
             ("open", arguments) => {
                 let (name, timeout_ms) = arguments.split_once(' ').ok_or("no timeout")?;
                 let mut config = config.clone();

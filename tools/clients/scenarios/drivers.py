@@ -14,7 +14,8 @@ progress         Take its position, while no message is waiting: `progress POSIT
 interrupt        From now on, interrupt the waits every millisecond, in the language's own way: `ok`
 ticket           Take the client's ticket: `ticket TEXT`
 take-over TICKET Take over a session with a spare client: `took LAST_APPLIED`, and `NUMBER:SEQUENCE` of each stored reply
-open NAME MS     Open a named session with a spare client, whose configured timeout is MS milliseconds: as for take-over
+try-over TICKET  Take over a session with a timeout of 300 ms, which must not succeed: `unknown`
+open NAME MS      Open a named session with a spare client, whose configured timeout is MS milliseconds: as for take-over
 fail             Give up the spare client, as a program does that fails with an exception: `ok`
 end              End the spare client's session: `ok`
 rejoin TICKET    Resume a session with a spare client: `ok`

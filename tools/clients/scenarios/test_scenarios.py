@@ -104,6 +104,62 @@ def test_named_session_waits_out_an_outage_beyond_its_timeout(tmp_path: Path) ->
         drivers.exchange(3)
 
 
+def test_name_keeps_its_last_number_after_its_session_has_expired(tmp_path: Path) -> None:
+    timeouts = ["timing.leader_timeout_ms=1000", "timing.session_timeout_min_ms=3000", "timing.session_timeout_max_ms=3000"]
+    with FaultyCluster(tmp_path, *timeouts) as cluster, running(cluster) as drivers:
+        for driver in drivers:
+            driver.expect(f"open {driver.language} 60000", "took 0")
+        drivers.swap()
+        drivers.exchange(3)
+        drivers.swap()
+        for driver in drivers:
+            driver.expect("fail")
+        cluster.wait_for(cluster.leader(), lambda status: status["words"]["sessions"] <= len(drivers))
+        for driver in drivers:
+            driver.expect(f"open {driver.language} 60000", "took 3")
+        drivers.swap()
+        drivers.exchange(2)
+        drivers.swap()
+        for driver in drivers:
+            driver.expect("end")
+            driver.expect(f"open {driver.language} 60000", "took 0")
+
+
+def test_unanswered_takeover_has_an_unknown_outcome(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        drivers.exchange(1)
+        tickets = [driver.ticket() for driver in drivers]
+        followers = set(NODES) - {cluster.leader()}
+        for node in followers:
+            cluster.freeze(node)
+        for driver, ticket in zip(drivers, tickets, strict=True):
+            driver.expect(f"try-over {ticket}", "unknown")
+        for node in followers:
+            cluster.thaw(node)
+
+
+def test_named_session_reports_its_lost_commands_before_it_stops(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        for driver in drivers:
+            driver.expect(f"open {driver.language} 60000", "took 0")
+        drivers.swap()
+        drivers.exchange(2)
+        survivor = (cluster.leader() + 1) % len(NODES)
+        cluster.wait_for(survivor, lambda status: status["sequence"] >= drivers[0].messages[-1][1])
+        cluster.kill(survivor)
+        drivers.send(3)
+        drivers.collect("applied")
+        for node in NODES:
+            cluster.kill(node)
+        drivers.send(1)
+        cluster.run("recover", "--yes", node=survivor)
+        cluster.restart(survivor)
+        drivers.collect("unknown", "not-sent")
+        for driver in drivers:
+            driver.expect("loss", "lost 3 5")
+            driver.results |= dict.fromkeys(list(driver.results)[2:], "lost")
+
+
 def test_resumed_client_with_other_bytes_gets_no_reply(tmp_path: Path) -> None:
     with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
         tickets = [driver.ticket() for driver in drivers]

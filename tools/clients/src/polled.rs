@@ -88,7 +88,9 @@ fn id(request: Request) -> u64 {
 }
 
 fn closed(client: &PolledClient, cause: CloseCause) -> Failure {
-    if let Some(cause @ (StopCause::Replaced | StopCause::NumberReused)) = client.stop_cause() {
+    if let Some(cause @ (StopCause::Replaced | StopCause::NumberReused | StopCause::CommandsLost)) =
+        client.stop_cause()
+    {
         return Failure::new(Status::QUORATE_CLOSED, cause);
     }
     let message = match cause {

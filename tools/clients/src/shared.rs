@@ -131,8 +131,8 @@ pub unsafe extern "C" fn quorate_shared_open_session(
 /// of its commands were. Nothing is resent. The new client has strict order and stops on expiry,
 /// so its commands have consecutive numbers. Freeing it leaves the session open.
 ///
-/// QUORATE_EXPIRED: the session no longer exists. QUORATE_UNAVAILABLE: no leader completed the
-/// takeover; the other client may have been replaced all the same, and the call can be repeated.
+/// QUORATE_EXPIRED: the session no longer exists. QUORATE_UNAVAILABLE: the takeover was refused or not
+/// sent. QUORATE_UNKNOWN: it was sent, and may still replace the other client. Repeat the call.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_shared_take_over(
     config: Option<&Config>,

@@ -162,6 +162,7 @@ impl From<ConnectError> for Failure {
             ConnectError::Settings(_) => Status::QUORATE_INVALID,
             ConnectError::NoLeader { .. } => Status::QUORATE_UNAVAILABLE,
             ConnectError::Credential(_) => Status::QUORATE_DENIED,
+            ConnectError::TakeoverUnknown => Status::QUORATE_UNKNOWN,
             ConnectError::Replaced => Status::QUORATE_REPLACED,
             _ => Status::QUORATE_SYSTEM,
         };

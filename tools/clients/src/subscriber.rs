@@ -331,6 +331,19 @@ pub extern "C" fn quorate_subscriber_is_caught_up(
     })
 }
 
+/// Reports that the program has stored the messages through `number` for good. For all streams, that
+/// is an overall number. From the first call on, nodes measure the subscriber's margin from it.
+#[no_mangle]
+pub extern "C" fn quorate_subscriber_commit(
+    subscriber: Option<&Subscriber>,
+    number: u64,
+) -> Status {
+    call(|| {
+        reader(subscriber)?.inner.commit(number);
+        Ok(())
+    })
+}
+
 /// Disconnects and frees the subscriber.
 #[no_mangle]
 pub extern "C" fn quorate_subscriber_free(subscriber: Option<Box<Subscriber>>) {

@@ -381,6 +381,54 @@ def test_cut_stops_the_export_until_the_lost_rows_are_discarded(fresh, sequencer
         assert (export.data(), export.data("discarded")) == ([b"kept", b"new"], [b"lost", b"lost too"])
 
 
+def test_second_restore_discards_only_the_lost_rows(fresh, export):
+    def restore():
+        for node in NODES:
+            fresh.kill(node)
+        fresh.run("recover", "--from=backup", f"--to-entry={entry}", "--yes", node=0)
+        fresh.restart(0)
+
+    execute(fresh, b"kept", b"kept too")
+    applied_everywhere(fresh)
+    entry = published(fresh, "commands")[-1]["sequence"]
+    fresh.run("stop", "--cluster")
+    fresh.run("backup", "--to=backup", node=0)
+    restore()
+    execute(fresh, b"lost")
+    export.run(fresh)
+    restore()
+    execute(fresh, b"new")
+    assert "--discard-from 3," in export.run(fresh, "--discard-from=1", code=1)
+    with export.connect() as connection:
+        connection.execute("UPDATE progress SET cluster = 'earlier'")
+    assert "pass --adopt" in export.run(fresh, "--discard-from=3", code=1)
+    export.run(fresh, "--discard-from=3", "--adopt")
+    export.run(fresh)
+    assert (export.data(), export.data("discarded")) == ([b"kept", b"kept too", b"new"], [b"lost"])
+
+
+def test_typed_client_decodes_its_stored_replies(exchange):
+    config = quorate.Config(exchange.client_file, credential_file=exchange.directory / "operator.credential")
+    with quorate.Client.open_session(config, "lister")[0] as first:
+        reply = first.execute({"List": "NEW"})
+    second, takeover = quorate.Client.open_session(config, "lister")
+    with second:
+        assert quorate.Schema(config).stored_reply(takeover.replies[-1]) == reply
+
+
+def test_refused_row_is_named_and_can_be_set_aside(fresh, export):
+    export.run(fresh)
+    with export.connect() as connection:
+        connection.execute("CREATE INDEX ON messages (data)")
+    long = os.urandom(3000)
+    execute(fresh, b"before", long, b"after")
+    applied_everywhere(fresh)
+    said = export.run(fresh, code=1)
+    assert "refuses the row with overall number 2 " in said and "trying again" not in said
+    assert "`value` is NULL" in export.run(fresh, "--set-aside")
+    assert (export.data(), export.data("refused")) == ([b"before", b"after"], [long])
+
+
 def test_gap_stops_the_export_until_it_is_skipped_to_a_dump_or_the_oldest_message(tmp_path, export):
     def place(count):
         order = {"side": "Buy", "quantity": 1, "price": "9" * 4000, "expires": 0, "allocations": {}}

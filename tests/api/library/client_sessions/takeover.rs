@@ -147,11 +147,6 @@ fn standby_gateway_of_the_manual_applies_each_order_once() {
     let run_standby = |report: &mut Vec<u8>| {
         example::forward(&arguments("standby"), Cursor::new(orders(1, 300)), report)
     };
-    // A session that has expired looks like this one.
-    let error = run_standby(&mut Vec::new()).unwrap_err();
-    assert!(error.to_string().contains("may have expired"), "{error}");
-    assert_eq!(applied(&node), 0);
-
     let (input, mut journal) = std::io::pipe().unwrap();
     let primary = arguments("primary");
     let primary = std::thread::spawn(move || {
@@ -175,8 +170,7 @@ fn standby_gateway_of_the_manual_applies_each_order_once() {
         reports.lines().map(|line| line.trim_end_matches(" (stored)").to_owned()).collect();
     assert_eq!(reported, (1..=300).map(|number| format!("{number} order-{number}")).collect());
 
-    let (last, _): (Client, _) = Client::open_session(node.direct(), "gateway-1").wait().unwrap();
-    last.end_session().wait().unwrap();
     let again = example::forward(&arguments("primary"), Cursor::new(orders(1, 300)), Vec::new());
-    assert!(again.unwrap_err().to_string().contains("may have expired"));
+    again.unwrap();
+    assert_eq!(applied(&node), 300);
 }

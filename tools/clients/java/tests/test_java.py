@@ -141,22 +141,19 @@ def test_standby_gateway_example_continues_after_the_primary(java, ledger):
     first = time.time_ns()
     orders = [json.dumps({"Open": {"account": first + number, "balance": 0}}) + "\n" for number in range(3)]
 
-    def gateway(role, journal, name=f"gateway-{first}", status=0):
-        arguments = [role, ledger.client_file, name, "127.0.0.1:0", f"127.0.0.1:{sink.getsockname()[1]}"]
+    def gateway(role, journal):
+        arguments = [role, ledger.client_file, f"gateway-{first}", "127.0.0.1:0", f"127.0.0.1:{sink.getsockname()[1]}"]
         options = {"input": "".join(journal), "capture_output": True, "text": True, "timeout": 5 * PATIENCE_S}
         done = subprocess.run([*example, *arguments], **options)
-        assert done.returncode == status, done.stderr
-        return done.stderr if status else [line for line in done.stdout.splitlines() if re.fullmatch(r"\d+ \d+", line)]
+        assert done.returncode == 0, done.stderr
+        return [line for line in done.stdout.splitlines() if re.fullmatch(r"\d+ \d+", line)]
 
     # The heartbeats go to this socket, so the standby gets none and takes over.
     with socket.socket(type=socket.SOCK_DGRAM) as sink:
         sink.bind(("127.0.0.1", 0))
         assert gateway("primary", orders[:2]) == ["1 0", "2 0"]
         assert gateway("standby", orders) == ["3 0"]
-        # The cluster remembers as little of an expired session as of this one.
-        assert "may have expired" in gateway("standby", orders, f"unused-{first}", status=1)
-        Path(f"{ledger.client_file}.expired-{first}.used").touch()
-        assert "may have expired" in gateway("primary", orders, f"expired-{first}", status=1)
+        assert gateway("primary", orders) == []
 
 
 def test_junit(java, sequencer, ledger):

@@ -64,6 +64,7 @@ impl From<ConnectError> for Failure {
             ConnectError::Keys(_) => Kind::Config,
             ConnectError::Settings(_) => Kind::Argument,
             ConnectError::Credential(_) => Kind::Denied,
+            ConnectError::TakeoverUnknown => Kind::Unknown,
             ConnectError::Replaced => Kind::Replaced,
             _ => Kind::Unavailable,
         };

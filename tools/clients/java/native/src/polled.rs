@@ -36,7 +36,7 @@ fn id(request: Request) -> u64 {
 
 fn session_ended(client: &PolledClient) -> Failure {
     match client.stop_cause() {
-        Some(cause @ (StopCause::Replaced | StopCause::NumberReused)) => {
+        Some(cause @ (StopCause::Replaced | StopCause::NumberReused | StopCause::CommandsLost)) => {
             Failure::new(Kind::SessionEnded, cause)
         }
         _ => {

@@ -145,6 +145,19 @@ extern "system" fn Java_io_quorate_Native_subscriberIsCaughtUp(
 }
 
 #[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_subscriberCommit(
+    env: Env<'_>,
+    class: Class,
+    subscription: &mut Subscription,
+    number: u64,
+) {
+    env.call(class, || {
+        subscription.subscriber.commit(number);
+        Ok(())
+    });
+}
+
+#[unsafe(no_mangle)]
 extern "system" fn Java_io_quorate_Native_subscriberFree(
     env: Env<'_>,
     class: Class,

@@ -190,10 +190,8 @@ class AsyncClient:
 
     async def _take_over(self, ticket: str) -> tuple["AsyncClient", Takeover]:
         self._client._is_strict = True
-        try:
+        with self._client._opening():
             return self, await self._call(takeover(ticket))
-        except NotSentError as error:
-            raise unavailable(error) from None
 
     def _flush(self) -> None:
         """Precedes a command. One from another event loop is refused, which leaves a gap."""

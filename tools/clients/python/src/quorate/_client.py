@@ -8,7 +8,16 @@ from typing import Any, TypeVar
 
 from . import _native
 from ._config import Config, load
-from ._errors import Error, InvalidError, NotSentError, RejectedError, ReplacedError, UnavailableError, UnknownOutcomeError
+from ._errors import (
+    Error,
+    InvalidError,
+    NotSentError,
+    RejectedError,
+    ReplacedError,
+    TakeoverUnknownError,
+    UnavailableError,
+    UnknownOutcomeError,
+)
 from ._events import Events
 from ._line import Line, Place
 from ._native import Data, FilePath, Handle, Kind, Status, check, lib, usable
@@ -61,6 +70,7 @@ class Client:
 
         This call and each request wait out an outage of the cluster, unless they have a `timeout` of their own.
         Raises UnavailableError after that, or if the leader refuses the credential or is below feature level 5.
+        If the other client may still be replaced, the error is a TakeoverUnknownError.
         """
         return cls._named(None, config, name)._open_session(timeout)
 
@@ -72,8 +82,8 @@ class Client:
         were. Nothing is resent. The new client has `strict_order` and `stop_on_expiry`, so its commands have
         consecutive numbers. Only `close` closes its session.
 
-        Raises SessionExpiredError if the session no longer exists. After UnavailableError the other client may have
-        been replaced all the same, and the call can be repeated.
+        Raises SessionExpiredError if the session no longer exists. After TakeoverUnknownError the other client may
+        still be replaced, and the call can be repeated.
         """
         return cls._unconnected(config)._take_over(ticket)
 
@@ -280,14 +290,16 @@ class Client:
             self._handle = None
             if isinstance(failure, NotSentError):
                 raise unavailable(failure) from None
+            if type(failure) is UnknownOutcomeError:
+                raise TakeoverUnknownError(
+                    "the takeover was not answered in time; it may still replace the earlier client"
+                ) from None
             raise
 
     def _take_over(self, ticket: str) -> tuple["Client", Takeover]:
         self._is_strict = True
-        try:
+        with self._opening():
             return self, self._call(takeover(ticket))
-        except NotSentError as error:
-            raise unavailable(error) from None
 
     @property
     def _sending(self) -> "_Sending":

@@ -63,6 +63,10 @@ class UnknownOutcomeError(Error):
     """No reply arrived. A command was applied once or not at all, or may still be applied."""
 
 
+class TakeoverUnknownError(UnknownOutcomeError, UnavailableError):
+    """A takeover was sent, but not answered in time. It may still replace the earlier client, and can be repeated."""
+
+
 class ReplacedError(UnknownOutcomeError):
     """Another client has taken the session over, and this one has stopped.
 

@@ -227,6 +227,7 @@ SIGNATURES: dict[str, list[Any]] = {
     "subscriber_next_batch": [c_void_p, c_uint64, c_size_t, POINTER(MessageBatch)],
     "subscriber_origin": [c_void_p, POINTER(MessageOrigin)],
     "subscriber_progress": [c_void_p, c_char_p],
+    "subscriber_commit": [c_void_p, c_uint64],
     "subscriber_is_caught_up": [c_void_p, POINTER(c_bool)],
     "log_open": [c_char_p, c_uint64, _NEW],
     "log_next": [c_void_p, POINTER(Entry)],

@@ -207,7 +207,7 @@ class Form:
                 error = FieldError(*error.args)
                 error.path = payload.decode()
             elif status == Status.REJECTED and reply.rejection == _native.SERVICE_ERROR:
-                error = _service_error(payload.decode())
+                error = service_error(payload.decode())
         if isinstance(error, RejectedError):
             error.code, error.payload = reply.rejection, payload
         elif isinstance(error, UndecodableError):
@@ -215,7 +215,7 @@ class Form:
         return error
 
 
-def _service_error(text: str) -> ServiceError:
+def service_error(text: str) -> ServiceError:
     error = ServiceError(f"the service rejected the request: {text}")
     error.value = json.loads(text)
     if isinstance(error.value, str):

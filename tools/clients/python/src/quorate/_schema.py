@@ -8,10 +8,11 @@ from typing import Any
 from . import _native
 from ._client import unavailable
 from ._config import Config, for_later, load
-from ._errors import NotSentError, UndecodableError
+from ._errors import NotSentError, RejectedError, UndecodableError
 from ._native import Data, FilePath, Handle, Status, check, lib
 from ._pending import BYTES
-from ._requests import encode
+from ._requests import encode, service_error
+from ._takeover import StoredReply
 from ._values import Layouts
 
 # How long a stream whose messages a fresh schema did not describe causes no further fetch.
@@ -49,6 +50,16 @@ class Schema:
             error.data = data
             raise
 
+    def stored_reply(self, stored: StoredReply) -> Any:
+        """Returns the value of a takeover's stored reply, or raises its error, as `execute` would have."""
+        if stored.rejection is None:
+            return self.decode("reply", stored.reply)
+        error = RejectedError(f"rejected with code {stored.rejection}")
+        if stored.rejection == _native.SERVICE_ERROR:
+            error = service_error(self._convert("decode", "error", stored.reply).decode())
+        error.code, error.payload = stored.rejection, stored.reply
+        raise error
+
     def __reduce__(self) -> tuple[Any, ...]:
         return Schema, (self._config,)
 
@@ -78,10 +89,7 @@ class Schema:
         if self._untyped.issuperset(stream for stream, line in zip(streams, lines, strict=True) if not line):
             return lines
         # The service may have been upgraded.
-        reply, handle = self._request(), Handle("schema")
-        if (status := lib.quorate_schema_new(_native.Bytes.of(reply), handle._as_parameter_)) != Status.UNTYPED:
-            check(status)
-            self._handle = handle
+        self._refresh()
         lines = self._lines(batch)
         if not self._untyped:
             self._untyped_until = time.monotonic() + _UNTYPED_S
@@ -89,6 +97,15 @@ class Schema:
         # Only a newer schema explains a message of a stream that has a type, so that is always fetched.
         self._untyped -= self._typed
         return lines
+
+    def _refresh(self) -> set[str] | None:
+        """Fetches the schema again. Returns the declared streams, or None if the service has no schema."""
+        reply, handle = self._request(), Handle("schema")
+        if (status := lib.quorate_schema_new(_native.Bytes.of(reply), handle._as_parameter_)) == Status.UNTYPED:
+            return None
+        check(status)
+        self._handle = handle
+        return set(json.loads(reply.partition(b"\n")[2]).get("streams", ()))
 
     def _lines(self, batch: _native.MessageBatch) -> list[bytes | None]:
         if (handle := self._handle) is None:

@@ -192,6 +192,16 @@ class Subscription(Iterator[Message]):
                 check(lib.quorate_subscriber_is_caught_up(handle, caught_up))
         return caught_up.value
 
+    def commit(self, number: int) -> None:
+        """Reports that the program has stored the messages through this `Message.overall_number` for good.
+
+        From the first call on, nodes measure the subscriber's margin from that number, and no longer from what
+        the library has received. Call it before the first read, and after each commit.
+        """
+        handle = usable(self._handle, "subscription")
+        with self._lock:
+            check(lib.quorate_subscriber_commit(handle, _native.number(number, "number")))
+
     def close(self) -> None:
         """Disconnects, and ends an iteration in another thread."""
         self._handle = None
@@ -305,6 +315,10 @@ class AsyncSubscription(AsyncIterator[Message]):
     def progress(self) -> str | None:
         """As `Subscription.progress`."""
         return self._subscription.progress
+
+    def commit(self, number: int) -> None:
+        """As `Subscription.commit`."""
+        self._subscription.commit(number)
 
     def close(self) -> None:
         """Disconnects, and ends an iteration in another task."""

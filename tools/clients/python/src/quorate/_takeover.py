@@ -16,7 +16,7 @@ class StoredReply:
     sequence: int
     """The command's log entry."""
     reply: bytes
-    """The service's reply, or the payload of a rejection. `Schema.decode` converts that of a typed service."""
+    """The service's reply, or the payload of a rejection. `Schema.stored_reply` converts that of a typed service."""
     rejection: int | None
     """The service's code if it rejected the command."""
 

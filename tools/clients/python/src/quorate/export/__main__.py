@@ -41,7 +41,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="quorate-export",
         description="Copy every stream that a credential may read into PostgreSQL, exactly once.",
-        epilog="Exits with 1 if an operator must decide: at a cut, a gap, another exporter, another cluster's tables "
+        epilog="Exits with 1 if an operator must decide: at a cut, a gap, a refused row, another exporter, another cluster's tables "
         "or a denied credential. Exits with 2 for a wrong argument or file, and with 3 for any other failure.",
         allow_abbrev=False,
     )
@@ -67,6 +67,12 @@ def _parser() -> argparse.ArgumentParser:
         type=_positive,
         metavar="N",
         help="if the cluster has lost the messages from number N on, move their rows to the table `discarded`",
+    )
+    add("--adopt", action="store_true", help="continue the tables of the cluster from whose backup this one was started")
+    add(
+        "--set-aside",
+        action="store_true",
+        help="write the rows that the database refuses to the table `refused`, instead of stopping",
     )
     add("--partial", action="store_true", help="leave out the streams that the credential may not read, instead of stopping")
     add("--no-follow", action="store_true", help="exit after the messages that exist at the start")
@@ -98,6 +104,8 @@ def main() -> int:
         discard_from=given.discard_from,
         follow=not given.no_follow,
         is_partial=given.partial,
+        adopts=given.adopt,
+        sets_aside=given.set_aside,
         patience_s=given.give_up_after or (_NO_FOLLOW_PATIENCE_S if given.no_follow else math.inf),
     )
     # Any moment is safe for a stop, because the server rolls an unfinished transaction back.

@@ -12,6 +12,7 @@ import threading
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import psycopg
@@ -22,8 +23,9 @@ from .._errors import CutError, Error, TooOldError, UnavailableError
 from .._native import check, lib
 from .._subscription import ALL_STREAMS, Subscription
 from ._report import RefusedError, report
-from ._rows import pieces
-from ._tables import Progress, Repair, Source, Tables, connection_string
+from ._rows import rows
+from ._tables import Progress, Repair, Source, Tables, connection_string, is_outage
+from ._values import Decoder
 
 _BATCH_MESSAGES = 10_000
 # Without messages, the position is written this often. That is also how an idle exporter notices its successor.
@@ -31,8 +33,6 @@ _IDLE_S = 1
 _RETRY_S = 0.5
 # A server that has stalled still answers the probes of TCP.
 _ANSWER_S = 60
-# After a failover, a name may still lead to a standby server.
-_TRANSIENT = (UnavailableError, psycopg.OperationalError, psycopg.errors.ReadOnlySqlTransaction)
 
 
 @dataclass(frozen=True)
@@ -45,6 +45,8 @@ class Options:
     discard_from: int | None
     follow: bool
     is_partial: bool
+    adopts: bool
+    sets_aside: bool
     patience_s: float
 
 
@@ -56,6 +58,9 @@ class Exporter:
         # This exporter's number, once it has fenced the earlier ones.
         self._number: int | None = None
         self._failing_since: float | None = None
+        self._decoder = Decoder()
+        # The overall number of the stored position, if there is one.
+        self._committed: int | None = None
 
     def run(self) -> None:
         """Returns only without `follow`."""
@@ -69,7 +74,9 @@ class Exporter:
                 raise RefusedError(
                     f"a table is gone: {error.diag.message_primary}\nrestore it, or export to another --schema"
                 ) from None
-            except _TRANSIENT as error:
+            except (UnavailableError, psycopg.Error) as error:
+                if isinstance(error, psycopg.Error) and not is_outage(error):
+                    raise
                 if self._failing_since is None:
                     self._failing_since, reported = time.monotonic(), None
                 problem = _problem(error)
@@ -118,16 +125,17 @@ class Exporter:
 
     def _export(self, connection: psycopg.Connection[Any]) -> bool:
         """Returns whether the export is complete. Otherwise it must start again from the stored position."""
-        tables = Tables(connection, self._options.schema)
+        tables = Tables(connection, self._options.schema, self._options.sets_aside)
         with self._deadline(connection):
             progress = tables.open()
         self._check(tables, progress)
+        self._committed = None if progress.position is None else _number(progress.position)
         subscription, batch, repair = self._subscribe(tables, progress.position)
         with subscription:
             # Only an exporter that can read the cluster replaces one that works.
             if progress.exporter != self._number:
                 with self._deadline(connection):
-                    claimed = tables.claim(self._source)
+                    claimed = tables.claim(self._source, progress.source)
                 if claimed is None:
                     return False
                 self._number = claimed.exporter
@@ -138,10 +146,12 @@ class Exporter:
             while True:
                 if batch.position is not None:
                     self._check_complete(progress.position, batch, repair)
+                    new_rows = partial(rows, batch, self._decoder.values(batch)) if len(batch) else None
                     # Moving the rows after a cut may take any time.
                     with self._deadline(connection) if repair.discard_from is None else contextlib.nullcontext():
-                        if not tables.append(progress, batch.position, pieces(batch) if len(batch) else None, repair):
+                        if not tables.append(progress, batch.position, new_rows, repair):
                             return False
+                    subscription.commit(_number(batch.position))
                     if is_first:
                         _report_start(tables, progress, repair)
                     progress, repair, is_first = progress._replace(position=batch.position), Repair(), False
@@ -159,11 +169,14 @@ class Exporter:
         found, own = progress.source, self._source
         if progress.position is None or found == own:
             return
-        if found.cluster != own.cluster:
+        if found.cluster != own.cluster and not self._options.adopts:
             raise RefusedError(
                 f"cluster {found.cluster} has filled {tables.name}, but the client file is for cluster {own.cluster}\n"
-                "use that cluster's client file, or another --schema"
+                "use that cluster's client file, or another --schema\n"
+                "if this cluster was started from a backup of that one, pass --adopt"
             )
+        if found.identity == own.identity:
+            return
         raise RefusedError(
             f"{tables.name} was filled {_reader(found)}, and reading {_reader(own)} could skip streams\n"
             "use the same credential, or another --schema\n"
@@ -206,10 +219,13 @@ class Exporter:
             try:
                 return *self._first_batch(after=stored), Repair()
             except CutError as cut:
-                if cut.start != options.discard_from:
-                    raise _cut(tables, cut) from None
-                following = discard_from = cut.start
-                return *self._first_batch(start=cut.start, generation=cut.generation), Repair(discard_from)
+                possible = self._first_lost(tables, cut, following - 1)
+                # The node may only have been unable to tell that nothing is lost.
+                if possible.start < following:
+                    if options.discard_from is None or options.discard_from not in possible:
+                        raise _cut(tables, possible) from None
+                    following = discard_from = options.discard_from
+                return *self._first_batch(start=following, generation=cut.generation), Repair(discard_from)
         except TooOldError as gap:
             target = options.skip_gap
             if target is None or (target != "oldest" and _number(target) + 1 < max(following, gap.oldest or 0)):
@@ -224,8 +240,42 @@ class Exporter:
             end = batch.overall_numbers[0] if len(batch) else _number(batch.position or stored) + 1
         return subscription, batch, Repair(discard_from, range(following, end))
 
+    def _first_lost(self, tables: Tables, cut: CutError, stored: int) -> range:
+        """The overall numbers of which one is the first that the cluster has lost.
+
+        A node knows nothing of a history that a restore has undone, and then reports too early a cut. But a
+        row with the entry, time and bytes of its message proves that the histories are equal up to there.
+        """
+        newest = self._peek(start="new")
+        end = min(stored, _number(newest.position or f"{ALL_STREAMS}:0"))
+        oldest = self._peek(start="oldest")
+        deleted = min(end, oldest.overall_numbers[0] - 1) if len(oldest) else end
+        shared = cut.start - 1
+        low = max(shared, deleted)
+        high = end
+        while low < high:
+            middle = (low + high) // 2 + 1
+            row = tables.first_row(middle, high)
+            found = row and self._peek(start=row[0], generation=cut.generation)
+            if (
+                row
+                and found
+                and row == (found.overall_numbers[0], found.sequences[0], found.timestamps_ns[0], found.data[0])
+            ):
+                shared = low = row[0]
+            else:
+                high = middle - 1
+        return range(shared + 1, low + 2)
+
+    def _peek(self, **start: Any) -> Batch:
+        subscription, batch = self._first_batch(**start)
+        subscription.close()
+        return batch
+
     def _first_batch(self, **start: Any) -> tuple[Subscription, Batch]:
         subscription = Subscription(self._options.config, ALL_STREAMS, **start)
+        if self._committed is not None:
+            subscription.commit(self._committed)
         # The subscription raises UnavailableError after its timeout.
         while True:
             is_accepted = subscription.is_caught_up
@@ -268,7 +318,14 @@ def _report_start(tables: Tables, before: Progress, repair: Repair) -> None:
     report(f"copying to {tables.name}.messages as exporter {before.exporter}")
 
 
-def _cut(tables: Tables, cut: CutError) -> RefusedError:
+def _cut(tables: Tables, cut: range) -> RefusedError:
+    if len(cut) > 1:
+        return RefusedError(
+            f"stopped at a cut: the first lost message has an overall number from {cut.start} to {cut[-1]}, "
+            "and the cluster no longer has the messages to compare\n"
+            "find the first row whose `entry` is after the last one that the recovery has kept, "
+            "and run again with its overall number as --discard-from"
+        )
     return RefusedError(
         f"stopped at a cut: the cluster may have lost the messages from overall number {cut.start} on\n"
         f"rows of those messages in {tables.name}.messages: {tables.count_from(cut.start)}\n"

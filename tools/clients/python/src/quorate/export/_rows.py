@@ -14,16 +14,18 @@ _ROW = b"%d\t%b\t%d\t%d\t%d\t%b\t\\x%b\n"
 _PIECE_ROWS = 500
 
 
-def pieces(batch: Batch) -> Iterator[bytes]:
-    """Decodes the messages at once, which may wait for the schema, and formats them on demand."""
-    values = batch.json()
+def rows(batch: Batch, values: list[bytes | None]) -> Iterator[bytes]:
+    """Formats the messages on demand. A row starts with its overall number, its stream and its number."""
     if None in values:
         values = [value or b"" for value in values]
     streams, data = map(str.encode, batch.streams), map(hexlify, batch.data)
     fields = zip(
         batch.overall_numbers, streams, batch.numbers, batch.sequences, batch.timestamps_ns, values, data, strict=True
     )
-    rows = map(_ROW.__mod__, fields)
+    return map(_ROW.__mod__, fields)
+
+
+def pieces(rows: Iterator[bytes]) -> Iterator[bytes]:
     return iter(lambda: without_nul(b"".join(islice(rows, _PIECE_ROWS))), b"")
 
 

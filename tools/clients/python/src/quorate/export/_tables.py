@@ -5,7 +5,7 @@ raises that number. Each transaction first updates the row, and only if both are
 """
 
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NamedTuple
 
 import psycopg
@@ -14,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from .._errors import InvalidError
 from ._report import RefusedError, report
-from ._rows import COLUMNS, FORMAT
+from ._rows import COLUMNS, FORMAT, pieces
 
 _APPLICATION = "quorate-export"
 # Without these, a connection to a host that has vanished waits for hours.
@@ -62,6 +62,33 @@ DELETE FROM {schema}.gaps WHERE first_number >= {first};
 UPDATE {schema}.gaps SET last_number = {first} - 1 WHERE last_number >= {first}
 """
 
+_CREATE_REFUSED = """
+CREATE TABLE IF NOT EXISTS {schema}.refused (
+    overall_number bigint NOT NULL,
+    stream text COLLATE "C" NOT NULL,
+    number bigint NOT NULL,
+    entry bigint NOT NULL,
+    timestamp_ns bigint NOT NULL,
+    value text,
+    data bytea NOT NULL,
+    refused_at timestamptz NOT NULL DEFAULT now()
+)
+"""
+
+# The classes of SQLSTATE that blame the connection, the server's state or another session.
+_OUTAGES = ("08", "25006", "28", "40", "53", "55", "57", "58")
+# Those that blame the tables or the privileges. Any other error of a COPY blames a row.
+_MISTAKES = ("0A", "3D", "3F", "42", "XX")
+
+
+def is_outage(error: psycopg.Error) -> bool:
+    """An error without a SQLSTATE comes from libpq or a pooler, when the server has gone away."""
+    return error.sqlstate is None or error.sqlstate.startswith(_OUTAGES)
+
+
+def _blames_row(error: psycopg.Error) -> bool:
+    return error.sqlstate is not None and not error.sqlstate.startswith(_OUTAGES + _MISTAKES)
+
 
 class Source(NamedTuple):
     """Decides which messages a subscription gets. `identity` is empty without a credential."""
@@ -94,7 +121,8 @@ def connection_string(database: str) -> str:
 
 
 class Tables:
-    def __init__(self, connection: psycopg.Connection[Any], schema: str) -> None:
+    def __init__(self, connection: psycopg.Connection[Any], schema: str, sets_aside: bool = False) -> None:
+        self._sets_aside = sets_aside
         self._connection, self._schema = connection, schema
         self.name = sql.Identifier(schema).as_string(connection)
         connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
@@ -120,17 +148,27 @@ class Tables:
             raise RefusedError(f"{self.name}.progress has lost its row; export to another --schema")
         return Progress(Source(row[0], row[1]), row[2], row[3])
 
-    def claim(self, source: Source) -> Progress | None:
-        """Fences every earlier exporter. Returns None if another source has filled the tables."""
+    def claim(self, source: Source, earlier: Source) -> Progress | None:
+        """Fences every earlier exporter. Returns None if a source other than `earlier` has filled the tables."""
         statement = """
             UPDATE {schema}.progress SET exporter = exporter + 1, cluster = {cluster}, identity = {identity}
-            WHERE position IS NULL OR cluster = {cluster} AND identity = {identity} RETURNING exporter, position"""
+            WHERE position IS NULL OR cluster = {earlier} AND identity = {identity} RETURNING exporter, position"""
         with self._connection.transaction():
-            row = self._lock(statement, cluster=source.cluster, identity=source.identity)
+            row = self._lock(statement, cluster=source.cluster, identity=source.identity, earlier=earlier.cluster)
         return None if row is None else Progress(source, row[0], row[1])
 
-    def append(self, before: Progress, position: str, rows: Iterable[bytes] | None, repair: Repair) -> bool:
+    def append(self, before: Progress, position: str, rows: Callable[[], Iterator[bytes]] | None, repair: Repair) -> bool:
         """Writes a batch and its position. Returns False, and changes nothing, if `before` is outdated."""
+        if rows is None:
+            return self._write(before, position, repair, lambda: None)
+        try:
+            return self._write(before, position, repair, lambda: self.copy(pieces(rows())))
+        except psycopg.Error as error:
+            if not _blames_row(error):
+                raise
+        return self._write(before, position, repair, lambda: self._sift(list(rows())))
+
+    def _write(self, before: Progress, position: str, repair: Repair, copy: Callable[[], None]) -> bool:
         statement = """
             UPDATE {schema}.progress SET position = {position}, updated_at = now()
             WHERE exporter = {exporter} AND position IS NOT DISTINCT FROM {before} RETURNING 1"""
@@ -141,16 +179,48 @@ class Tables:
                 self._run(_DISCARD, first=repair.discard_from)
             if gap := repair.gap:
                 self._run("INSERT INTO {schema}.gaps VALUES ({first}, {last})", first=gap[0], last=gap[-1])
-            if rows is not None:
-                self.copy(rows)
+            copy()
         return True
 
-    def copy(self, rows: Iterable[bytes]) -> None:
+    def _sift(self, rows: list[bytes]) -> None:
+        """Copies the rows in ever smaller parts, to find each one that the database refuses."""
+        try:
+            with self._connection.transaction():
+                self.copy(pieces(iter(rows)))
+                self._run("SET CONSTRAINTS ALL IMMEDIATE")
+            return
+        except psycopg.Error as error:
+            if not _blames_row(error):
+                raise
+            cause = error.diag.message_primary
+        if len(rows) > 1:
+            self._sift(rows[: len(rows) // 2])
+            self._sift(rows[len(rows) // 2 :])
+            return
+        overall, stream, number = rows[0].decode().split("\t")[:3]
+        refusal = f"the database refuses the row with overall number {overall} (message {number} of {stream}): {cause}"
+        if not self._sets_aside:
+            raise RefusedError(
+                f"{refusal}\nchange the index, constraint or trigger, or run again with --set-aside, "
+                f"which writes such rows to {self.name}.refused"
+            )
+        self._run(_CREATE_REFUSED)
+        self.copy(rows, "refused")
+        report(f"{refusal}\nit goes to {self.name}.refused")
+
+    def copy(self, rows: Iterable[bytes], table: str = "messages") -> None:
         with self._connection.cursor().copy(
-            self._compose("COPY {schema}.messages ({columns}) FROM STDIN " + FORMAT)
+            self._compose("COPY {schema}." + table + " ({columns}) FROM STDIN " + FORMAT)
         ) as copy:
             for piece in rows:
                 copy.write(piece)
+
+    def first_row(self, first: int, last: int) -> tuple[int, int, int, bytes] | None:
+        """The overall number, entry, time and bytes of the first row in this range."""
+        query = """
+            SELECT overall_number, entry, timestamp_ns, data FROM {schema}.messages
+            WHERE overall_number BETWEEN {first} AND {last} ORDER BY overall_number LIMIT 1"""
+        return self._run(query, first=first, last=last).fetchone()
 
     def count_from(self, first: int) -> int:
         return int(self._one("SELECT count(*) FROM {schema}.messages WHERE overall_number >= {first}", first=first))

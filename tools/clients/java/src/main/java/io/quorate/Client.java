@@ -134,8 +134,9 @@ public final class Client implements AutoCloseable {
    *
    * @throws SessionExpiredException if the session no longer exists
    * @throws ReplacedException if yet another client has taken the session over meanwhile
-   * @throws UnavailableException if no leader completes the takeover; the other client may have
-   *     been replaced all the same, and the call can be repeated
+   * @throws UnavailableException if the takeover was refused or not sent
+   * @throws UnknownOutcomeException if it was sent, and may still replace the other client; the
+   *     call can be repeated
    */
   public static Takeover<Client> takeOver(Config config, String ticket)
       throws InterruptedException {
@@ -216,6 +217,10 @@ public final class Client implements AutoCloseable {
     }
     if (takesOver && cause instanceof ReplacedException) {
       return new ReplacedException(cause.getMessage(), 0);
+    }
+    if (takesOver && cause instanceof UnknownOutcomeException) {
+      return new UnknownOutcomeException(
+          "the takeover was not answered in time; it may still replace the earlier client", 0);
     }
     return new UnavailableException(cause.getMessage());
   }

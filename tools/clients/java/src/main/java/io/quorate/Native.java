@@ -9,7 +9,7 @@ import java.util.function.LongConsumer;
 /** The functions in native/src. They trust the addresses that they get; see {@link Handle}. */
 final class Native {
   /** Raise it, here and in config.rs, when a release changes any call to or from the library. */
-  static final int INTERFACE_VERSION = 2;
+  static final int INTERFACE_VERSION = 3;
 
   static final int COMMAND = 0;
   static final int BATCH = 1;
@@ -172,6 +172,8 @@ final class Native {
   static native byte[] subscriberProgress(long subscriber);
 
   static native boolean subscriberIsCaughtUp(long subscriber);
+
+  static native void subscriberCommit(long subscriber, long number);
 
   static native void subscriberFree(long subscriber);
 

@@ -3,6 +3,7 @@ package io.quorate;
 import java.lang.ref.PhantomReference;
 import java.lang.ref.Reference;
 import java.lang.ref.ReferenceQueue;
+import java.nio.charset.StandardCharsets;
 import java.util.Map;
 import java.util.Objects;
 import java.util.concurrent.ConcurrentHashMap;
@@ -64,6 +65,24 @@ public final class Schema {
   /** Converts bytes to JSON, or throws {@link DecodeException}. */
   public String decode(Part part, byte[] bytes) {
     return decode(part.ordinal(), null, Objects.requireNonNull(bytes));
+  }
+
+  /**
+   * Returns the JSON of a takeover's stored reply, as {@link JsonClient#execute} would have.
+   *
+   * @throws RejectedException if the command was rejected; a {@link ServiceException} if by the
+   *     service
+   */
+  public String storedReply(StoredReply stored) {
+    if (stored.rejection() == ServiceException.CODE) {
+      String error = decode(Part.ERROR, stored.bytes());
+      throw new ServiceException(error.getBytes(StandardCharsets.UTF_8));
+    }
+    if (stored.isRejected()) {
+      String message = "rejected with code " + stored.rejection();
+      throw new RejectedException(message, stored.rejection(), stored.bytes());
+    }
+    return decode(Part.REPLY, stored.bytes());
   }
 
   /**

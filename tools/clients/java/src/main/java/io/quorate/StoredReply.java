@@ -37,7 +37,7 @@ public final class StoredReply {
     return rejection;
   }
 
-  /** Returns the reply, without copying it. A {@link Schema} converts that of a typed service. */
+  /** Returns the reply, without copying it. See also {@link Schema#storedReply}. */
   public byte[] bytes() {
     return bytes;
   }

@@ -81,6 +81,22 @@ public final class Subscriber implements AutoCloseable {
     return position == null ? null : Bytes.text(position);
   }
 
+  /**
+   * Reports that the program has stored the messages through {@code number} for good. For all
+   * streams, that is an overall number. From the first call on, nodes measure the margin from it.
+   */
+  public void commit(long number) {
+    if (number < 0) {
+      throw new IllegalArgumentException("number is " + number + "; expected 0 or more");
+    }
+    long address = handle.enter();
+    try {
+      Native.subscriberCommit(address, number);
+    } finally {
+      handle.exit();
+    }
+  }
+
   /** Returns whether all messages that existed at the first connection have been returned. */
   public boolean isCaughtUp() {
     long address = handle.enter();

@@ -1,0 +1,49 @@
+"""Decodes the messages by the schema that the log has recorded, and reports those that stay NULL."""
+
+import time
+
+from .._batch import Batch
+from ._report import report
+
+# The node that sends the schema may lag behind the one that has sent the message.
+_LAG_S = 3
+_RETRY_S = 0.2
+
+
+class Decoder:
+    def __init__(self) -> None:
+        self._is_typed = True
+        self._reported: set[str] = set()
+
+    def values(self, batch: Batch) -> list[bytes | None]:
+        values = batch.json()
+        deadline = time.monotonic() + _LAG_S
+        while self._is_typed and None in values:
+            # A row is written once, so the subscription's cached schema is not enough to decide on NULL.
+            declared = batch._schema._refresh()
+            if declared is None:
+                self._is_typed = False
+                report("the service has no schema, so `value` is NULL in every row")
+                break
+            values = batch.json()
+            failed: dict[str, list[int]] = {}
+            for stream, number, value in zip(batch.streams, batch.overall_numbers, values, strict=True):
+                if value is None:
+                    name = "@*" if stream.startswith("@") and stream not in declared else stream
+                    failed.setdefault(name, []).append(number)
+            if time.monotonic() >= deadline or not (failed.keys() & declared) - self._reported:
+                self._report(failed, declared)
+                break
+            time.sleep(_RETRY_S)
+        return values
+
+    def _report(self, failed: dict[str, list[int]], declared: set[str]) -> None:
+        for stream, numbers in failed.items():
+            if stream in declared:
+                report(
+                    f"warning: the recorded type of {stream} does not decode {len(numbers)} of its messages with the "
+                    f"overall numbers {numbers[0]} to {numbers[-1]}; their `value` is NULL, and `data` has the bytes"
+                )
+            elif stream not in self._reported:
+                report(f"the service declares no type for {stream}, so `value` is NULL from overall number {numbers[0]} on")
+            self._reported.add(stream)
