@@ -315,3 +315,13 @@ fn setting_output_mold_requests_per_second() {
         assert!(invalid.parse::<Network>().is_err(), "{invalid}");
     }
 }
+
+#[test]
+fn margin_counts_from_the_commit_at_the_login_and_after_an_orderly_end() {
+    let mut follower = follower(Start::At(9));
+    follower.commit(6);
+    let mut connection = log_in(&mut follower, &history(), second(0));
+    assert_eq!(connection.unread_from(), Some(7));
+    connection.leave();
+    assert_eq!(connection.unread_from(), Some(7));
+}

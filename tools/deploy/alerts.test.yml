@@ -829,3 +829,25 @@ tests:
               summary: "ALICE has not been logged on for 10 minutes of an open period."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
       - {eval_time: 16m, alertname: QuorateFixBacklog}
+  - name: Calls pile up, and are held
+    interval: 10s
+    input_series:
+      - {series: 'quorate_service_events_backlogged{job="quorate",instance="a"}', values: 0x12 1x24}
+      - {series: 'quorate_calls_held{job="quorate",instance="a"}', values: 0x12 20x24}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: QuorateEventBacklog}
+      - eval_time: 5m
+        alertname: QuorateEventBacklog
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "Clients or timers wait for the event handler of a."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateeventbacklog"
+      - {eval_time: 1m, alertname: QuorateCallsHeld}
+      - eval_time: 5m
+        alertname: QuorateCallsHeld
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations:
+              summary: "Calls wait for an operator on a. Run quorate calls list."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratecallsheld"

@@ -107,6 +107,18 @@ groups:
         annotations:
           summary: "No consumer acknowledges the service events of {{ $labels.instance }}."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateconsumerstalled"
+      - alert: QuorateEventBacklog
+        expr: avg_over_time(quorate_service_events_backlogged[2m]) > 0.5
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients or timers wait for the event handler of {{ $labels.instance }}."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateeventbacklog"
+      - alert: QuorateCallsHeld
+        expr: quorate_calls_held > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Calls wait for an operator on {{ $labels.instance }}. Run quorate calls list."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratecallsheld"
       - alert: QuorateStateDisputed
         expr: sum without (code) (increase(quorate_events_total{code="Q-1503"}[3m])) > 0
         labels: {severity: critical}

@@ -7,6 +7,7 @@ use quorate_base::frame::Kind;
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::fix_operation::{self, Operation};
+use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Action, Change, SessionCredential};
 use quorate_base::frame::locations::Record;
@@ -286,6 +287,13 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
     }
     if let Some(session) = strict_order_in(payload) {
         return Some(vec![("key", json!("strict-order")), ("session", json!(session.0))]);
+    }
+    if let Some((decision, by)) = Decision::read(payload) {
+        return Some(vec![
+            ("key", json!("calls")),
+            ("value", json!(decision.to_string())),
+            ("by", json!(by.to_string())),
+        ]);
     }
     if let Some(operation) = Operation::read(payload) {
         return Some(fix_session_change(&operation));

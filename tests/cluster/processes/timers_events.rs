@@ -187,6 +187,41 @@ fn without_anybody_to_take_events_a_command_that_emits_is_rejected_by_name() {
     assert_eq!(fired(&engine), 1);
 }
 
+#[test]
+fn backlog_delays_only_its_sender_and_rejects_nothing() {
+    const EVENTS: u64 = 70 * 1024;
+    let folder = Folder::new();
+    let engine = folder.open();
+    let events = engine.service_events();
+    assert_eq!(events.try_next(), None);
+    let word = say("x");
+    let mut sender = engine.client().unwrap();
+    sender.connect(PATIENCE.as_nanos() as u64).unwrap();
+    let flood = std::thread::spawn(move || {
+        for _ in 0..EVENTS / 1024 {
+            let deadline = sender.now().plus(PATIENCE.as_nanos() as u64);
+            let answer = sender.call(deadline, |it| {
+                it.send_batch(&[&word[..]; 1024]).map(quorate::client::Request::Command)
+            });
+            assert_eq!(answer.unwrap().unwrap().0, quorate::client::Outcome::Applied);
+        }
+    });
+    let deadline = std::time::Instant::now() + PATIENCE;
+    while engine.words().events_backlogged.load(std::sync::atomic::Ordering::Relaxed) == 0 {
+        assert!(std::time::Instant::now() < deadline && !flood.is_finished());
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    // A query, a command without an event, and one with a single event all pass the sender.
+    assert_eq!(fired(&engine), 0);
+    engine.execute(&say("urgent"), PATIENCE).unwrap();
+    engine.execute(&cancel(9), PATIENCE).unwrap();
+    assert!(!flood.is_finished());
+    for _ in 0..=EVENTS {
+        events.taken_through(next(&events).0);
+    }
+    flood.join().unwrap();
+}
+
 /// The other half of the next test; on its own it does nothing.
 #[test]
 fn child_that_embeds_a_node() {

@@ -188,6 +188,42 @@ fn crash_or_lost_quorum_repeats_only_the_calls_under_way_and_with_their_keys() {
     bank.assert_keys_and_order();
 }
 
+#[test]
+fn calls_after_a_restore_wait_for_the_operator_and_keep_their_order() {
+    let mut bank = Bank::open(Duration::ZERO);
+    let mut group = bank.cluster(1, SMALL);
+    leader(&mut group);
+    group.stop(0);
+    let backup = group.path().join("backup");
+    let backup = backup.to_str().unwrap();
+    PAYOUTS.ok(&group, 0, &["backup", "--to", backup], "");
+    let plan = PAYOUTS.ok(&group, 0, &["recover", "--from", backup, "--yes"], "");
+    assert!(plan.contains("any calls to other systems"), "{plan}");
+    bank.start_node(&mut group, 0);
+    let payments =
+        [1, 2, 3, 4].map(|id| format!(r#"{{"Pay":{{"id":{id},"account":7,"cents":5}}}}"#));
+    PAYOUTS.ok(&group, 0, &["send", "--timeout", "40"], &payments.join("\n"));
+    bank.sent = 4;
+
+    let calls =
+        |group: &Group, words: &[&str]| PAYOUTS.ok(group, 0, &[&["calls"], words].concat(), "");
+    assert_eq!(calls(&group, &["list"]).matches(" held ").count(), 4);
+    assert_eq!(calls(&group, &["release", "3"]), "released 1 call\n");
+    group.wait_for_event(0, "Q-1513");
+    assert!(bank.asked().is_empty());
+    calls(&group, &["answer", "1", r#"{"Settle":{"id":1,"status":"Declined"}}"#]);
+    assert_eq!(calls(&group, &["drop", "1-3"]), "dropped 1 call\n");
+    wait_for_waiting(&mut group, 1);
+    calls(&group, &["release", "--all"]);
+    bank.pay(&group, [7].into_iter());
+    assert_eq!(bank.asked().iter().map(|asked| asked.id).collect::<Vec<_>>(), [3, 4, 5]);
+    assert_eq!(bank.statuses(&group)[..3], [r#""Declined""#, r#""Pending""#, r#""Paid""#]);
+
+    let directory = format!("--set=node.data_dir={backup}");
+    let dump = PAYOUTS.command().args(["replay", &directory, "--dump=payments"]).output().unwrap();
+    assert!(dump.status.success(), "a backup needs no configuration: {dump:?}");
+}
+
 /// Also follows the guide.
 #[test]
 fn failing_call_is_given_up_and_holds_back_only_its_own_account() {

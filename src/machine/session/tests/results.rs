@@ -1,10 +1,12 @@
 //! The results of calls, and the keys of events.
 
 use super::*;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
+use quorate_base::frame::held_calls::Decision;
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6, LEVEL_7};
 use quorate_base::frame::payload::TermStart;
+use quorate_base::generations;
 use quorate_base::link::EventKey;
-use quorate_base::types::GroupId;
+use quorate_base::types::{Generation, GroupId, NodeId};
 
 /// Emits `emit`, and fails at `no`, `full` and `long`. It counts all other commands.
 #[derive(Default)]
@@ -24,10 +26,16 @@ impl Service for Caller {
             b"emit" => return cx.emit(bytes).map(drop),
             b"no" => return cx.emit(bytes).and(Err(Rejection(7))),
             b"full" => return cx.emit(bytes).and(Err(Rejection::TIMERS_FULL)),
+            b"keyed" => return cx.emit_with_key(77, bytes).map(drop),
+            b"timers" => return [3, 1].into_iter().try_for_each(|id| cx.schedule(id, cx.time)),
             b"long" => return Err(Rejection::MESSAGE_TOO_LONG),
             _ => self.0 += 1,
         }
         Ok(())
+    }
+    /// Emits as many events as the timer's id says.
+    fn timer(&mut self, cx: &Context<'_>, id: u64) -> Result<(), Rejection> {
+        (0..id).try_for_each(|_| cx.emit(&[id as u8]).map(drop))
     }
     fn begin(&mut self) {}
     fn keep(&mut self) {}
@@ -140,4 +148,73 @@ fn key_survives_an_upgrade_and_a_restore_and_a_reused_number_gets_another() {
     assert_eq!(keys, same.waiting());
     assert_eq!([others[&1], others[&2]], [old, keys[&2]]);
     assert_ne!(others[&3], keys[&3]);
+}
+
+fn second_generation(random: u32) -> u64 {
+    Generation { counter: 2, random }.to_u64()
+}
+
+#[test]
+fn calls_after_a_restore_are_held_until_an_operator_decides() {
+    let held = |log: &Log<Caller>| -> Vec<u64> {
+        log.waiting().into_keys().filter(|it| log.state.effects().outbox.is_held(*it)).collect()
+    };
+    let mut log = Log::with_events(LEVEL_7, 2);
+    log.term(second_generation(generations::restored(Timestamp(0), 5)), 0);
+    log.emit(2);
+    let who = opened(log.open(99));
+    log.command(who, 1, 0, b"keyed");
+    log.command(who, 2, 0, b"no");
+    let mut log = log.restored();
+    assert_eq!(held(&log), [1, 2, 3, 4]);
+    assert_eq!(log.waiting()[&5].to_u128(), 77);
+    for decision in [Decision::Release { first: 2, last: 2 }, Decision::Drop { first: 2, last: 3 }]
+    {
+        log.entry(Kind::GroupSetting, decision.record().as_bytes());
+    }
+    log.result(1, b"paid");
+    log.emit(1);
+    assert_eq!(held(&log.restored()), [4, 6]);
+    log.entry(Kind::GroupSetting, Decision::EndHold.record().as_bytes());
+    log.emit(1);
+    assert_eq!(log.restored().waiting().into_keys().collect::<Vec<_>>(), [2, 4, 5, 6, 7]);
+    assert_eq!(log.state.effects().outbox.held(), 0);
+}
+
+#[test]
+fn failover_designated_primary_and_lower_level_hold_nothing() {
+    for (level, generation) in [
+        (LEVEL_7, 1),
+        (LEVEL_7, second_generation(generations::automatic(NodeId(0), 5))),
+        (LEVEL_6, second_generation(generations::restored(Timestamp(0), 5))),
+    ] {
+        let mut log = Log::with_events(level, 1);
+        log.term(generation, 0);
+        assert!(!log.state.effects().outbox.is_holding(), "{level} {generation}");
+    }
+}
+
+#[test]
+fn timer_that_finds_the_queue_full_keeps_its_time_and_its_turn() {
+    let limits = StateLimits { events_max: 4, ..StateLimits::default() };
+    let mut log = Log::new(Caller::default(), SessionLimits::default());
+    log.state = State::new(Caller::default(), limits);
+    log.term(1, LEVEL_7);
+    log.emit(3);
+    let who = opened(log.open(99));
+    log.command(who, 1, 0, b"timers");
+    let timers = [3, 1].map(|id| log.state.effects().timers.pending(id).unwrap());
+    let fire = |log: &mut Log<Caller>| {
+        timers.map(|timer| {
+            let image = log.snapshot();
+            log.state.restore(&mut &image[..]).unwrap();
+            log.entry(Kind::Timer, [timer.id, timer.schedule].map(u64::to_le_bytes).as_flattened())
+        })
+    };
+    assert_eq!(fire(&mut log), [Outcome::None; 2]);
+    assert_eq!(log.state.effects().timers.first(), Some(timers[0]));
+    assert!(log.state.timer_awaits_room(timers[0]));
+    (1..=3).for_each(|number| log.result(number, b"paid"));
+    assert!(!log.state.timer_awaits_room(timers[0]));
+    assert_eq!(fire(&mut log), [Outcome::TimerFired; 2]);
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use quorate_base::frame::holder::{Holder, HolderRecord};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7};
 use quorate_base::frame::order::strict_order_record;
 use quorate_base::frame::payload::TermStart;
 
@@ -133,4 +133,44 @@ fn record_of_strict_order_has_no_effect_below_level_6() {
     let mut log = with_session(LEVEL_5);
     log.entry(Kind::GroupSetting, strict_order_record(SESSION).as_bytes());
     assert!(!log.state.sessions().is_strict(SESSION));
+}
+
+fn end(log: &mut Log<Echo>, session: SessionId, reason: CloseReason) {
+    let close = SessionClose { session: session.0.into(), reason: reason as u8, reserved: [0; 7] };
+    log.entry(Kind::SessionClose, close.as_bytes());
+}
+
+#[test]
+fn name_keeps_its_last_number_and_a_last_refusal_until_it_is_ended() {
+    for first_level in [LEVEL_6, LEVEL_7] {
+        let mut log = with_session(first_level);
+        log.entry(
+            Kind::GroupSetting,
+            HolderRecord::new(SESSION, HOLDER).with_name(true).as_bytes(),
+        );
+        log.command(SESSION, 1, 0, b"one");
+        switch_to(&mut log, LEVEL_7);
+        end(&mut log, SESSION, CloseReason::Silent);
+
+        let mut log = restored(&log);
+        let second = opened(log.open(5));
+        let refused = Answer::Rejected(Rejection::MALFORMED_BATCH);
+        assert_eq!(log.send(Kind::CommandBatch, second, 2, 1, b"?"), replied(second, 2, refused));
+        end(&mut log, second, CloseReason::Silent);
+
+        let third = opened(log.open(5));
+        let mut log = restored(&log);
+        assert_eq!(log.state.sessions().reply(third, ClientSequence(2)).unwrap().answer, refused);
+        end(&mut log, third, CloseReason::Asked);
+        let fourth = opened(log.open(5));
+        assert_eq!(log.state.sessions().info(fourth).unwrap().last, ClientSequence(0));
+    }
+}
+
+#[test]
+fn strict_order_survives_a_larger_table() {
+    let mut log = with_session(LEVEL_6);
+    log.entry(Kind::GroupSetting, strict_order_record(SESSION).as_bytes());
+    log.state.sessions_mut().grow(SessionLimits { sessions_max: 2 * SMALL.sessions_max, ..SMALL });
+    assert!(log.state.sessions().is_strict(SESSION));
 }

@@ -341,3 +341,16 @@ fn prefix_is_in_the_schema_and_cannot_change() {
         );
     }
 }
+
+#[test]
+fn readers_get_the_recorded_schema_from_a_node_with_another_build() {
+    use crate::service::schema::{RECORDED_SCHEMA_QUERY, SCHEMA_ANSWER};
+    let mut new = Node::<Newer>::new();
+    new.record::<Older>();
+    let recorded = crate::typed::schema::<Older>().to_json();
+    let mut buffer = vec![0; 1 << 16];
+    let mut reply = crate::service::Reply::new(&mut buffer);
+    new.state.query(RECORDED_SCHEMA_QUERY, &mut reply).unwrap();
+    assert_eq!(reply.written().strip_prefix(SCHEMA_ANSWER), Some(recorded.as_bytes()));
+    assert_eq!(new.state.schema().for_readers(), recorded.as_bytes());
+}

@@ -50,6 +50,12 @@ identity replace ann 00000000000000ff 0000000000000001
 identity revoke ann
 identity grant ann *
 identity withdraw ann bob
+calls list 0 00000000000000ff
+calls end-hold 00000000000000ff
+calls release 1 2 00000000000000ff
+calls drop 1 2 00000000000000ff
+calls answer 1 00000000000000ff 0a0b
+calls report 00000000000000ff
 fix list ann
 fix show ann
 fix logout ann 00000000000000ff:0:1
