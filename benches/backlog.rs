@@ -89,8 +89,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     let engine = Engine::builder(directory.path())
         .set("capacity.timers_max", &timers.to_string())
         .open(Payroll::default())?;
-    execute(&engine, &Command::Ping)?; // waits for the leader
-    engine.raise_limit("timers_max", timers, Duration::from_secs(60))?;
+
+    engine.raise_limit("timers_max", timers)?;
     let newest: Vec<_> = (0..ACCOUNTS).map(|_| AtomicU64::new(0)).collect();
     let pay = move |_: &Call, id: &u64| {
         let is_late = newest[(id % ACCOUNTS) as usize].fetch_max(id + 1, Relaxed) > *id;

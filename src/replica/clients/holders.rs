@@ -18,7 +18,7 @@ use super::gateway::Origin;
 use crate::core::{Core, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::holder::{Holder, HolderRecord};
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6, LEVEL_7};
 use quorate_base::mutants::Mutant;
 use quorate_base::types::{Nanos, SessionId};
 use quorate_journal::SegmentMemory;
@@ -264,8 +264,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let resets = hello.takes_over || !hello.claimant.is_strict;
         let record = HolderRecord::new(session, hello.sender())
             .with_order_reset(resets && self.state.feature_level() >= LEVEL_6)
-            // A lower level ignores this, and the switch may be in the log before the record.
-            .with_name(hello.is_named());
+            .with_name(hello.is_named() && self.state.feature_level() >= LEVEL_7);
         if !self.append_for_hello(now, *hello, Kind::GroupSetting, &[record.as_bytes()]) {
             return;
         }

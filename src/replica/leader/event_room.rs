@@ -82,6 +82,15 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         shared.max(shares.open_entries_for_timers())
     }
 
+    /// Waiting commands occupy memory that all channels share. When that runs short, they go back to
+    /// their client, which sends them again.
+    #[cold]
+    pub(super) fn waiting_would_crowd_out(&self) -> bool {
+        let [input, _] = self.clients.channels.pools();
+        self.as_leader.event_room.shares.is_crowded()
+            && input.free_count() < input.chunk_count() / 2
+    }
+
     fn sent_in_flight(&self) -> u64 {
         self.as_leader.event_room.sent_end.saturating_sub(self.state.sequence().0)
     }

@@ -202,6 +202,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Err(NotAppended::Refused(AnswerKind::BackPressure))
             }
             room => match room.min(self.event_room(channel)) {
+                0 if self.waiting_would_crowd_out() => {
+                    Err(NotAppended::Refused(AnswerKind::BackPressure))
+                }
                 0 => Err(NotAppended::AwaitsEvents),
                 room => Ok(room),
             },

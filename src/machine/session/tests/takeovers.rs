@@ -1,6 +1,7 @@
 //! Session holders and command digests in the replicated state.
 
 use super::*;
+use crate::service::CloseReason;
 use quorate_base::frame::holder::{Holder, HolderRecord};
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7};
 use quorate_base::frame::order::strict_order_record;

@@ -41,8 +41,9 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="quorate-export",
         description="Copy every stream that a credential may read into PostgreSQL, exactly once.",
-        epilog="Exits with 1 if an operator must decide: at a cut, a gap, a refused row, another exporter, another cluster's tables "
-        "or a denied credential. Exits with 2 for a wrong argument or file, and with 3 for any other failure.",
+        epilog="Exits with 1 if an operator must decide: at a cut, a gap, a refused row, another exporter, "
+        "another cluster's tables or a denied credential. "
+        "Exits with 2 for a wrong argument or file, and with 3 for any other failure.",
         allow_abbrev=False,
     )
     add = parser.add_argument

@@ -10,6 +10,14 @@ _LAG_S = 3
 _RETRY_S = 0.2
 
 
+def _declaration(stream: str, declared: set[str]) -> str:
+    """The name or pattern that covers a stream. All undeclared private streams share one report."""
+    if stream in declared:
+        return stream
+    patterns = [name for name in declared if name.endswith("*") and stream.startswith(name[:-1])]
+    return max(patterns, key=len, default="@*" if stream.startswith("@") else stream)
+
+
 class Decoder:
     def __init__(self) -> None:
         self._is_typed = True
@@ -29,8 +37,7 @@ class Decoder:
             failed: dict[str, list[int]] = {}
             for stream, number, value in zip(batch.streams, batch.overall_numbers, values, strict=True):
                 if value is None:
-                    name = "@*" if stream.startswith("@") and stream not in declared else stream
-                    failed.setdefault(name, []).append(number)
+                    failed.setdefault(_declaration(stream, declared), []).append(number)
             if time.monotonic() >= deadline or not (failed.keys() & declared) - self._reported:
                 self._report(failed, declared)
                 break
