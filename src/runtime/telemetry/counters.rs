@@ -20,7 +20,7 @@ pub use self::CountersError as Trouble;
 /// The refresh interval of a watched display.
 const WATCH: Duration = Duration::from_secs(1);
 /// Gauges and other values that are not running totals, and so have no rate.
-const STATES: [&str; 33] = [
+const STATES: [&str; 35] = [
     "cut_epoch",
     "generation",
     "term",

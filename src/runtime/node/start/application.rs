@@ -4,6 +4,7 @@
 use crate::erased::{AnyDisk, AnyHotTier, AnyNetwork, AnyService, AnyView, downcast};
 use crate::node::threads::query_shield;
 use crate::node::threads::{CoreThread, SegmentAllocatorThread};
+use crossbeam_channel::Receiver;
 use quorate_host::config::Settings;
 use quorate_host::environment::{Environment, LiveNetwork, MemoryOf};
 use quorate_io::clock::SystemClock;
@@ -13,6 +14,7 @@ use quorate_journal::sync::Syncer;
 use quorate_machine::service::Service;
 use quorate_node::parts::{Connections, ControlStart, Parts, RecoveredLog, ReplayedState};
 use quorate_node::settings::NodeSettings;
+use std::borrow::Cow;
 
 /// A program's service, and the code that builds a core for it.
 #[derive(Clone)]
@@ -50,6 +52,8 @@ pub(crate) struct Assembled {
     pub(crate) syncer: Syncer<AnyDisk, AnyView>,
     pub(crate) allocator: RunAllocator,
     pub(crate) control: ControlStart,
+    /// The schema for readers and its changes. `None` if the node serves no subscribers.
+    pub(crate) schemas: Option<Receiver<Cow<'static, [u8]>>>,
 }
 
 fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
@@ -67,7 +71,10 @@ fn assemble<N: LiveNetwork, M: SegmentMemory + 'static, S: Service + 'static>(
     core.set_query_runner(query_shield::run);
     core.keep_stages(settings.node.stages_every, || SystemClock.now());
     core.time_batches(|| SystemClock.now(), settings.threads.own_cycles);
+    let subscription = settings.subscription();
+    let has_subscribers = subscription.listen.is_some() || subscription.mold.is_some();
     Assembled {
+        schemas: has_subscribers.then(|| core.watch_schema()),
         core: Box::new(move |thread: &mut CoreThread| thread.run(&mut core)),
         syncer,
         allocator: Box::new(move |thread: SegmentAllocatorThread| thread.run(allocator)),

@@ -173,7 +173,7 @@ pub(crate) fn wire(
         identities: Some(identity_link),
         fix: fix_link,
     };
-    let Assembled { mut core, syncer, allocator, mut control } =
+    let Assembled { core, syncer, allocator, mut control, schemas } =
         assemble(settings, &node, Inputs { log, replayed, network, connections });
     let (logged, changes) = (&control.logged, &mut control.settings.members);
     let members = Membership::new(settings, logged, changes, waker, &mut events);
@@ -198,7 +198,7 @@ pub(crate) fn wire(
     let (snapshot_thread, snapshots) =
         SnapshotThread::new(snapshotter, others, newest, &common, limits, bells.snapshot);
     let subscription = settings.subscription();
-    let (server, subscribers) = if subscription.listen.is_some() || subscription.mold.is_some() {
+    let (server, subscribers) = if let Some(schemas) = schemas {
         let handler = SubscriberHandler::new(settings, &keys);
         let links = Links {
             output: output.store.reader(),
@@ -206,7 +206,7 @@ pub(crate) fn wire(
             state: handler.state(),
             shared: Arc::clone(&shared),
             ended: Arc::clone(&ended),
-            schemas: core.watch_schema(),
+            schemas,
         };
         (Some(Server::open(settings, subscription, links)?), Some(handler))
     } else {
