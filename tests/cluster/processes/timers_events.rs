@@ -203,12 +203,12 @@ fn backlog_delays_only_its_sender_and_rejects_nothing() {
             let answer = sender.call(deadline, |it| {
                 it.send_batch(&[&word[..]; 1024]).map(quorate::client::Request::Command)
             });
-            assert_eq!(answer.unwrap().unwrap().0, quorate::client::Outcome::Applied);
+            assert_eq!(answer.unwrap().unwrap().0, Outcome::Applied);
         }
     });
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = Instant::now() + PATIENCE;
     while engine.words().events_backlogged.load(std::sync::atomic::Ordering::Relaxed) == 0 {
-        assert!(std::time::Instant::now() < deadline && !flood.is_finished());
+        assert!(Instant::now() < deadline && !flood.is_finished());
         std::thread::sleep(Duration::from_millis(5));
     }
     // A query, a command without an event, and one with a single event all pass the sender.
