@@ -232,7 +232,8 @@ macro_rules! map {
             }
 
             /// As [`remove`](Self::remove), with a borrowed form of the key, such as a `&str`.
-            pub fn remove_by<Q: $($key)+ + ?Sized>(&mut self, key: &Q) -> Option<V> where K: Borrow<Q> {
+            pub fn remove_by<Q: $($key)+ + ?Sized>(&mut self, key: &Q) -> Option<V>
+            where K: Borrow<Q> {
                 let key = self.entries.get_key_value(key)?.0.clone();
                 self.remove(&key)
             }
@@ -415,7 +416,8 @@ macro_rules! map {
                 let mut sum = self.hash;
                 // A service may ask in the middle of a transaction.
                 if is_large::<V>() && self.repeats.has_unhashed() {
-                    let entries = self.repeats.unhashed().filter_map(|key| self.entries.get_key_value(key));
+                    let keys = self.repeats.unhashed();
+                    let entries = keys.filter_map(|key| self.entries.get_key_value(key));
                     sum = entries.fold(sum, |sum, entry| sum.wrapping_add(hash(&entry)));
                 }
                 if is_plain::<K>() { sum } else { sum.wrapping_add(self.drift) }
