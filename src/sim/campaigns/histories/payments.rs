@@ -1,6 +1,6 @@
 //! Timers and commands make payments at a slow bank, while the operator restores backups.
 //!
-//! After each restore the operator compares the held calls with the bank's records, and drops most of
+//! After each restore the operator compares the held calls with the bank's records, and drops half of
 //! those that were paid. `check/bank.rs` has the invariants.
 
 use core::sync::atomic::Ordering::Relaxed;
@@ -30,11 +30,17 @@ impl Campaign {
             let is_backlogged =
                 self.world.process(leader).shared.words().events_backlogged.load(Relaxed);
             self.world.coverage.hit("senders-wait-for-bank", is_backlogged);
-            let backup = self.back_up(leader)?;
-            self.bank().call_ns = MS;
-            self.pause(1000 * MS)?;
-            // A client that sent a lost command once more, after the review, would pay again.
+                        self.bank().call_ns = MS;
+            self.require("a pending timer", |it| {
+                let process = it.world.machines[leader].process.as_ref();
+                process.is_some_and(|process| process.core.state().effects().timers.count() > 0)
+            })?;
+            // Without clients nothing cancels the timers, so they fire in both histories.
             self.set_budgets(0);
+            let backup = self.back_up(leader)?;
+            self.wait(300 * MS)?;
+            self.pause(1000 * MS)?;
+
             self.rebuild(&nodes, Some(&backup))?;
             self.review_held_calls()?;
             self.set_budgets(u32::MAX.into());
@@ -84,7 +90,7 @@ impl Campaign {
             }
             for (event, _) in report.calls.iter().flatten().filter(|(_, is_held)| *is_held) {
                 let first = event.number();
-                if self.bank().has_paid(event) && self.random.below(4) > 0 {
+                if self.bank().has_paid(event) && self.random.below(2) > 0 {
                     self.world.coverage.hit("held-call-dropped", 1);
                     self.decide(Decision::Drop { first, last: first })?;
                 } else {
