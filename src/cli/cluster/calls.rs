@@ -91,6 +91,13 @@ pub(crate) fn run(args: &Args, codec: Option<Codec>) -> Outcome {
         Command::List { json } => leader.list(codec, *json)?,
         Command::Release { all: true, .. } => {
             let page = leader.ask(Request::EndHold)?;
+            if page.holding {
+                return Err(Failure::refused(format_args!(
+                    "released {}, but the hold goes on: overdue timers will make more calls; list them, and repeat this",
+                    counted(page.changed, "call")
+                )));
+            }
+
             (format!("released {}; new calls are not held\n", counted(page.changed, "call")), page)
         }
         Command::Release { numbers, .. } => {

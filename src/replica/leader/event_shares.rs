@@ -98,9 +98,15 @@ impl Shares {
         self.entries_in((capacity / 2).saturating_sub(waiting))
     }
 
-    /// The same for timers. They leave half of the open part to the clients, who wait for replies.
-    pub(super) fn open_entries_for_timers(&self) -> u64 {
-        self.open_entries().saturating_sub(self.entries_in(self.queue.capacity / 4))
+    /// The same for the timers, which have so many unfinished `events`. They get a quarter of the
+    /// queue, also behind a session's backlog, but not the last quarter.
+    pub(super) fn open_entries_for_timers(&self, events: u64) -> u64 {
+        if self.open_entries() == u64::MAX {
+            return u64::MAX;
+        }
+        let Queue { capacity, waiting, .. } = self.queue;
+        let own = (capacity / 4).saturating_sub(events);
+        self.entries_in(own.min((capacity - waiting).saturating_sub(capacity / 4)))
     }
 
     /// How many entries `sender` may append beyond the open part, while `in_flight` entries of all
@@ -180,9 +186,11 @@ mod tests {
     }
 
     #[test]
-    fn timers_leave_room_for_clients() {
+    fn timers_and_clients_leave_room_for_each_other() {
+        assert_eq!(shares(CAPACITY / 2, 1).open_entries_for_timers(500), CAPACITY / 4 - 500);
+
         let shares = shares(CAPACITY / 4, 1);
-        assert_eq!(shares.open_entries_for_timers(), 0);
+        assert_eq!(shares.open_entries_for_timers(CAPACITY / 4), 0);
         assert_eq!(shares.open_entries(), CAPACITY / 4);
     }
 

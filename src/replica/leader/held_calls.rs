@@ -7,10 +7,11 @@ use zerocopy::IntoBytes;
 
 use crate::core::{Core, Now};
 use quorate_base::frame::Kind;
+use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::levels::{LEVEL_6, LEVEL_7};
 use quorate_base::link::ServiceEvent;
 use quorate_base::link::calls::{CallAction, CallReport, CallRequest, PAGE};
-use quorate_base::types::Position;
+use quorate_base::types::{Nanos, Position};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_stream::transport::network::Network;
@@ -45,7 +46,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut deciding = Deciding { ticket, end: Position(0), changed: 0, answer: None };
         let level = self.state.feature_level();
         let is_appended = match action {
-            CallAction::Decide(decision, by) if level >= LEVEL_7 => {
+            CallAction::Decide(mut decision, by) if level >= LEVEL_7 => {
+                // The operator cannot have seen the calls that these timers will make.
+                if decision == Decision::EndHold && self.has_overdue_timer(now) {
+                    let last = self.state.effects().outbox.last();
+                    decision = Decision::Release { first: 1, last };
+                }
+
                 deciding.changed = self.state.effects().outbox.held_under(decision);
                 self.append_entry(
                     now,
@@ -73,6 +80,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         deciding.end = self.log.tail().position;
         self.as_leader.outgoing.deciding = is_appended.then_some(deciding);
         1
+    }
+
+    fn has_overdue_timer(&self, now: Now) -> bool {
+        let time = self.cluster_time(now);
+        let first = self.state.effects().timers.first().map(|timer| timer.due);
+        self.as_leader.event_room.timers_wait
+            || first.is_some_and(|due| time.0.saturating_sub(due.0) > Nanos::SECOND)
     }
 
     fn report_calls(&self, request: Deciding, mut after: u64) {

@@ -6,7 +6,7 @@ use quorate_base::link::calls::CallReport;
 
 /// What the plan of every recovery that can lose entries says about calls.
 pub const HOLD_NOTICE: &str =
-    "any calls to other systems until you release them (from feature level 7); see `calls list`";
+    "any calls to other systems; see `calls list`. A log below feature level 7 holds none";
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct CallAnswer {

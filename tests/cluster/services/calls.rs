@@ -211,6 +211,8 @@ fn calls_after_a_restore_wait_for_the_operator_and_keep_their_order() {
     assert_eq!(calls(&group, &["release", "3"]), "released 1 call\n");
     group.wait_for_event(0, "Q-1513");
     assert!(bank.asked().is_empty());
+    let wrong = PAYOUTS.run(&group, 0, &["calls", "answer", "1", &payments[0]], "");
+    assert!(String::from_utf8_lossy(&wrong.stderr).contains("rejected"), "{wrong:?}");
     calls(&group, &["answer", "1", r#"{"Settle":{"id":1,"status":"Declined"}}"#]);
     assert_eq!(calls(&group, &["drop", "1-3"]), "dropped 1 call\n");
     wait_for_waiting(&mut group, 1);

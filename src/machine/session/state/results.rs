@@ -29,6 +29,8 @@ impl<S: Service> State<S> {
     /// pass, the event stays unfinished and the leader offers the result again.
     fn apply_result(&mut self, number: u64, command: &[u8], skip: bool) {
         let effects = self.effects.get_mut();
+        // Only an operator answers a held call, and must be able to correct a wrong answer.
+        let is_held = effects.outbox.is_held(number);
         // The event leaves first, so that the command can emit another one into a full queue.
         let Some(event) = effects.outbox.finish(number).filter(|_| !skip) else { return };
         effects.begin();
@@ -46,7 +48,7 @@ impl<S: Service> State<S> {
         effects.keep();
         self.output.get_mut().roll_back();
         effects.outbox.count_rejected(number, why);
-        if self.schema.is_refusal(why) && can_pass(why) {
+        if is_held || self.schema.is_refusal(why) && can_pass(why) {
             effects.outbox.reopen(&event);
         }
         if self.schema.lacks(Kind::Command, command, self.version, why) {
