@@ -50,7 +50,7 @@ pub(super) struct Shares {
     /// The most events of one entry: in the current and the previous epoch, and ever.
     bursts: [u64; 2],
     largest_burst: u64,
-    epoch_start: u64,
+    epoch_entries: u64,
     /// The last applied entry at the first look.
     first: Option<u64>,
     /// When the handler last finished an event, or had none.
@@ -60,16 +60,20 @@ pub(super) struct Shares {
 
 impl Shares {
     pub(super) fn look(&mut self, now: Nanos, queue: Queue) {
-        if queue.applied - self.epoch_start >= EPOCH_ENTRIES {
-            self.epoch_start = queue.applied;
+        let finished = |queue: Queue| queue.emitted - queue.waiting;
+        // Results do not count, or those of one large command would erase the memory of it.
+        let results = finished(queue).saturating_sub(finished(self.queue));
+        self.epoch_entries += queue.applied.saturating_sub(self.queue.applied + results);
+        if self.epoch_entries >= EPOCH_ENTRIES {
+            self.epoch_entries = 0;
+
             self.bursts = [0, self.bursts[0]];
         }
         self.bursts[0] = self.bursts[0].max(queue.burst);
         self.largest_burst = self.largest_burst.max(queue.burst);
         // A long log without events is evidence enough.
         self.first.get_or_insert(if queue.emitted > 0 { queue.applied } else { 0 });
-        let finished = |queue: Queue| queue.emitted - queue.waiting;
-        if self.queue.waiting == 0 || finished(queue) != finished(self.queue) {
+        if self.queue.waiting == 0 || results > 0 {
             self.progress_at = now;
         }
         self.is_stalled = now.since(self.progress_at) >= STALL_NS;
@@ -192,6 +196,22 @@ mod tests {
         let shares = shares(CAPACITY / 4, 1);
         assert_eq!(shares.open_entries_for_timers(CAPACITY / 4), 0);
         assert_eq!(shares.open_entries(), CAPACITY / 4);
+    }
+
+    #[test]
+    fn results_do_not_age_the_estimate() {
+        let mut shares = shares(30_000, 10_000);
+        for _ in 0..15 {
+            let Queue { waiting, applied, .. } = shares.queue;
+            let queue = Queue {
+                waiting: waiting - 1000,
+                applied: applied + 1000,
+                burst: 0,
+                ..shares.queue
+            };
+            shares.look(Nanos(0), queue);
+        }
+        assert_eq!(shares.open_entries(), 1);
     }
 
     #[test]

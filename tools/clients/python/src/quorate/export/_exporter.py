@@ -223,6 +223,11 @@ class Exporter:
                 # The node may only have been unable to tell that nothing is lost.
                 if possible.start < following:
                     if options.discard_from is None or options.discard_from not in possible:
+                        if options.adopts and possible == range(1, 2):
+                            raise RefusedError(
+                                f"this cluster shares no message with {tables.name}\n"
+                                "check the client file, or export to another --schema"
+                            ) from None
                         raise _cut(tables, possible) from None
                     following = discard_from = options.discard_from
                 return *self._first_batch(start=following, generation=cut.generation), Repair(discard_from)

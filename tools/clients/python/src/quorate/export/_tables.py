@@ -62,6 +62,13 @@ DELETE FROM {schema}.gaps WHERE first_number >= {first};
 UPDATE {schema}.gaps SET last_number = {first} - 1 WHERE last_number >= {first}
 """
 
+# Without `value`, which may be what the database has refused.
+_DISCARD_REFUSED = """
+WITH lost AS (DELETE FROM {schema}.refused WHERE overall_number >= {first} RETURNING *)
+INSERT INTO {schema}.discarded (overall_number, stream, number, entry, timestamp_ns, data)
+SELECT overall_number, stream, number, entry, timestamp_ns, data FROM lost
+"""
+
 _CREATE_REFUSED = """
 CREATE TABLE IF NOT EXISTS {schema}.refused (
     overall_number bigint NOT NULL,
@@ -76,7 +83,7 @@ CREATE TABLE IF NOT EXISTS {schema}.refused (
 """
 
 # The classes of SQLSTATE that blame the connection, the server's state or another session.
-_OUTAGES = ("08", "25006", "28", "40", "53", "55", "57", "58")
+_OUTAGES = ("08", "25006", "28", "40", "53", "55006", "55P03", "57", "58")
 # Those that blame the tables or the privileges. Any other error of a COPY blames a row.
 _MISTAKES = ("0A", "3D", "3F", "42", "XX")
 
@@ -177,6 +184,9 @@ class Tables:
                 return False
             if repair.discard_from is not None:
                 self._run(_DISCARD, first=repair.discard_from)
+                if self._one("SELECT to_regclass({name})", name=f"{self.name}.refused") is not None:
+                    self._run(_DISCARD_REFUSED, first=repair.discard_from)
+
             if gap := repair.gap:
                 self._run("INSERT INTO {schema}.gaps VALUES ({first}, {last})", first=gap[0], last=gap[-1])
             copy()
@@ -209,11 +219,18 @@ class Tables:
         report(f"{refusal}\nit goes to {self.name}.refused")
 
     def copy(self, rows: Iterable[bytes], table: str = "messages") -> None:
-        with self._connection.cursor().copy(
-            self._compose("COPY {schema}." + table + " ({columns}) FROM STDIN " + FORMAT)
-        ) as copy:
-            for piece in rows:
-                copy.write(piece)
+        statement = self._compose("COPY {schema}." + table + " ({columns}) FROM STDIN " + FORMAT)
+        is_sent = False
+        try:
+            with self._connection.cursor().copy(statement) as copy:
+                for piece in rows:
+                    copy.write(piece)
+                is_sent = True
+        except ValueError as error:
+            if not is_sent:
+                raise
+            # psycopg expects one result, but a server that stops and its pooler each send an error.
+            raise psycopg.OperationalError("the connection ended during a COPY") from error
 
     def first_row(self, first: int, last: int) -> tuple[int, int, int, bytes] | None:
         """The overall number, entry, time and bytes of the first row in this range."""
