@@ -12,6 +12,9 @@ use quorate_base::types::Nanos;
 /// A sender's share is the free places divided by this. Thousands of senders can then arrive one
 /// after the other, and each still finds room.
 const SHARES: u64 = 512;
+/// The same for the free places before the last quarter, so that a gateway has room beside a backlog.
+const LARGE_SHARES: u64 = 4;
+
 /// A handler that finishes nothing for this long no longer keeps a full queue from rejecting, ns.
 const STALL_NS: u64 = Nanos::SECOND;
 /// The estimate covers between one and two times this many entries.
@@ -120,7 +123,8 @@ impl Shares {
         let free = capacity - waiting;
         // Very many senders can use up all shares. One that may emit then waits for the next places.
         let is_full = self.entries_in(free) == 0 && free < capacity / 8 && !self.is_stalled;
-        let share = if is_full && !sender.is_quiet { 0 } else { (free / SHARES).max(1) };
+                let share = (free.saturating_sub(capacity / 4) / LARGE_SHARES).max(free / SHARES);
+        let share = if is_full && !sender.is_quiet { 0 } else { share.max(1) };
         if sender.events >= share {
             return 0;
         }
@@ -163,7 +167,7 @@ mod tests {
             shares.look(Nanos(9 * STALL_NS), shares.queue);
             assert_eq!(shares.open_entries(), 0);
             assert_eq!(shares.shared_entries(Sender { events: 34_000, ..NEW }, 0), 0);
-            assert!(shares.shared_entries(Sender { events: 10, ..NEW }, 0) > 0);
+            assert!(shares.shared_entries(Sender { events: 3000, ..NEW }, 0) > 0);
             assert!(shares.shared_entries(NEW, 0) > 0);
         }
     }
