@@ -57,7 +57,7 @@ fn help_lists_every_subcommand_under_a_task() {
     let first = help.lines().find(|line| line.ends_with(':'));
     assert_eq!(first, Some("Common commands:"), "{help}");
     assert_eq!(listed("Common commands:").len(), 11, "{help}");
-    assert_eq!(listed("Recover:"), ["backup", "recover", "rejoin", "drill"], "{help}");
+    assert_eq!(listed("Recover:"), ["backup", "recover", "rejoin", "calls", "drill"], "{help}");
     assert_eq!(listed("Secure:"), ["rotate", "key", "cert", "identity", "operator"], "{help}");
     let ungrouped: &[&str] = if cfg!(feature = "sim") { &["simulate"] } else { &[] };
     assert_eq!(listed("Other:"), ungrouped, "{help}");

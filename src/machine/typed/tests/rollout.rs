@@ -347,7 +347,7 @@ fn readers_get_the_recorded_schema_from_a_node_with_another_build() {
     use crate::service::schema::{RECORDED_SCHEMA_QUERY, SCHEMA_ANSWER};
     let mut new = Node::<Newer>::new();
     new.record::<Older>();
-    let recorded = crate::typed::schema::<Older>().to_json();
+    let recorded = schema::<Older>().to_json();
     let mut buffer = vec![0; 1 << 16];
     let mut reply = crate::service::Reply::new(&mut buffer);
     new.state.query(RECORDED_SCHEMA_QUERY, &mut reply).unwrap();

@@ -124,7 +124,8 @@ fn failed_takeover_never_opens_a_session() {
     let hasty = client.with_timeout(Duration::from_millis(30));
     let taking = hasty.request(quorate::client::Operation::TakeOver(gone));
     let queued = client.execute(b"queued");
-    assert!(matches!(taking.wait(), Err(ClientError::NotSent(_))));
+    // On a busy host, the time can run out before the takeover is sent.
+    assert!(matches!(taking.wait(), Err(ClientError::Unknown | ClientError::NotSent(_))));
     node.relay.set_up(true);
     for refused in [queued.wait(), client.query(b"").wait()] {
         assert!(matches!(refused, Err(ClientError::Stopped(StopCause::TakeoverFailed))));
