@@ -247,6 +247,10 @@ impl Checks {
             return bank.look(node, now, process, coverage);
         }
         if self.rests {
+            // The handler goes on unchecked, or the senders would wait for it.
+            while let Some((delivery, _)) = process.event_receiver.try_take() {
+                process.event_receiver.acknowledge(delivery);
+            }
             return Ok(());
         }
         self.effects.look(node, now, process, coverage)
