@@ -7,21 +7,24 @@
 //! * `fenced`: a client that claims a session opens only after a holder record that names it. Only
 //!   that client's commands follow the record, and a replaced client is never named again.
 //! * `takeover`: a takeover reports the last command before its record, and the replies of the log's
-//!   entries. Only a client that was replaced is told so.
+//!   entries. Only a client that was replaced is told so. A name's numbers go on after an expiry.
 
 use std::collections::{BTreeMap, BTreeSet};
+
+use zerocopy::FromBytes;
 
 use super::commands::may_release_replies;
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
 use quorate_base::frame::Kind;
 use quorate_base::frame::holder::HolderRecord;
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_7};
+use quorate_base::frame::payload::{SessionClose, SessionOpen};
 use quorate_base::frame::run;
 use quorate_base::types::{Position, Sequence, SessionId};
 use quorate_client::{CommandRange, Outcome, Takeover};
-use quorate_machine::service::Rejection;
 use quorate_machine::service::hash::Fingerprint;
+use quorate_machine::service::{CloseReason, Rejection};
 
 /// A command is compared at least while fewer than this many follow it.
 const COMPARED: u64 = 1024;
@@ -81,6 +84,10 @@ pub(crate) fn command_hash(command: &[u8]) -> u64 {
 struct Logged {
     /// The entry and the hash of each command, from number 1 on.
     commands: Vec<(Sequence, u64)>,
+    /// How many of them are from earlier sessions of its name.
+    inherited: u64,
+    /// Its nonce, until it closes.
+    nonce: Option<u64>,
     holder: Option<u64>,
     /// By client: the number of commands before its last holder record.
     taken_at: BTreeMap<u64, u64>,
@@ -95,6 +102,8 @@ pub(super) struct Sessions {
     /// The log is at feature level 5 from its start.
     fences: bool,
     logged: BTreeMap<SessionId, Logged>,
+    /// By nonce: the commands of a name whose session has expired.
+    expired: BTreeMap<u64, Vec<(Sequence, u64)>>,
     opened: BTreeSet<u64>,
     /// The client, number and hash of each command that was sent.
     sent: BTreeSet<(u64, u64, u64)>,
@@ -120,6 +129,17 @@ impl Sessions {
             {
                 self.add_holder(record.session(), record.client())?;
             }
+            if header.kind() == Some(Kind::SessionOpen)
+                && let Ok((open, _)) = SessionOpen::ref_from_prefix(payload)
+            {
+                self.open(SessionId(header.first_sequence().0), open.nonce.get());
+            }
+            if header.kind() == Some(Kind::SessionClose)
+                && core.state().feature_level() >= LEVEL_7
+                && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
+            {
+                self.close(close);
+            }
             for (index, (prefix, command)) in (0..).zip(run::commands(&header, payload)) {
                 let session = SessionId(prefix.session.get());
                 let used = self.logged.get(&session).map_or(0, |it| it.commands.len() as u64);
@@ -131,6 +151,23 @@ impl Sessions {
             }
         }
         core::mem::take(&mut self.early).into_iter().try_for_each(|note| self.note(note))
+    }
+
+    fn open(&mut self, session: SessionId, nonce: u64) {
+        let logged = self.logged.entry(session).or_default();
+        logged.nonce = Some(nonce);
+        logged.commands = self.expired.get(&nonce).cloned().unwrap_or_default();
+        logged.inherited = logged.commands.len() as u64;
+    }
+
+    fn close(&mut self, close: &SessionClose) {
+        let logged = self.logged.entry(SessionId(close.session.get())).or_default();
+        let Some(nonce) = logged.nonce.take() else { return };
+        if close.reason == CloseReason::Asked as u8 {
+            self.expired.remove(&nonce);
+        } else if logged.holder.is_some() {
+            self.expired.insert(nonce, logged.commands.clone());
+        }
     }
 
     fn add_holder(&mut self, session: SessionId, client: u64) -> Checked {
@@ -229,7 +266,7 @@ impl Logged {
         let (last, count) = (takeover.last_applied.0, takeover.replies.len() as u64);
         let first = (last + 1).saturating_sub(count);
         taken_at == Some(last)
-            && (last.min(1)..=last).contains(&count)
+            && (u64::from(last > self.inherited)..=last).contains(&count)
             && (first..).zip(&takeover.replies).all(|(number, reply)| {
                 (reply.number.0, reply.sequence) == (number, self.commands[number as usize - 1].0)
             })
