@@ -47,7 +47,7 @@ impl Machine for Payroll {
         match command {
             Command::Ping => {}
             Command::Schedule { first, end, due } => {
-                (first..end).for_each(|id| cx.schedule_at(id, due))
+                (first..end).for_each(|id| cx.schedule_at(id, due));
             }
             Command::Paid => self.paid.update(|paid| *paid += 1),
         }

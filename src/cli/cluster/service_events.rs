@@ -58,7 +58,7 @@ pub(super) fn start(
                     if let Err(why) = record(event) {
                         complain(&format!("cannot write service event {}: {why}", event.number()));
                     }
-                })
+                });
             };
             std::thread::Builder::new().name("service-events".to_owned()).spawn(run)?;
         } else {

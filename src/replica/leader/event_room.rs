@@ -78,8 +78,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let shares = &self.as_leader.event_room.shares;
         let events = self.state.effects().outbox.waiting_from(SessionId(0));
         // The commands in flight do not count, so that busy clients cannot starve the timers.
-        let shared = shares.shared_entries(Sender { events, unapplied: 0, is_quiet: true }, 0);
-        shared.max(shares.open_entries_for_timers(events))
+        let own = shares.shared_entries(Sender { events, unapplied: 0, is_quiet: true }, 0);
+        own.max(shares.open_entries_for_timers(events))
     }
 
     /// Waiting commands occupy memory that all channels share. When that runs short, they go back to

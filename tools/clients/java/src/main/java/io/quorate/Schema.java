@@ -68,6 +68,23 @@ public final class Schema {
   }
 
   /**
+   * Converts a message to JSON, or throws {@link DecodeException}.
+   *
+   * @throws IllegalArgumentException if the service declares no type for the stream
+   */
+  public String decode(Message message) {
+    return decode(-1, Bytes.utf8(message.stream()), message.bytes());
+  }
+
+  private String decode(int part, byte[] stream, byte[] bytes) {
+    try {
+      return Bytes.text(Native.schemaDecode(address, part, stream, bytes));
+    } finally {
+      Reference.reachabilityFence(this);
+    }
+  }
+
+  /**
    * Returns the JSON of a takeover's stored reply, as {@link JsonClient#execute} would have.
    *
    * @throws RejectedException if the command was rejected; a {@link ServiceException} if by the
@@ -83,22 +100,5 @@ public final class Schema {
       throw new RejectedException(message, stored.rejection(), stored.bytes());
     }
     return decode(Part.REPLY, stored.bytes());
-  }
-
-  /**
-   * Converts a message to JSON, or throws {@link DecodeException}.
-   *
-   * @throws IllegalArgumentException if the service declares no type for the stream
-   */
-  public String decode(Message message) {
-    return decode(-1, Bytes.utf8(message.stream()), message.bytes());
-  }
-
-  private String decode(int part, byte[] stream, byte[] bytes) {
-    try {
-      return Bytes.text(Native.schemaDecode(address, part, stream, bytes));
-    } finally {
-      Reference.reachabilityFence(this);
-    }
   }
 }
