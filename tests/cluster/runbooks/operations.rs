@@ -87,9 +87,15 @@ fn dead_member_is_replaced() {
     let runbook = Runbook::start(3, &[]);
     let address = runbook.group.free_address();
     runbook
-        .shell("crash 2; progress")
-        .follow("how-to/change-members.md", "Replace a member")
-        .replace("10.0.0.4:7000", &address)
+        .shell("crash 2; progress; quorate member remove 2 --config node-0.toml")
+        .follow("how-to/change-members.md", "Add a member")
+        .replace("10.0.0.4:7000", &format!("{address} --config node-0.toml"))
+        .replace(
+            "sudo ./exchange install --move node-3.toml",
+            "quorate node --config node-3.toml &",
+        )
+        .replace("--wait 1h", "--wait 1h --config node-3.toml")
+        .replace("promote 3", "promote 3 --config node-0.toml")
         // The quorum now needs the new member.
         .shell("crash 1")
         .run();
