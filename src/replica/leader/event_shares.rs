@@ -123,7 +123,7 @@ impl Shares {
         let free = capacity - waiting;
         // Very many senders can use up all shares. One that may emit then waits for the next places.
         let is_full = self.entries_in(free) == 0 && free < capacity / 8 && !self.is_stalled;
-                let share = (free.saturating_sub(capacity / 4) / LARGE_SHARES).max(free / SHARES);
+        let share = (free.saturating_sub(capacity / 4) / LARGE_SHARES).max(free / SHARES);
         let share = if is_full && !sender.is_quiet { 0 } else { share.max(1) };
         if sender.events >= share {
             return 0;

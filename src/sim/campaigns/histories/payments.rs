@@ -30,7 +30,7 @@ impl Campaign {
             let is_backlogged =
                 self.world.process(leader).shared.words().events_backlogged.load(Relaxed);
             self.world.coverage.hit("senders-wait-for-bank", is_backlogged);
-                        self.bank().call_ns = MS;
+            self.bank().call_ns = MS;
             self.require("a pending timer", |it| {
                 let process = it.world.machines[leader].process.as_ref();
                 process.is_some_and(|process| process.core.state().effects().timers.count() > 0)
