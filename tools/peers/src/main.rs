@@ -11,7 +11,7 @@ mod hosts;
 mod load;
 mod results;
 mod settings;
-#[path = "../../bench/svg.rs"]
+#[path = "../../../src/tools/bench/svg.rs"]
 mod svg;
 mod trials;
 mod tuning;
