@@ -138,6 +138,28 @@ def test_unanswered_takeover_has_an_unknown_outcome(tmp_path: Path) -> None:
             cluster.thaw(node)
 
 
+def test_named_session_reports_its_lost_commands_before_it_stops(tmp_path: Path) -> None:
+    with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
+        for driver in drivers:
+            driver.expect(f"open {driver.language} 60000", "took 0")
+        drivers.swap()
+        drivers.exchange(2)
+        survivor = (cluster.leader() + 1) % len(NODES)
+        cluster.wait_for(survivor, lambda status: status["sequence"] >= drivers[0].messages[-1][1])
+        cluster.kill(survivor)
+        drivers.send(3)
+        drivers.collect("applied")
+        for node in NODES:
+            cluster.kill(node)
+        drivers.send(1)
+        cluster.run("recover", "--yes", node=survivor)
+        cluster.restart(survivor)
+        drivers.collect("unknown", "not-sent")
+        for driver in drivers:
+            driver.expect("loss", "lost 3 5")
+            driver.results |= dict.fromkeys(list(driver.results)[2:], "lost")
+
+
 def test_resumed_client_with_other_bytes_gets_no_reply(tmp_path: Path) -> None:
     with FaultyCluster(tmp_path) as cluster, running(cluster) as drivers:
         tickets = [driver.ticket() for driver in drivers]

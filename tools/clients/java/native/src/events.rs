@@ -4,6 +4,7 @@
 //! without a default. It stays in the delivery, and becomes part of the next event.
 
 use quorate_host::client::events::{ClientEvent, ClientEvents};
+use quorate_host::client::stop::StopCause;
 
 use crate::delivery::Delivery;
 
@@ -14,7 +15,11 @@ const IN_DOUBT: u64 = 2;
 
 /// Takes the next event. Returns false if there is none. The fields are the ordinal of its kind with
 /// the kind of its loss in the upper half, its number, and the first and last command of the loss.
-pub(crate) fn deliver(events: &ClientEvents, delivery: &mut Delivery) -> bool {
+pub(crate) fn deliver(
+    events: &ClientEvents,
+    stop_cause: impl Fn() -> Option<StopCause>,
+    delivery: &mut Delivery,
+) -> bool {
     while let Some(event) = events.try_next() {
         let (kind, number) = match event {
             ClientEvent::Connected(session) => (0, session.0),
@@ -23,6 +28,11 @@ pub(crate) fn deliver(events: &ClientEvents, delivery: &mut Delivery) -> bool {
             ClientEvent::SessionExpired(session) => (3, session.0),
             ClientEvent::Replaced(session) => (4, session.0),
             ClientEvent::Overflowed(count) => (5, count),
+            // No event follows this stop, so the loss cannot wait for one.
+            ClientEvent::CommandsLost(range) if stop_cause() == Some(StopCause::CommandsLost) => {
+                delivery.fields = [WAITING, LOST, range.first.0, range.last.0];
+                (2, range.session.0)
+            }
             ClientEvent::CommandsLost(range) => {
                 delivery.fields = [WAITING, LOST, range.first.0, range.last.0];
                 continue;

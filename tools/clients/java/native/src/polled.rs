@@ -219,7 +219,9 @@ extern "system" fn Java_io_quorate_Native_polledNextEvent(
     polled: &mut Polled,
     delivery: &mut Delivery,
 ) -> bool {
-    env.call(class, || Ok(events::deliver(&polled.client.events(), delivery)))
+    env.call(class, || {
+        Ok(events::deliver(&polled.client.events(), || polled.client.stop_cause(), delivery))
+    })
 }
 
 /// Throws if the client has stopped.

@@ -202,7 +202,9 @@ extern "system" fn Java_io_quorate_Native_sharedNextEvent(
     shared: &Shared,
     delivery: &mut Delivery,
 ) -> bool {
-    env.call(class, || Ok(events::deliver(&shared.client.events(), delivery)))
+    env.call(class, || {
+        Ok(events::deliver(&shared.client.events(), || shared.client.stop_cause(), delivery))
+    })
 }
 
 #[unsafe(no_mangle)]
