@@ -111,7 +111,7 @@ impl<'a> Writer<'a> {
         let Some(data) = self.definitions.get(&name).and_then(|it| it.pointer("/oneOf/1")) else {
             return;
         };
-        let class = json!({ "type": "object", "javaName": name, "extends": data });
+        let class = json!({ "type": "object", "javaType": name, "extends": data });
         if !self.definitions.values().any(|known| *known == class) {
             self.define(&format!("{name} class"), |_, _| class);
         }
