@@ -1,6 +1,6 @@
 //! Finds the entries that were slow on the leader, and what they waited for.
 //!
-//! Nothing is done for each entry. Between two duty cycles, and at most once in [`RESOLUTION_NS`], the
+//! Nothing is done for each entry. Between two duty cycles, and at most once in `RESOLUTION_NS`, the
 //! core thread has [`Waits`] look at the log's positions. The cycles since the last look form a
 //! *window*. They all began within that resolution, so only the last of them can have been long.
 //!

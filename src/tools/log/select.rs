@@ -91,7 +91,7 @@ impl Stretch {
     }
 
     /// Whether the range excludes `found` and every later entry. Positions, sequence numbers and
-    /// terms never decrease, and timestamps are assumed to decrease by at most [`TIME_SLACK_NS`].
+    /// terms never decrease, and timestamps are assumed to decrease by at most `TIME_SLACK_NS`.
     pub fn is_over(&self, found: &Found<'_>) -> bool {
         let past = |range: &Option<Range<u64>>, value: u64| {
             range.as_ref().is_some_and(|range| value >= range.end)

@@ -1,7 +1,7 @@
 //! The schedule of one rate, and what became of each command. Times are nanoseconds since the start of the warm-up.
 //!
 //! Command `n` is due at `n / rate` and belongs to session `n % sessions`. A session answers in order, so two counters
-//! per session identify every command, however large the backlog grows. A replay has a [`Timetable`] instead.
+//! per session identify every command, however large the backlog grows. A replay has a `Timetable` instead.
 
 use std::collections::BTreeMap;
 
