@@ -14,7 +14,7 @@ use quorate::limits::{
 };
 use quorate::link::NoWake;
 use quorate::node::{CoreParts, test_settings};
-use quorate::replica::waits::{LastCycle, Waits};
+use quorate::replica::waits::{LastCycle, Opening};
 use quorate::replica::{CoreSettings, Now};
 use quorate::stream::channel::loans::Lent;
 use quorate::stream::channel::send::ChannelPath;
@@ -64,7 +64,7 @@ struct End {
 
 struct Node {
     parts: CoreParts<End, Memory, Numbering>,
-    waits: Waits,
+    opening: Opening,
 }
 
 /// The group, and its client.
@@ -295,7 +295,7 @@ fn cluster(
         // Nothing waits for a disk, and one segment is enough.
         let parts = CoreParts::empty(settings, service.clone(), end(node), Some(Memory::new()));
         parts.bootstrap(NodeId(node), NodeId(0));
-        Node { parts, waits: Waits::default() }
+        Node { parts, opening: Opening::default() }
     };
     let members = (0..NODES).map(address).collect();
     ((0..NODES).map(node).collect(), ClientSettings::new(GROUP, members, 7), end(NODES))
@@ -303,7 +303,7 @@ fn cluster(
 
 /// Runs one duty cycle of each node.
 fn step(nodes: &mut [Node], now: Nanos, party: Option<Party>) {
-    for (number, Node { parts, waits }) in nodes.iter_mut().enumerate() {
+    for (number, Node { parts, opening }) in nodes.iter_mut().enumerate() {
         // One follower counts: the other does the same.
         let counts = match party {
             Some(Party::Leader) => number == 0,
@@ -314,10 +314,12 @@ fn step(nodes: &mut [Node], now: Nanos, party: Option<Party>) {
         let next = now.plus(TURN_NS);
         count_if(counts, || {
             parts.core.step(Now { at: now, time: Timestamp(now.0) });
-            if waits.is_due(next) {
+            if opening.is_due(next) {
                 let cycle =
                     LastCycle { began: now, ended: now, applied_before, ..LastCycle::default() };
-                parts.core.look_at_waits(waits, &cycle, next, &mut |_| {});
+                parts.core.end_window(opening, &cycle, next, |window| {
+                    std::hint::black_box(window);
+                });
             }
         });
         parts.control.from_core.try_iter().for_each(drop);

@@ -50,7 +50,10 @@ pub(crate) struct Hurry {
 }
 
 pub(crate) fn run(tool: &Tool, new_service: &dyn Fn() -> Option<Probe>) -> Outcome {
-    if let Some(service) = new_service() {
+    // `trace` first redirects what the service prints.
+    if !matches!(tool, Tool::Trace { .. })
+        && let Some(service) = new_service()
+    {
         OWN_CODEC.get_or_init(|| Codec::custom(service));
     }
     if let Tool::Trace { hurry, .. } | Tool::Log { hurry, .. } = tool {
@@ -62,7 +65,7 @@ pub(crate) fn run(tool: &Tool, new_service: &dyn Fn() -> Option<Probe>) -> Outco
     let code = |is_valid| if is_valid { EXIT_DONE } else { EXIT_FINDINGS };
     match tool {
         Tool::Trace { config, args, .. } => {
-            trace::run(args, settings(config, args.lacks_path())?.as_ref(), new_service())
+            trace::run(args, settings(config, args.lacks_path())?.as_ref(), new_service)
         }
         Tool::Slow { config, args } => {
             slow::list::run(args, settings(config, args.lacks_nodes())?.as_ref())

@@ -76,7 +76,8 @@ impl Format {
 
     /// The request that a line encodes to, unless it is too long.
     fn request(self, name: &str, line: u64, bytes: Vec<u8>) -> Result<Step, Failure> {
-        let (size, limit) = (bytes.len(), self.payload_bytes_max);
+        let size = bytes.len();
+        let limit = self.payload_bytes_max;
         if size > limit {
             let message =
                 format!("{name}: line {line}: encodes to {size} bytes; the limit is {limit}");
@@ -187,7 +188,8 @@ impl Input {
     /// Reads to the end, and returns the number of requests.
     fn validate(&self) -> Result<u64, Failure> {
         let mut parser = Parser::new(self.name.clone(), &self.file, self.format, true);
-        let (mut count, mut errors) = (0, 0);
+        let mut count = 0;
+        let mut errors = 0;
         while errors < ERRORS_MAX {
             match parser.step()? {
                 Step::Request(_) => count += 1,
@@ -214,7 +216,8 @@ impl Input {
         let (sender, batches) = sync_channel(1);
         // Not joined: it may be blocked on a terminal when the program ends.
         let reading = thread::Builder::new().name("quorate-input".into()).spawn(move || {
-            let (mut batch, mut ended) = (Vec::new(), false);
+            let mut batch = Vec::new();
+            let mut ended = false;
             while !ended {
                 match parser.step() {
                     Ok(Step::Skipped) => {}

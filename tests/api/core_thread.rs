@@ -450,8 +450,8 @@ fn the_core_thread_allocates_nothing_for_shared_memory_clients() {
 }
 
 /// What a core may ask of the host after its start: datagrams, its sleep, its bell, its place in the run queue,
-/// its own CPU time, and its time in that queue.
-const ALLOWED: [&str; 10] = [
+/// and its own CPU time.
+const ALLOWED: [&str; 9] = [
     "recvmmsg",
     "recvmsg",
     "sendmsg",
@@ -461,7 +461,6 @@ const ALLOWED: [&str; 10] = [
     "read",
     "write",
     "clock_gettime",
-    "pread64",
 ];
 
 #[test]
@@ -515,10 +514,6 @@ fn assert_only_listed_calls(loss: &str, more: impl FnOnce(&Group, &mut Generator
         // Bells are all that it reads and writes: no file, no terminal.
         if ["read", "write"].contains(&name.as_str()) && !rest.starts_with("<... ") {
             assert!(rest.contains("[eventfd]"), "{line}");
-        }
-        // A leader also asks the scheduler how long it has waited for a CPU, which involves no device.
-        if rest.starts_with("pread64") {
-            assert!(rest.contains("/schedstat>"), "{line}");
         }
         if !name.is_empty() {
             calls.insert(name);

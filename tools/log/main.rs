@@ -141,7 +141,7 @@ fn run(cli: Cli) -> u8 {
         Action::Gaps(args) => gaps::run(&args),
         Action::Diff(args) => diff::run(&args),
         Action::Hash(args) => hash::run(&args),
-        Action::Trace(args) => trace::run(&args, None, None),
+        Action::Trace(args) => trace::run(&args, None, &|| None),
         Action::Slow(args) => slow::list::run(&args, None),
         Action::Latency(args) => latency::run(&args),
         Action::Terms(args) => terms::run(&args),

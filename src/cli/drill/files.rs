@@ -11,7 +11,7 @@ use quorate_host::config::{
 use quorate_io::random::random_u64;
 use quorate_runtime::{ClientConfig, read_keys};
 use quorate_stream::auth::keys::KeyKind;
-use quorate_tools::bench::drive::drill_name;
+use quorate_tools::bench::drive::{drill_id, drill_name};
 
 use super::directory::MARKER_NAME;
 use super::layout::Layout;
@@ -113,7 +113,8 @@ pub(super) fn write(
         let set = |(field, text): (&str, Option<String>)| Some((member_key(place, field), text?));
         settings.extend(fields.into_iter().filter_map(set));
     }
-    let (group, transport) = (GroupId(random_u64().max(1)), TransportKind::Unicast);
+    let group = drill_id(real, random_u64());
+    let transport = TransportKind::Unicast;
     let cluster = Bootstrap { group, transport, multicast_port: 0, members, settings };
 
     let ids = layout.members.iter().map(|member| member.id);

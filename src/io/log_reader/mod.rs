@@ -507,7 +507,7 @@ impl LogReader {
     /// Lists the segments again, and reconnects to a node that has restarted.
     ///
     /// # Errors
-    /// As for [`open`](Self::open). The reader stays usable.
+    /// As for [`open`](Self::open), or the log is now another cluster's. The reader stays usable.
     pub fn refresh(&mut self) -> Result<(), OpenError> {
         if matches!(self.walker.source().place, Place::File(..)) {
             return Ok(());
@@ -515,7 +515,15 @@ impl LogReader {
         let tier = told_tier(&self.path).ok().filter(|tier| tier.is_dir());
         let place = directories(&self.path, tier.as_deref(), self.options);
         let place = place.map_err(host(&self.path))?;
-        self.segments = list(&place)?;
+        let segments = list(&place)?;
+        let first = segments.iter().find_map(|segment| segment.header.ok());
+        if let Some(header) = first.filter(|header| header.group != self.group) {
+            return Err(host(&self.path)(io::Error::other(format!(
+                "the log of cluster {:016x} has been replaced by that of cluster {:016x}; read the new log afresh",
+                self.group.0, header.group.0
+            ))));
+        }
+        self.segments = segments;
         self.tier = tier;
         let files = self.walker.source_mut();
         files.place = Place::Directories(place);

@@ -644,3 +644,16 @@ fn where_a_header_page_on_the_way_is_damaged_all_of_them_are_read() {
     fs::write(&path, page).unwrap();
     most_read(&sparse, [0, 30, 63, 66, 100, 127].into_iter());
 }
+
+#[test]
+fn refresh_reports_a_restore_as_a_new_cluster() {
+    let mut node = Node::start("replaced");
+    node.sync(Position(0));
+    let mut reader = node.reader(ReadOptions::default());
+    let mut header = reader.segments()[0].header.unwrap();
+    header.group = GroupId(5);
+    header.before = Predecessor::genesis(header.group);
+    fs::write(node.data.path().join(segment_name(Position(0))), header.encode()).unwrap();
+    let error = reader.refresh().unwrap_err().to_string();
+    assert!(error.contains("replaced by that of cluster 0000000000000005"), "{error}");
+}

@@ -17,6 +17,7 @@ pub mod unread;
 use std::fs;
 use std::io;
 use std::mem::size_of;
+use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
 use std::process::{Command, ExitStatus};
 
@@ -59,6 +60,19 @@ pub fn contain(command: &mut Command) {
     };
     // SAFETY: between fork and exec it makes system calls only: it neither allocates nor locks.
     unsafe { command.pre_exec(begin) };
+}
+
+/// Returns the standard output. Whatever else the process prints from now on goes to its standard error.
+///
+/// # Errors
+/// The error of dup(2).
+pub fn take_stdout() -> io::Result<fs::File> {
+    let taken = io::stdout().as_fd().try_clone_to_owned()?;
+    // SAFETY: takes only descriptor numbers, and both stay open.
+    if unsafe { libc::dup2(2, 1) } < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(taken.into())
 }
 
 /// Makes this process a subreaper, so that its orphaned descendants become its children.

@@ -132,6 +132,12 @@ impl Timers {
     pub fn pending(&self, id: u64) -> Option<Timer> {
         self.places.get(id).map(|place| self.heap[place as usize])
     }
+    /// The number that the next scheduling gets.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn next_schedule(&self) -> u64 {
+        self.next
+    }
     /// All that are pending, in no particular order.
     #[must_use]
     pub fn unordered(&self) -> &[Timer] {

@@ -1,8 +1,9 @@
 //! Finds the entries that were slow on the leader, and what they waited for.
 //!
 //! Nothing is done for each entry. Between two duty cycles, and at most once in `RESOLUTION_NS`, the
-//! core thread has [`Waits`] look at the log's positions. The cycles since the last look form a
-//! *window*. They all began within that resolution, so only the last of them can have been long.
+//! core thread looks at the log's positions. The cycles since the last look form a
+//! [`Window`]. They all began within that resolution, so only the last of them can have been long.
+//! Another thread passes the windows to [`Waits`].
 //!
 //! Entries commit in order, so all uncommitted entries wait for whatever the oldest one waits for. A
 //! *stall* is a time in which the core could not notice progress. It takes the blame for a wait only
@@ -11,18 +12,16 @@
 mod record;
 #[cfg(test)]
 mod tests;
+mod window;
 
-use core::sync::atomic::Ordering::Relaxed;
+use core::cmp::Reverse;
 use std::collections::VecDeque;
 
 pub use self::record::{Cause, SlowBatch};
+use self::window::{Followers, Progress};
+pub use self::window::{LastCycle, Opening, Window};
 use crate::apply::batch::Step;
-use crate::core::{Core, Work};
-use quorate_base::limits::NODES_MAX;
 use quorate_base::types::{Nanos, Position};
-use quorate_journal::SegmentMemory;
-use quorate_machine::service::Service;
-use quorate_stream::transport::network::Network;
 
 /// A batch that takes this long is slow.
 pub const SLOW_BATCH_NS: u64 = Nanos::MILLISECOND;
@@ -37,37 +36,6 @@ const BATCHES_MAX: usize = 128;
 /// of batches then grows only with the logarithm of a wait.
 const JOIN_DIVISOR: u64 = 8;
 
-/// The last duty cycle of a window, as its thread has measured it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct LastCycle {
-    pub began: Nanos,
-    pub ended: Nanos,
-    /// The last entry that was applied before it.
-    pub applied_before: u64,
-    pub slowest: Step,
-    pub slowest_query_ns: u64,
-    /// The time that the thread has waited for a CPU, in the window and just before it.
-    pub run_queue_ns: u64,
-    /// When the next cycle was to begin at the latest.
-    pub deadline: Option<Nanos>,
-}
-
-/// A leader's positions.
-#[derive(Clone, Copy, Debug, Default)]
-struct Progress {
-    term: u64,
-    tail: Position,
-    tail_sequence: u64,
-    durable: Position,
-    /// What the leader itself has acknowledged.
-    stored: Position,
-    commit: Position,
-    applied_sequence: u64,
-    is_output_full: bool,
-}
-
-type Followers = [u16; NODES_MAX];
-
 #[derive(Clone, Copy, Debug, Default)]
 struct Stall {
     cause: Cause,
@@ -81,12 +49,12 @@ impl Stall {
         self.to.since(self.from)
     }
 
-    fn of_cycle(cycle: &LastCycle) -> Self {
+    fn of_cycle(cycle: &LastCycle, run_queue_ns: u64) -> Self {
         let ns = cycle.ended.since(cycle.began);
         let Step { first, last, ns: step_ns } = cycle.slowest;
         let service_ns = step_ns.max(cycle.slowest_query_ns);
         // A slow request that shares its CPU is still the cause, unlike a quick one that was preempted.
-        let is_slow = service_ns.saturating_sub(cycle.run_queue_ns) >= STALL_NS.max(ns / 8);
+        let is_slow = service_ns.saturating_sub(run_queue_ns) >= STALL_NS.max(ns / 8);
         let cause = match (is_slow, service_ns == step_ns) {
             (true, true) => Cause::Command,
             (true, false) => Cause::Query,
@@ -172,93 +140,83 @@ impl Recent {
     }
 }
 
-/// The batches that a leader has not applied yet. It allocates only when it is created.
-#[derive(Debug)]
+/// The batches that a leader has not applied yet.
+#[derive(Debug, Default)]
 pub struct Waits {
-    /// The start of the current window.
-    opened: Nanos,
-    /// The end of the cycle before it, and the time by which the window was to start.
-    idle_since: Nanos,
-    deadline: Option<Nanos>,
+    opening: Opening,
     /// The positions at the last look, if the node led.
     seen: Option<Progress>,
-    /// When this node last led or heard a leader; 0 if it never has.
-    had_leader: Nanos,
-    /// The last applied entry at the last look.
-    applied: u64,
     batches: VecDeque<Batch>,
     /// The end of the oldest uncommitted batch, and what it waits for.
     awaited: (Position, Cause),
     recent: Recent,
-}
-
-impl Default for Waits {
-    fn default() -> Self {
-        Self {
-            opened: Nanos(0),
-            idle_since: Nanos(0),
-            deadline: None,
-            seen: None,
-            had_leader: Nanos(0),
-            applied: 0,
-            batches: VecDeque::with_capacity(BATCHES_MAX),
-            awaited: (Position(0), Cause::Followers),
-            recent: Recent::default(),
-        }
-    }
+    /// The batches whose end was in a window that got lost.
+    pub missed: u64,
 }
 
 impl Waits {
-    /// Whether [`Core::look_at_waits`] must precede a cycle that begins at `next`.
-    #[inline(always)]
-    #[must_use]
-    pub fn is_due(&self, next: Nanos) -> bool {
-        next.0.wrapping_sub(self.opened.0) >= RESOLUTION_NS
-    }
-
-    #[inline]
-    #[must_use]
-    pub fn leads(&self) -> bool {
-        self.seen.is_some()
-    }
-
-    /// `lacking` lists the voters that have not acknowledged a position.
-    fn look(
+    /// Reports the slow batches that have ended in `windows`. Since the last call, the core has
+    /// waited `run_queue_ns` for a CPU. The kernel does not say when, so the longest pauses get that time.
+    pub fn digest(
         &mut self,
-        progress: Option<&Progress>,
-        lacking: &dyn Fn(Position) -> Followers,
-        cycle: &LastCycle,
-        next: Nanos,
+        windows: &[Window],
+        run_queue_ns: u64,
         report: &mut dyn FnMut(SlowBatch),
     ) {
-        if progress.is_some() || self.leads() {
-            let unread = self.note_stalls(cycle);
-            if self.seen.is_some_and(|seen| progress.is_none_or(|now| now.term != seen.term)) {
-                self.abandon(cycle.ended, report);
-            }
-            if let Some(progress) = progress {
-                self.admit(progress, cycle, &unread);
-                self.commit(progress, cycle.began);
-                self.finish(cycle.applied_before, cycle.began, report);
-                self.finish(progress.applied_sequence, cycle.ended, report);
-                self.await_oldest(progress, lacking);
-                self.seen = Some(*progress);
-                self.had_leader = cycle.ended;
-            }
+        // A new leader's total is from its time as a follower.
+        let mut rest_ns = if self.seen.is_some() { run_queue_ns } else { 0 };
+        let mut shares: Vec<_> = windows.iter().map(Window::pause_ns).collect();
+        let mut longest_first: Vec<_> = shares.iter_mut().collect();
+        longest_first.sort_by_key(|ns| Reverse(**ns));
+        for ns in longest_first {
+            *ns = rest_ns.min(*ns);
+            rest_ns -= *ns;
         }
-        self.opened = next;
-        self.idle_since = cycle.ended;
-        self.deadline = cycle.deadline;
+        for (window, share_ns) in windows.iter().zip(shares) {
+            self.look(window, share_ns, report);
+        }
+    }
+
+    fn look(&mut self, window: &Window, run_queue_ns: u64, report: &mut dyn FnMut(SlowBatch)) {
+        let Window { opening, cycle, progress } = window;
+        self.opening = *opening;
+        self.forget_unseen();
+        let unread = self.note_stalls(cycle, run_queue_ns);
+        if self.seen.is_some_and(|seen| progress.is_none_or(|now| now.term != seen.term)) {
+            self.abandon(cycle.ended, report);
+        }
+        if let Some(progress) = progress {
+            self.admit(progress, cycle, &unread);
+            self.commit(progress, cycle.began);
+            self.finish(cycle.applied_before, cycle.began, report);
+            self.finish(progress.applied_sequence, cycle.ended, report);
+            self.await_oldest(progress);
+            self.seen = Some(*progress);
+        }
+    }
+
+    /// Drops the entries that were applied in lost windows, because their times are unknown.
+    fn forget_unseen(&mut self) {
+        let applied = self.opening.applied;
+        if let Some(seen) = self.seen.as_mut().filter(|seen| seen.applied_sequence < applied) {
+            seen.tail_sequence = seen.tail_sequence.max(applied);
+            let before = self.batches.len();
+            self.batches.retain(|batch| batch.record.first > applied);
+            self.missed += (before - self.batches.len()).max(1) as u64;
+        }
     }
 
     /// Returns the stall that has kept the core from reading commands until this window. It may be empty.
-    fn note_stalls(&mut self, cycle: &LastCycle) -> Stall {
+    fn note_stalls(&mut self, cycle: &LastCycle, run_queue_ns: u64) -> Stall {
         let cycle_ns = cycle.ended.since(cycle.began);
-        let late_ns = self.deadline.map_or(0, |at| self.opened.since(at.max(self.idle_since)));
-        let queued_ns = cycle.run_queue_ns.saturating_sub(cycle_ns);
+        let late_ns = self
+            .opening
+            .deadline
+            .map_or(0, |at| self.opening.at.since(at.max(self.opening.idle_since)));
+        let queued_ns = run_queue_ns.saturating_sub(cycle.off_cpu_ns());
         let kept_ns = if late_ns > OVERSLEEP_NS { late_ns.max(queued_ns) } else { queued_ns };
-        let from = Nanos(self.opened.0.saturating_sub(kept_ns)).max(self.idle_since);
-        let waking = Stall { from, to: self.opened, ..Stall::default() };
+        let from = Nanos(self.opening.at.0.saturating_sub(kept_ns)).max(self.opening.idle_since);
+        let waking = Stall { from, to: self.opening.at, ..Stall::default() };
 
         let mut unread = Stall::default();
         if from.since(self.recent.stalls[0].to) < RESOLUTION_NS {
@@ -271,7 +229,7 @@ impl Waits {
             }
         }
         if cycle_ns >= STALL_NS {
-            self.recent.add(Stall::of_cycle(cycle));
+            self.recent.add(Stall::of_cycle(cycle, run_queue_ns - queued_ns));
         }
         unread
     }
@@ -291,21 +249,21 @@ impl Waits {
 
     /// Puts the window's new entries into a batch.
     fn admit(&mut self, progress: &Progress, cycle: &LastCycle, unread: &Stall) {
-        let opens_term = !self.leads();
-        let mut known = self.seen.map_or(self.applied, |seen| seen.tail_sequence);
+        let opens_term = self.seen.is_none();
+        let mut known = self.seen.map_or(self.opening.applied, |seen| seen.tail_sequence);
         if !opens_term && unread.ns() == 0 {
             // These have come and gone within the resolution.
             known = known.max(cycle.applied_before);
         }
         // Nobody knows for how long a cluster that has just started was without a leader.
-        if progress.tail_sequence <= known || (opens_term && self.had_leader == Nanos(0)) {
+        if progress.tail_sequence <= known || (opens_term && self.opening.had_leader == Nanos(0)) {
             return;
         }
         let oldest = self.batches.iter().find(|batch| !batch.is_committed());
-        let join_ns = oldest.map_or(0, |batch| batch.age_ns(self.opened) / JOIN_DIVISOR);
+        let join_ns = oldest.map_or(0, |batch| batch.age_ns(self.opening.at) / JOIN_DIVISOR);
         let is_full = self.batches.len() == BATCHES_MAX;
         if let Some(newest) = self.batches.back_mut()
-            && (is_full || newest.age_ns(self.opened) < join_ns)
+            && (is_full || newest.age_ns(self.opening.at) < join_ns)
         {
             newest.end = progress.tail;
             newest.record.last = progress.tail_sequence;
@@ -313,8 +271,8 @@ impl Waits {
         }
         let election = Stall {
             cause: Cause::Election,
-            from: self.had_leader,
-            to: self.opened,
+            from: self.opening.had_leader,
+            to: self.opening.at,
             entries: [0; 2],
         };
         let unread = if opens_term { &election } else { unread };
@@ -322,7 +280,7 @@ impl Waits {
             first: known + 1,
             last: progress.tail_sequence,
             term: progress.term,
-            received: self.opened.0,
+            received: self.opening.at.0,
             durable_ns: SlowBatch::UNREACHED,
             quorum_ns: SlowBatch::UNREACHED,
             applied_ns: SlowBatch::UNREACHED,
@@ -330,8 +288,13 @@ impl Waits {
             unread_cause: unread.cause as u64,
             ..SlowBatch::default()
         };
-        let mut batch =
-            Batch { record, end: progress.tail, charged: self.opened, slow_step_ns: 0, opens_term };
+        let mut batch = Batch {
+            record,
+            end: progress.tail,
+            charged: self.opening.at,
+            slow_step_ns: 0,
+            opens_term,
+        };
         batch.blame_entries(unread, unread.ns());
         self.batches.push_back(batch);
     }
@@ -375,59 +338,15 @@ impl Waits {
         }
     }
 
-    fn await_oldest(&mut self, progress: &Progress, lacking: &dyn Fn(Position) -> Followers) {
+    fn await_oldest(&mut self, progress: &Progress) {
         let oldest = self.batches.iter().find(|batch| !batch.is_committed());
         self.awaited = match oldest.map(|batch| batch.end) {
             None => (Position(0), Cause::Cpu),
             Some(end) if progress.stored < end => (end, Cause::Disk),
             Some(end) => {
-                self.recent.followers = lacking(end);
+                self.recent.followers = progress.lacking(end);
                 (end, Cause::Followers)
             }
         };
-    }
-}
-
-impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
-    /// Ends a window, and reports the slow batches that have ended in it. The next cycle begins at `next`.
-    #[inline(never)]
-    pub fn look_at_waits(
-        &self,
-        waits: &mut Waits,
-        cycle: &LastCycle,
-        next: Nanos,
-        report: &mut dyn FnMut(SlowBatch),
-    ) {
-        let applied_sequence = self.state.sequence().0;
-        match &self.work {
-            Work::Leader(leading) if !leading.over => {
-                let progress = Progress {
-                    term: self.fence.term.0.into(),
-                    tail: self.log.tail().position,
-                    tail_sequence: self.log.tail().sequence.0,
-                    durable: self.durable.0,
-                    stored: self.acked_position(self.counted_durability().leader),
-                    commit: self.commit.0,
-                    applied_sequence,
-                    is_output_full: self.applier.output.was_full(),
-                };
-                let lacking = |end| {
-                    let peers = leading.others.iter().zip(&self.settings.peers);
-                    let late = peers.filter(|(other, _)| other.voter && other.promised < end);
-                    let mut followers = Followers::default();
-                    for (place, (_, peer)) in followers.iter_mut().zip(late) {
-                        *place = peer.node.0.saturating_add(1);
-                    }
-                    followers
-                };
-                waits.look(Some(&progress), &lacking, cycle, next, report);
-            }
-            _ => {
-                let heard = Nanos(self.shared.words().leader_heard.load(Relaxed));
-                waits.had_leader = waits.had_leader.max(heard);
-                waits.look(None, &|_| Followers::default(), cycle, next, report);
-            }
-        }
-        waits.applied = applied_sequence;
     }
 }

@@ -57,7 +57,7 @@ pub struct SlowBatch {
     pub first: u64,
     pub last: u64,
     pub term: u64,
-    /// When the leader read the first entry. It is monotonic time until the core thread converts it
+    /// When the leader read the first entry. It is monotonic time until the control thread converts it
     /// to nanoseconds since 1970.
     pub received: u64,
     /// The times from then to each stage, or [`SlowBatch::UNREACHED`].

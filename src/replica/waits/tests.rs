@@ -6,6 +6,9 @@ const MS: u64 = Nanos::MILLISECOND;
 /// A leader whose entry N ends at position N, and whose follower 2 is always the late one.
 struct Leader {
     waits: Waits,
+    opening: Opening,
+    /// Collects the windows instead of `waits`, if it is set.
+    held: Option<Vec<Window>>,
     progress: Progress,
     leads: bool,
     now: Nanos,
@@ -14,9 +17,12 @@ struct Leader {
 
 impl Leader {
     fn new() -> Self {
-        let progress = Progress::default();
+        let mut progress = Progress::default();
+        progress.voters[1] = 3;
         let mut leader = Self {
             waits: Waits::default(),
+            opening: Opening::default(),
+            held: None,
             progress,
             leads: true,
             now: Nanos(MS),
@@ -32,7 +38,7 @@ impl Leader {
         [tail, durable, applied]: [u64; 3],
         ns: u64,
         idle_ns: u64,
-        cycle: LastCycle,
+        (cycle, run_queue_ns): (LastCycle, u64),
     ) {
         let applied_before = self.progress.applied_sequence;
         let cycle =
@@ -47,16 +53,19 @@ impl Leader {
             ..self.progress
         };
         self.now = cycle.ended.plus(idle_ns);
-        if self.waits.is_due(self.now) {
-            let progress = self.leads.then_some(&self.progress);
-            let lacking = |_| core::array::from_fn(|place| if place == 0 { 3 } else { 0 });
-            self.waits.look(progress, &lacking, &cycle, self.now, &mut |it| self.slow.push(it));
-            self.waits.applied = applied;
+        if self.opening.is_due(self.now) {
+            let progress = self.leads.then_some(self.progress);
+            let window = Window { opening: self.opening, cycle, progress };
+            match &mut self.held {
+                Some(held) => held.push(window),
+                None => self.waits.digest(&[window], run_queue_ns, &mut |it| self.slow.push(it)),
+            }
+            self.opening.advance(&cycle, self.now, applied, self.leads);
         }
     }
 
     fn quick(&mut self, entries: [u64; 3], idle_ns: u64) {
-        self.cycle(entries, 1_000, idle_ns, LastCycle::default());
+        self.cycle(entries, 1_000, idle_ns, applying(0, 0, 0));
     }
 
     /// The first entry, the cause and the milliseconds of each slow batch.
@@ -65,9 +74,9 @@ impl Leader {
     }
 }
 
-fn applying(entry: u64, ns: u64, run_queue_ns: u64) -> LastCycle {
+fn applying(entry: u64, ns: u64, run_queue_ns: u64) -> (LastCycle, u64) {
     let slowest = Step { first: Sequence(entry), last: Sequence(entry), ns };
-    LastCycle { slowest, run_queue_ns, ..LastCycle::default() }
+    (LastCycle { slowest, ..LastCycle::default() }, run_queue_ns)
 }
 
 #[test]
@@ -146,4 +155,28 @@ fn long_wait_under_load_keeps_every_entry_in_few_batches() {
     assert!(leader.slow.len() < BATCHES_MAX);
     leader.slow.dedup_by(|next, kept| kept.absorb(next));
     assert_eq!((leader.found(), leader.slow[0].last), (vec![(1, Cause::Followers, 4020)], 20_000));
+}
+
+#[test]
+fn wait_for_a_cpu_goes_to_the_longest_pause_and_not_to_a_command_that_ran() {
+    let mut leader = Leader::new();
+    leader.held = Some(Vec::new());
+    let running = LastCycle { ran_ns: 20 * MS, ..applying(1, 20 * MS, 0).0 };
+    leader.cycle([1; 3], 20 * MS, MS, (running, 0));
+    leader.quick([2, 1, 1], 3 * MS);
+    leader.quick([2; 3], MS);
+    leader.cycle([3; 3], 9 * MS, MS, applying(3, 9 * MS, 0));
+    leader.waits.digest(&leader.held.take().unwrap(), 9 * MS, &mut |it| leader.slow.push(it));
+    assert_eq!(leader.found(), [(1, Cause::Command, 20), (2, Cause::Disk, 3), (3, Cause::Cpu, 9)]);
+}
+
+#[test]
+fn lost_windows_are_counted_and_invent_no_wait() {
+    let mut leader = Leader::new();
+    leader.quick([1, 0, 0], MS / 5);
+    leader.held = Some(Vec::new());
+    leader.quick([1; 3], 500 * MS);
+    leader.held = None;
+    leader.quick([2; 3], MS);
+    assert_eq!((leader.found(), leader.waits.missed), (vec![], 1));
 }

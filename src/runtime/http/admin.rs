@@ -56,7 +56,7 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
     }
     if let Ok(protocol::Request::Slow(since_ns, until_ns)) = parsed {
         let read = move || {
-            let records = SlowRecord::read(&directory, &(since_ns..until_ns))?;
+            let records = SlowRecord::read_current(&directory, &(since_ns..until_ns))?;
             Ok(Exported { text: Some(hex::encode(records.as_bytes())) })
         };
         return from_files(context, "slow batches", read).await;

@@ -8,13 +8,16 @@ use std::io::{self, ErrorKind, Read};
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::UNIX_EPOCH;
 
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use quorate_base::frame::crc::crc32c;
-use quorate_base::types::{GroupId, Nanos, NodeId};
+use quorate_base::types::{GroupId, Nanos, NodeId, Timestamp};
 use quorate_io::disk::host_files::EVENTS_NAME;
 use quorate_io::disk::ownership::Owner;
+use quorate_io::disk::set_aside;
+use quorate_io::log_reader::{LogReader, ReadOptions, Target};
 use quorate_replica::waits::SlowBatch;
 
 /// Each file, and the shortest wait in it. Earlier releases ignore names that start with a dot.
@@ -80,6 +83,33 @@ impl SlowRecord {
                             .filter(|it| it.overlaps(period) || Some(it.number) == oldest),
                     );
                 }
+            }
+        }
+        Ok(all)
+    }
+
+    /// Like [`SlowRecord::read`], but each batch ends before the entries that a restore has undone,
+    /// whose numbers now belong to others. A batch may become empty, with `last` below `first`.
+    pub fn read_current(directory: &Path, period: &Range<u64>) -> io::Result<Vec<Self>> {
+        let mut all = Self::read(directory, period)?;
+        let Some(aside) = set_aside::folders(directory).pop() else { return Ok(all) };
+        let restored = aside.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let options = ReadOptions { uncommitted: true, ..ReadOptions::default() };
+        // A node that rejoins has no log yet.
+        let Ok(mut log) = LogReader::open(directory, options) else { return Ok(all) };
+        all.sort_by_key(|it| (it.batch.ended(), it.batch.first));
+        let earlier = all.partition_point(|it| u128::from(it.batch.ended()) < restored.as_nanos());
+        for term in
+            all[..earlier].chunk_by_mut(|a, b| a.group == b.group && a.batch.term == b.batch.term)
+        {
+            // Whatever replaced an entry of this term was logged after the term's last wait.
+            let end = term[term.len() - 1].batch.ended().saturating_add(Nanos::MILLISECOND);
+            if log.go_to(Target::Time(Timestamp(end))).is_err_and(|error| !error.may_be_end()) {
+                continue;
+            }
+            for record in term {
+                record.batch.last = record.batch.last.min(log.before().sequence.0);
+                record.checksum = record.computed_checksum();
             }
         }
         Ok(all)

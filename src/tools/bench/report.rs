@@ -39,7 +39,8 @@ impl Validity {
     pub fn of_host(environment: &Environment, stop: &AtomicBool) -> Self {
         let Self(mut why) = Self::of_build(stop);
         if let Some(found) = environment.disturbance() {
-            let (stolen, others) = (found.stolen, found.others);
+            let stolen = found.stolen;
+            let others = found.others;
             if stolen > STOLEN_PERCENT_MAX {
                 why.push(format!("the hypervisor stole {stolen:.1} % of the CPU time"));
             }

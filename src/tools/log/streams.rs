@@ -81,7 +81,8 @@ fn read(
 }
 
 pub fn streams(args: &Streams) -> Outcome {
-    let (found, json) = (read(&args.files.path, |_, _, _| true)?, args.files.json);
+    let found = read(&args.files.path, |_, _, _| true)?;
+    let json = args.files.json;
     with_output(|out| {
         if args.verify {
             return verify(out, json, &found);
@@ -89,8 +90,11 @@ pub fn streams(args: &Streams) -> Outcome {
         let titles = ["STREAM", "FIRST", "LAST", "MESSAGES", "BYTES", "HOLES"];
         let mut rows = vec![titles.map(str::to_owned).to_vec()];
         for (name, stream) in &found.streams {
-            let (first, last) = (stream.ranges.first().map(|range| range.0), stream.next - 1);
-            let (count, bytes, holes) = (count(stream), stream.bytes, holes(stream));
+            let first = stream.ranges.first().map(|range| range.0);
+            let last = stream.next - 1;
+            let count = count(stream);
+            let bytes = stream.bytes;
+            let holes = holes(stream);
             if json {
                 let line = json!({
                     "stream": name.as_str(),
@@ -132,7 +136,9 @@ fn verify(out: &mut dyn Write, json: bool, found: &Inspection) -> io::Result<u8>
         [only] if only.torn_tail => ("torn", EXIT_FINDINGS),
         _ => ("damage", EXIT_FAILURE),
     };
-    let (segments, streams, problems) = (found.segments, found.streams.len(), found.damage.len());
+    let segments = found.segments;
+    let streams = found.streams.len();
+    let problems = found.damage.len();
     let messages: u64 = found.streams.values().map(count).sum();
     if json {
         let summary = json!({
@@ -178,11 +184,15 @@ fn print_damage(out: &mut dyn Write, json: bool, damage: &Damage) -> io::Result<
 }
 
 pub fn messages(args: &Messages) -> Outcome {
-    let (path, json, wanted) = (&args.files.path, args.files.json, args.stream);
+    let path = &args.files.path;
+    let json = args.files.json;
+    let wanted = args.stream;
     let printer = Printer::of(path);
     with_output(|out| {
-        let (mut next, mut left) = (args.from, args.limit.unwrap_or(u64::MAX));
-        let (mut code, mut written) = (EXIT_DONE, Ok(()));
+        let mut next = args.from;
+        let mut left = args.limit.unwrap_or(u64::MAX);
+        let mut code = EXIT_DONE;
+        let mut written = Ok(());
         let found = read(path, |stream, number, bytes| {
             if stream != wanted || next.is_some_and(|next| number < next) {
                 return true;

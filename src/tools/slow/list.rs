@@ -50,7 +50,7 @@ pub struct Args {
 
 impl Args {
     pub fn lacks_nodes(&self) -> bool {
-        self.path.is_none() && self.recorders.is_empty()
+        self.path.is_none() && self.recorders.or_from_environment().is_empty()
     }
 }
 
@@ -68,7 +68,9 @@ pub fn run(args: &Args, settings: Option<&Settings>) -> Outcome {
     if period.is_empty() {
         return Err(Failure::usage("--since must be earlier than --until"));
     }
-    let mut all = args.recorders.collect(path, None, &period)?;
+    let recorders =
+        if path.is_some() { &args.recorders } else { &args.recorders.or_from_environment() };
+    let mut all = recorders.collect(path, None, &period)?;
     if let Some(path) = path.filter(|_| all.nodes + all.failures == 0) {
         let why = "no node has run here; backups and archives hold no timings";
         return Err(Failure::finding(why).at(path));

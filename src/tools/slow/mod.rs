@@ -52,6 +52,17 @@ impl Recorders {
         self.also.is_empty() && self.remote.is_empty()
     }
 
+    /// The nodes in `QUORATE_REMOTE`, unless the flags name some.
+    fn or_from_environment(&self) -> Self {
+        let mut all = self.clone();
+        if all.is_empty() {
+            let list = std::env::var("QUORATE_REMOTE").unwrap_or_default();
+            all.remote
+                .extend(list.split([',', ' ']).filter(|it| !it.is_empty()).map(str::to_owned));
+        }
+        all
+    }
+
     /// Reads the credential, if one is needed.
     pub(crate) fn operator(&self) -> Result<Option<OperatorFile>, Failure> {
         if self.remote.is_empty() {
@@ -81,9 +92,11 @@ impl Recorders {
         }
         directories.sort_unstable();
         directories.dedup();
+        // A caller that names a cluster compares the times itself, and may be reading an undone log.
+        let wants_undone = group.is_some() || own.is_some_and(is_set_aside);
+        let read = if wants_undone { SlowRecord::read } else { SlowRecord::read_current };
         for path in &directories {
-            results
-                .push(SlowRecord::read(path, period).map_err(|error| Failure::file(path, error)));
+            results.push(read(path, period).map_err(|error| Failure::file(path, error)));
         }
         for address in &self.remote {
             results.extend(self.operator()?.map(|operator| fetch(address, operator, period)));
@@ -105,6 +118,7 @@ impl Recorders {
             }
         }
         all.records.retain(|record| group.is_none_or(|group| group.0 == record.group));
+        all.records.retain(|record| record.batch.first <= record.batch.last);
         all.records.sort_by_key(|record| (record.batch.began(), record.batch.first));
         all.records.dedup_by_key(|record| record.batch);
         for &(time, bound_ns) in &all.overwritten {
@@ -118,18 +132,22 @@ impl Recorders {
         let missed = all.records.iter().fold(0, |sum, record| record.missed.saturating_add(sum));
         if missed > 0 {
             complain(&format_args!(
-                "warning: a full or slow disk has kept {missed} slow batches from being recorded"
+                "warning: a full disk or an overloaded host has kept {missed} slow batches from being recorded"
             ));
         }
         Ok(all)
     }
 }
 
+fn is_set_aside(path: &Path) -> bool {
+    path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".set-aside-"))
+}
+
 /// `path` if a node has run there, and the other nodes of a cluster that is laid out as `init` does it.
 fn data_directories(path: &Path) -> Vec<PathBuf> {
     let Ok(mut path) = path.canonicalize() else { return Vec::new() };
     // The files stay behind when a log is set aside.
-    if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".set-aside-")) {
+    if is_set_aside(&path) {
         path.pop();
     }
     let is_named = |path: &Path| {

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::group::{Group, PATIENCE, err, out};
-use crate::services::example::LEDGER;
+use crate::services::example::{Example, LEDGER};
+
+const TICKETS: Example = Example("test_tickets");
 
 /// Runs a program in the cluster's folder, and returns all that it prints.
 pub(super) fn printed(mut program: Command, group: &Group, line: &str) -> String {
@@ -73,7 +75,7 @@ fn rejection_is_traced_and_printed_wherever_the_log_is() {
     fs::create_dir(&archive).unwrap();
     fs::hard_link(data.join(segment), archive.join(segment)).unwrap();
     for place in ["backup", "archive"] {
-        shows(&rejected, || ledger(&format!("trace {place} =4242")));
+        shows(&rejected, || ledger(&format!("trace {place} 4242")));
     }
 
     let continued = shows(&rejected, || ledger("trace archive =4242 --backup early"));
@@ -83,7 +85,7 @@ fn rejection_is_traced_and_printed_wherever_the_log_is() {
     );
 
     // The slice begins after the entries that hold the schema.
-    let entry = live.split_once(" sequence=").unwrap().1.split(' ').next().unwrap();
+    let entry = first_entry(&live);
     let tool = |line: &str| printed(log_tool(), &group, line);
     tool(&format!("slice group/node-0 piece.qlog --sequence {entry}"));
     shows(&["Transfer"], || tool("dump piece.qlog"));
@@ -113,6 +115,17 @@ fn driven_commands_are_replayed_only_to_another_cluster() {
         format!("--config {} --replay group/node-0 --speed 4x", other.nodes[0].file.display());
     drive(LEDGER.command(), &group, &replay, [90, 10]);
     assert_eq!(LEDGER.ok(&other, 0, &["query"], "90"), "5\n");
+
+    // These two lines work in release 0.1.4. The first is a whole `Transfer` in postcard.
+    let bench = || Command::new(env!("CARGO_BIN_EXE_quorate-bench"));
+    let load = format!("{own} --input load --rates 10 --seconds 0.1 --allow-rejections");
+    for (line, counts) in [("\x01\x01\x02\x03", [1, 0]), ("raw", [0, 1])] {
+        fs::write(group.path().join("load"), line).unwrap();
+        drive(bench(), &group, &load, counts);
+    }
+    fs::write(group.path().join("load"), r#"{"Opne":{}}"#).unwrap();
+    let text = printed(bench(), &group, &format!("drive {load}"));
+    assert!(text.contains("line 1") && !text.contains("replies/s"), "{text}");
 }
 
 #[test]
@@ -144,8 +157,73 @@ fn paused_followers_explain_the_tail_and_the_trace_after_a_restart() {
     group.start_node_with(0, &[&format!("http.listen={http}")]);
     for line in [
         format!("slow --remote {http} --operator ann.operator"),
-        format!("trace --hurry group/node-1 {}", slowest["entry"]),
+        format!("trace --hurry group/node-1 --entry {}", slowest["entry"]),
     ] {
         shows(&["waited", "for followers 1 and 2"], || printed(quorate(), &group, &line));
     }
+}
+
+fn first_entry(trace: &str) -> &str {
+    trace.split_once(" sequence=").unwrap().1.split(' ').next().unwrap()
+}
+
+#[test]
+fn service_with_its_own_printer_is_traced_by_any_number_although_it_prints_and_panics() {
+    let group = TICKETS.start(1, &[]);
+    let trace = |what: &str| {
+        printed(TICKETS.command(), &group, &format!("trace --hurry group/node-0 {what}"))
+    };
+    TICKETS.run(&group, 0, &["send"], "500\n600\n9001\n13\n0\n");
+    let rejected = shows(&["rejected", "[31mseats"], || trace("seats=0"));
+    assert!(!rejected.contains('\x1b'), "{rejected}");
+    let story = ["buy seats=500", r#""ticket":9001"#, "noted 500", "return ticket=9001"];
+    let text = shows(&story, || trace("500"));
+    shows(&story, || trace("9001"));
+    shows(&["buy seats=600"], || trace("ticket=9002"));
+    shows(&["buy seats=500"], || printed(TICKETS.command(), &group, "log dump group/node-0"));
+
+    let entry = first_entry(&text);
+    TICKETS.ok(&group, 0, &["send"], entry);
+    let by_value = format!("buy seats={entry}\n");
+    shows(&["read as", "seats=500", "read as", &by_value], || trace(entry));
+    assert!(!trace(&format!("--entry {entry}")).contains(&by_value));
+    shows(&["no such command"], || printed(log_tool(), &group, "trace group/node-0 500"));
+
+    for (what, code) in [("seats=500", 0), ("seats=13", 3)] {
+        let mut fragile = TICKETS.command();
+        fragile.env("FRAGILE", "1").args(["trace", "--hurry", "--json"]).arg(group.data(0));
+        let output = fragile.arg(what).output().unwrap();
+        let lines: Vec<Value> = out(&output).lines().map(|line| line.parse().unwrap()).collect();
+        assert!(lines.last().unwrap()["text"].as_str().unwrap().contains("unlucky"), "{lines:?}");
+        assert!(err(&output).contains("chatter"));
+        assert_eq!(output.status.code(), Some(code));
+    }
+}
+
+#[test]
+fn restore_hides_undone_waits_and_its_copy_is_not_replayed_to_the_origin() {
+    let mut group = TICKETS.start(1, &[]);
+    let run = |group: &Group, line: &str| printed(TICKETS.command(), group, line);
+    let slow =
+        |group: &Group, path: &str| run(group, &format!("slow {path} --over 30 -n 99 --json"));
+    TICKETS.ok(&group, 0, &["send"], "77");
+    let backup = group.path().join("backup");
+    let backup = backup.to_str().unwrap();
+    TICKETS.ok(&group, 0, &["backup", "--to", backup], "");
+    TICKETS.ok(&group, 0, &["send"], "77");
+    let text = shows(&["later entry"], || run(&group, "trace --hurry group/node-0 seats=77"));
+    let entries = [&text, text.split_once("later entry").unwrap().1].map(first_entry);
+    let [kept, undone] = entries.map(|entry| format!(r#""last":{entry},"#));
+    shows(&[&undone], || slow(&group, "group"));
+
+    let copy = TICKETS.found(1, &[]);
+    TICKETS.ok(&copy, 0, &["restore", "--from", backup, "--as-new-cluster", "--yes"], "");
+    let replay = format!("drive --config group/node-0.toml --replay {}", copy.data(0).display());
+    shows(&["a second time", "--sequence"], || run(&group, &replay));
+
+    group.stop(0);
+    TICKETS.ok(&group, 0, &["recover", "--from", backup, "--to-entry", entries[0], "--yes"], "");
+    let listed = slow(&group, "group");
+    assert!(listed.contains(&kept) && !listed.contains(&undone), "{listed}");
+    assert!(slow(&group, "group/node-0/.set-aside-1").contains(&undone));
 }

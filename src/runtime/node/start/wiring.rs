@@ -187,7 +187,8 @@ pub(crate) fn wire(
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
     let core_sleep = (idler, Hurry::new(bells.gathering.1));
-    let (batches, batch_writer) = slow_batches(settings).map_err(host("starting a thread"))?;
+    let (batches, batch_writer) = slow_batches(settings, Arc::clone(&core_number), wall.reader())
+        .map_err(host("starting a thread"))?;
     let core_thread =
         CoreThread::new(core_sleep, wall.reader(), batches, &common, &settings.threads);
     let sync_sleep = (bells.sync.0, Gathering(bells.gathering.0));

@@ -44,20 +44,23 @@ impl LongestCycle {
         Self { cpu_clock: thread_time_ns, read: (now, thread_time_ns()), longest_ns: 0 }
     }
 
+    /// Returns the cycle's CPU time.
     #[inline]
-    pub(super) fn note(&mut self, cycle: &Cycle, words: &SharedWords) {
+    pub(super) fn note(&mut self, cycle: &Cycle, words: &SharedWords) -> u64 {
         if cycle.ended.since(self.read.0) >= READ_NS {
-            self.measure(cycle, words);
+            self.measure(cycle, words)
+        } else {
+            cycle.ended.since(cycle.began)
         }
     }
 
-    fn measure(&mut self, cycle: &Cycle, words: &SharedWords) {
+    fn measure(&mut self, cycle: &Cycle, words: &SharedWords) -> u64 {
         let Cycle { began, ended, applied_before, slowest, queries } = *cycle;
         let (_, before_ns) = core::mem::replace(&mut self.read, (ended, (self.cpu_clock)()));
         let used_ns = self.read.1.saturating_sub(before_ns) + queries.worker_ns;
         let ns = used_ns.min(ended.since(began));
         if ns <= self.longest_ns {
-            return;
+            return ns;
         }
         self.longest_ns = ns;
         let all = (applied_before + 1, words.applied_sequence.load(Relaxed));
@@ -70,6 +73,7 @@ impl LongestCycle {
         words.longest_cycle_first.store(first, Relaxed);
         words.longest_cycle_last.store(last, Relaxed);
         words.longest_cycle_cpu_ns.store(ns, Relaxed);
+        ns
     }
 }
 

@@ -155,7 +155,6 @@ impl CoreThread {
         let mut cycles = Cycles::new(ThreadOf::Core);
         let mut waits = self.own_cycles.then(CpuWaits::of_this_thread).unwrap_or_default();
         let mut longest = LongestCycle::new(at);
-        self.batches.run_queue = CpuWaits::of_this_thread();
         let (mut share_at, mut reserve_at) = (Nanos(0), Nanos(0));
         loop {
             let applied_before = self.shared.words().applied_sequence.load(Ordering::Relaxed);
@@ -186,8 +185,7 @@ impl CoreThread {
             }
             let queries = query_shield::take_times();
             let cycle = Cycle { began, ended: at, applied_before, slowest, queries };
-            longest.note(&cycle, self.shared.words());
-            self.batches.cycle_ended(at);
+            let ran_ns = longest.note(&cycle, self.shared.words());
             let network = core.network();
             let mail = || core.has_mail() || network.waits();
             self.idler.idle(work, deadlines, at, network.descriptors(), mail);
@@ -195,8 +193,8 @@ impl CoreThread {
                 at = self.clock.now();
                 waits.take_ns();
             }
-            if self.batches.waits.is_due(at) {
-                self.batches.look(core, &cycle, soft, at, &self.wall);
+            if self.batches.opening.is_due(at) {
+                self.batches.look(core, &cycle, ran_ns, soft, at);
             }
         }
     }

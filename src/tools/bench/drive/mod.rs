@@ -5,6 +5,7 @@ pub mod commands;
 mod fix_session;
 mod gateway;
 pub mod generator;
+mod lineage;
 mod link;
 pub mod measured;
 mod ouch_session;
@@ -18,8 +19,8 @@ use std::time::Duration;
 use serde_json::{Map, json};
 
 pub use self::args::DriveArgs;
+pub use self::lineage::{drill_id, drill_name};
 use self::measured::Measured;
-pub use self::recording::drill_name;
 use self::setup::Cluster;
 use super::environment::Environment;
 use super::report::{Validity, heading};

@@ -8,10 +8,12 @@ use std::time::Duration;
 use serde_json::Value;
 
 use quorate_base::frame::Kind;
-use quorate_base::types::{GroupId, Nanos};
+use quorate_base::types::Nanos;
 use quorate_runtime::terminal::complain;
 
 use super::commands::{INPUT_BYTES_MAX, memory};
+use super::lineage::{descends_from, last_shared};
+use super::setup::Cluster;
 use super::tally::Timetable;
 use crate::failure::Failure;
 use crate::log::args::Source;
@@ -34,17 +36,18 @@ pub(super) struct Recording {
 }
 
 impl Recording {
-    /// Reads the commands that are due within `length`, for the cluster `target`.
+    /// Reads the commands that are due within `length`, for `cluster`.
     pub(super) fn read(
         path: &Path,
         stretch: &Stretch,
         speed: f64,
         length: Option<Duration>,
-        target: GroupId,
+        cluster: &Cluster,
     ) -> Result<Self, Failure> {
         let source = Source::at(path);
         let mut reader = source.open()?;
-        if reader.group() == target || is_drill_of(path, target) {
+        let target = cluster.config.group;
+        if descends_from(path, reader.group(), target) {
             let why = format!(
                 "this log is from cluster {:016x} or a drill of it, so that cluster would apply commands a second time",
                 target.0
@@ -54,6 +57,7 @@ impl Recording {
                 .hint("replay it to a test cluster, or to a copy from `drill start`"));
         }
         let mut starts = source.open()?;
+        let shared = last_shared(&mut starts, &cluster.directory, target);
         let mut ignored = reader.ignored_commands();
         let mut recording = Self::default();
         let mut sessions = BTreeMap::new();
@@ -73,6 +77,14 @@ impl Recording {
                 .session()
                 .filter(|_| stretch.holds(&found, after) && mark(&mut ignored, &found).is_none());
             let Some(session) = session else { return Ok(ControlFlow::Continue(())) };
+            if let Some(last) = shared.filter(|last| found.header.sequence() <= *last) {
+                let why = format!(
+                    "the cluster has this log up to entry {last}, so it would apply commands a second time"
+                );
+                return Err(Failure::usage(why)
+                    .hint(format_args!("pass --sequence {}..", last.next()))
+                    .into());
+            }
             let time = found.header.timestamp().0;
             let due = Duration::from_nanos(time.saturating_sub(*first_time.get_or_insert(time)))
                 .div_f64(speed);
@@ -117,20 +129,6 @@ impl Recording {
             self.identities.len() - 1
         })
     }
-}
-
-/// The name that `drill start` gives its copy of the cluster `real`.
-pub fn drill_name(real: GroupId) -> String {
-    format!("DRILL of {:016x}", real.0)
-}
-
-/// A drill has its own id, so only the configuration beside a node's data tells where it came from.
-fn is_drill_of(path: &Path, real: GroupId) -> bool {
-    let Ok(path) = path.canonicalize() else { return false };
-    let mut files = path.ancestors().take(2).map(|data| data.with_extension("toml"));
-    files.any(|file| {
-        std::fs::read_to_string(file).is_ok_and(|text| text.contains(&drill_name(real)))
-    })
 }
 
 /// A service ignores the FIX messages of a connection whose Logon it has not seen, so they would measure nothing.

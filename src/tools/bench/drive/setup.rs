@@ -25,7 +25,7 @@ use crate::codec::Codec;
 use crate::failure::Failure;
 use crate::leader_schema::{check_leader, of_leader, service_of_leader};
 use crate::log::schema::Recorded;
-use crate::program::OWN_CODEC;
+use crate::program::{NAME, OWN_CODEC};
 
 /// The default counter starts at the time in microseconds, modulo this. It then fits an OUCH token.
 const FIRST_ID_MODULUS: u128 = 1_000_000_000_000;
@@ -69,7 +69,7 @@ pub(super) fn connect(
 ) -> Result<(Generator, Vec<Tally>), Failure> {
     let warm_up_ns = args.warm_up_ms() * Nanos::MILLISECOND;
     if let Some((path, cluster)) = args.replay.as_ref().zip(cluster) {
-        return replay(args, path, &cluster.config, warm_up_ns, stop);
+        return replay(args, path, cluster, warm_up_ns, stop);
     }
     let measure_ns = seconds(args.seconds.unwrap_or(10.0))?.as_nanos() as u64;
     let paces = args.rates.iter().map(|&rate| Pace { rate, warm_up_ns, measure_ns });
@@ -88,7 +88,11 @@ pub(super) fn connect(
     let mut known = None;
     let mut codec =
         || known.map_or_else(|| ask_codec(config, stop), Ok).inspect(|it| known = Some(*it));
-    let commands = args.commands.load(&mut || codec().map(Syntax::Service), Some(counter))?;
+    let syntax = |codec| match NAME.get() {
+        Some(_) => Syntax::Service(codec),
+        None => Syntax::ServiceOrBytes { codec, allows_rejections: args.allow_rejections },
+    };
+    let commands = args.commands.load(&mut || codec().map(syntax), Some(counter))?;
     let mut generator = Generator::new(commands, config.timeout);
     (0..args.sessions).try_for_each(|_| generator.open(config, codec()?, stop))?;
     Ok((generator, tallies))
@@ -151,14 +155,15 @@ fn gateway(args: &DriveArgs, counter: Counter, stop: &AtomicBool) -> Result<Gene
 fn replay(
     args: &DriveArgs,
     path: &Path,
-    config: &ClientConfig,
+    cluster: &Cluster,
     warm_up_ns: u64,
     stop: &AtomicBool,
 ) -> Result<(Generator, Vec<Tally>), Failure> {
+    let config = &cluster.config;
     let length =
         args.seconds.map(seconds).transpose()?.map(|it| it + Duration::from_nanos(warm_up_ns));
     // A thread that reads a running node's log lowers its priority for good, which the generator must not.
-    let read = || Recording::read(path, &args.stretch, args.speed, length, config.group);
+    let read = || Recording::read(path, &args.stretch, args.speed, length, cluster);
     let read = std::thread::scope(|scope| scope.spawn(read).join());
     let Recording { commands, batches, timetable, identities } =
         read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;

@@ -1,25 +1,29 @@
 //! `trace`: what happened to a command.
 //!
-//! `search` finds the first command with a `term`, and `entry` reads what the engine knows of it. `replay`
+//! `start` finds the first entry with a `term`, and `entry` reads what the engine knows of it. `replay`
 //! then runs the service from the nearest snapshot, and `story` picks what concerns the command.
 
 pub(crate) mod entry;
 mod event;
+mod guard;
 mod replay;
 mod search;
+mod start;
 mod story;
 mod term;
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::json;
 
-use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate_base::text::{counted, escape};
-use quorate_base::types::{Nanos, Timestamp};
+use quorate_base::error::EXIT_DONE;
+use quorate_base::text::counted;
+use quorate_base::types::{Nanos, Sequence, Timestamp};
 use quorate_host::config::Settings;
-use quorate_io::log_reader::{LogReader, ReadOptions, Target};
+use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_machine::service::IdentityName;
 use quorate_machine::testing::Action;
 use quorate_machine::testing::probe::Probe;
@@ -27,7 +31,7 @@ use quorate_runtime::terminal::complain;
 
 use self::entry::Command;
 use self::event::Event;
-use self::replay::{Replay, Started};
+use self::replay::{Replay, Started, Unavailable};
 use self::search::Search;
 use self::story::Story;
 use self::term::Term;
@@ -36,7 +40,9 @@ use super::get::gone;
 use super::parse::{number, time};
 use super::printer::Printer;
 use super::render;
+use crate::codec::Codec;
 use crate::failure::{Failure, Outcome};
+use crate::program::{NAME, OWN_CODEC};
 use crate::slow::Recorders;
 
 /// The value of PATH if it is left out.
@@ -60,9 +66,12 @@ Examples:
 pub struct Args {
     #[command(flatten)]
     source: Source,
-    /// The number of an entry; a value, such as an order's id; FIELD=VALUE; or =NUMBER for a number in any field
+    /// A value, such as an order's id; FIELD=VALUE; or the number of an entry. In `quorate-log`, a value of digits needs a leading =
     #[arg(index = 2, conflicts_with = "session")]
     what: Option<String>,
+    /// Read a number only as that of an entry, which saves the search
+    #[arg(long, conflicts_with = "session")]
+    entry: bool,
     /// Find the command by its session id, with --client-sequence
     #[arg(long, value_name = "ID", requires = "client_sequence")]
     session: Option<u64>,
@@ -103,8 +112,12 @@ impl Args {
     }
 }
 
-/// `settings` name the log if the arguments do not. `service` is the program's own, in its initial state.
-pub fn run(args: &Args, settings: Option<&Settings>, service: Option<Probe>) -> Outcome {
+/// `settings` name the log if the arguments do not. `new_service` creates the program's own.
+pub fn run(
+    args: &Args,
+    settings: Option<&Settings>,
+    new_service: &dyn Fn() -> Option<Probe>,
+) -> Outcome {
     let mut path = args.source.path();
     let mut what = args.what.as_deref();
     if let Some(settings) = settings.filter(|_| args.lacks_path()) {
@@ -118,20 +131,35 @@ pub fn run(args: &Args, settings: Option<&Settings>, service: Option<Probe>) -> 
     }
     args.recorders.operator()?;
     let source = &args.source.beside(path);
-    source.read(|out, reader| {
+    let out = &mut guard::install(source.json)?;
+    // Even the service's constructor may print, so it follows the guard.
+    if let Some(service) = new_service() {
+        OWN_CODEC.get_or_init(|| Codec::custom(service));
+    }
+    source.read(|_, reader| {
         let printer = &Printer::of(args.backup.as_deref().unwrap_or(path));
-        let story = Story { printer, terms: Vec::new(), started: Vec::new(), slow: Vec::new() };
-        let mut tracer =
-            Tracer { args, source, out, reader, story, code: EXIT_DONE, reached: None };
-        let command = tracer.find(what)?;
-        let replay = tracer.show_first(&command, settings, service)?;
-        tracer.show_later(command.header.sequence().0, replay)?;
+        let story = Story::new(printer, Vec::new());
+        let mut tracer = Tracer {
+            args,
+            settings,
+            new_service,
+            source,
+            out,
+            reader,
+            story,
+            code: EXIT_DONE,
+            reached: None,
+        };
+        tracer.trace(what.unwrap_or_default())?;
+        tracer.out.flush()?;
         Ok(tracer.code)
     })
 }
 
 struct Tracer<'a> {
     args: &'a Args,
+    settings: Option<&'a Settings>,
+    new_service: &'a dyn Fn() -> Option<Probe>,
     source: &'a Source,
     out: &'a mut dyn Write,
     reader: &'a mut LogReader,
@@ -146,62 +174,89 @@ impl Tracer<'_> {
         events.into_iter().try_for_each(|event| event.print(self.out, self.source.json))
     }
 
-    fn find(&mut self, what: Option<&str>) -> io::Result<Command> {
-        let what = what.unwrap_or_default();
+    fn trace(&mut self, what: &str) -> io::Result<()> {
+        // Scripts rely on `quorate-log` to read a number as an entry, and to fail if that is no command.
+        let may_be_value = NAME.get().is_some() && !self.args.entry;
         let found = match (self.args.session.zip(self.args.client_sequence), number(what)) {
             (Some((session, number)), _) => entry::by_session(self.reader, session, number),
+            (None, Some(sequence)) if may_be_value => return self.trace_number(what, sequence),
             (None, Some(sequence)) => entry::by_sequence(self.reader, sequence),
-            (None, None) => return self.find_value(what),
+            (None, None) if self.args.entry => {
+                return Err(Failure::usage("--entry needs a number").into());
+            }
+            (None, None) => {
+                let first = self.find_value(what)??;
+                return self.show_from(first);
+            }
         };
         let is_found = matches!(found, Ok(Some(_)));
-        if !what.is_empty() && (!is_found || self.story.printer.decodes()) {
+        if !what.is_empty() && !self.args.entry && (!is_found || self.story.printer.decodes()) {
             complain(&format_args!(
                 "{what} is read as the number of an entry; for an order's id, pass ={what}"
             ));
         }
         let absent = Failure::finding("no such command in this log");
-        Ok(found.map_err(|error| gone(self.reader, &error))?.ok_or(absent)?)
+        let command = found.map_err(|error| gone(self.reader, &error))?.ok_or(absent)?;
+        self.show(&command)
     }
 
-    fn find_value(&mut self, what: &str) -> io::Result<Command> {
-        let mut term = Term::parse(what, self.args.sender.as_deref());
-        // Names and flags are encoded as numbers.
-        let name = json!(term.value).to_string();
-        let is_name = self.story.printer.schema().is_some_and(|it| it.to_json().contains(&name));
-        if is_name || term.value.parse::<bool>().is_ok() {
-            term.encodings.clear();
+    /// A number may be both an entry and a value. Each gets its trace, because a guess could show the wrong order.
+    fn trace_number(&mut self, what: &str, sequence: u64) -> io::Result<()> {
+        let heading = |kind: &str| Event::new("read as", json!({ kind: what }));
+        // The search for the value reports any damage.
+        let command = entry::by_sequence(self.reader, sequence).ok().flatten();
+        let command = command.filter(|_| !what.starts_with('0') && self.args.sender.is_none());
+        if let Some(command) = &command {
+            self.print([heading("entry")])?;
+            self.show(command)?;
         }
-        self.story.terms.push(term);
-        if let Some(since) = self.args.since {
-            // The search reports any damage at which this stops.
-            let _ = self.reader.go_to(Target::Time(since));
+        let first = match self.find_value(what)? {
+            Err(_) if command.is_some() => return Ok(()),
+            found => found?,
+        };
+        if command.is_some() {
+            if !self.source.json {
+                writeln!(self.out)?;
+            }
+            self.print([heading("field")])?;
         }
-        let from = self.reader.before().sequence.next().0;
-        let mut found = self.search(from)?;
-        if found.is_none() && self.code == EXIT_DONE && !self.story.terms[0].encodings.is_empty() {
-            complain(&"not found as text or as an integer; decoding every command");
-            self.story.terms[0].encodings.clear();
-            found = self.search(from)?;
-        }
-        Ok(found.ok_or_else(|| self.absent(what, from))?)
+        self.show_from(first)
     }
 
-    fn absent(&self, what: &str, from: u64) -> Failure {
-        let printer = self.story.printer;
-        let sender = self.args.sender.as_ref().map(|name| format!(" of {}", escape::quoted(name)));
-        let end = self.reached.map(|(last, time)| {
-            format!("; the search ended with entry {last} at {}", render::time_text(time))
-        });
-        let [sender, end] = [sender, end].map(Option::unwrap_or_default);
-        let text =
-            format!("no command{sender} from entry {from} on has {}{end}", escape::quoted(what));
-        Failure::new(self.code.max(EXIT_FINDINGS), text).hint(
-            if printer.decodes() || printer.built_in().is_some() {
-                "replies, messages, quarantine/ and .set-aside-N/ were not searched"
-            } else {
-                "this log has no schema, so only text was searched; use the service's own program"
-            },
-        )
+    fn show_from(&mut self, first: Sequence) -> io::Result<()> {
+        let command = entry::by_sequence(self.reader, first.0);
+        if let Some(command) = command.map_err(|error| gone(self.reader, &error))? {
+            return self.show(&command);
+        }
+        // It is a timer or the result of a call, which only a replay can describe.
+        let mut replay = self.open_replay(Some(first)).map_err(Failure::failed)?;
+        replay.approach(first)?;
+        let events = self.next_replayed(&mut replay)?;
+        self.print(events)?;
+        self.show_later(first.0, Some(replay))
+    }
+
+    fn show(&mut self, command: &Command) -> io::Result<()> {
+        let replay = self.show_first(command)?;
+        self.show_later(command.header.sequence().0, replay)
+    }
+
+    /// See [`Replay::open`].
+    fn open_replay(&self, entry: Option<Sequence>) -> Result<Replay, Unavailable> {
+        let path = self.source.path();
+        let backup = self.args.backup.as_deref().filter(|_| path.is_dir());
+        let service = (self.new_service)();
+        let mut replay = Replay::open(
+            backup.unwrap_or(path),
+            self.story.printer,
+            service,
+            self.settings,
+            entry,
+        )?;
+        let continuation = backup.map(|_| self.source.open_with(ReadOptions::default()));
+        replay.continuation =
+            continuation.transpose().map_err(|error| Unavailable::Replay(error.into()))?;
+        Ok(replay)
     }
 
     fn search(&mut self, from: u64) -> io::Result<Option<Command>> {
@@ -225,12 +280,7 @@ impl Tracer<'_> {
     }
 
     /// Returns the replay, which stands after the command, if one is possible.
-    fn show_first(
-        &mut self,
-        command: &Command,
-        settings: Option<&Settings>,
-        service: Option<Probe>,
-    ) -> io::Result<Option<Replay>> {
+    fn show_first(&mut self, command: &Command) -> io::Result<Option<Replay>> {
         let path = self.source.path();
         let sequence = command.header.sequence();
         let time = command.header.timestamp();
@@ -241,14 +291,8 @@ impl Tracer<'_> {
         self.print(origin.into_iter().chain(described))?;
 
         let mut replay = None;
-        let backup = self.args.backup.as_deref().filter(|_| path.is_dir());
-        match Replay::open(backup.unwrap_or(path), self.story.printer, service, settings, sequence)
-        {
-            Ok(mut opened) => {
-                opened.continuation =
-                    backup.map(|_| self.source.open_with(ReadOptions::default())).transpose()?;
-                self.show_result(replay.insert(opened), command, &mut identity)?;
-            }
+        match self.open_replay(Some(sequence)) {
+            Ok(opened) => self.show_result(replay.insert(opened), command, &mut identity)?,
             Err(why) => self.print([no_result(&why.to_string())])?,
         }
         self.story.follow_ids(&command.parts, identity.as_deref());
@@ -281,7 +325,8 @@ impl Tracer<'_> {
         command: &Command,
         identity: &mut Option<String>,
     ) -> io::Result<()> {
-        let Some((applied, timers)) = replay.reach(command.header.sequence())? else {
+        replay.approach(command.header.sequence())?;
+        let Some(applied) = replay.step()? else {
             return self.print([no_result("the command is not known to be committed")]);
         };
         if self.args.backup.is_some() && applied.entry.time != command.header.timestamp() {
@@ -301,22 +346,24 @@ impl Tracer<'_> {
         if !matches!(applied.entry.action, Action::Commands { .. }) {
             events.push(no_result("the engine did not pass this entry to the service"));
         }
-        self.story.started = timers;
         events.extend(self.story.results(&applied, true));
         self.print(events)
     }
 
     fn show_later(&mut self, mut after: u64, mut replay: Option<Replay>) -> io::Result<()> {
+        guard::IS_ANSWERED.store(self.code == EXIT_DONE, Relaxed);
         for shown in 1..=self.args.limit {
             let events = match &mut replay {
                 Some(replay) => self.next_replayed(replay)?,
                 None => self.next_logged(&mut after)?,
             };
             if events.is_empty() {
+                let values: BTreeSet<_> =
+                    self.story.terms.iter().map(|term| term.value.clone()).collect();
                 let end = |(sequence, time)| Event {
                     what: "searched to",
                     time: Some(time),
-                    detail: json!({ "sequence": sequence }),
+                    detail: json!({ "sequence": sequence, "for": values }),
                 };
                 return self.print(self.reached.map(end));
             }

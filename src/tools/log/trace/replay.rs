@@ -1,6 +1,8 @@
 //! Applies the log to the service, because replies and the causes of messages are not stored.
 
+use std::ops::Range;
 use std::path::Path;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
@@ -22,6 +24,7 @@ use quorate_runtime::node::player::Player;
 use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
 
+use super::guard::APPLYING;
 use crate::failure::Failure;
 use crate::log::printer::Printer;
 
@@ -54,6 +57,8 @@ pub(super) struct Applied {
     pub(super) call_result: Option<(Vec<u8>, Option<Rejection>)>,
     /// The number of the first of `entry.emitted`.
     pub(super) first_event: u64,
+    /// The schedulings of the timers that it has set.
+    pub(super) timers: Range<u64>,
 }
 
 pub(super) struct Replay {
@@ -68,13 +73,13 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Restores the last snapshot before `entry`.
+    /// Restores the last snapshot before `entry`. Without one, it starts as early as possible.
     pub(super) fn open(
         path: &Path,
         printer: &Printer,
         own: Option<Probe>,
         settings: Option<&Settings>,
-        entry: Sequence,
+        entry: Option<Sequence>,
     ) -> Result<Self, Unavailable> {
         if path.is_file() {
             return Err(Unavailable::File);
@@ -89,8 +94,8 @@ impl Replay {
         let name = printer.service.as_deref().unwrap_or("the service");
         let service =
             own.or_else(built_in).ok_or_else(|| Unavailable::OtherService(name.to_owned()))?;
-        let before = Sequence(entry.0.saturating_sub(1));
-        let player = Player::open(path, service, settings.map(state_limits), Some(before), true);
+        let before = entry.map(|entry| Sequence(entry.0.saturating_sub(1)));
+        let player = Player::open(path, service, settings.map(state_limits), before, true);
         let player = player.map_err(Unavailable::Replay)?;
         let is_guess = description.is_none() && settings.is_none();
         let basis = json!({
@@ -108,22 +113,15 @@ impl Replay {
         })
     }
 
-    /// Applies the log through `entry`, and also returns the timers that it has set.
-    pub(super) fn reach(
-        &mut self,
-        entry: Sequence,
-    ) -> Result<Option<(Applied, Vec<Started>)>, Failure> {
-        while self.player.instance.state.sequence().next() < entry && self.step()?.is_some() {}
-        let newest = self.timers().max();
-        let applied = self.step()?;
-        let set = self.timers().filter(|number| Some(*number) > newest).map(Started::Timer);
-        Ok(applied.map(|applied| (applied, set.collect())))
+    /// The entry that the next step applies.
+    pub(super) fn next_entry(&self) -> Sequence {
+        self.player.instance.state.sequence().next()
     }
 
-    fn timers(&self) -> impl Iterator<Item = u64> {
-        let effects = self.player.instance.state.effects();
-        let numbers: Vec<_> = effects.timers.unordered().iter().map(|it| it.schedule).collect();
-        numbers.into_iter()
+    /// Applies the entries before `entry`.
+    pub(super) fn approach(&mut self, entry: Sequence) -> Result<(), Failure> {
+        while self.next_entry() < entry && self.step()?.is_some() {}
+        Ok(())
     }
 
     /// Whether the event with this number still awaits its acknowledgement or result.
@@ -135,9 +133,11 @@ impl Replay {
     pub(super) fn step(&mut self) -> Result<Option<Applied>, Failure> {
         let first_event = self.player.instance.state.effects().outbox.last() + 1;
         let rejected_before = self.player.instance.state.effects().outbox.rejected_results();
+        let first_timer = self.player.instance.state.effects().timers.next_schedule();
         let mut finishes = None;
         let mut result = None;
         let entry = self.player.step(|found| {
+            APPLYING.store(found.header.sequence().0, Relaxed);
             self.pace.give_way_at(found.position);
             if found.header.kind() == Some(Kind::Timer)
                 && let Ok((fired, _)) = TimerFired::read_from_prefix(found.payload)
@@ -150,6 +150,7 @@ impl Replay {
                 result = Some(command.to_vec());
             }
         });
+        APPLYING.store(0, Relaxed);
         let Some(entry) = entry.map_err(|error| Failure::during("the replay", error))? else {
             let Some(mut reader) = self.continuation.take() else { return Ok(None) };
             // The checksum of the next entry proves that it continues the backup.
@@ -164,7 +165,8 @@ impl Replay {
         let rejected = self.player.instance.state.effects().outbox.rejected_results();
         let rejection = rejected.filter(|_| rejected != rejected_before).map(|(.., why)| why);
         let call_result = result.map(|command| (command, rejection));
-        Ok(Some(Applied { entry, finishes, call_result, first_event }))
+        let timers = first_timer..self.player.instance.state.effects().timers.next_schedule();
+        Ok(Some(Applied { entry, finishes, call_result, first_event, timers }))
     }
 
     fn report_progress(&mut self, entry: Sequence) {

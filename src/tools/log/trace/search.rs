@@ -99,7 +99,9 @@ impl Pieces for Search<'_> {
     }
 
     fn step(&self, hit: &mut Hit, step: Step<'_>) -> io::Result<ControlFlow<()>> {
-        if let Step::Frame(_, frame, _) = step {
+        if let Step::Frame(_, frame, _) = step
+            && self.until.is_none_or(|until| frame.header.timestamp() < until)
+        {
             hit.last = Some((frame.header.sequence().0, frame.header.timestamp()));
         }
         match step {

@@ -4,13 +4,13 @@ use serde_json::{Value, json};
 
 use quorate_base::types::{Nanos, Sequence, Timestamp};
 use quorate_machine::service::{IdentityName, MessageKind, Published, Rejection};
-use quorate_machine::testing::{Action, Rejected};
+use quorate_machine::testing::{Action, Entry, Rejected};
 use quorate_replica::waits::Cause;
 use quorate_runtime::SlowRecord;
 
 use super::event::Event;
 use super::replay::{Applied, Started};
-use super::term::Term;
+use super::term::{Term, value_of};
 use crate::log::printer::Printer;
 use crate::slow;
 
@@ -23,9 +23,48 @@ pub(super) struct Story<'a> {
     pub(super) terms: Vec<Term>,
     pub(super) started: Vec<Started>,
     pub(super) slow: Vec<SlowRecord>,
+    /// Only the first reply assigns the order's id.
+    has_reply: bool,
 }
 
-impl Story<'_> {
+impl<'a> Story<'a> {
+    pub(super) fn new(printer: &'a Printer, terms: Vec<Term>) -> Self {
+        Self { printer, terms, started: Vec::new(), slow: Vec::new(), has_reply: false }
+    }
+
+    /// Whether the entry's reply has a term.
+    pub(super) fn is_in_reply(&self, entry: &Entry) -> bool {
+        let identity = entry.identity.as_ref().map(IdentityName::as_str);
+        replies(entry).iter().any(|reply| self.is_in(MessageKind::Reply, reply, identity))
+    }
+
+    /// Whether anything but a client's command has a term.
+    pub(super) fn is_in_output(&self, Applied { entry, call_result, .. }: &Applied) -> bool {
+        self.is_in_reply(entry)
+            || entry.messages.iter().any(|message| self.is_published_in(message))
+            || entry.emitted.iter().any(|event| self.is_in(MessageKind::Event, event, None))
+            || call_result
+                .iter()
+                .any(|(command, _)| self.is_in(MessageKind::Command, command, None))
+    }
+
+    /// A FIX message uses up its sequence number even if it is refused, so the engine sees a success.
+    /// The refusal is the first message to the sender.
+    fn fix_rejection(&self, entry: &Entry) -> Option<Event> {
+        let sender = entry.identity.filter(|_| replies(entry).len() == 1)?;
+        let answer = entry.messages.iter().find(|it| it.stream.owner() == Some(sender))?;
+        let answer = self.printer.published(answer.stream, &answer.bytes);
+        let name = match &*value_of(&answer, "35")? {
+            "3" => "Reject",
+            "9" => "OrderCancelReject",
+            "j" => "BusinessMessageReject",
+            "8" if value_of(&answer, "150")? == "8" => "ExecutionReport",
+            _ => return None,
+        };
+        let detail = json!({ "code": null, "fix": name, "tag": value_of(&answer, "371"), "value": value_of(&answer, "58") });
+        Some(Event::new("rejected", detail))
+    }
+
     /// From now on, also looks for the ids in these commands. That follows an order through its replacements.
     pub(super) fn follow_ids(&mut self, commands: &[Vec<u8>], identity: Option<&str>) {
         let values = commands.iter().map(|bytes| self.printer.value(MessageKind::Command, bytes));
@@ -70,9 +109,7 @@ impl Story<'_> {
         let has_value =
             |party| commands.iter().any(|it| self.is_in(MessageKind::Command, it, party));
         let is_caused = applied.finishes.is_some_and(|it| self.started.contains(&it));
-        let is_mentioned = is_caused
-            || entry.messages.iter().any(|message| self.is_published_in(message))
-            || entry.emitted.iter().any(|event| self.is_in(MessageKind::Event, event, None));
+        let is_mentioned = is_caused || self.is_in_output(applied);
         if !is_mentioned && !has_value(identity) {
             return Vec::new();
         }
@@ -109,9 +146,9 @@ impl Story<'_> {
             Event::new("applied", json!({ "reply": self.printer.value(MessageKind::Reply, bytes) }))
         };
         let mut events = match (&entry.action, call_result) {
-            (Action::Commands { result: Ok(replies), .. }, _) => {
-                replies.iter().map(reply).collect()
-            }
+            (Action::Commands { result: Ok(replies), .. }, _) => self
+                .fix_rejection(entry)
+                .map_or_else(|| replies.iter().map(reply).collect(), |it| vec![it]),
             (Action::Commands { result: Err(Rejected::Code(why, bytes)), .. }, _) => {
                 rejected(*why, bytes)
             }
@@ -120,6 +157,18 @@ impl Story<'_> {
             }
             _ => Vec::new(),
         };
+        // A timer that sets itself again would fill the trace.
+        if is_own && !matches!(entry.action, Action::Timer { .. }) {
+            self.started.extend(applied.timers.clone().map(Started::Timer));
+        }
+        if let Some(bytes) = replies(entry).first().filter(|_| is_own && !self.has_reply) {
+            self.has_reply = true;
+            let identity = entry.identity.as_ref().map(IdentityName::as_str);
+            self.terms.extend(Term::assigned_by(
+                &self.printer.value(MessageKind::Reply, bytes),
+                identity,
+            ));
+        }
         for message in entry.messages.iter().filter(|it| is_own || self.is_published_in(it)) {
             let Published { stream, number, bytes, .. } = message;
             let value = self.printer.published(*stream, bytes);
@@ -180,5 +229,12 @@ impl Story<'_> {
             events.push(Event::new("just before", detail));
         }
         events
+    }
+}
+
+fn replies(entry: &Entry) -> &[Vec<u8>] {
+    match &entry.action {
+        Action::Commands { result: Ok(replies), .. } => replies,
+        _ => &[],
     }
 }

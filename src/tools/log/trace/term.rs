@@ -4,13 +4,20 @@ use memchr::memmem::Finder;
 use serde_json::Value;
 
 use crate::log::render::plain;
-use crate::protocols::fix::tag_named;
+use crate::protocols::fix::{printed_fields, tag_named};
 
 /// The fields in which a sender names its own order. Another sender may use the same value.
 const SENDERS_IDS: [&str; 4] = ["11", "token", "cl_ord_id", "client_order_id"];
 const SHARED_IDS: [&str; 2] = ["id", "order_id"];
 /// The fields that refer to an earlier order.
 const REFERENCES: [&str; 4] = ["41", "old", "maker", "order"];
+
+/// The FIX tag of the id that a venue gives an order.
+pub(super) const ORDER_ID: &str = "37";
+
+fn is_id(name: &str) -> bool {
+    [&SENDERS_IDS[..], &SHARED_IDS, &REFERENCES].iter().any(|ids| ids.contains(&name))
+}
 
 #[derive(Clone)]
 enum Fields {
@@ -40,8 +47,39 @@ impl Term {
     }
 
     fn new(fields: Fields, value: &str, party: Option<&str>) -> Self {
-        let encodings = encodings(value).iter().map(|it| Finder::new(it).into_owned()).collect();
+        let encodings =
+            encodings(shortest(value)).iter().map(|it| Finder::new(it).into_owned()).collect();
         Self { fields, value: value.to_owned(), party: party.map(str::to_owned), encodings }
+    }
+
+    /// The same value, but only as an order's id.
+    pub(super) fn as_id(&self) -> Self {
+        Self { fields: Fields::Ids, ..self.clone() }
+    }
+
+    /// The id that a reply assigns: a field with the name of an id, or the only field of a struct.
+    pub(super) fn assigned_by(reply: &Value, identity: Option<&str>) -> Option<Self> {
+        Self::id_in(reply, identity).or_else(|| {
+            let (name, value) = reply.as_object().filter(|it| it.len() == 1)?.iter().next()?;
+            if name.starts_with(char::is_uppercase) {
+                return Self::assigned_by(value, identity);
+            }
+            let may_be_id = value.as_u64() > Some(0)
+                || value.as_str().is_some_and(|it| it.contains(char::is_numeric));
+            may_be_id.then(|| Self::new(Fields::Named(name.clone()), &plain(value), None))
+        })
+    }
+
+    /// The field in which `command` has the value, if the service may have assigned that earlier.
+    pub(super) fn assignable_field(&self, command: &Value) -> Option<String> {
+        let mut field = String::new();
+        let is_found = any_field(command, "", &mut |name, value| {
+            name.clone_into(&mut field);
+            self.is(name, value)
+        });
+        let is_assignable = field == ORDER_ID
+            || (field.starts_with(char::is_lowercase) && !SENDERS_IDS.contains(&&*field));
+        (is_found && is_assignable).then_some(field)
     }
 
     /// The id that a command gives its order.
@@ -70,19 +108,41 @@ impl Term {
     }
 
     pub(super) fn is_in(&self, message: &Value) -> bool {
-        any_field(message, "", &mut |name, value| {
-            value == self.value
-                && match &self.fields {
-                    Fields::Any => true,
-                    Fields::Named(wanted) => {
-                        wanted.eq_ignore_ascii_case(name) || tag_named(wanted) == Some(name)
-                    }
-                    Fields::Ids => [&SENDERS_IDS[..], &SHARED_IDS, &REFERENCES]
-                        .iter()
-                        .any(|ids| ids.contains(&name)),
-                }
-        })
+        any_field(message, "", &mut |name, value| self.is(name, value))
     }
+
+    fn is(&self, name: &str, value: &str) -> bool {
+        // The prices 1.1 and 1.10 are equal, but such ids are not.
+        (value == self.value || (shortest(value) == shortest(&self.value) && !is_id(name)))
+            && match &self.fields {
+                Fields::Any => true,
+                Fields::Named(wanted) => {
+                    wanted.eq_ignore_ascii_case(name) || tag_named(wanted) == Some(name)
+                }
+                Fields::Ids => is_id(name),
+            }
+    }
+}
+
+/// A decimal fraction without its trailing zeros. Other text stays as it is.
+fn shortest(value: &str) -> &str {
+    let is_digits = |part: &str| part.bytes().all(|byte| byte.is_ascii_digit());
+    match value.trim_start_matches('-').split_once('.') {
+        Some((whole, fraction)) if !whole.is_empty() && is_digits(whole) && is_digits(fraction) => {
+            value.trim_end_matches('0').trim_end_matches('.')
+        }
+        _ => value,
+    }
+}
+
+/// The first value of a field.
+pub(super) fn value_of(message: &Value, field: &str) -> Option<String> {
+    let mut found = None;
+    any_field(message, "", &mut |name, value| {
+        found = (name == field).then(|| value.to_owned());
+        found.is_some()
+    });
+    found
 }
 
 /// Whether `holds` is true for the name and the value of any field. The name of a variant is a value too.
@@ -94,8 +154,7 @@ fn any_field(value: &Value, name: &str, holds: &mut dyn FnMut(&str, &str) -> boo
         }
         Value::Array(items) => items.iter().any(|item| any_field(item, name, holds)),
         Value::String(text) if text.starts_with("35=") || text.starts_with("8=FIX") => {
-            let mut fields = text.split('|').filter_map(|field| field.split_once('='));
-            fields.any(|(tag, value)| holds(tag, value))
+            printed_fields(text).iter().any(|(tag, value)| holds(tag, value))
         }
         Value::String(text) => holds(name, text) || any_word(text, holds),
         _ => holds(name, &plain(value)),
@@ -171,5 +230,19 @@ mod tests {
         let passes = ["70000", "4242", "-300", "900", "4243"]
             .map(|it| Term::parse(it, None).may_be_in(&bytes));
         assert_eq!(passes, [true, true, true, true, false]);
+    }
+
+    #[test]
+    fn fix_values_match_as_they_were_sent_and_prices_by_their_amount() {
+        let bytes = "35=D\x0111=A|9=B\x0141=1.10\x0144=10.50\x0138=100\x0158=it's é\x01".as_bytes();
+        let message = json!(crate::protocols::fix::text(bytes));
+        for text in ["11=A|9=B", "44=10.5", "10.500", "38=100.0", "it's é", "1.10"] {
+            let term = Term::parse(text, None);
+            assert!(term.may_be_in(bytes) && term.is_in(&message), "{text}");
+        }
+        for text in ["A", "9=B", "1.1", "38=1", "44=10.05"] {
+            assert!(!Term::parse(text, None).is_in(&message), "{text}");
+        }
+        assert!(Term::parse("A|B", None).is_in(&json!("35=8|11=A|B|38=1|")));
     }
 }

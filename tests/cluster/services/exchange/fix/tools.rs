@@ -59,6 +59,13 @@ fn order_is_traced_from_its_id_through_its_fill_and_cancel() {
     shows(&["no command"], || exchange("trace --hurry group/node-0 ORD7 --sender a-long-name"));
 
     let order = shows(&["appended"], || exchange("trace --hurry group/node-0 ORD7 --sender ALICE"));
+    let order_id = order.split('|').find(|field| field.starts_with("37=")).unwrap();
+    shows(&["35=D|", "11=ORD7|", "applied"], || {
+        exchange(&format!("trace --hurry group/node-0 {order_id}"))
+    });
+    shows(&["11=BAD|", "rejected", "fix=Reject", "35=3|"], || {
+        exchange("trace --hurry group/node-0 BAD")
+    });
     let entry = order.split_once(" sequence=").unwrap().1.split(' ').next().unwrap();
     let other = EXCHANGE.found(1, &[]);
     let replay = format!("drive --config {} --replay group/node-0", other.nodes[0].file.display());

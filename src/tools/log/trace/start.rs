@@ -1,0 +1,132 @@
+//! Finds the entry with which the trace of a value starts.
+
+use std::io;
+
+use serde_json::json;
+
+use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::text::escape;
+use quorate_base::types::Sequence;
+use quorate_io::log_reader::Target;
+use quorate_machine::service::{IdentityName, MessageKind};
+use quorate_runtime::terminal::complain;
+
+use super::Tracer;
+use super::entry::Command;
+use super::story::Story;
+use super::term::{ORDER_ID, Term};
+use crate::failure::Failure;
+use crate::log::render;
+
+impl Tracer<'_> {
+    /// Starts a new story, and tries the cheapest search first. The inner error says what was searched in vain.
+    pub(super) fn find_value(&mut self, what: &str) -> io::Result<Result<Sequence, Failure>> {
+        let printer = self.story.printer;
+        let sender = self.args.sender.as_deref();
+        let mut term = Term::parse(what, sender);
+        // Names and flags are encoded as numbers.
+        let name = json!(term.value).to_string();
+        let is_name = printer.schema().is_some_and(|it| it.to_json().contains(&name));
+        if is_name || term.value.parse::<bool>().is_ok() {
+            term.encodings.clear();
+        }
+        let mut reader = self.source.open()?;
+        if let Some(since) = self.args.since {
+            // The search reports any damage at which this stops.
+            let _ = reader.go_to(Target::Time(since));
+        }
+        let from = reader.before().sequence.next();
+
+        let mut attempts = Vec::new();
+        // The order 100 matters more than an earlier quantity of 100.
+        if what.trim_start_matches('=').parse::<u128>().is_ok() {
+            attempts.push(term.as_id());
+        }
+        attempts.push(term.clone());
+        // The equals sign may be a part of an id.
+        if what.find('=') > Some(0) {
+            attempts.push(Term::parse(&format!("={what}"), sender));
+        }
+        // The value may be encoded neither as text nor as an integer.
+        if !term.encodings.is_empty() {
+            term.encodings.clear();
+            attempts.push(term);
+        }
+        for term in attempts {
+            self.story = Story::new(printer, vec![term]);
+            if let Some(command) = self.search(from.0)? {
+                return Ok(Ok(self.assigner(&command, from).unwrap_or(command.header.sequence())));
+            }
+            // Another search would report the same damage again.
+            if self.code != EXIT_DONE {
+                return Ok(Err(self.absent(what, from, None)));
+            }
+        }
+        self.find_in_output(what, from)
+    }
+
+    /// The entry since the last snapshot whose result has assigned the id that `command` uses.
+    /// The trace's own replay will report any error.
+    fn assigner(&self, command: &Command, from: Sequence) -> Option<Sequence> {
+        let Story { printer, terms, .. } = &self.story;
+        let mut values =
+            command.parts.iter().map(|bytes| printer.value(MessageKind::Command, bytes));
+        let field = values.find_map(|value| terms[0].assignable_field(&value))?;
+        let term = Term::parse(&format!("{field}={}", terms[0].value), self.args.sender.as_deref());
+        let story = Story::new(printer, vec![term]);
+        let end = command.header.sequence();
+        let mut replay = self.open_replay(Some(end)).ok()?;
+        replay.approach(from).ok()?;
+        while replay.next_entry() < end {
+            let applied = replay.step().ok()??;
+            if story.is_in_reply(&applied.entry)
+                || (field == ORDER_ID && story.is_in_output(&applied))
+            {
+                return Some(applied.entry.sequence);
+            }
+        }
+        None
+    }
+
+    fn find_in_output(
+        &mut self,
+        what: &str,
+        from: Sequence,
+    ) -> io::Result<Result<Sequence, Failure>> {
+        let Ok(mut replay) = self.open_replay(Some(from)).or_else(|_| self.open_replay(None))
+        else {
+            return Ok(Err(self.absent(what, from, None)));
+        };
+        complain(&"the value is not in a command; searching the replies and messages");
+        self.story.terms = vec![Term::parse(what, self.args.sender.as_deref())];
+        replay.approach(from)?;
+        let first = replay.next_entry();
+        while let Some(applied) = replay.step()?
+            && self.args.until.is_none_or(|until| applied.entry.time < until)
+        {
+            let sender = applied.entry.identity.as_ref().map(IdentityName::as_str);
+            if self.story.terms[0].admits(sender) && self.story.is_in_output(&applied) {
+                return Ok(Ok(applied.entry.sequence));
+            }
+        }
+        Ok(Err(self.absent(what, from, Some(first))))
+    }
+
+    fn absent(&self, what: &str, from: Sequence, replayed_from: Option<Sequence>) -> Failure {
+        let printer = self.story.printer;
+        let sender = self.args.sender.as_ref().map(|name| format!(" of {}", escape::quoted(name)));
+        let end = self.reached.map(|(last, time)| {
+            format!("; the search ended with entry {last} at {}", render::time_text(time))
+        });
+        let sender = sender.unwrap_or_default();
+        let end = end.unwrap_or_default();
+        let text =
+            format!("no command{sender} from entry {from} on has {}{end}", escape::quoted(what));
+        let failure = Failure::new(self.code.max(EXIT_FINDINGS), text);
+        match replayed_from {
+Some(first) => failure.hint(format_args!("nor has a reply or message from entry {first} on; quarantine/ and .set-aside-N/ were not searched")),
+None if printer.decodes() || printer.built_in().is_some() => failure.hint("replies, messages, quarantine/ and .set-aside-N/ were not searched"),
+None => failure.hint("this log has no schema, so only text was searched; use the service's own program"),
+}
+    }
+}
