@@ -45,12 +45,13 @@ impl Cursor {
             }
             self.loan = loan.next;
         }
-        let chunk_bytes = pool.chunk_bytes();
+        let mut chunk_bytes = pool.bytes_from(self.chunk);
         let mut offset = self.at.since(self.chunk_at) as usize;
         while offset >= chunk_bytes {
-            self.chunk = pool.links[self.chunk as usize];
+            self.chunk = pool.after(self.chunk);
             self.chunk_at = self.chunk_at.plus(chunk_bytes as u64);
             offset -= chunk_bytes;
+            chunk_bytes = pool.bytes_from(self.chunk);
         }
         self.pass(pool.part(self.chunk, offset, length.min(chunk_bytes - offset)))
     }

@@ -1,6 +1,9 @@
 //! The memory pool that all client channels share: fixed-size chunks, linked into chains
 //! through a separate array.
 //!
+//! A busy channel gets *large chunks*: runs of adjacent chunks that are taken, read and freed as one.
+//! They count against the limits as the chunks that they consist of.
+//!
 //! # Invariants
 //!
 //! These keep ten thousand channels within one memory bound, and keep any one from blocking the rest.
@@ -20,6 +23,12 @@ use quorate_base::types::Position;
 
 /// No chunk.
 const NONE: u32 = u32::MAX;
+/// The chunks in a large one, which then has 64 KiB by default.
+const LARGE: usize = 32;
+/// A chain that needs this many chunks belongs to a busy channel.
+const BUSY: usize = 8;
+/// Large chunks are never split again. So they have memory of their own: the pool's, divided by this.
+const LARGE_SHARE: usize = 16;
 
 /// The pool refused an allocation.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -30,12 +39,21 @@ pub struct PoolEmpty;
 pub struct Pool {
     memory: Room,
     /// For each chunk, the next one in its chain or in the free list.
-    pub(super) links: Box<[u32]>,
+    links: Box<[u32]>,
+    /// For each part of a large chunk, the parts from it to the end. It is 0 for an ordinary chunk.
+    parts_left: Box<[u8]>,
     pub(super) loans: Loans,
     chunk_bytes: usize,
     /// The base-2 logarithm of `chunk_bytes`.
     chunk_shift: u32,
     free: u32,
+    /// The last part of a free large chunk. Its link leads to that of the next.
+    free_large: u32,
+    /// Chunks from here on were never used.
+    untouched: u32,
+    /// How many more large chunks may be made from those.
+    unmade_large: usize,
+    chunk_count: usize,
     free_count: usize,
     /// Chunks kept for the channel that holds the permit.
     reserve: usize,
@@ -60,16 +78,21 @@ impl Pool {
         // Two extra chunks, because a message may start and end in the middle of one.
         let reserve = LANE_MESSAGE_BYTES_MAX / chunk_bytes + 2;
         let count = (bytes / chunk_bytes).max(2 * reserve);
-        assert!(count < NONE as usize);
-        let mut links: Box<[u32]> = (1..=count as u32).collect();
-        links[count - 1] = NONE;
+        let unmade_large = count / LARGE_SHARE / LARGE;
+        let all = count + unmade_large * LARGE;
+        assert!(all < NONE as usize);
         Self {
-            memory: Room::new(count * chunk_bytes),
-            links,
+            memory: Room::new(all * chunk_bytes),
+            links: vec![0; all].into(),
+            parts_left: vec![0; all].into(),
             loans: Loans::new(count),
             chunk_bytes,
             chunk_shift: chunk_bytes.trailing_zeros(),
-            free: 0,
+            free: NONE,
+            free_large: NONE,
+            untouched: 0,
+            unmade_large,
+            chunk_count: count,
             free_count: count,
             reserve,
             permit: None,
@@ -82,7 +105,7 @@ impl Pool {
     }
     #[must_use]
     pub fn chunk_count(&self) -> usize {
-        self.links.len()
+        self.chunk_count
     }
     #[must_use]
     #[inline]
@@ -93,7 +116,7 @@ impl Pool {
     /// Whether at least half of the chunks are free.
     #[inline]
     pub(super) fn is_roomy(&self) -> bool {
-        self.free_count >= self.links.len() / 2
+        self.free_count >= self.chunk_count / 2
     }
 
     /// Whether a chain that holds `held` chunks may have `more`.
@@ -103,18 +126,66 @@ impl Pool {
         more <= free && held + more <= share.max(1)
     }
     fn take(&mut self) -> u32 {
-        let chunk = self.free;
-        assert!(chunk != NONE, "the caller asked whether there is one");
-        self.free = self.links[chunk as usize];
-        self.links[chunk as usize] = NONE;
+        let mut chunk = self.free;
+        match self.links.get(chunk as usize) {
+            Some(next) => self.free = *next,
+            None => chunk = self.make(1),
+        }
         self.free_count -= 1;
-        self.part_mut(chunk, 0, self.chunk_bytes); // initialises the chunk, so that it can be read
         chunk
     }
-    fn give_back(&mut self, chunk: u32) {
-        self.links[chunk as usize] = self.free;
-        self.free = chunk;
-        self.free_count += 1;
+    /// Takes a large chunk for a chain that holds `held` chunks and needs `more`, if the pool can spare
+    /// one. Returns its first part.
+    #[inline(never)]
+    fn take_large(&mut self, held: usize, more: usize) -> Option<u32> {
+        if !self.is_roomy() || !self.allows(held, more + LARGE) {
+            return None;
+        }
+        let first = if let Some(next) = self.links.get(self.free_large as usize) {
+            core::mem::replace(&mut self.free_large, *next) + 1 - LARGE as u32
+        } else {
+            self.unmade_large = self.unmade_large.checked_sub(1)?;
+            let first = self.make(LARGE);
+            for (chunk, left) in (first..).zip((1..=LARGE as u8).rev()) {
+                self.parts_left[chunk as usize] = left;
+            }
+            first
+        };
+        self.free_count -= LARGE;
+        Some(first)
+    }
+    /// Initialises `count` adjacent chunks, so that they can be read. Returns the first.
+    #[cold]
+    fn make(&mut self, count: usize) -> u32 {
+        let first = self.untouched;
+        self.untouched += count as u32;
+        self.part_mut(first, 0, count * self.chunk_bytes);
+        first
+    }
+    /// How many adjacent chunks from this one on belong together.
+    #[inline(always)]
+    fn width(&self, chunk: u32) -> usize {
+        usize::from(self.parts_left[chunk as usize].max(1))
+    }
+    /// The bytes of those chunks.
+    #[inline(always)]
+    pub(super) fn bytes_from(&self, chunk: u32) -> usize {
+        self.width(chunk).wrapping_shl(self.chunk_shift)
+    }
+    /// The chunk that follows them in their chain.
+    #[inline(always)]
+    pub(super) fn after(&self, chunk: u32) -> u32 {
+        self.links[(chunk as usize).wrapping_add(self.width(chunk)).wrapping_sub(1)]
+    }
+    /// Frees an ordinary or a large chunk. Returns the next one of its chain, and its own width.
+    #[inline(always)]
+    fn give_back(&mut self, chunk: u32) -> (u32, usize) {
+        let width = self.width(chunk);
+        let last = chunk.wrapping_add(width as u32).wrapping_sub(1);
+        let list = if width == 1 { &mut self.free } else { &mut self.free_large };
+        let older = core::mem::replace(list, last);
+        self.free_count += width;
+        (core::mem::replace(&mut self.links[last as usize], older), width)
     }
     /// `length` bytes of a chunk from `offset`. The caller keeps the range inside the chunk.
     #[inline(always)]
@@ -128,7 +199,7 @@ impl Pool {
     }
     #[inline(always)]
     fn start(&self, chunk: u32, offset: usize) -> usize {
-        (chunk as usize).wrapping_shl(self.chunk_shift) | offset
+        (chunk as usize).wrapping_shl(self.chunk_shift).wrapping_add(offset)
     }
     /// Releases the reserve for other channels, if `channel` holds the permit.
     #[inline]
@@ -188,16 +259,23 @@ impl Chain {
             }
             pool.permit = Some(channel);
         }
-        for _ in 0..more {
-            let chunk = pool.take();
+        let needed = self.count + more;
+        while self.count < needed {
+            let large = if needed >= BUSY {
+                pool.take_large(self.count, needed - self.count)
+            } else {
+                None
+            };
+            let width = if large.is_some() { LARGE } else { 1 };
+            let chunk = large.unwrap_or_else(|| pool.take());
             if self.count == 0 {
                 self.first = chunk;
                 self.recent = (0, chunk);
             } else {
                 pool.links[self.last as usize] = chunk;
             }
-            self.last = chunk;
-            self.count += 1;
+            self.last = chunk + (width as u32 - 1);
+            self.count += width;
         }
         Ok(())
     }
@@ -207,7 +285,7 @@ impl Chain {
         let mut at = at;
         while !bytes.is_empty() {
             let (chunk, offset) = self.find(pool, at);
-            let room = pool.chunk_bytes - offset;
+            let room = pool.bytes_from(chunk) - offset;
             let (now, rest) = bytes.split_at(room.min(bytes.len()));
             pool.part_mut(chunk, offset, now.len()).copy_from_slice(now);
             at = at.plus(now.len() as u64);
@@ -245,7 +323,7 @@ impl Chain {
         length: usize,
     ) -> Option<&'p mut [u8]> {
         let (_, chunk, offset) = self.locate(pool, at);
-        if length > pool.chunk_bytes.wrapping_sub(offset) {
+        if length > pool.bytes_from(chunk).wrapping_sub(offset) {
             return None;
         }
         Some(pool.part_mut(chunk, offset, length))
@@ -267,15 +345,13 @@ impl Chain {
     /// Frees the chunks that are entirely below `position`.
     pub(crate) fn release(&mut self, pool: &mut Pool, position: Position) {
         while pool.loans.end_first(&mut self.borrowed, position).is_some() {}
-        let chunk_bytes = pool.chunk_bytes as u64;
-        while self.count > 0 && self.base.plus(chunk_bytes) <= position {
-            let chunk = self.first;
-            self.first = pool.links[chunk as usize];
-            pool.give_back(chunk);
-            self.base = self.base.plus(chunk_bytes);
-            self.count -= 1;
+        while self.count > 0 && self.base.plus(pool.bytes_from(self.first) as u64) <= position {
+            let (next, width) = pool.give_back(self.first);
+            self.first = next;
+            self.base = self.base.plus((width * pool.chunk_bytes) as u64);
+            self.count -= width;
             self.recent = match self.recent {
-                (index, recent) if index > 0 => (index - 1, recent),
+                (index, recent) if index >= width => (index - width, recent),
                 _ => (0, self.first),
             };
         }
@@ -288,10 +364,9 @@ impl Chain {
     pub(crate) fn clear(&mut self, pool: &mut Pool, start: Position) {
         while pool.loans.end_first(&mut self.borrowed, Position(u64::MAX)).is_some() {}
         while self.count > 0 {
-            let next = pool.links[self.first as usize];
-            pool.give_back(self.first);
+            let (next, width) = pool.give_back(self.first);
             self.first = next;
-            self.count -= 1;
+            self.count -= width;
         }
         *self = Self::new(start);
     }
@@ -313,8 +388,12 @@ impl Chain {
     }
     fn walk(&self, pool: &Pool, index: usize) -> u32 {
         assert!(index < self.count, "the chain has no chunk {index}");
-        let (at, chunk) = if index < self.recent.0 { (0, self.first) } else { self.recent };
-        (at..index).fold(chunk, |chunk, _| pool.links[chunk as usize])
+        let (mut at, mut chunk) = if index < self.recent.0 { (0, self.first) } else { self.recent };
+        while at + pool.width(chunk) <= index {
+            at += pool.width(chunk);
+            chunk = pool.after(chunk);
+        }
+        chunk + (index - at) as u32
     }
 }
 
@@ -362,6 +441,25 @@ mod tests {
         chains[0].clear(&mut pool, Position(0));
         pool.return_permit(0);
         assert_eq!(chains[1].cover(&mut pool, end, Claim::Front(1)), Ok(()));
+    }
+
+    #[test]
+    fn only_busy_channels_get_large_chunks_and_small_ones_serve_when_those_run_out() {
+        let mut pool = pool();
+        for _ in 0..2 {
+            let mut chains = vec![Chain::new(Position(0)); 10];
+            let mut pieces = Vec::new();
+            for chain in &mut chains {
+                let end = Position(if pieces.is_empty() { 4096 } else { 65_536 });
+                chain.cover(&mut pool, end, Claim::Ordinary).unwrap();
+                pieces.push(chain.parts(&pool, &Lent::NONE, Position(0), end).count());
+            }
+            assert_eq!(pieces, [2, 1, 1, 1, 1, 1, 1, 1, 1, 32]);
+            for chain in &mut chains {
+                chain.clear(&mut pool, Position(0));
+            }
+            assert_eq!(pool.free_count(), pool.chunk_count());
+        }
     }
 
     proptest! {
