@@ -122,7 +122,9 @@ impl Shares {
         let Queue { capacity, waiting, .. } = self.queue;
         let free = capacity - waiting;
         // Very many senders can use up all shares. One that may emit then waits for the next places.
-        let is_full = self.entries_in(free) == 0 && free < capacity / 8 && !self.is_stalled;
+        // A burst near half of the queue does not count: one sender would then make all others wait.
+        let is_short = free < capacity / 8 || self.entries_in(capacity / 8 * 3) > 0;
+        let is_full = self.entries_in(free) == 0 && is_short && !self.is_stalled;
         let share = (free.saturating_sub(capacity / 4) / LARGE_SHARES).max(free / SHARES);
         let share = if is_full && !sender.is_quiet { 0 } else { share.max(1) };
         if sender.events >= share {
@@ -174,7 +176,7 @@ mod tests {
 
     #[test]
     fn senders_that_arrive_one_by_one_never_overflow_the_queue() {
-        for burst in [1, 7, 1024] {
+        for burst in [1, 7, 1024, 12_000, 24_000] {
             let mut waiting = CAPACITY / 2;
             for _ in 0..10_000 {
                 waiting += burst * shares(waiting, burst).shared_entries(NEW, 0);
