@@ -112,7 +112,8 @@ impl Schedule {
     }
 
     pub(super) fn end(&mut self, job: Job, end: End) {
-        let (id, key) = (job.lane, job.identity());
+        let id = job.lane;
+        let key = job.identity();
         let lane = self.lanes.entry(id).or_default();
         lane.is_busy = false;
         match end {

@@ -304,6 +304,8 @@ fn event_handler_does_not_run_in_a_drill() {
         .feed("send --timeout 40 --client drill/client.toml", r#"{"Request":{"id":2,"amount":5}}"#);
     wait("the next event is recorded", || recorded("2 [2,5]\n"));
     assert_eq!(drill.feed("query --client drill/client.toml", "1\n2\n"), "null\nnull\n");
+    drill.ok(r#"calls answer 2 {"Decide":{"id":2,"granted":true}} --config drill/node-0.toml"#);
+    assert_eq!(drill.feed("query --client drill/client.toml", "1\n2\n"), "null\ntrue\n");
 }
 
 #[test]

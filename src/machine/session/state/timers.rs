@@ -67,7 +67,8 @@ impl<S: Service> State<S> {
         let Ok((fired, _)) = TimerFired::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
-        let (id, schedule) = (fired.id.get(), fired.schedule.get());
+        let id = fired.id.get();
+        let schedule = fired.schedule.get();
         let effects = self.effects.get_mut();
         let holds = effects.timers.pending(id).is_some_and(|timer| {
             let early = self.mutants.has(Mutant::FireEarly);
