@@ -231,9 +231,15 @@ impl Arena {
         self.limit - self.free
     }
     /// Keeps the reply to `command` that the service has written in the ring, and sets and returns its digest.
-    /// `descriptor` is the number of `kept`.
+    /// `descriptor` is the number of `kept`. The bytes of long replies through `omitted` are not kept.
     #[inline(always)]
-    pub(super) fn keep_written(&mut self, kept: &mut Kept, descriptor: u32, command: u64) -> u64 {
+    pub(super) fn keep_written(
+        &mut self,
+        kept: &mut Kept,
+        descriptor: u32,
+        command: u64,
+        omitted: u64,
+    ) -> u64 {
         if self.level >= LEVEL_4
             && kept.is_short()
             && let Some(front) = self.ring.written().first_chunk()
@@ -243,12 +249,12 @@ impl Arena {
             kept.short = *front;
             digest
         } else {
-            self.keep_any(kept, descriptor, command);
+            self.keep_any(kept, descriptor, command, omitted);
             kept.digest
         }
     }
     #[inline(never)]
-    fn keep_any(&mut self, kept: &mut Kept, descriptor: u32, command: u64) {
+    fn keep_any(&mut self, kept: &mut Kept, descriptor: u32, command: u64, omitted: u64) {
         let length = kept.length as usize;
         if kept.is_short() {
             kept.short.copy_from_slice(&self.ring.written()[..SHORT_BYTES]);
@@ -256,6 +262,10 @@ impl Arena {
         kept.digest = self.digest(kept, command, &self.ring.written()[..length]);
         if !kept.is_short() {
             self.long_replies = self.long_replies.wrapping_add(1);
+            if command <= omitted {
+                kept.first = IN_RING | self.ring.omit();
+                return;
+            }
             match self.ring.keep(descriptor, kept.length, kept.answer) {
                 Some(offset) => kept.first = IN_RING | offset,
                 None => kept.store_in(&mut self.store, &self.ring.written()[..length]),

@@ -94,6 +94,13 @@ impl ReplyRing {
         self.head = end;
         Some(at as u32)
     }
+    /// Lets the next reply overwrite the long one that has just been written. Returns an offset for it
+    /// at which no kept reply starts, because that would end beyond the lap.
+    pub(super) fn omit(&mut self) -> u32 {
+        self.last_long = self.head;
+        ((self.owners.len() - 1) * SHORT_BYTES) as u32
+    }
+
     /// Forgets the reply at `offset`. Its bytes stay until their step is reused.
     #[inline(always)]
     pub(super) fn release(&mut self, offset: usize) {

@@ -132,6 +132,8 @@ struct Slot {
     digests_after: u64,
     /// No reply after this command is stored in chunks: local, not replicated.
     long_through: u64,
+    /// See [`Sessions::omit_replies`]: local, not replicated.
+    omitted_through: u64,
     /// Its index among the slots.
     index: u32,
     /// The page of its next reply. The page table has it too, but with many sessions that is
@@ -475,6 +477,7 @@ impl Slot {
         order: Order::Loose,
         digests_after: 0,
         long_through: 0,
+        omitted_through: 0,
         index: 0,
         next_page: NONE,
         chunks: 0,

@@ -11,6 +11,7 @@
 //! * A new snapshot is verified and restored before it is reported, and before older ones are deleted.
 //! * An old snapshot stays while it is needed to rebuild outputs that are not stored.
 
+mod confirmations;
 mod first_state;
 mod output_rebuild;
 #[cfg(test)]
@@ -21,6 +22,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use self::confirmations::Confirmations;
 use self::first_state::{FirstState, Pace};
 use self::output_rebuild::Rebuilds;
 use super::progress::{Counted, Progress, Restore};
@@ -111,6 +113,8 @@ pub struct Snapshotter<D, S> {
     lost: bool,
     /// Old snapshots are still to be deleted. They keep the log from being trimmed.
     has_old: bool,
+    /// A replay that omitted replies has failed, so the next one starts at once and stores them all.
+    repeats: bool,
     not_before: Nanos,
     work: Option<Work<S>>,
     events: VecDeque<SnapshotEvent>,
@@ -131,6 +135,7 @@ struct Work<S> {
     from: Position,
     at: Place,
     goal: Position,
+    confirmations: Confirmations,
 }
 
 impl<D: Disk, S: Service> Snapshotter<D, S> {
@@ -160,6 +165,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             answers: 0,
             lost: false,
             has_old: false,
+            repeats: false,
             not_before,
             work: None,
             events,
@@ -201,7 +207,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
 
     /// Whether a snapshot is in progress.
     pub const fn is_at_work(&self) -> bool {
-        self.work.is_some()
+        self.work.is_some() || self.repeats
     }
 
     /// Whether there is a request on which work has not begun.
@@ -292,7 +298,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let interval = self.settings.interval_bytes;
         let due = interval > 0 && goal.0 >= self.newest.0.saturating_add(interval);
         let lost = self.lost && goal > self.newest;
-        if now < self.not_before || !(due || lost || self.asked > self.answers) {
+        let repeats = core::mem::take(&mut self.repeats);
+        if now < self.not_before || !(due || lost || repeats || self.asked > self.answers) {
             return Ok(0);
         }
         self.answers = self.asked;
@@ -318,7 +325,13 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         }
         let at = stamp.as_ref().map_or_else(|| Place::genesis(self.settings.group), Place::of);
         self.prepare(&mut state);
-        self.work = Some(Work { state, from: at.before.position, at, goal });
+        let from = at.before.position;
+        let confirmations = if repeats {
+            Confirmations::default()
+        } else {
+            Confirmations::find(&self.log(), from, goal)
+        };
+        self.work = Some(Work { state, from, at, goal, confirmations });
         Ok(1)
     }
 
@@ -359,10 +372,17 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
                 self.work = Some(work);
                 return done;
             }
+            // A new feature level or limit computes digests from the stored bytes, so an omitted reply
+            // may be what made the results differ from the recorded ones.
+            self.repeats = !work.confirmations.is_empty();
             self.service = Some(work.state.into_service());
-            done
-        } else {
+            if self.repeats { Ok(1) } else { done }
+        } else if work.confirmations.came_true(work.state.sessions()) {
             self.finish(work, pace)
+        } else {
+            self.repeats = true;
+            self.service = Some(work.state.into_service());
+            Ok(1)
         };
         // Reset now to release memory. A failure recurs, and is reported, at the next snapshot.
         let _ = self.reset(pace);
@@ -372,6 +392,8 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     fn follow(&self, work: &mut Work<S>) -> io::Result<u64> {
         let from = work.at.before.position;
         let start = work.from;
+        let applied = work.state.sequence();
+        work.confirmations.tell(work.state.sessions_mut(), applied);
         let on_entry = |end: Position| self.progress.advance(end.since(start));
         let (watch, state) = (Watch::NOTHING.reporting(&on_entry), &mut work.state);
         let at = self.log().apply_watched(work.at, work.goal, STEP_BYTES, watch, state, |_, _| {});

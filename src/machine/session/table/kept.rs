@@ -142,6 +142,7 @@ pub(in crate::session) struct Recorder<'a> {
     /// The page that holds `places`.
     page: u32,
     arena: &'a mut Arena,
+    omitted_through: &'a u64,
     spare_chunks: usize,
     digests: u64,
 }
@@ -173,7 +174,8 @@ impl<'a> Recorder<'a> {
         length: usize,
     ) {
         let kept = self.describe(sequence, command_digest, answer, length);
-        let digest = self.arena.keep_written(kept, Pages::number(self.page, command.0), command.0);
+        let descriptor = Pages::number(self.page, command.0);
+        let digest = self.arena.keep_written(kept, descriptor, command.0, *self.omitted_through);
         self.digests = self.digests.wrapping_add(digest);
     }
     /// Keeps a copy of `bytes`, for which there is space, as the next reply.
@@ -286,6 +288,7 @@ impl OpenSession<'_> {
             places: page[..most].iter_mut(),
             page: slot.next_page,
             arena: &mut store.arena,
+            omitted_through: &slot.omitted_through,
             spare_chunks,
             digests: 0,
         };
@@ -340,6 +343,14 @@ impl Sessions {
         if self.store.arena.ring.lacks_room() {
             let reused = self.store.arena.advance_ring(&mut self.store.pages);
             reusing(self.reply_ring(), &reused);
+        }
+    }
+    /// Stores only the lengths and digests of a session's further long replies `through` a command. Until
+    /// the log has released them, they read as arbitrary bytes, and a snapshot is invalid.
+    #[doc(hidden)]
+    pub fn omit_replies(&mut self, session: SessionId, through: ClientSequence) {
+        if let Some(index) = self.by_id.get(session.0) {
+            self.slots[index as usize].omitted_through = through.0;
         }
     }
     /// Switches to the rules and digests of a feature level. `scratch` must hold the longest reply.

@@ -538,3 +538,28 @@ fn worker_takes_no_snapshot_that_contradicts_a_recorded_result() {
     assert!(matches!(run(&mut worker).as_slice(), [SnapshotEvent::Taken { .. }]));
     assert_eq!(worker.take_checkpoint().unwrap().position, world.rig.tail().position);
 }
+
+#[test]
+fn replay_omits_confirmed_replies_and_is_repeated_if_the_log_does_not_release_them() {
+    for is_out_of_turn in [false, true] {
+        let mut world = World::new();
+        world.snapshot();
+        world.fill_to(SEGMENT / 2);
+        world.commands += u64::from(is_out_of_turn);
+        world.fill_to(SEGMENT + SEGMENT / 2);
+        let mut worker = world.worker(0, 9);
+        worker.ask(1);
+        for _ in 0..2 {
+            worker.step(Nanos(0), &mut |_| Ok(()));
+        }
+        let ring = worker.work.as_ref().unwrap().state.sessions().reply_ring();
+        if is_out_of_turn {
+            assert!(ring[1024..].iter().all(|byte| *byte == 0), "all replies used one place");
+        }
+        let events = run(&mut worker);
+        assert!(matches!(events[..], [SnapshotEvent::Taken { answers: 1, .. }]), "{events:?}");
+        let (state, replayed) = world.start();
+        assert_eq!(refused(&replayed), []);
+        assert_eq!(state.state_hash(), world.hash_of_the_log());
+    }
+}
