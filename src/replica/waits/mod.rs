@@ -49,15 +49,19 @@ impl Stall {
         self.to.since(self.from)
     }
 
-    fn of_cycle(cycle: &LastCycle, run_queue_ns: u64) -> Self {
+    fn of_cycle(cycle: &LastCycle, entries: u64, run_queue_ns: u64) -> Self {
         let ns = cycle.ended.since(cycle.began);
         let Step { first, last, ns: step_ns } = cycle.slowest;
         let service_ns = step_ns.max(cycle.slowest_query_ns);
         // A slow request that shares its CPU is still the cause, unlike a quick one that was preempted.
         let is_slow = service_ns.saturating_sub(run_queue_ns) >= STALL_NS.max(ns / 8);
+        // Many quick entries can fill a cycle too.
+        let is_busy =
+            entries > 1 && step_ns.saturating_mul(entries) >= ns / 2 && run_queue_ns < ns / 2;
         let cause = match (is_slow, service_ns == step_ns) {
             (true, true) => Cause::Command,
             (true, false) => Cause::Query,
+            (false, _) if is_busy => Cause::Backlog,
             (false, _) => Cause::Cpu,
         };
         Self { cause, from: cycle.began, to: cycle.ended, entries: [first.0, last.0] }
@@ -181,7 +185,9 @@ impl Waits {
         let Window { opening, cycle, progress } = window;
         self.opening = *opening;
         self.forget_unseen();
-        let unread = self.note_stalls(cycle, run_queue_ns);
+        let entries =
+            progress.map_or(0, |it| it.applied_sequence.saturating_sub(cycle.applied_before));
+        let unread = self.note_stalls(cycle, entries, run_queue_ns);
         if self.seen.is_some_and(|seen| progress.is_none_or(|now| now.term != seen.term)) {
             self.abandon(cycle.ended, report);
         }
@@ -207,7 +213,7 @@ impl Waits {
     }
 
     /// Returns the stall that has kept the core from reading commands until this window. It may be empty.
-    fn note_stalls(&mut self, cycle: &LastCycle, run_queue_ns: u64) -> Stall {
+    fn note_stalls(&mut self, cycle: &LastCycle, entries: u64, run_queue_ns: u64) -> Stall {
         let cycle_ns = cycle.ended.since(cycle.began);
         let late_ns = self
             .opening
@@ -229,7 +235,7 @@ impl Waits {
             }
         }
         if cycle_ns >= STALL_NS {
-            self.recent.add(Stall::of_cycle(cycle, run_queue_ns - queued_ns));
+            self.recent.add(Stall::of_cycle(cycle, entries, run_queue_ns - queued_ns));
         }
         unread
     }

@@ -180,3 +180,10 @@ fn lost_windows_are_counted_and_invent_no_wait() {
     leader.quick([2; 3], MS);
     assert_eq!((leader.found(), leader.waits.missed), (vec![], 1));
 }
+
+#[test]
+fn cycle_that_is_full_of_quick_entries_is_a_backlog() {
+    let mut leader = Leader::new();
+    leader.cycle([30; 3], 9 * MS, MS, applying(7, MS / 3, MS));
+    assert_eq!(leader.found(), [(1, Cause::Backlog, 9)]);
+}

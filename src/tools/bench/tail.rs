@@ -74,8 +74,11 @@ impl Sample {
         let longest = of(cause.unwrap_or_default()).max_by_key(|it| covered_ns([shared(it)]));
         let explained_ns = covered_ns(near.iter().copied().map(shared));
         // A generator that shares its CPU pauses often, but that matters only while no node waits.
-        let rival_ns =
-            if self.cause == GENERATOR { self.explained_ns / 4 * 3 } else { self.explained_ns };
+        let rival_ns = if self.cause == GENERATOR {
+            (self.explained_ns / 4 * 3).min(self.latency_ns / 2)
+        } else {
+            self.explained_ns
+        };
         if let Some(record) = longest.filter(|_| explained_ns > rival_ns.max(self.latency_ns / 3)) {
             self.explained_ns = explained_ns;
             self.cause = record.batch.cause().name().into();
@@ -200,6 +203,7 @@ mod tests {
             (21, 5, 21, "disk"),
             (21, 4, 0, "elsewhere"),
             (90, 5, 0, "elsewhere"),
+            (30, 5, 30, "disk"),
             (50, 5, 45, "generator"),
         ] {
             let mut sample = Sample::new(100 * MS, latency * MS, Some(entry), paused * MS);

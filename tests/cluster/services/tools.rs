@@ -63,8 +63,12 @@ fn rejection_is_traced_and_printed_wherever_the_log_is() {
         live.contains("replayed") && !live.contains("from=1\n"),
         "it uses the snapshot: {live}"
     );
-    shows(&["reply=8445", "timer 1 fires", "call or event"], || {
+    let hold = shows(&["reply=8445", "timer 1 fires", "call or event"], || {
         ledger("trace --hurry group/node-0 Hold")
+    });
+    let timer = first_entry(hold.split_once("later entry").unwrap().1);
+    shows(&["timer 1 fires", "call or event"], || {
+        ledger(&format!("trace --hurry group/node-0 {timer}"))
     });
     shows(&["no command from entry 1 on"], || ledger("trace --hurry group/node-0 to=4242"));
 
@@ -220,6 +224,10 @@ fn restore_hides_undone_waits_and_its_copy_is_not_replayed_to_the_origin() {
     TICKETS.ok(&copy, 0, &["restore", "--from", backup, "--as-new-cluster", "--yes"], "");
     let replay = format!("drive --config group/node-0.toml --replay {}", copy.data(0).display());
     shows(&["a second time", "--sequence"], || run(&group, &replay));
+
+    let ledger = LEDGER.start(1, &[]);
+    let replay = format!("drive --config {} --replay backup", ledger.nodes[0].file.display());
+    shows(&["tickets", "but the cluster runs"], || printed(LEDGER.command(), &group, &replay));
 
     group.stop(0);
     TICKETS.ok(&group, 0, &["recover", "--from", backup, "--to-entry", entries[0], "--yes"], "");

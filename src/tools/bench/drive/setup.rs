@@ -24,7 +24,7 @@ use crate::bench::output::since_epoch;
 use crate::codec::Codec;
 use crate::failure::Failure;
 use crate::leader_schema::{check_leader, of_leader, service_of_leader};
-use crate::log::schema::Recorded;
+use crate::log::printer::Printer;
 use crate::program::{NAME, OWN_CODEC};
 
 /// The default counter starts at the time in microseconds, modulo this. It then fits an OUCH token.
@@ -176,10 +176,11 @@ fn replay(
         )));
     }
     let codec = ask_codec(config, stop)?;
-    if let Some((recorded, target)) = Recorded::find(path).zip(codec.schema())
-        && recorded.first().service != target.service
+    if let Some(recorded) =
+        Printer::of(path).service.filter(|name| !codec.is_assumed() && name != codec.name())
     {
-        let [from, to] = [&recorded.first().service, &target.service].map(escape::quoted);
+        let from = escape::quoted(&recorded);
+        let to = escape::quoted(codec.name());
         return Err(Failure::usage(format!(
             "the log is of the service {from}, but the cluster runs {to}"
         )));

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use zerocopy::FromBytes;
 
 use quorate_base::frame::identities::SessionCredential;
-use quorate_base::frame::payload::{CommandPrefix, SessionOpen, TermStart};
+use quorate_base::frame::payload::{CommandPrefix, SessionOpen, TermStart, call_result};
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::types::{Position, Sequence, Timestamp};
 use quorate_io::disk::read_only::BesideDisk;
@@ -114,6 +114,16 @@ pub(super) fn by_sequence(
 ) -> Result<Option<Command>, ReadFailure> {
     let found = entry(reader, Target::Sequence(Sequence(sequence)))?;
     Ok(found.filter(|found| found.header.sequence().0 == sequence).and_then(|found| of(&found)))
+}
+
+/// Whether the entry is a command, a timer or the result of a call.
+pub(super) fn is_for_service(reader: &mut LogReader, sequence: Sequence) -> bool {
+    let Ok(Some(found)) = entry(reader, Target::Sequence(sequence)) else { return false };
+    found.header.sequence() == sequence
+        && match found.header.kind() {
+            Some(Kind::EventCursor) => call_result(found.payload).is_some(),
+            kind => matches!(kind, Some(Kind::Command | Kind::CommandBatch | Kind::Timer)),
+        }
 }
 
 /// The name of a session's client and whether it is an identity, if the log still has the session's start.

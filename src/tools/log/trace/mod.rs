@@ -66,7 +66,8 @@ Examples:
 pub struct Args {
     #[command(flatten)]
     source: Source,
-    /// A value, such as an order's id; FIELD=VALUE; or the number of an entry. In `quorate-log`, a value of digits needs a leading =
+    /// A value, such as an order's id; FIELD=VALUE; or the number of an entry.
+    /// In `quorate-log`, a value of digits needs a leading =
     #[arg(index = 2, conflicts_with = "session")]
     what: Option<String>,
     /// Read a number only as that of an entry, which saves the search
@@ -180,6 +181,7 @@ impl Tracer<'_> {
         let found = match (self.args.session.zip(self.args.client_sequence), number(what)) {
             (Some((session, number)), _) => entry::by_session(self.reader, session, number),
             (None, Some(sequence)) if may_be_value => return self.trace_number(what, sequence),
+            (None, Some(sequence)) if self.args.entry => return self.show_from(Sequence(sequence)),
             (None, Some(sequence)) => entry::by_sequence(self.reader, sequence),
             (None, None) if self.args.entry => {
                 return Err(Failure::usage("--entry needs a number").into());
@@ -190,7 +192,7 @@ impl Tracer<'_> {
             }
         };
         let is_found = matches!(found, Ok(Some(_)));
-        if !what.is_empty() && !self.args.entry && (!is_found || self.story.printer.decodes()) {
+        if !what.is_empty() && (!is_found || self.story.printer.decodes()) {
             complain(&format_args!(
                 "{what} is read as the number of an entry; for an order's id, pass ={what}"
             ));
@@ -204,17 +206,18 @@ impl Tracer<'_> {
     fn trace_number(&mut self, what: &str, sequence: u64) -> io::Result<()> {
         let heading = |kind: &str| Event::new("read as", json!({ kind: what }));
         // The search for the value reports any damage.
-        let command = entry::by_sequence(self.reader, sequence).ok().flatten();
-        let command = command.filter(|_| !what.starts_with('0') && self.args.sender.is_none());
-        if let Some(command) = &command {
+        let is_entry = !what.starts_with('0')
+            && self.args.sender.is_none()
+            && entry::is_for_service(self.reader, Sequence(sequence));
+        if is_entry {
             self.print([heading("entry")])?;
-            self.show(command)?;
+            self.show_from(Sequence(sequence))?;
         }
         let first = match self.find_value(what)? {
-            Err(_) if command.is_some() => return Ok(()),
+            Err(_) if is_entry => return Ok(()),
             found => found?,
         };
-        if command.is_some() {
+        if is_entry {
             if !self.source.json {
                 writeln!(self.out)?;
             }
@@ -228,10 +231,22 @@ impl Tracer<'_> {
         if let Some(command) = command.map_err(|error| gone(self.reader, &error))? {
             return self.show(&command);
         }
-        // It is a timer or the result of a call, which only a replay can describe.
-        let mut replay = self.open_replay(Some(first)).map_err(Failure::failed)?;
+        if !entry::is_for_service(self.reader, first) && self.story.terms.is_empty() {
+            return Err(
+                Failure::finding("no such command, timer or result of a call in this log").into()
+            );
+        }
+        // Only a replay can describe any other entry.
+        let mut replay = match self.open_replay(Some(first)) {
+            Ok(replay) => replay,
+            Err(why) => return self.print([no_result(&why.to_string())]),
+        };
         replay.approach(first)?;
-        let events = self.next_replayed(&mut replay)?;
+        let Some(applied) = replay.step()? else {
+            return self.print([no_result("the entry is not known to be committed")]);
+        };
+        self.story.started.extend(applied.finishes);
+        let events = self.story.later(&applied, |_| None);
         self.print(events)?;
         self.show_later(first.0, Some(replay))
     }

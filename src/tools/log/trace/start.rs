@@ -9,6 +9,7 @@ use quorate_base::text::escape;
 use quorate_base::types::Sequence;
 use quorate_io::log_reader::Target;
 use quorate_machine::service::{IdentityName, MessageKind};
+use quorate_machine::typed::Schema;
 use quorate_runtime::terminal::complain;
 
 use super::Tracer;
@@ -72,6 +73,12 @@ impl Tracer<'_> {
         let mut values =
             command.parts.iter().map(|bytes| printer.value(MessageKind::Command, bytes));
         let field = values.find_map(|value| terms[0].assignable_field(&value))?;
+        // The schema usually saves this second replay.
+        if field != ORDER_ID
+            && printer.schema().is_some_and(|schema| !reply_may_have(schema, &field))
+        {
+            return None;
+        }
         let term = Term::parse(&format!("{field}={}", terms[0].value), self.args.sender.as_deref());
         let story = Story::new(printer, vec![term]);
         let end = command.header.sequence();
@@ -124,9 +131,26 @@ impl Tracer<'_> {
             format!("no command{sender} from entry {from} on has {}{end}", escape::quoted(what));
         let failure = Failure::new(self.code.max(EXIT_FINDINGS), text);
         match replayed_from {
-Some(first) => failure.hint(format_args!("nor has a reply or message from entry {first} on; quarantine/ and .set-aside-N/ were not searched")),
-None if printer.decodes() || printer.built_in().is_some() => failure.hint("replies, messages, quarantine/ and .set-aside-N/ were not searched"),
-None => failure.hint("this log has no schema, so only text was searched; use the service's own program"),
-}
+            Some(first) => failure.hint(format_args!(
+                "nor has a reply or message from entry {first} on; the archive, quarantine/ and .set-aside-N/ were not searched"
+            )),
+            None if printer.decodes() || printer.built_in().is_some() => failure.hint(
+                "replies, messages, the archive, quarantine/ and .set-aside-N/ were not searched",
+            ),
+            None => failure.hint(
+                "this log has no schema, so only commands of plain text were searched; use the service's own program, or keep FILE.schema beside a slice",
+            ),
+        }
     }
+}
+
+/// Whether the reply's type, or any type that it uses, names `field`.
+fn reply_may_have(schema: &Schema, field: &str) -> bool {
+    let names = |text: &str, name: &str| text.contains(&json!(name).to_string());
+    let mut text = json!(schema.reply).to_string();
+    let mut unused: Vec<_> = schema.types.iter().collect();
+    while let Some(place) = unused.iter().position(|(name, _)| names(&text, name)) {
+        text += &json!(unused.swap_remove(place).1).to_string();
+    }
+    names(&text, field)
 }

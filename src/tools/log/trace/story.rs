@@ -61,7 +61,12 @@ impl<'a> Story<'a> {
             "8" if value_of(&answer, "150")? == "8" => "ExecutionReport",
             _ => return None,
         };
-        let detail = json!({ "code": null, "fix": name, "tag": value_of(&answer, "371"), "value": value_of(&answer, "58") });
+        let detail = json!({
+            "code": null,
+            "fix": name,
+            "tag": value_of(&answer, "371"),
+            "value": value_of(&answer, "58"),
+        });
         Some(Event::new("rejected", detail))
     }
 
