@@ -112,6 +112,9 @@ pub use client::Outcome;
 #[doc(hidden)]
 pub use client::raw::{ConnectOptions, UdpClient};
 #[cfg(feature = "io")]
+#[doc(inline)]
+pub use quorate_io::process::host_process::allow_process_tuning;
+#[cfg(feature = "io")]
 pub use runtime::{
     Client, Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed,
     NodeError,

@@ -63,7 +63,7 @@ impl Capacity {
         (subscribers < wanted).then(|| {
             format!(
                 "the limit of {files} open files allows {subscribers} subscribers, but \
-                 output.subscribers_max is {wanted}; raise the hard limit to {needed}"
+                 output.subscribers_max is {wanted}; raise the soft and the hard limit to {needed}"
             )
         })
     }
@@ -88,7 +88,7 @@ mod tests {
             assert_eq!(capacity.shortage().is_some(), subscribers < wanted);
         }
         let capacity = Capacity::divide(2000, NODE_FILES, 1024);
-        assert!(capacity.shortage().unwrap().ends_with("raise the hard limit to 2640"));
+        assert!(capacity.shortage().unwrap().ends_with("the hard limit to 2640"));
         assert!(capacity.allows_descriptor(959) && !capacity.allows_descriptor(960));
     }
 }

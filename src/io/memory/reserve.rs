@@ -18,6 +18,8 @@ use core::ptr::NonNull;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
+use crate::process::host_process::may_tune;
+
 const MIB: usize = 1024 * 1024;
 /// The size of the block that finds the place of growth. It is too large for most gaps.
 const PROBE_BYTES: usize = MIB;
@@ -34,7 +36,7 @@ const PIECE_BYTES: usize = MIB / 4;
 #[must_use]
 pub fn reserve() -> (Reserve, Supplier) {
     let ((jobs, inbox), (outbox, done)) = (bounded(1), bounded(1));
-    let jobs = tune_malloc().then_some(jobs);
+    let jobs = (may_tune() && tune_malloc()).then_some(jobs);
     (Reserve { jobs, done, writable: Some(0..0), prepared_at: 0 }, Supplier { inbox, outbox })
 }
 
@@ -57,7 +59,7 @@ fn tune_malloc() -> bool {
 /// The end of the thread that allocates.
 #[derive(Debug)]
 pub struct Reserve {
-    /// `None` unless `malloc` is glibc's.
+    /// `None` unless `malloc` is glibc's, and the program allows tuning it.
     jobs: Option<Sender<Job>>,
     done: Receiver<Range<usize>>,
     /// The addresses of the last extension. `None` while the supplier works.
@@ -178,5 +180,17 @@ impl Drop for Block {
     fn drop(&mut self) {
         // SAFETY: the block is live, and this is its only pointer.
         unsafe { libc::free(self.0.as_ptr()) }
+    }
+}
+
+#[cfg(all(test, target_env = "gnu"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn malloc_is_tuned_only_once_the_program_allows_it() {
+        assert!(reserve().0.jobs.is_none());
+        crate::process::host_process::allow_process_tuning();
+        assert!(reserve().0.jobs.is_some());
     }
 }

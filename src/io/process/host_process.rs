@@ -1,12 +1,29 @@
-//! What the client library needs to behave well inside another program: signal masks, `exit` and `fork`.
+//! What the library needs to behave well inside another program: settings of the whole process, signal
+//! masks, `exit` and `fork`.
 #![allow(unsafe_code)]
 
 use core::mem::MaybeUninit;
 use core::ptr::null_mut;
+use core::sync::atomic::{AtomicBool, Ordering};
 use std::io;
 use std::os::fd::RawFd;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
+
+static MAY_TUNE: AtomicBool = AtomicBool::new(false);
+
+/// Lets the engines and gateways that start later change the whole process, as `quorate::main` does.
+///
+/// They then tune glibc's `malloc` so that the core thread takes no page faults, return free memory to
+/// the system after each snapshot, and raise the soft limit of open files. The program's own allocations
+/// of several MiB may become slower.
+pub fn allow_process_tuning() {
+    MAY_TUNE.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn may_tune() -> bool {
+    MAY_TUNE.load(Ordering::Relaxed)
+}
 
 /// Starts a thread that blocks all signals, so that they reach the program's own threads.
 pub fn spawn_without_signals(

@@ -110,6 +110,7 @@ impl GatewayArgs {
             self.config.as_ref().ok_or_else(|| GatewayError::new("--config", "it is missing"))?;
         let (stop, hangup) = (Arc::<AtomicBool>::default(), Arc::<AtomicBool>::default());
         signal_hook::flag::register(SIGHUP, Arc::clone(&hangup)).map_err(cannot_start)?;
+        quorate_io::process::host_process::allow_process_tuning();
         let (current, mut config) = Edition::load(path)?;
         (config.metrics, config.node) = (self.metrics, self.node.map(NodeId));
         let mut gateway = Gateway::new::<A>(self.listen, config)?;

@@ -361,6 +361,7 @@ fn longest_cycle_is_in_cpu_time_and_names_its_entry() {
 #[cfg(target_env = "gnu")]
 fn core_takes_few_page_faults_while_the_state_grows() {
     const COMMANDS: usize = 400;
+    quorate::allow_process_tuning();
     let folder = Folder::new();
     let engine = folder.open();
     let faults: Vec<_> = (0..COMMANDS).map(|_| add(&engine, GROWING).unwrap()).collect();
