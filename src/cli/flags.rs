@@ -8,10 +8,12 @@ use quorate_host::config::{
 };
 use quorate_runtime::ClientConfig;
 
+use crate::install::CONFIG_DIR;
+
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args, Default)]
 pub(crate) struct ConfigFlags {
-    /// A node's configuration file, or a directory that holds it [default: `QUORATE_CONFIG`]
+    /// A node's configuration file, or a directory that holds it [default: `QUORATE_CONFIG`, or /etc/quorate]
     #[arg(long, value_name = "FILE", global = true)]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -54,9 +56,19 @@ impl ConfigFlags {
     pub(crate) fn layers(&self) -> Result<ConfigBuilder, ConfigErrors> {
         Ok(self.read(&self.file(None)?))
     }
-    /// The file to read. A path on the command line takes the place of `QUORATE_CONFIG`.
+    /// The file to read. A path on the command line takes the place of `QUORATE_CONFIG`. Without either,
+    /// it is that of the installed node, whose file also needs no directory.
     pub(crate) fn file(&self, given: Option<&Path>) -> Result<PathBuf, ConfigErrors> {
-        default_file(|name| match given.or(self.config.as_deref()) {
+        let named = given.or(self.config.as_deref());
+        let installed = match named {
+            Some(path) if path.file_name() == Some(path.as_os_str()) && !path.exists() => {
+                Some(Path::new(CONFIG_DIR).join(path))
+            }
+            None if !self.names_a_file() => Some(CONFIG_DIR.into()),
+            _ => None,
+        };
+        let chosen = installed.as_deref().filter(|path| path.exists()).or(named);
+        default_file(|name| match chosen {
             Some(path) if name == "QUORATE_CONFIG" => Some(path.into()),
             _ => std::env::var_os(name),
         })

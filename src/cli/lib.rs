@@ -62,7 +62,10 @@ const GROUPS: Groups = &[
             "stop",
         ],
     ),
-    ("Configure", &["install", "config", "set", "members", "member", "site", "readdress"]),
+    (
+        "Configure",
+        &["install", "uninstall", "config", "set", "members", "member", "site", "readdress"],
+    ),
     ("Maintain", &["restart", "transfer", "step-down", "upgrade", "snapshot", "skip", "fix"]),
     ("Read the log", &["trace", "log", "tail", "replay", "schema"]),
     ("Measure latency", &["slow", "drive", "report"]),
@@ -90,6 +93,7 @@ struct Cli {
 enum Command {
     Init(init::Args),
     Install(install::Args),
+    Uninstall(install::uninstall::Args),
     #[command(hide = program::is_custom())]
     Demo(demo::Args),
     Node(node::Args),
@@ -185,11 +189,13 @@ fn run(
     handler: Option<NewHandler>,
     new_service: &dyn Fn() -> Option<Probe>,
 ) -> ExitCode {
+    quorate_io::process::host_process::allow_process_tuning();
     quorate_tools::program::NAME.get_or_init(program::name);
     let own_service = || new_service().map(Codec::custom);
     let outcome = match help::parse::<Cli>(GROUPS).command {
         Command::Init(args) => init::run(&args, own_service().map(Codec::name)),
         Command::Install(args) => install::run(&args, program),
+        Command::Uninstall(args) => install::uninstall::run(&args),
         Command::Demo(_) if program::is_custom() => {
             Err(Failure::usage("`demo` needs the built-in services; run `quorate demo`"))
         }

@@ -239,6 +239,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn housekeeping(&mut self, now: Now) {
         self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
         self.retire_segments();
+        self.renew_rests();
         self.rests_from_queries(now); // a rest that is over must not remain a deadline
         self.publish_counters();
         self.publish_service_counters();

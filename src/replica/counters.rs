@@ -3,7 +3,9 @@
 use core::sync::atomic::Ordering::{Relaxed, Release};
 
 use super::core::{Core, Now, Work};
+use quorate_base::limits::NODES_MAX;
 use quorate_base::link::CoreRole;
+use quorate_base::types::Position;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_stream::DataOutcome;
@@ -207,8 +209,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Resets the follower table: a leader lists its peers without progress, and other roles list none.
     fn list_followers(&self, leads: bool) {
         let own = self.settings.identity.node;
-        for (row, peer) in self.shared.words().followers.iter().zip(&self.settings.peers) {
-            let known = [&row.received, &row.verified, &row.durable, &row.promised];
+        let (rows, unused) =
+            self.shared.words().followers.split_at(self.settings.peers.len().min(NODES_MAX));
+        // A shorter member list must not leave a second row for a peer.
+        for row in unused {
+            row.node.store(0, Release);
+        }
+        for (row, peer) in rows.iter().zip(&self.settings.peers) {
+            let known = [&row.received, &row.verified, &row.durable, &row.promised, &row.applied];
             for word in known.into_iter().chain([&row.heard, &row.flags, &row.echo]) {
                 word.store(0, Relaxed);
             }
@@ -219,12 +227,20 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Publishes the progress from a follower's status.
-    pub(super) fn share_follower(&self, now: Now, peer: usize, status: &StatusBody) {
+    pub(super) fn share_follower(
+        &self,
+        now: Now,
+        peer: usize,
+        status: &StatusBody,
+        applied: Position,
+    ) {
         let row = &self.shared.words().followers[peer];
         row.received.store(status.received.get(), Relaxed);
         row.verified.store(status.verified.get(), Relaxed);
         row.durable.store(status.durable.get(), Relaxed);
         row.promised.store(status.promised.get(), Relaxed);
+        // Earlier releases send 0.
+        row.applied.store(if applied.0 == 0 { status.verified.get() } else { applied.0 }, Relaxed);
         row.heard.store(now.at.0, Relaxed);
         row.echo.store(status.echo.get(), Relaxed);
         row.flags.store(u64::from(status.flags.get()), Relaxed);

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use clap::builder::PossibleValuesParser;
 use quorate::cli::failure::Failure;
@@ -39,12 +39,16 @@ const SYNCS: u8 = 100;
 #[command(after_help = "\
 Examples:
   quorate-bench failover --kinds kill,transfer,calm
+  quorate-bench failover --kinds kill,stop --lag-ms 500
   quorate-bench failover --kinds kill --dir /dev/shm --out kills")]
 pub(crate) struct FailoverArgs {
     /// Faults to inject; each round injects all of them in this order
     #[arg(long, value_enum, value_delimiter = ',',
           default_values = ["kill", "pause", "transfer", "calm"])]
     kinds: Vec<Kind>,
+    /// Pause the preferred follower from this long before each `kill` and `stop` until the leader is gone
+    #[arg(long, value_name = "MS", default_value_t = 0)]
+    lag_ms: u64,
     /// Number of rounds
     #[arg(long, default_value_t = 20)]
     rounds: usize,
@@ -154,6 +158,7 @@ fn among_hosts(args: &mut FailoverArgs, stop: &AtomicBool) -> Result<Option<bool
 impl FailoverArgs {
     fn check(&self) -> Result<GroupSettings, Failure> {
         distinct("--kinds", &self.kinds.iter().map(|kind| kind.name()).collect::<Vec<_>>())?;
+        within("--lag-ms", self.lag_ms, 0, 60_000)?;
         within("--rounds", self.rounds as u64, 1, 1_000)?;
         within("--nodes", self.nodes as u64, 3, NODES_MAX as u64)?;
         within("--rate", self.rate, 1, 1_000_000)?;
@@ -177,11 +182,11 @@ impl FailoverArgs {
     }
 
     fn to_text(&self) -> String {
-        let Self { nodes, payload, rate, rounds, transport, idle, .. } = self;
+        let Self { nodes, payload, rate, rounds, transport, idle, lag_ms, .. } = self;
         let durability = levels(&self.durability).join("/");
         format!(
             "{nodes} nodes, {payload}-byte commands, open loop at {rate}/s, {rounds} \
-             rounds; transport {transport}, durability {durability}, idle {idle}"
+             rounds; transport {transport}, durability {durability}, idle {idle}, lag {lag_ms} ms"
         )
     }
 }
@@ -224,6 +229,7 @@ fn measure(
         let client = scope.spawn(move || send(options, commands, watch, stop, &mut |_, _| {}));
         let client_ended = || client.is_finished();
         let mut maker = FaultInjector::new(group, &nodes, watch, stop, &client_ended);
+        maker.lag = Duration::from_millis(args.lag_ms);
         let mut troubles = Vec::new();
         let made = make_all(args, &mut maker, &mut troubles);
         watch.end();
@@ -340,7 +346,7 @@ fn report(
         json!({
             "nodes": args.nodes, "payload_bytes": args.payload, "rate": args.rate,
             "rounds": args.rounds, "transport": args.transport,
-            "durability": args.durability, "idle": args.idle,
+            "durability": args.durability, "idle": args.idle, "lag_ms": args.lag_ms,
         }),
     );
     report.insert("environment".to_owned(), environment.to_json());

@@ -37,6 +37,8 @@ const SLEEP_TIMEOUTS: u32 = 3;
 pub(crate) enum Kind {
     /// Kill the leader, and restart it once another node leads
     Kill,
+    /// Stop the leader with SIGTERM, and restart it once it has exited
+    Stop,
     /// Stop the leader's process for three leader timeouts
     Pause,
     /// Transfer leadership to another node, as `quorate transfer` does
@@ -57,6 +59,7 @@ impl Kind {
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",
+            Self::Stop => "stop",
             Self::Pause => "pause",
             Self::Transfer => "transfer",
             Self::Partition => "partition",
@@ -109,6 +112,8 @@ impl InjectedFault {
 /// The fault injector.
 pub(crate) struct FaultInjector<'a> {
     pub(crate) group: Group,
+    /// How far the preferred successor lags at a kill or a stop.
+    pub(crate) lag: Duration,
     nodes: &'a [Settings],
     watch: &'a Watch,
     stop: &'a AtomicBool,
@@ -126,7 +131,7 @@ impl<'a> FaultInjector<'a> {
         stop: &'a AtomicBool,
         client_ended: &'a dyn Fn() -> bool,
     ) -> Self {
-        Self { group, nodes, watch, stop, client_ended, marks: Vec::new() }
+        Self { group, lag: Duration::ZERO, nodes, watch, stop, client_ended, marks: Vec::new() }
     }
 
     /// Waits until the cluster is healthy, injects a fault, and waits for recovery.
@@ -156,8 +161,19 @@ impl<'a> FaultInjector<'a> {
     fn inject(&mut self, kind: Kind, leader: usize) -> Result<(), Failure> {
         let another = |statuses: &[Value]| self::leader(statuses).filter(|other| *other != leader);
         match kind {
-            Kind::Kill => {
-                self.group.kill(leader);
+            Kind::Kill | Kind::Stop => {
+                let lagging = self.hold_follower(leader)?;
+                if kind == Kind::Kill {
+                    self.group.kill(leader);
+                } else {
+                    self.group.signal(leader, "TERM")?;
+                    self.wait_for_handover(leader)?;
+                }
+                // Without the old leader, the quorum may need this follower.
+                lagging.map_or(Ok(()), |node| self.group.signal(node, "CONT"))?;
+                if kind == Kind::Stop {
+                    self.group.wait_for_exit(leader, PATIENCE)?;
+                }
                 self.wait_for("another leader", &[leader], another)?;
                 self.mark("another leads");
                 self.group.start_node(leader)
@@ -187,6 +203,27 @@ impl<'a> FaultInjector<'a> {
             Kind::Snapshot => self.take_snapshot(leader),
             Kind::Calm => self.let_pass(CALM),
         }
+    }
+
+    /// Pauses the follower that priority and list order prefer, until it lags. Returns its number.
+    fn hold_follower(&self, leader: usize) -> Result<Option<usize>, Failure> {
+        if self.lag.is_zero() {
+            return Ok(None);
+        }
+        let follower = usize::from(leader == 0);
+        self.group.signal(follower, "STOP")?;
+        self.let_pass(self.lag)?;
+        Ok(Some(follower))
+    }
+
+    /// Waits until a node that is stopping no longer leads.
+    fn wait_for_handover(&self, leader: usize) -> Result<(), Failure> {
+        let deadline = Instant::now() + PATIENCE;
+        let leads = || self.ask(leader, "status").is_some_and(|status| status["role"] == "leader");
+        while Instant::now() < deadline && leads() {
+            self.let_pass(2 * ASK_EVERY)?;
+        }
+        Ok(())
     }
 
     /// Transfers leadership, and retries as an operator would. A leader abandons a transfer if a node

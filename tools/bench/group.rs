@@ -145,6 +145,25 @@ impl Group {
         self.nodes[number].kill();
     }
 
+    /// Waits for a node that was told to stop.
+    pub(crate) fn wait_for_exit(
+        &mut self,
+        number: usize,
+        timeout: std::time::Duration,
+    ) -> Result<(), Failure> {
+        let begin = std::time::Instant::now();
+        while self.nodes[number].take_exit().is_none() {
+            if begin.elapsed() > timeout {
+                return Err(Failure::during(
+                    "quorate node",
+                    format!("node {number} does not stop"),
+                ));
+            }
+            std::thread::sleep(std::time::Duration::from_millis(5));
+        }
+        Ok(())
+    }
+
     /// Starts a node that is not running.
     pub(crate) fn start_node(&mut self, number: usize) -> Result<(), Failure> {
         let GroupSettings { program, node_program, hosts, allowed, cpus, each, .. } =

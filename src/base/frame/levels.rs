@@ -71,6 +71,8 @@ pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";
 pub const LEVEL_6_MARKER: &str = "needs-newer-quorate-feature-level-6";
 /// The same for [`LEVEL_7`].
 pub const LEVEL_7_MARKER: &str = "needs-newer-quorate-feature-level-7";
+/// Begins the name of every file that keeps older releases out, also of those that later releases add.
+pub const MARKER_PREFIX: &str = "needs-newer-quorate-";
 /// The markers that a backup can have, with their levels.
 pub const BACKUP_MARKERS: [(u64, &str); 3] =
     [(LEVEL_5, LEVEL_5_MARKER), (LEVEL_6, LEVEL_6_MARKER), (LEVEL_7, LEVEL_7_MARKER)];

@@ -73,6 +73,8 @@ row! {
         multicast,
         /// Largest datagram sent to it, in bytes; 0 if the transport has no such limit.
         datagram_bytes,
+        /// End of the last entry that the peer has applied. For a release before 0.1.5, its verified position.
+        applied,
     }
 }
 

@@ -11,6 +11,8 @@ use quorate_host::config::{
     ConfigErrors, Rule, Settings, reference_json, reference_markdown, settings_json, settings_toml,
 };
 use quorate_host::subscription::capacity::Capacity;
+use quorate_io::disk::read_only::BesideDisk;
+use quorate_journal::state::service_name;
 use quorate_runtime::read_keys;
 use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_stream::auth::keys::Encryption;
@@ -18,7 +20,7 @@ use quorate_stream::auth::keys::Encryption;
 use super::config_files::{self, Findings};
 use crate::failure::Outcome;
 use crate::flags::ConfigFlags;
-use crate::program::Program;
+use crate::program::{Program, is_custom};
 
 /// Check or show a configuration, or describe all keys
 #[derive(clap::Subcommand)]
@@ -69,8 +71,17 @@ fn check(args: &FileArgs, program: &dyn Program) -> u8 {
         let host = |rule: &Rule| matches!(rule, Rule::Readable { .. } | Rule::NoFile { .. });
         errors.0.iter().any(|error| host(&error.rule))
     };
-    let Findings { errors, mut warnings } =
+    let Findings { mut errors, mut warnings } =
         result.as_ref().map(config_files::check).unwrap_or_default();
+    if let Ok(settings) = &result
+        && let Err(refusal) = settings.admit_service(program.codec(&settings.group).name())
+    {
+        // The stock program may check the file of another service, if the data proves that name.
+        let owner =
+            service_name::owner(&BesideDisk::new(&settings.node.data_dir), settings.group.id);
+        let is_proven = !is_custom() && owner.as_deref() == Some(settings.service_name());
+        if is_proven { &mut warnings } else { &mut errors }.push(refusal.to_string());
+    }
     let code = match &result {
         Ok(_) if errors.is_empty() => EXIT_DONE,
         Ok(_) => {
@@ -90,8 +101,6 @@ fn check(args: &FileArgs, program: &dyn Program) -> u8 {
     let shortage =
         result.as_ref().ok().and_then(|settings| Capacity::expected(settings)?.shortage());
     warnings.extend(shortage);
-    let refusal = |it: &Settings| it.admit_service(program.codec(&it.group).name()).err();
-    warnings.extend(result.as_ref().ok().and_then(refusal).map(|why| why.to_string()));
     with_stdout(|out| {
         match &result {
             Ok(_) if args.json => {

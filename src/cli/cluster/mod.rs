@@ -1,6 +1,7 @@
 //! Subcommands that create, run, inspect and change a cluster.
 
 mod accept_loss;
+pub(crate) mod builds;
 pub(crate) mod calls;
 mod client_file;
 pub(crate) mod config;
@@ -15,6 +16,7 @@ pub(crate) mod free_ports;
 pub(crate) mod group_status;
 pub(crate) mod health;
 pub(crate) mod init;
+mod last_failure;
 pub(crate) mod member_file;
 pub(crate) mod members;
 mod next_program;
@@ -34,4 +36,5 @@ pub(crate) mod status;
 pub(crate) mod stop;
 mod systemd;
 pub(crate) mod transfer;
+mod trial;
 pub(crate) mod upgrade;

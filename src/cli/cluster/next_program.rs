@@ -1,7 +1,7 @@
 //! The program that a node executes when it restarts, and the check that it would come back.
 //!
 //! The program may be of an older or a newer release. Every release has `config check`, and those
-//! since 0.1.4 have `node --describe`, whose JSON may only gain keys.
+//! since 0.1.4 have `node --describe`, whose JSON may only gain keys. Those since 0.1.5 have `node --verify`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -10,6 +10,7 @@ use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
@@ -21,16 +22,20 @@ use quorate_host::config::{Settings, Value};
 use quorate_machine::service::Service;
 use quorate_runtime::UpgradeState;
 use quorate_runtime::node::process::{Running, Verdict};
+use quorate_runtime::terminal::complain;
 use serde::{Deserialize, Serialize};
 
+use super::builds::{Builds, edition, is_running};
 use super::node::OWN_PROGRAM;
 use crate::failure::Failure;
 use crate::flags::ConfigFlags;
 
 /// How long one run of the program may take.
 const RUN_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long its replay may take.
+const REPLAY_TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-const OUTPUT_BYTES_MAX: u64 = 256 * 1024;
+const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The most of the program's output that a refusal quotes.
 const QUOTED_CHARS_MAX: usize = 1000;
 
@@ -44,6 +49,9 @@ pub(super) struct Description {
     keys: BTreeMap<String, String>,
     /// The room for each limit.
     room: BTreeMap<String, u64>,
+    /// The release has `node --verify`, and keeps a copy of itself once it has served.
+    #[serde(default)]
+    pub(super) keeps_builds: bool,
 }
 
 impl Description {
@@ -64,6 +72,7 @@ impl Description {
             feature_level: NEWEST_LEVEL,
             keys: fixed_keys(settings),
             room,
+            keeps_builds: true,
         }
     }
 
@@ -136,18 +145,24 @@ fn check_level(supported: u64, running: &Running) -> Result<(), String> {
     Ok(())
 }
 
-/// The file at the path from which this process was started.
-#[derive(Clone)]
+/// The file at the path from which this process was started, or one of the builds of an installed node.
 pub(super) struct NextProgram {
     path: PathBuf,
     config_flags: Vec<OsString>,
     /// The [`fixed_keys`] with which this process was started.
     keys: BTreeMap<String, String>,
+    builds: Option<Builds>,
+    /// The program that has passed the last check, and whether it keeps builds.
+    checked: Mutex<Option<(PathBuf, bool)>>,
 }
 
 impl NextProgram {
     /// Keeps the symbolic links in the path, because an upgrade may change where they point.
-    pub(super) fn find(config: &ConfigFlags, settings: &Settings) -> io::Result<Self> {
+    pub(super) fn find(
+        config: &ConfigFlags,
+        settings: &Settings,
+        builds: Option<Builds>,
+    ) -> io::Result<Self> {
         let name = PathBuf::from(env::args_os().next().unwrap_or_default());
         let candidates = if name.components().count() > 1 {
             vec![name]
@@ -160,49 +175,116 @@ impl NextProgram {
         let found =
             candidates.iter().find(|it| id(it).is_some_and(|it| own.is_none_or(|own| own == it)));
         let path = found.map_or_else(env::current_exe, std::path::absolute)?;
-        Ok(Self { path, config_flags: config.arguments(), keys: fixed_keys(settings) })
+        Ok(Self {
+            path,
+            config_flags: config.arguments(),
+            keys: fixed_keys(settings),
+            builds,
+            checked: Mutex::default(),
+        })
     }
 
     /// Fails with the reason if the node would not come back from a restart.
     pub(super) fn check(&self, running: &Running) -> Verdict {
-        self.find_obstacle(running).map_err(|why| format!("{}: {why}", escape::path(&self.path)))
+        let path = match &self.builds {
+            Some(builds) => builds.next(running.rolls_back),
+            None => (!running.rolls_back).then_some(&*self.path),
+        };
+        let path = path.ok_or(
+            "it has kept no earlier build; install that build, and restart without --roll-back",
+        )?;
+        self.find_obstacle(path, running).map_err(|why| format!("{}: {why}", escape::path(path)))
     }
 
-    fn find_obstacle(&self, running: &Running) -> Verdict {
-        let (status, output) = self.run(&["config", "check"])?;
-        if !status.success() {
-            return Err(format!("`config check` failed ({status}): {}", quoted(&output)));
+    fn find_obstacle(&self, path: &Path, running: &Running) -> Result<bool, Failure> {
+        let candidate = Candidate { path, config_flags: &self.config_flags };
+        let description = candidate.describe()?;
+        let fits = match &description {
+            Some(next) => next.continues(&self.keys, running),
+            None => check_level(LEVEL_5, running),
+        };
+        fits.map_err(Failure::refused)?;
+        let keeps_builds = description.as_ref().is_some_and(|it| it.keeps_builds);
+        if !is_running(path) {
+            candidate.replay(keeps_builds)?;
         }
-        let (status, output) = self.run(&["node", "--describe"])?;
+        *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
+            Some((path.to_owned(), keeps_builds));
+        Ok(description.is_some())
+    }
+
+    /// Executes the program that has passed its check. Returns only after a failure.
+    pub(super) fn execute(&self) -> Failure {
+        let checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let (path, keeps_builds) = checked.unwrap_or_else(|| (self.path.clone(), true));
+        if let Some(builds) = &self.builds
+            && let Err(error) = builds.leave_for(&path, keeps_builds)
+        {
+            complain(&format_args!("warning: cannot record the change of build: {error}"));
+        }
+        execute(&path)
+    }
+}
+
+/// A program that may take this one's place.
+pub(super) struct Candidate<'a> {
+    pub(super) path: &'a Path,
+    pub(super) config_flags: &'a [OsString],
+}
+
+impl Candidate<'_> {
+    /// Has it check the configuration. Returns `None` for a release before 0.1.4.
+    pub(super) fn describe(&self) -> Result<Option<Description>, Failure> {
+        self.require(&["config", "check"], "`config check`", RUN_TIMEOUT)?;
+        let (status, output) = self.run(&["node", "--describe"], RUN_TIMEOUT)?;
         if status.code() == Some(EXIT_USAGE.into()) {
-            return check_level(LEVEL_5, running).map(|()| false); // a release before 0.1.4
+            return Ok(None);
         }
         // A program may print lines of its own.
         let next = output.lines().find_map(|line| serde_json::from_str::<Description>(line).ok());
-        let next = next.filter(|_| status.success()).ok_or_else(|| {
-            format!("it does not describe a node ({status}): {}", quoted(&output))
-        })?;
-        next.continues(&self.keys, running).map(|()| true)
+        next.filter(|_| status.success()).map(Some).ok_or_else(|| {
+            Failure::refused(format!("it does not describe a node ({status}): {}", quoted(&output)))
+        })
     }
 
-    /// Runs a subcommand with the node's configuration. Returns its stdout and stderr as one text.
-    fn run(&self, subcommand: &[&str]) -> Result<(ExitStatus, String), String> {
+    /// Has it replay the node's recent log, and compare the results with the recorded ones.
+    pub(super) fn replay(&self, can_verify: bool) -> Result<(), Failure> {
+        let subcommand: &[_] = if can_verify { &["node", "--verify"] } else { &["replay"] };
+        self.require(subcommand, "its replay of the recent log", REPLAY_TIMEOUT)
+    }
+
+    fn require(&self, subcommand: &[&str], what: &str, timeout: Duration) -> Result<(), Failure> {
+        let (status, output) = self.run(subcommand, timeout)?;
+        if status.success() {
+            return Ok(());
+        }
+        Err(Failure::refused(format!("{what} failed ({status}): {}", quoted(&output))))
+    }
+
+    /// Runs a subcommand with the node's configuration. Returns the end of its stdout and stderr as one text.
+    fn run(&self, subcommand: &[&str], timeout: Duration) -> Result<(ExitStatus, String), Failure> {
+        let started = edition(self.path);
         let run = || {
             let (reader, writer) = io::pipe()?;
             let read = thread::Builder::new().spawn(move || {
                 let mut bytes = Vec::new();
-                reader.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes)
+                // A service may print for each entry that it replays.
+                while (&reader).take(OUTPUT_BYTES_MAX as u64).read_to_end(&mut bytes)? > 0 {
+                    bytes.drain(..bytes.len().saturating_sub(OUTPUT_BYTES_MAX));
+                }
+                io::Result::Ok(bytes)
             })?;
-            let mut child = Command::new(&self.path)
+            let mut child = Command::new(self.path)
                 .args(subcommand)
-                .args(&self.config_flags)
+                .args(self.config_flags)
                 .env_remove("NOTIFY_SOCKET")
                 .stdin(Stdio::null())
                 .stdout(writer.try_clone()?)
                 .stderr(writer)
                 .spawn()?;
-            let deadline = Instant::now() + RUN_TIMEOUT;
-            while Instant::now() < deadline {
+            let deadline = Instant::now() + timeout;
+            // A build that hangs must not hold up the check of its replacement.
+            while Instant::now() < deadline && edition(self.path) == started {
                 if let Some(status) = child.try_wait()?.filter(|_| read.is_finished()) {
                     let bytes = read.join().unwrap_or(Ok(Vec::new()))?;
                     return Ok((status, String::from_utf8_lossy(&bytes).into_owned()));
@@ -210,18 +292,23 @@ impl NextProgram {
                 thread::sleep(POLL_INTERVAL);
             }
             child.kill().and_then(|()| child.wait())?;
-            Err(io::Error::other(format!("it has not ended within {} s", RUN_TIMEOUT.as_secs())))
+            Err(io::Error::other(format!(
+                "it was replaced, or has not ended within {} s",
+                timeout.as_secs()
+            )))
         };
-        run().map_err(|error: io::Error| format!("cannot run it: {error}"))
-    }
-
-    /// Replaces this process, which keeps its id and its arguments. Returns only after a failure.
-    pub(super) fn execute(&self) -> Failure {
-        let error = Command::new(&self.path).args(env::args_os().skip(1)).exec();
-        Failure::during("restarting", error).at(&self.path)
+        run().map_err(|error: io::Error| Failure::refused(format!("cannot run it: {error}")))
     }
 }
 
+/// Replaces this process, which keeps its id and its arguments. Returns only after a failure.
+pub(super) fn execute(path: &Path) -> Failure {
+    let error = Command::new(path).args(env::args_os().skip(1)).exec();
+    Failure::during("restarting", error).at(path)
+}
+
+/// The end of the output, which has the error.
 fn quoted(output: &str) -> String {
-    output.trim().replace('\n', "; ").chars().take(QUOTED_CHARS_MAX).collect()
+    let line = output.trim().replace('\n', "; ");
+    line.chars().skip(line.chars().count().saturating_sub(QUOTED_CHARS_MAX)).collect()
 }

@@ -7,6 +7,7 @@ use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
+use quorate_host::config::Settings;
 use quorate_io::memory::bus_error::exit_on_mapping_fault;
 use quorate_machine::service::{Service, ServiceKind};
 use quorate_runtime::ClientConfig;
@@ -16,9 +17,12 @@ use quorate_runtime::node::threads::placement::Placement;
 use quorate_runtime::terminal::complain;
 use quorate_runtime::{Ended, Host, Node, NodeOptions};
 
+use super::builds::Builds;
 use super::next_program::{Description, NextProgram};
+use super::stop::is_locked;
 use super::systemd::Notifier;
-use super::{delta_control, service_events};
+use super::{delta_control, last_failure, service_events, trial};
+use crate::data::build_check::{self, Unproven};
 use crate::drill;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::ConfigFlags;
@@ -44,6 +48,9 @@ pub(crate) struct Args {
     /// Print what this program would run, for the check before a restart
     #[arg(long, hide = true)]
     describe: bool,
+    /// Replay the recent log and compare its results, for the same check
+    #[arg(long, hide = true)]
+    verify: bool,
 }
 
 pub(crate) fn run(
@@ -51,14 +58,61 @@ pub(crate) fn run(
     program: &dyn Program,
     handler: Option<service_events::NewHandler>,
 ) -> Outcome {
-    let settings = args.config.settings()?;
     if args.describe {
-        return Ok(print_line(json!(Description::new(
-            &settings,
-            &program.service(&settings.group)
-        ))));
+        let settings = args.config.settings()?;
+        let service = program.service(&settings.group);
+        return Ok(print_line(json!(Description::new(&settings, &service))));
     }
-    program.admit(&settings)?;
+    if args.verify {
+        let settings = args.config.settings()?;
+        return match build_check::run(&settings, program) {
+            // A node that is down has nothing to lose, and its start repairs the log.
+            Err(Unproven::Unreadable(_)) if !is_locked(&settings.node.data_dir) => Ok(EXIT_DONE),
+            result => result.map(|()| EXIT_DONE).map_err(Failure::refused),
+        };
+    }
+    let builds = args.config.file(None).ok().and_then(|file| Builds::find(&file));
+    let failure = builds.as_ref().and_then(|builds| trial::begin(builds, &args.config));
+    let stop = Arc::new(AtomicBool::new(false));
+    let settings = args.config.settings()?;
+    let start = Start { args, builds: builds.clone(), failure, stop: Arc::clone(&stop) };
+    let outcome = serve(start, &settings, program, handler);
+    if let Some(builds) = &builds {
+        builds.allow_trial();
+    }
+    let on_trial = builds.filter(trial::is_open);
+    let why = match &outcome {
+        Ok(EXIT_FAILURE) => Some(last_failure::of_halt(&settings)),
+        Ok(_) => None,
+        Err(failure) => Some(failure.to_string()),
+    };
+    if let Some(why) = why.filter(|_| !stop.load(Ordering::Acquire)) {
+        if let Some(builds) = &on_trial {
+            trial::go_back(builds, &why);
+        }
+        last_failure::publish(&settings, &why);
+    } else if let Some(builds) = &on_trial {
+        builds.forget_trial();
+    }
+    outcome
+}
+
+/// What a process knows before it starts its node.
+struct Start<'a> {
+    args: &'a Args,
+    builds: Option<Builds>,
+    /// Why a new build has failed, if this process runs in its place.
+    failure: Option<String>,
+    stop: Arc<AtomicBool>,
+}
+
+fn serve(
+    Start { args, builds, failure, stop }: Start<'_>,
+    settings: &Settings,
+    program: &dyn Program,
+    handler: Option<service_events::NewHandler>,
+) -> Outcome {
+    program.admit(settings)?;
     if let Some(warning) = settings.sites_in_other_case() {
         complain(&format_args!("warning: {warning}"));
     }
@@ -66,7 +120,7 @@ pub(crate) fn run(
     let drill = settings.group.drill.as_deref().map(drill::Membership::join).transpose()?;
     let modes = match drill {
         Some(_) => delta_control::Modes::default(),
-        None => delta_control::load(&settings).map_err(Failure::usage)?,
+        None => delta_control::load(settings).map_err(Failure::usage)?,
     };
     if args.event_keys && handler.is_some() && drill.is_none() {
         return Err(Failure::usage(
@@ -75,7 +129,6 @@ pub(crate) fn run(
         ));
     }
     let notify_socket = std::env::var_os("NOTIFY_SOCKET").filter(|_| drill.is_none());
-    let stop = Arc::new(AtomicBool::new(false));
     stop_on_signals(&stop)?;
     end_with(args.with_parent)?;
     let application = program.application(&settings.group);
@@ -86,15 +139,21 @@ pub(crate) fn run(
     let consume_events = || {
         let _background = Placement::enter(&settings.threads);
         let drill_file = drill.as_ref().map(drill::Membership::event_file).transpose()?;
-        let handler = handler.map(|start| (start, ClientConfig::of(&settings)));
+        let handler = handler.map(|start| (start, ClientConfig::of(settings)));
         service_events::start((service.clone(), args.event_keys), handler, drill_file)
     };
     let outlet = is_custom.then(consume_events).transpose();
     let outlet = outlet.map_err(Failure::host("starting the thread for service events"))?;
-    let next = NextProgram::find(&args.config, &settings)
+    let next = NextProgram::find(&args.config, settings, builds.clone())
+        .map(Arc::new)
         .map_err(Failure::host("finding this program"))?;
-    let checked = next.clone();
-    let process = Arc::new(OwnProcess::new(move |running| checked.check(running)));
+    let checked = Arc::clone(&next);
+    let process = Arc::new(OwnProcess::new(move |running| checked.check(running), failure));
+    if let Some(builds) = builds {
+        let _background = Placement::enter(&settings.threads);
+        trial::watch(builds, settings.node.admin_socket.clone(), Arc::clone(&process))
+            .map_err(Failure::host("starting the thread that keeps this build"))?;
+    }
     let options = NodeOptions {
         stop: Arc::clone(&stop),
         quiet: args.quiet,
@@ -113,12 +172,13 @@ pub(crate) fn run(
     };
     let notifier = notifier.map_err(Failure::host("starting the thread that notifies systemd"))?;
     let watch = |node: Option<&Node>| notifier.watch(node);
-    let mut launcher = Launcher::new(settings, application, options, true);
+    let mut launcher = Launcher::new(settings.clone(), application, options, true);
     launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     launcher.handles.process = Some(Arc::clone(&process));
     match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node, watch)) {
         Ok(Ended::Orderly) if process.restarts() && !stop.load(Ordering::Acquire) => {
+            last_failure::prepare(settings);
             Err(next.execute())
         }
         Ok(Ended::Orderly) => Ok(EXIT_DONE),

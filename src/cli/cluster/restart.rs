@@ -5,7 +5,7 @@
 
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::escape;
@@ -20,7 +20,7 @@ use quorate_runtime::status::{Role, VoterStatus};
 use quorate_runtime::terminal::complain;
 use serde_json::json;
 
-use super::group_status;
+use super::{group_status, last_failure};
 use crate::admin::{NodeFlags, Target};
 use crate::failure::{Failure, Outcome, print_line};
 
@@ -28,15 +28,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a member may take to become synced, if this command has not restarted it.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// A node runs its program twice for a check, for at most 20 s each.
+/// A node runs its program twice for a check, for at most 20 s each. Its replay may take until --wait.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(50);
 /// How long a leadership transfer or the raise of a limit may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Restart a node, or the whole cluster a node at a time
 ///
-/// A node first checks that the program at the path from which it was started accepts its
-/// configuration. It then transfers its leadership, stops, and executes that program with the same
+/// A node first checks that its next program accepts its configuration, and replays the recent log
+/// with the recorded results. That program is the installed one, or else the one at the path from which
+/// the node was started. The node then transfers its leadership, stops, and executes it with the same
 /// process id. The command waits until the node is synced again. With --cluster, it restarts the
 /// followers first, and finally raises the limits to the members' `[capacity]`.
 ///
@@ -52,13 +53,16 @@ pub(crate) struct Args {
     /// Restart each node with this shell command instead; it gets `NODE_ID` and `NODE_NAME` in its environment
     #[arg(long, value_name = "COMMAND")]
     with: Option<String>,
+    /// Go back from the installed build to the one that served before it, and raise no limit
+    #[arg(long, conflicts_with = "with")]
+    roll_back: bool,
     /// Restart a voter even if the others are not a quorum without it
     #[arg(long)]
     allow_outage: bool,
     /// Raise no limit
     #[arg(long, requires = "cluster")]
     keep_limits: bool,
-    /// Wait this long for each node to come back
+    /// Wait this long for each node to check its program, and to come back
     #[arg(long, value_name = "TIME", default_value_t = 600, value_parser = units::seconds)]
     wait: u64,
     /// Print one JSON object
@@ -91,8 +95,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
             list(&left)
         )));
     }
-    let raised =
-        if args.cluster && !args.keep_limits { restart.raise_limits()? } else { json!({}) };
+    let raised = if args.cluster && !args.keep_limits && !args.roll_back {
+        restart.raise_limits()?
+    } else {
+        json!({})
+    };
     Ok(if args.json { print_line(json!({"restarted": done, "raised": raised})) } else { EXIT_DONE })
 }
 
@@ -113,7 +120,7 @@ impl Restart<'_> {
         }
     }
 
-    /// Moves each node from `left` to `done` once it has been told to restart.
+    /// Moves each node from `left` to `done`. A node that does not come back is in neither.
     fn all(&self, left: &mut Vec<u16>, done: &mut Vec<u16>) -> Result<(), Failure> {
         // Every file is checked before the first node stops.
         let table = self.settled(left)?;
@@ -132,10 +139,11 @@ impl Restart<'_> {
             }
             let table = self.turn(node)?;
             let before = row(&table, node)?;
+            let since = SystemTime::now();
             self.begin(before)?;
             left.retain(|other| *other != node);
+            self.await_return(before, since)?;
             done.push(node);
-            self.await_return(before)?;
         }
     }
 
@@ -202,9 +210,11 @@ impl Restart<'_> {
                  restarts a node with --with"
             )));
         }
-        let (request, begin) =
-            (Request::CheckRestart(NodeId(node), Hex(random_u64())), Instant::now());
-        while begin.elapsed() < CHECK_TIMEOUT {
+        let check =
+            if self.args.roll_back { Request::CheckRollBack } else { Request::CheckRestart };
+        let request = check(NodeId(node), Hex(random_u64()));
+        let begin = Instant::now();
+        while begin.elapsed() < CHECK_TIMEOUT.max(Duration::from_secs(self.args.wait)) {
             match self.target.admin().reply(&request, Route::Direct)? {
                 Ok(RestartCheck { passed: true, forwards }) => return Ok(forwards),
                 Ok(_) | Err(Refusal::NoAnswer(_)) => std::thread::sleep(POLL_INTERVAL),
@@ -213,7 +223,9 @@ impl Restart<'_> {
                 }
             }
         }
-        Err(Failure::refused(format!("node {node} has not finished its check in time")))
+        Err(Failure::refused(format!(
+            "node {node} has not finished its check in time; for a long replay, raise --wait"
+        )))
     }
 
     fn begin(&self, row: &MemberRow) -> Result<(), Failure> {
@@ -260,12 +272,21 @@ impl Restart<'_> {
     }
 
     /// Waits until a new process of the node is synced.
-    fn await_return(&self, before: &MemberRow) -> Result<(), Failure> {
+    fn await_return(&self, before: &MemberRow, since: SystemTime) -> Result<(), Failure> {
+        let failed = |why: &str| {
+            Failure::refused(format!("node {} did not restart: {}", before.node, escape::text(why)))
+        };
         let (node, begin, mut reports) = (before.node, Instant::now(), 1);
         loop {
             // The node that provides the table may be the one that restarts.
             let why = match self.table() {
-                Err(failure) => failure.into_message(),
+                Err(failure) => {
+                    let own = self.target.settings().filter(|it| it.node.id.0 == node);
+                    if let Some(why) = own.and_then(|it| last_failure::read(it, since)) {
+                        return Err(failed(&why));
+                    }
+                    failure.into_message()
+                }
                 Ok(table) => {
                     let now = row(&table, node)?;
                     if instance(before).is_some() && instance(now) == instance(before) {
@@ -275,8 +296,14 @@ impl Restart<'_> {
                             self.request(before)?;
                         }
                         "it has not stopped".to_owned()
+                    } else if let Some(why) =
+                        now.restart.as_ref().and_then(|it| it.failure.as_ref())
+                    {
+                        return Err(failed(why));
                     } else if let Some(why) = unsynced(&table, now) {
                         why
+                    } else if now.restart.as_ref().is_some_and(|it| it.on_trial) {
+                        "its build has not served for long enough".to_owned()
                     } else {
                         let release = now.version.as_deref().unwrap_or("unknown");
                         self.say(&format!("node {node} is synced, with release {release}"));

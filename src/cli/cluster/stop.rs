@@ -175,7 +175,7 @@ pub(crate) fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
     }
 }
 
-fn is_locked(data_dir: &Path) -> bool {
+pub(super) fn is_locked(data_dir: &Path) -> bool {
     let lock = File::open(data_dir.join(LOCK_NAME));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod backup;
 mod backup_series;
+pub(crate) mod build_check;
 mod connection;
 mod copy_settings;
 mod dead_commands;

@@ -348,7 +348,8 @@ impl Sender {
         if let Some(bytes) = self.client.client.reduced_datagram_bytes() {
             complain(&format!(
                 "the path to the node drops large datagrams (small MTU); sent at most {bytes} bytes. \
-                 Correct the MTU, or set transport.datagram_bytes = {bytes}"
+                 Correct the MTU, or set transport.datagram_bytes = {}",
+                quorate_stream::transport::path_mtu::setting_for(bytes)
             ));
         }
         self.client.close(Nanos::SECOND);

@@ -153,6 +153,11 @@ impl OldData {
         let is_own = is_node_file(settings);
         let is_mark = |name: &str| [RESTORE_MARK, SET_ASIDE_MARK].contains(&name);
         if let Some(name) = names.iter().find(|name| !is_own(name) && !is_mark(name)) {
+            if name.starts_with(quorate_base::frame::levels::MARKER_PREFIX) {
+                let why =
+                    "a newer release has written this data; run the command with that release";
+                return Err(Failure::usage(why).at(&directory.join(name)));
+            }
             return Err(Failure::usage(format_args!(
                 "the data directory contains {}, which is not a file of a node; check \
                  node.data_dir, or move that file away",
@@ -192,11 +197,11 @@ fn wait_for_exit(settings: &Settings) {
 }
 
 /// The state of the node that has run on the data in `directory`.
-pub(super) fn state_in(directory: &Path) -> Option<NodeState> {
+pub(crate) fn state_in(directory: &Path) -> Option<NodeState> {
     newest_state(&BesideDisk::new(directory).open(NODE_STATE_NAME).ok()?)
 }
 
-pub(super) fn move_data(disk: &FileDisk, successor: Successor) -> Result<PathBuf, Failure> {
+pub(crate) fn move_data(disk: &FileDisk, successor: Successor) -> Result<PathBuf, Failure> {
     set_aside(disk, successor).map_err(|error: io::Error| {
         Failure::failed(error).hint("no data was deleted; remove the cause, and repeat the command")
     })

@@ -65,6 +65,12 @@ pub(super) fn of(node: &Node) -> Vec<Directory<'_>> {
         .collect()
 }
 
+/// Where a node keeps the builds that have served. Every release's unit can write there, and a node
+/// whose data is in the same directory ignores a name with a dot.
+pub(super) fn of_builds(name: &str) -> PathBuf {
+    Path::new(STATE_DIR).join(format!(".builds-{name}"))
+}
+
 pub(super) fn check_visible(key: &str, path: &Path) -> Result<(), Failure> {
     match HIDDEN.iter().find(|hidden| path.starts_with(hidden)) {
         Some(hidden) => Err(Failure::usage(format_args!(
@@ -124,7 +130,7 @@ pub(super) fn check_apart(host: &Host, nodes: &[Node]) -> Result<(), Failure> {
                 let why =
                     format!("node.data_dir of {} is {own}, and {name} uses {other}", node.name);
                 return Err(Failure::usage(why).hint(format!(
-                    "give each node a directory of its own, or remove {CONFIG_DIR}/{name}.toml if \
+                    "give each node a directory of its own, or run `uninstall {name}` if \
                      that node is gone; nothing was changed"
                 )));
             }
@@ -138,10 +144,9 @@ pub(super) fn create(host: &Host, node: &Node) -> Result<(), Failure> {
     let access = Access { user: Some(&node.user), group: Some(&node.group), mode: 0o750 };
     let all = of(node);
     let state = Path::new(STATE_DIR);
-    let uses_state = all.iter().any(|directory| directory.path.starts_with(state));
     let lasting =
         all.iter().filter(|it| it.need != Need::Memory && it.path != Path::new("/dev/shm"));
-    for path in uses_state.then_some(state).into_iter().chain(lasting.map(|it| it.path)) {
+    for path in std::iter::once(state).chain(lasting.map(|it| it.path)) {
         host.create_directory(path)?;
         let real = host.path(resolved(host, path));
         let failed = |error| Failure::file(&real, error);

@@ -14,7 +14,7 @@ use super::units;
 use crate::failure::{Failure, print_line};
 
 pub(super) const USER: &str = "quorate-fix";
-const DIR: &str = "/etc/quorate-fix";
+pub(super) const DIR: &str = "/etc/quorate-fix";
 const FILE_NAME: &str = "fix.toml";
 const ENTRIES_MAX: usize = 4096;
 const FILE_BYTES_MAX: usize = 16 << 20;

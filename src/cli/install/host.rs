@@ -2,18 +2,21 @@
 
 use std::fs::{self, DirBuilder, File, Permissions, TryLockError};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
+use std::os::unix::fs::{
+    DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, symlink,
+};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::time::SystemTime;
 
 use quorate_base::text::escape;
 use quorate_io::net::peer::{Peer, group_number, user_number};
 use quorate_runtime::terminal::complain;
 
-use super::node::Node;
+use super::node::{Node, is_same_file};
 use crate::failure::{Failure, print_line};
 
-const SYSCTL_FILE: &str = "/etc/sysctl.d/60-quorate.conf";
+pub(super) const SYSCTL_FILE: &str = "/etc/sysctl.d/60-quorate.conf";
 
 /// The owner and mode of a file. `None` is root.
 #[derive(Clone, Copy)]
@@ -126,6 +129,42 @@ impl Host {
         let path = self.path(path);
         if remove_if_present(&path).map_err(|error| Failure::file(&path, error))? {
             print_line(format_args!("removed {}", escape::path(&path)));
+        }
+        Ok(())
+    }
+
+    /// Removes a directory with its content. It follows no link.
+    pub(super) fn remove_tree(&self, path: &Path) -> Result<(), Failure> {
+        let path = self.path(path);
+        if path.symlink_metadata().is_ok() {
+            fs::remove_dir_all(&path).map_err(|error| Failure::file(&path, error))?;
+            print_line(format_args!("removed {}", escape::path(&path)));
+        }
+        Ok(())
+    }
+
+    pub(super) fn touch(&self, path: &Path) -> Result<(), Failure> {
+        let path = self.path(path);
+        let touched = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+        touched.map_err(|error| Failure::file(&path, error))
+    }
+
+    /// Gives `program` a second name, unless another program has it.
+    pub(super) fn link(&self, name: &Path, program: &Path) -> Result<(), Failure> {
+        let link = self.path(name);
+        if !link.exists() {
+            let target =
+                name.parent().and_then(|dir| program.strip_prefix(dir).ok()).unwrap_or(program);
+            let made = create_parents(&link)
+                .and_then(|()| remove_if_present(&link))
+                .and_then(|_| symlink(target, &link));
+            made.map_err(|error| Failure::file(&link, error))?;
+        } else if !is_same_file(&link, &self.path(program)) {
+            complain(&format_args!(
+                "warning: {} is another program; run the manual's commands with {}",
+                escape::path(name),
+                escape::path(program)
+            ));
         }
         Ok(())
     }

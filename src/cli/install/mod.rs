@@ -7,6 +7,8 @@ mod directories;
 mod gateway;
 mod host;
 mod node;
+mod old_data;
+pub(crate) mod uninstall;
 mod units;
 
 use std::fs;
@@ -19,14 +21,16 @@ use quorate_runtime::terminal::complain;
 use self::gateway::GatewayFiles;
 use self::host::{Access, Host};
 use self::node::Node;
-use crate::cluster::config_files;
 use crate::cluster::node::OWN_PROGRAM;
+use crate::cluster::{builds, config_files};
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::directory;
 use crate::program::{self, Program};
 
-const CONFIG_DIR: &str = "/etc/quorate";
+pub(crate) const CONFIG_DIR: &str = "/etc/quorate";
 const PROGRAM_DIR: &str = "/usr/local/bin";
+/// The name under which the manual runs every program.
+const COMMON_NAME: &str = "/usr/local/bin/quorate";
 /// The programs there belong to the package manager.
 const PACKAGED_PROGRAM_DIR: &str = "/usr/bin";
 
@@ -36,8 +40,9 @@ const PACKAGED_PROGRAM_DIR: &str = "/usr/bin";
 /// directories and the units that the configuration needs, including the backup timer and the FIX
 /// gateway of its section `[systemd]`. Run it as root.
 ///
-/// Without a file, it updates the program and the units of the installed nodes, and restarts nothing.
-/// Exits with 2 if the files are invalid, and with 3 if a step fails; you can then run it again.
+/// Without a file, it stages this build and updates the units of the installed nodes, and restarts
+/// nothing. Exits with 1 if the build does not replay a node's recent log with the recorded results,
+/// with 2 if the files are invalid, and with 3 if a step fails; you can then run it again.
 #[derive(clap::Args)]
 pub(crate) struct Args {
     /// A node's configuration file, with its key file and certificate beside it
@@ -64,17 +69,30 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let gateway = GatewayFiles::read(&nodes, args.fix_dir.as_deref())?;
     let path = program_path(&host, &nodes, program)?;
     nodes.iter().try_for_each(|node| units::check_command(&host, node, &path))?;
+    if !builds::is_running(&host.path(&path)) {
+        nodes.iter().try_for_each(|node| node.check_build(program))?;
+    }
     let build = fs::read(OWN_PROGRAM).map_err(Failure::host("reading this program"))?;
 
     let _lock = host.lock(Path::new(CONFIG_DIR))?;
     for node in &nodes {
         host.add_user(&node.user, "Quorate node")?;
         directories::create(&host, node)?;
+        if !host.path(&node.file).exists() {
+            old_data::make_way(&node.local)?;
+        }
         node.copy_files(&host)?;
     }
     gateway.copy(&host)?;
     let had_program = host.path(&path).exists();
     let is_replaced = host.write(&path, &build, Access::PROGRAM)? && had_program;
+    if !node::is_same_file(Path::new(OWN_PROGRAM), &host.path(&path)) {
+        // A new time stages the same build again after a roll-back. The installed program itself only updates the units.
+        host.touch(&path)?;
+    }
+    if program::is_custom() && path != Path::new(COMMON_NAME) {
+        host.link(Path::new(COMMON_NAME), &path)?;
+    }
     host.raise_socket_buffers(&nodes)?;
     units::write_template(&host, &path)?;
     let outdated = nodes.iter().map(|node| units::write(&host, node, &path));
@@ -97,7 +115,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
             ));
         }
         if was_running && is_replaced {
-            let name = program::name();
+            let name = path.file_name().unwrap_or_default().display();
             print_line(format_args!(
                 "the node runs the old build until `{name} restart --cluster`"
             ));
@@ -134,6 +152,17 @@ pub(crate) fn is_always_follower(file: &Path) -> bool {
         && node::name_of(file).is_ok_and(|name| units::is_always_follower(&units::drop_in(&name)))
 }
 
+/// The installed program and the directory of the kept builds, if `file` configures an installed node.
+/// Like that file, they may be below another root.
+pub(crate) fn places_of_builds(file: &Path) -> Option<(PathBuf, PathBuf)> {
+    let file = std::path::absolute(file).ok()?;
+    let host = Host::new(Some(file.ancestors().nth(3)?)).ok()?;
+    let name =
+        node::name_of(&file).ok().filter(|_| file.parent() == Some(&host.path(CONFIG_DIR)))?;
+    let program = units::recorded_program(&host, &name)?;
+    Some((host.path(program), host.path(directories::of_builds(&name))))
+}
+
 fn installed(host: &Host, program: &dyn Program) -> Result<Vec<Node>, Failure> {
     let files = node::installed_files(host)?;
     if files.is_empty() {
@@ -155,7 +184,10 @@ fn program_path(host: &Host, nodes: &[Node], program: &dyn Program) -> Result<Pa
     }
     let recorded = nodes.iter().filter_map(|node| units::recorded_program(host, &node.name));
     let mut recorded = recorded.filter(|path| path.parent() == Some(Path::new(PROGRAM_DIR)));
-    let path = recorded.next().unwrap_or_else(|| Path::new(PROGRAM_DIR).join(program::name()));
+    // The program may have been started through the link `quorate`.
+    let name = own.file_name().filter(|_| own.parent() == Some(&host.path(PROGRAM_DIR)));
+    let name = name.unwrap_or(program::name().as_ref());
+    let path = recorded.next().unwrap_or_else(|| Path::new(PROGRAM_DIR).join(name));
     units::check_path("the program", &path)?;
     for file in node::installed_files(host)? {
         let name = node::name_of(&file)?;

@@ -17,12 +17,13 @@ use quorate_runtime::node::check_service;
 use quorate_runtime::terminal::complain;
 
 use super::host::{Access, Host};
-use super::{CONFIG_DIR, directories, units};
+use super::{CONFIG_DIR, directories, old_data, units};
 use crate::cluster::{config_files, delta_control};
+use crate::data::build_check::{self, Unproven};
 use crate::failure::Failure;
 use crate::program::Program;
 
-const FILE_BYTES_MAX: usize = 1 << 20;
+pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
 /// The keys that name a file, and whether it is a secret, which the node owns and may replace.
 const FILE_KEYS: [(&str, bool); 6] = [
     ("keys.file", true),
@@ -40,6 +41,8 @@ pub(super) struct Node {
     pub(super) file: PathBuf,
     /// As the installed node reads them.
     pub(super) settings: Settings,
+    /// With each file and the data directory where this process finds them.
+    pub(super) local: Settings,
     pub(super) systemd: SystemdSettings,
     pub(super) user: String,
     pub(super) group: String,
@@ -131,37 +134,58 @@ impl Node {
         let systemd = settings.systemd();
         let (user, group) = units::account(host, systemd.user.as_deref());
         let always_follower = always_follower(host, &name, &settings)?;
-        let mut node = Self { name, file, settings, systemd, user, group, always_follower, copies };
-        node.check(host, staged, program).map_err(|failure| failure.hint("nothing was changed"))?;
+        let local = localised(host, &settings, staged)
+            .map_err(|failure| failure.hint("nothing was changed"))?;
+        let mut node =
+            Self { name, file, settings, local, systemd, user, group, always_follower, copies };
+        node.check(host, program).map_err(|failure| failure.hint("nothing was changed"))?;
         node.copies.retain(|copy| !is_same_file(&copy.from, &host.path(&copy.to)));
         Ok(node)
     }
 
-    /// `staged` is the configuration with each file where it is now.
-    fn check(
-        &self,
-        host: &Host,
-        staged: ConfigBuilder,
-        program: &dyn Program,
-    ) -> Result<(), Failure> {
-        let data = host.path(&self.settings.node.data_dir);
-        // Below another root, the default path of the socket could be too long.
-        let staged = staged
-            .set("node.data_dir", &data.to_string_lossy())
-            .set("node.admin_socket", "/unused");
-        let staged = staged.check()?;
-        program.admit(&staged)?;
-        let service = program.codec(&staged.group).name();
-        check_service(&BesideDisk::new(&data), &staged, service).map_err(Failure::usage)?;
+    /// Refuses a build that gives other results than the node has recorded.
+    pub(super) fn check_build(&self, program: &dyn Program) -> Result<(), Failure> {
+        if old_data::is_of_another_cluster(&self.local) {
+            return Ok(());
+        }
+        match build_check::run(&self.local, program) {
+            Ok(()) => {}
+            // The new build may be needed to repair the node.
+            Err(why @ Unproven::Unreadable(_)) => {
+                complain(&format_args!("warning: {}: this build is unchecked: {why}", self.name));
+            }
+            Err(why) => {
+                return Err(
+                    Failure::refused(format!("{}: {why}", self.name)).hint("nothing was changed")
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn check_data(&self, program: &dyn Program) -> Result<(), Failure> {
+        program.admit(&self.local)?;
+        let data = &self.local.node.data_dir;
+        let service = program.codec(&self.local.group).name();
+        check_service(&BesideDisk::new(data), &self.local, service).map_err(Failure::usage)?;
         // A start lets any program claim an empty log, but this one would also replace the installed program.
-        let owner = service_name::recorded(&BesideDisk::new(&data));
+        let owner = service_name::recorded(&BesideDisk::new(data));
         if let Some(owner) = owner.filter(|it| it != service && it.parse::<ServiceKind>().is_err())
         {
             let owner = escape::quoted(&owner);
             let why = format!("the node runs service {owner}; use the program of that service");
-            return Err(Failure::usage(why).at(&data));
+            return Err(Failure::usage(why).at(data));
         }
-        let errors = config_files::check(&staged).errors;
+        Ok(())
+    }
+
+    fn check(&self, host: &Host, program: &dyn Program) -> Result<(), Failure> {
+        if !host.path(&self.file).exists() && old_data::is_of_another_cluster(&self.local) {
+            self.local.admit_service(program.codec(&self.local.group).name())?;
+        } else {
+            self.check_data(program)?;
+        }
+        let errors = config_files::check(&self.local).errors;
         if !errors.is_empty() {
             return Err(Failure::usage(errors.join("\n")));
         }
@@ -228,6 +252,19 @@ impl Node {
     }
 }
 
+/// `layers` with the data directory of `settings` where this process finds it.
+pub(super) fn localised(
+    host: &Host,
+    settings: &Settings,
+    layers: ConfigBuilder,
+) -> Result<Settings, Failure> {
+    let data = host.path(&settings.node.data_dir);
+    // Below another root, the default path of the socket could be too long.
+    let layers =
+        layers.set("node.data_dir", &data.to_string_lossy()).set("node.admin_socket", "/unused");
+    Ok(layers.check()?)
+}
+
 /// A later `install` keeps the mode, unless its environment states another.
 fn always_follower(host: &Host, name: &str, settings: &Settings) -> Result<bool, Failure> {
     let modes = delta_control::load(settings).map_err(Failure::usage)?;
@@ -247,7 +284,7 @@ fn always_follower(host: &Host, name: &str, settings: &Settings) -> Result<bool,
 
 fn update_advice(installed: &Path) -> String {
     format!(
-        "to update an installed node, edit {}, and run `install` without a file",
+        "to update an installed node, edit {}, and run `install` without a file; to replace it, first run `uninstall`",
         installed.display()
     )
 }
@@ -272,7 +309,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     read_at_most(path, FILE_BYTES_MAX)
 }
 
-fn is_same_file(one: &Path, other: &Path) -> bool {
+pub(super) fn is_same_file(one: &Path, other: &Path) -> bool {
     let id = |path: &Path| path.metadata().ok().map(|found| (found.dev(), found.ino()));
     id(one).is_some() && id(one) == id(other)
 }

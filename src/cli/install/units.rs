@@ -15,12 +15,13 @@ use super::directories::{self, Need};
 use super::host::{Access, Host};
 use super::node::Node;
 use super::{PACKAGED_PROGRAM_DIR, gateway};
+use crate::cluster::builds::SERVING;
 use crate::failure::Failure;
 use crate::program::{self, is_custom};
 
 /// A link to the unit that the packages contain.
 const TEMPLATE: &str = include_str!("quorate@.service");
-const TEMPLATE_FILE: &str = "/usr/local/lib/systemd/system/quorate@.service";
+pub(super) const TEMPLATE_FILE: &str = "/usr/local/lib/systemd/system/quorate@.service";
 const PACKAGED_TEMPLATE_FILE: &str = "/lib/systemd/system/quorate@.service";
 const OPERATORS_TEMPLATE_FILE: &str = "/etc/systemd/system/quorate@.service";
 const UNIT_DIR: &str = "/etc/systemd/system";
@@ -34,12 +35,21 @@ pub(super) fn backup_timer(name: &str) -> String {
     format!("quorate-backup@{name}.timer")
 }
 
+fn backup_unit(name: &str) -> String {
+    format!("quorate-backup@{name}.service")
+}
+
 pub(super) fn gateway_unit(name: &str) -> String {
     format!("quorate-fix@{name}.service")
 }
 
 pub(super) fn drop_in(name: &str) -> PathBuf {
     Path::new(UNIT_DIR).join(format!("quorate@{name}.service.d/10-install.conf"))
+}
+
+/// It is a file of its own, because earlier releases read the program's path from the first one.
+fn builds_drop_in(name: &str) -> PathBuf {
+    drop_in(name).with_file_name("11-builds.conf")
 }
 
 pub(super) fn is_always_follower(drop_in: &Path) -> bool {
@@ -147,24 +157,76 @@ pub(super) fn write(host: &Host, node: &Node, program: &Path) -> Result<bool, Fa
     let backup = node.systemd.backup.as_ref();
     for (unit, text) in [
         (backup_timer(&node.name), backup.map(|backup| timer(node, backup))),
-        (
-            format!("quorate-backup@{}.service", node.name),
-            backup.map(|backup| backup_service(node, program, backup)),
-        ),
+        (backup_unit(&node.name), backup.map(|backup| backup_service(node, program, backup))),
         (gateway_unit(&node.name), gateway_service(node, program)),
     ] {
         let path = Path::new(UNIT_DIR).join(&unit);
         if let Some(text) = text {
             host.write(&path, text.as_bytes(), Access::PUBLIC)?;
-        } else if fs::read_to_string(host.path(&path)).is_ok_and(|text| text.starts_with(HEAD)) {
-            host.systemctl(&["disable", "--now", &unit])?;
-            host.remove(&path)?;
+        } else {
+            remove_unit(host, &unit)?;
         }
     }
     // Such a template may start a program with another service, which earlier files do not name.
     let keeps_command = !is_custom() && host.path(OPERATORS_TEMPLATE_FILE).exists();
+    if keeps_command {
+        host.remove(&builds_drop_in(&node.name))?;
+    } else {
+        host.write(
+            &builds_drop_in(&node.name),
+            start_command(node, program).as_bytes(),
+            Access::PUBLIC,
+        )?;
+    }
     let text = node_drop_in(node, (!keeps_command).then_some(program));
     host.write(&drop_in(&node.name), text.as_bytes(), Access::PUBLIC)
+}
+
+/// Stops and removes a unit, if `install` has written it.
+fn remove_unit(host: &Host, unit: &str) -> Result<(), Failure> {
+    let path = Path::new(UNIT_DIR).join(unit);
+    if fs::read_to_string(host.path(&path)).is_ok_and(|text| text.starts_with(HEAD)) {
+        host.systemctl(&["disable", "--now", unit])?;
+        host.remove(&path)?;
+    }
+    Ok(())
+}
+
+/// Stops a node, and removes the units beside it.
+pub(super) fn stop(host: &Host, name: &str) -> Result<(), Failure> {
+    for unit in [backup_timer(name), backup_unit(name), gateway_unit(name)] {
+        remove_unit(host, &unit)?;
+    }
+    let unit = format!("quorate@{name}");
+    if exists(host, name) || host.is("active", &unit) {
+        host.systemctl(&["disable", "--now", &unit])?;
+    }
+    Ok(())
+}
+
+pub(super) fn remove_drop_ins(host: &Host, name: &str) -> Result<(), Failure> {
+    host.remove(&builds_drop_in(name))?;
+    host.remove(&drop_in(name))?;
+    let _ = fs::remove_dir(host.path(drop_in(name).with_file_name(""))); // the operator's own files stay
+    Ok(())
+}
+
+/// A shell chooses the build, so that a boot does not depend on any code of a staged one.
+fn start_command(node: &Node, program: &Path) -> String {
+    let name = program.file_name().unwrap_or_default();
+    let serving = quoted(&directories::of_builds(&node.name).join(SERVING).join(name));
+    let arguments = format!("node --config {}", node.file.display());
+    format!(
+        r#"{HEAD}
+[Service]
+# Starts the last build that has served, or else the installed one.
+ExecStart=
+ExecStart=/bin/sh -c 'test -x "$$0" && exec "$$0" {arguments}; exec "$$1" {arguments}' {serving} {}
+SyslogIdentifier={}
+"#,
+        quoted(program),
+        name.display()
+    )
 }
 
 fn quoted(path: &Path) -> String {

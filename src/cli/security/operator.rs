@@ -18,6 +18,7 @@ use quorate_runtime::admin::operators::{
     LIST_BYTES_MAX, Lacking, Operator, OperatorList, Roster, Spread, hash,
 };
 use quorate_runtime::admin::protocol::{Refusal, Request, Route};
+use quorate_runtime::node::recovery::stored_members::stored_members;
 use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::{Trust, draw_secret, write_secret};
 use serde_json::json;
@@ -123,14 +124,14 @@ pub(crate) fn run(args: &Args) -> Outcome {
         )));
     }
     if is_lacking && issued.is_none() {
-        let advice = format!("until then, such a node admits {name} whenever it reaches no member");
+        let advice = format!("until then, a node that lacks the change may admit {name}");
         return Err(Failure::refused(format!("{done}, but not everywhere: {outcome}")).hint(advice));
     }
     Ok(print_line(format_args!("{done}; {outcome}")))
 }
 
-/// Has the node pass the list to the members, and says how far it has come. The flag is set if the
-/// node knows of a member that lacks the list.
+/// Has the node pass the list to the members, and says how far it has come. The flag is set if a
+/// member may lack the list.
 fn spread(settings: &Settings, path: &Path) -> (String, bool) {
     let copy = |why: &dyn Display| {
         let advice = format!(
@@ -138,7 +139,7 @@ fn spread(settings: &Settings, path: &Path) -> (String, bool) {
             escape::path(path),
             escape::text(&why.to_string())
         );
-        (advice, false)
+        (advice, has_other_members(settings))
     };
     let begin = Instant::now();
     let lacking = loop {
@@ -151,7 +152,8 @@ fn spread(settings: &Settings, path: &Path) -> (String, bool) {
             }
             Ok(Err(refusal)) => return copy(&refusal),
             Err(error) if error.is_not_running() => {
-                return ("the other members get the change once this node runs".to_owned(), false);
+                let outcome = "the other members get the change once this node runs, or when you repeat the command on the host of a running one";
+                return (outcome.to_owned(), has_other_members(settings));
             }
             Err(error) => return copy(&error),
         };
@@ -171,6 +173,15 @@ fn spread(settings: &Settings, path: &Path) -> (String, bool) {
         return ("every member has the change".to_owned(), false);
     }
     (lines.join("; "), true)
+}
+
+/// A log that cannot be read may list some.
+fn has_other_members(settings: &Settings) -> bool {
+    match stored_members(settings) {
+        Ok(members) if !members.is_empty() => members.len() > 1,
+        Err(_) if settings.node.data_dir.exists() => true,
+        _ => settings.members.len() > 1,
+    }
 }
 
 /// Keeps a node or a concurrent command from undoing this one's change.

@@ -63,7 +63,7 @@ const SYNC_NS: u64 = 5 * Nanos::SECOND;
 struct Timeouts {
     /// An unanswered request is repeated after this, ns. The answer may merely be slow.
     silence_ns: u64,
-    /// The timeout of the divergence search, ns. Until it answers, the source may not be running at all.
+    /// The timeout of the divergence search with a source that may not be running, ns.
     answer_ns: u64,
     /// A transfer without progress for this long fails, ns.
     stall_ns: u64,
@@ -175,6 +175,8 @@ pub struct CatchUpMachine {
     behind: Option<Behind>,
     sources: Sources,
     gone: GoneSources,
+    /// The stall timeout of the next log sync, ns. It doubles after each timeout, so that a slow host succeeds.
+    sync_stall_ns: u64,
     /// Keeps chunks alive until the core has answered, so that the core thread never frees them.
     held: VecDeque<Arc<[u8]>>,
     outputs: VecDeque<CatchUpOutput>,
@@ -209,14 +211,20 @@ struct Transfer {
     /// The position at which copying began.
     began: Option<Position>,
     reported: bool,
+    /// The source's control thread is heard, so a late answer means only that a host is slow.
+    is_present: bool,
+    /// The connection to the source has failed.
+    has_broken: bool,
 }
 
 impl Transfer {
     /// When the transfer fails unless it makes progress.
     fn timeout_at(&self) -> Nanos {
         let patience_ns = match self.step {
-            Step::Match(_) => self.timeouts.answer_ns,
-            Step::Core | Step::Receiving(_) | Step::Fetching(_) => self.timeouts.stall_ns,
+            Step::Match(_) if !self.is_present || self.has_broken => self.timeouts.answer_ns,
+            Step::Match(_) | Step::Core | Step::Receiving(_) | Step::Fetching(_) => {
+                self.timeouts.stall_ns
+            }
         };
         self.moved.plus(patience_ns).min(self.until)
     }
@@ -334,6 +342,7 @@ impl CatchUpMachine {
             behind: None,
             sources: Sources::new(own, nodes),
             gone: GoneSources::default(),
+            sync_stall_ns: SYNC_TIMEOUTS.stall_ns,
             held: VecDeque::new(),
             outputs: VecDeque::new(),
         }
@@ -342,6 +351,13 @@ impl CatchUpMachine {
     /// Replaces the set of nodes, and forgets their failures.
     pub fn set_nodes(&mut self, own: NodeId, nodes: impl IntoIterator<Item = NodeId>) {
         (self.sources, self.gone) = (Sources::new(own, nodes), GoneSources::default());
+    }
+
+    /// Notes whether the source of the current transfer is known to run.
+    pub(crate) fn note_presence(&mut self, is_present: impl Fn(NodeId) -> bool) {
+        if let Some(pull) = &mut self.pull {
+            pull.is_present = is_present(pull.from);
+        }
     }
 
     /// Handles one input. Drain [`CatchUpMachine::poll`] afterwards.
@@ -438,7 +454,11 @@ impl CatchUpMachine {
             purpose,
             last,
             own: None,
-            timeouts: if sync { SYNC_TIMEOUTS } else { CATCH_UP_TIMEOUTS },
+            timeouts: if sync {
+                Timeouts { stall_ns: self.sync_stall_ns, ..SYNC_TIMEOUTS }
+            } else {
+                CATCH_UP_TIMEOUTS
+            },
             goal: Position(0),
             step: Step::Core,
             ask_at: now,
@@ -447,6 +467,8 @@ impl CatchUpMachine {
             since: now,
             began: None,
             reported: false,
+            is_present: false,
+            has_broken: false,
         });
         let order = ControlToCore::TakeOver { number: self.number, last, purpose };
         self.outputs.push_back(CatchUpOutput::ToCore(order));
@@ -688,6 +710,7 @@ impl CatchUpMachine {
         let Some(pull) = self.pull.as_mut().filter(|pull| pull.from == node) else { return };
         let at = now.plus(RESEND_NS);
         pull.ask_at = at;
+        pull.has_broken = true;
         match &mut pull.step {
             Step::Receiving(receiving) => receiving.clear_requests(at),
             Step::Fetching(fetch) => fetch.clear_requests(at),
@@ -778,6 +801,9 @@ impl CatchUpMachine {
     }
 
     fn fail_sync(&mut self, pull: &Transfer, why: CatchUpFailure) {
+        if matches!(why, CatchUpFailure::Silent | CatchUpFailure::NoRoom) && !pull.has_broken {
+            self.sync_stall_ns = (2 * self.sync_stall_ns).min(CATCH_UP_TIMEOUTS.stall_ns);
+        }
         let other = why == CatchUpFailure::OtherGeneration;
         // That reason asks for a discard, which is refused while the cluster has no leader.
         let why = if other { CatchUpFailure::Refused } else { why };
@@ -794,6 +820,7 @@ impl CatchUpMachine {
     }
 
     fn end_sync(&mut self, whole: bool) {
+        self.sync_stall_ns = SYNC_TIMEOUTS.stall_ns;
         self.pull = None;
         self.outputs.push_back(CatchUpOutput::Ended(whole));
     }

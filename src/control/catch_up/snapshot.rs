@@ -314,6 +314,8 @@ impl CatchUpMachine {
             last: Leadership::default(), // unused: the core takes no part
             own: None,
             timeouts: CATCH_UP_TIMEOUTS,
+            is_present: false,
+            has_broken: false,
             goal: Position(0),
             step: Step::Fetching(Fetch::new(now, ceiling)),
             ask_at: now,

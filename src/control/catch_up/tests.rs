@@ -619,3 +619,40 @@ fn full_local_log_is_not_reported_as_a_silent_source() {
     let failed = Event::CatchUpFailed { from, why: CatchUpFailure::NoRoom };
     assert_eq!(outputs(&mut catch_up), [CatchUpOutput::Event(failed)]);
 }
+
+#[test]
+fn slow_source_is_awaited_unless_it_is_absent_or_its_connection_breaks() {
+    for (is_present, breaks, waits) in
+        [(true, false, true), (false, false, false), (true, true, false)]
+    {
+        let mut catch_up = new();
+        behind(&mut catch_up, Nanos(0), PIECE);
+        let question = MatchQuestion {
+            number: catch_up.number,
+            purpose: CATCH_UP(),
+            leadership: leadership(2),
+            end: Position(64),
+            next: None,
+        };
+        core(&mut catch_up, Nanos(0), TransferNotice::Asks(question));
+        catch_up.note_presence(|_| is_present);
+        if breaks {
+            catch_up.handle(Nanos(MS), CatchUpInput::Broken(SOURCE));
+        }
+        catch_up.handle(Nanos(2000 * MS), CatchUpInput::Tick);
+        assert_eq!(catch_up.pull.is_some(), waits, "{is_present} {breaks}");
+    }
+}
+
+#[test]
+fn log_sync_waits_longer_after_each_timeout() {
+    let mut catch_up = new();
+    let recency = Recency { last: leadership(3), tail: Tail(Position(PIECE)) };
+    let mut now = Nanos(0);
+    for expected_ms in [300, 600, 1200, 2400, 3000] {
+        catch_up.handle(now, CatchUpInput::Pull { from: SOURCE, recency });
+        assert_eq!(catch_up.deadline().since(now), expected_ms * MS);
+        now = catch_up.deadline();
+        catch_up.handle(now, CatchUpInput::Tick);
+    }
+}

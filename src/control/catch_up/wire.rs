@@ -346,7 +346,10 @@ pub fn decode(
         return Err(CatchUpError::Misdirected(NodeId(header.to.get())));
     }
     let generation = Generation::from_u64(header.generation.get());
-    if generation != nodes.generation {
+    // A node without data learns its generation from datagrams, and may first have to ask for their keys.
+    let is_exempt = matches!(header.kind, KIND_ORDER | KIND_SAID)
+        && [generation, nodes.generation].contains(&Generation::default());
+    if generation != nodes.generation && !is_exempt {
         return Err(CatchUpError::Generation(generation));
     }
     let message = passed_on(&header, body).or_else(|| message(&header, body));
@@ -744,6 +747,10 @@ mod tests {
             let other = CatchUpNodes { generation, ..nodes(2) };
             let reported = Err(CatchUpError::Generation(nodes(1).generation));
             assert_eq!(decode(&good, end, &other), reported);
+            let empty = CatchUpNodes { generation: Generation::default(), ..nodes(2) };
+            let is_admin =
+                matches!(message, CatchUpMessage::Order { .. } | CatchUpMessage::Said { .. });
+            assert_eq!(decode(&good, end, &empty).is_ok(), is_admin);
             let wrong_way =
                 if end == ReadingEnd::Source { ReadingEnd::Asker } else { ReadingEnd::Source };
             assert_eq!(decode(&good, wrong_way, &nodes(2)), Err(CatchUpError::Garbage));

@@ -64,6 +64,7 @@ use crate::message::{Envelope, VoterStatus};
 use crate::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
 use crate::monitor::histories::Histories;
 use crate::monitor::intake::IntakeLimiter;
+use crate::monitor::lag::Lags;
 use crate::monitor::peer_progress::PeerProgress;
 use crate::monitor::stall::{CoreSample, Stalls};
 use crate::monitor::view::View;
@@ -163,6 +164,7 @@ pub struct Controller {
     not_stopped: Vec<NodeId>,
     intake: IntakeLimiter,
     stalls: Stalls,
+    lags: Lags,
     site_progress: Progress,
     site_switch: Switch,
     /// During a site switch: the end of the first member list of it that this node saw.
@@ -222,6 +224,7 @@ impl Controller {
             not_stopped: Vec::new(),
             intake: IntakeLimiter::new(own, mutants),
             stalls: Stalls::default(),
+            lags: Lags::default(),
             site_progress: Progress::default(),
             site_switch: Switch::new(own, leader_timeout_ns, mutants),
             site_switch_start: None,
@@ -335,6 +338,7 @@ impl Controller {
         while let Some(event) = self.disk.poll() {
             self.outputs.report(Report::Event(event));
         }
+        self.lags.sample(now, self.shared.words(), |node, lag| self.election.set_lag(node, lag));
         self.election.handle(now, election::Input::Glance(status));
         self.view.sample(now, self.shared.words(), &self.election);
         self.follow_level();
@@ -386,6 +390,7 @@ impl Controller {
         self.tick_cluster_stop(now);
         self.levels.store_markers(now, &mut self.outputs);
         self.levels.switch(now, &self.election, self.members.list(), &mut self.outputs);
+        self.catch_up.note_presence(|node| self.election.is_present(node));
         self.catch_up.handle(now, CatchUpInput::Tick);
         for (node, message) in self.skips.tick(now, self.members.list(), &mut self.outputs) {
             self.send(node, &Datagram::Skip(self.own, message));

@@ -1,8 +1,6 @@
 //! Moves leadership away from an unhealthy disk, if a follower has a healthier one.
 
-use core::cmp::Reverse;
-
-use super::{Election, Member, Output, Phase, Reason};
+use super::{Election, Output, Reason};
 use crate::event::{Event, TransferFailure};
 use crate::message::Message;
 use crate::monitor::disk::DiskState;
@@ -49,28 +47,6 @@ impl Election {
             DiskState::Low | DiskState::Full => true,
             DiskState::Stalled => waits,
         }
-    }
-
-    /// The reachable, electable followers of this leader, with their member indices.
-    pub(super) fn followers(&self) -> impl Iterator<Item = (usize, &Member)> {
-        let leader_state = match &self.phase {
-            Phase::Leading(leader_state) => Some(leader_state.leadership()),
-            _ => None,
-        };
-        self.settings.members.iter().enumerate().filter(move |(index, member)| {
-            let known = self.known[*index];
-            let follows = leader_state.is_some() && known.following == leader_state;
-            *index != self.own && member.is_electable() && known.present && follows
-        })
-    }
-
-    /// The best follower whose index passes the filter: by disk, then priority, then list order.
-    pub(super) fn best_follower(&self, passes: impl Fn(usize) -> bool) -> Option<usize> {
-        let could = self.followers().filter(|(index, _)| passes(*index));
-        let best = could.max_by_key(|(index, member)| {
-            (Reverse(self.known[*index].disk), member.priority, Reverse(*index))
-        });
-        best.map(|(index, _)| index)
     }
 
     /// Moves leadership to a follower with a healthier disk. If there is none, this node remains leader.

@@ -6,6 +6,7 @@ use super::vote::longest_candidacy_ns;
 use super::{Election, Intent, LEADER_ANNOUNCE_NS, Mutant, Output, Phase, Reason, Target};
 use crate::event::{Event, TransferFailure};
 use crate::message::{Message, VoterStatus};
+use crate::monitor::disk::DiskState;
 use quorate_base::link::ControlToCore;
 use quorate_base::types::{Incarnation, Leadership, Nanos, NodeId, Position, Term};
 
@@ -90,6 +91,7 @@ impl Election {
                 following: None,
                 readmit: None,
                 reserved: Leadership::default(),
+                missed_transfer: false,
                 founder: known.founder.filter(|_| founding),
                 ..*known
             };
@@ -113,6 +115,7 @@ impl Election {
         self.fail_back(now);
         let electable = self.is_electable();
         let relief = self.has_disk_problem() && now >= self.disk_transfer_at;
+        let is_stalled = relief && self.disk == DiskState::Stalled;
         let wait_ns = self.settings.leader_timeout_ns / RENEW_PARTS;
         let Phase::Leading(leader_state) = &mut self.phase else { return };
         let leadership = leader_state.leadership;
@@ -121,10 +124,13 @@ impl Election {
         }
         let rested = leader_state.newer.is_some_and(|at| now >= at.plus(wait_ns));
         match leader_state.hand_over {
-            Some(hand_over) if now >= hand_over.until => {
+            // The wait for a successor must not delay a new campaign, or the escape from a stalled disk.
+            Some(hand_over)
+                if now >= hand_over.until
+                    || (hand_over.awaits_target() && (rested || is_stalled)) =>
+            {
                 leader_state.hand_over = None;
-                self.fail_transfer(TransferFailure::TooSlow);
-                self.outputs.push_back(Output::ToCore(ControlToCore::KeepLead));
+                self.abandon_transfer(hand_over);
             }
             Some(_) => self.advance_transfer(now),
             None if rested && electable && !self.ending => return self.renew(now, leadership),
@@ -338,15 +344,8 @@ impl Election {
         if !matches!(self.phase, Phase::Leading(_)) {
             return Err(TransferRefusal::NotLeading);
         }
-        let to = self.successor(|_| true).ok_or(TransferRefusal::NobodyElse)?;
+        let to = self.successor().ok_or(TransferRefusal::NobodyElse)?;
         self.transfer(now, to).map(|()| to)
-    }
-
-    /// The best follower to become leader, among those that pass the filter.
-    #[doc(hidden)]
-    pub fn successor(&self, passes: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-        let node = |index: usize| self.settings.members[index].node;
-        self.best_follower(|index| passes(node(index))).map(node)
     }
 
     /// The core's result for a transfer: commands are stopped and `to` has the whole log, or it lags by `behind` bytes.

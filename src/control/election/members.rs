@@ -3,6 +3,7 @@
 use super::{Election, Mutants};
 use crate::message::VoterStatus;
 use crate::monitor::disk::DiskState;
+use crate::monitor::lag::Lag;
 use crate::monitor::state_hashes::StateHashes;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::Durability;
@@ -100,6 +101,10 @@ pub(super) struct PeerState {
     pub(super) present: bool,
     /// The disk state that the peer last reported.
     pub(super) disk: DiskState,
+    /// How far the peer is behind, while this node leads.
+    pub(super) lag: Lag,
+    /// A transfer to the peer has timed out in this leadership.
+    pub(super) missed_transfer: bool,
     pub(super) intruder_reported: bool,
     /// The peer's last announced process instance; 0 if unknown.
     pub(super) instance: u64,

@@ -54,6 +54,7 @@ mod outsiders;
 mod planted;
 mod pre_vote;
 mod rules;
+mod successor;
 mod transfer;
 mod transition;
 mod vote;

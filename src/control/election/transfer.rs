@@ -1,6 +1,7 @@
 //! Leadership transfer (Raft thesis §3.10) with vote reservations, which take the disk writes out of the pause.
 //!
-//! While the old leader still serves, each voter makes the next term and a vote for the target durable.
+//! The old leader first waits until the target is current, which costs neither a pause nor a term.
+//! While it still serves, each voter makes the next term and a vote for the target durable.
 //! Then the core stops accepting commands, and the target catches up and campaigns. Each voter treats it
 //! like any candidate: it fences its core, compares logs and answers. Only the write is already done.
 //!
@@ -12,7 +13,9 @@
 //! * A reservation forbids a vote for any other node in that term.
 //! * A reservation is not a vote. It is granted only after a fence and a log comparison.
 
+use super::successor::PATIENCE_NS;
 use super::{Election, ElectionSettings, Intent, Output, Phase, Target};
+use crate::event::TransferFailure;
 use crate::message::{Message, VoterStatus};
 use quorate_base::link::{ControlToCore, DurabilityLevel, HardState};
 use quorate_base::types::{Leadership, Nanos, NodeId};
@@ -36,6 +39,8 @@ pub(super) struct Transfer {
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 enum Step {
+    /// The target catches up while the leader serves.
+    Awaiting { since: Nanos },
     /// Voters reserve their votes. Until `all_until`, the leader waits for all that follow it.
     Reserving { all_until: Nanos },
     /// The core stops accepting commands, and the target catches up.
@@ -57,11 +62,15 @@ impl Transfer {
         settings.members[self.to].node
     }
 
+    pub(super) fn awaits_target(&self) -> bool {
+        matches!(self.step, Step::Awaiting { .. })
+    }
+
     pub(super) fn deadline(&self) -> Nanos {
         match self.step {
             Step::Reserving { all_until } => self.ask_at.min(all_until).min(self.until),
             Step::Stopping => self.until,
-            Step::Campaigning => self.ask_at.min(self.until),
+            Step::Awaiting { .. } | Step::Campaigning => self.ask_at.min(self.until),
         }
     }
 
@@ -125,17 +134,35 @@ impl Election {
         }
     }
 
-    /// Starts a transfer to the member at index `to`, by requesting reservations for the next term.
+    /// Starts a transfer to the member at index `to`.
     pub(super) fn start_transfer(&mut self, now: Nanos, to: usize) {
+        self.enter_step(now, to, Step::Awaiting { since: now }, PATIENCE_NS);
+    }
+
+    /// Begins a step that precedes the reservations, so that the term can still be chosen.
+    fn enter_step(&mut self, now: Nanos, to: usize, step: Step, timeout_ns: u64) {
         let next = self.next_leadership();
-        let timeout = self.settings.leader_timeout_ns;
-        let all_until = now.plus(timeout / ALL_RESERVED_PARTS);
-        let step = Step::Reserving { all_until };
         if let Phase::Leading(leader_state) = &mut self.phase {
-            let until = now.plus(timeout);
+            let until = now.plus(timeout_ns);
             leader_state.hand_over = Some(Transfer { to, next, step, ask_at: now, until });
         }
         self.advance_transfer(now);
+    }
+
+    /// Reports a transfer whose time is up, and has the core accept commands again.
+    pub(super) fn abandon_transfer(&mut self, hand_over: Transfer) {
+        let known = &mut self.known[hand_over.to];
+        let bytes = known.lag.bytes;
+        if !hand_over.awaits_target() {
+            known.missed_transfer = true;
+            self.outputs.push_back(Output::ToCore(ControlToCore::KeepLead));
+        }
+        let lags = hand_over.awaits_target() && bytes > 0;
+        self.fail_transfer(if lags {
+            TransferFailure::Behind { bytes }
+        } else {
+            TransferFailure::TooSlow
+        });
     }
 
     /// Resends the current step's request, and moves on when the step is complete.
@@ -150,6 +177,13 @@ impl Election {
         let hand_over = *hand_over;
         let to = hand_over.target(&self.settings);
         match hand_over.step {
+            Step::Awaiting { since } => {
+                if self.is_ready_to_lead(hand_over.to, now.since(since)) {
+                    let timeout_ns = self.settings.leader_timeout_ns;
+                    let all_until = now.plus(timeout_ns / ALL_RESERVED_PARTS);
+                    self.enter_step(now, hand_over.to, Step::Reserving { all_until }, timeout_ns);
+                }
+            }
             Step::Reserving { all_until } => {
                 if due {
                     self.request_reservations(leadership, hand_over);

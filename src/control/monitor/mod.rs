@@ -6,6 +6,7 @@ pub mod clock;
 pub mod disk;
 pub mod histories;
 pub(crate) mod intake;
+pub(crate) mod lag;
 pub mod lasting;
 pub mod peer_progress;
 pub mod stall;

@@ -99,13 +99,15 @@ impl Write for NoSigpipe<'_> {
 
 /// The catch-up transport over TLS.
 #[derive(Debug)]
-pub(crate) struct TlsCatchUp {
+pub struct TlsCatchUp {
     tcp: TcpCatchUp,
     credentials: Arc<Credentials>,
 }
 
 impl TlsCatchUp {
-    pub(crate) fn new(tcp: TcpCatchUp, credentials: Credentials) -> Self {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn new(tcp: TcpCatchUp, credentials: Credentials) -> Self {
         Self { tcp, credentials: Arc::new(credentials) }
     }
 

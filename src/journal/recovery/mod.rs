@@ -281,6 +281,8 @@ fn foreign_file_advice(name: &str) -> &'static str {
         "a restore into this directory was interrupted; repeat the command"
     } else if name == SET_ASIDE_MARK {
         "moving the old data aside was interrupted; repeat the command"
+    } else if name.starts_with(quorate_base::frame::levels::MARKER_PREFIX) {
+        "a newer release has written this data, and this one would misread it; keep the file, and use the newer release"
     } else {
         "not a file of this node; move it out of the data directory, or choose another directory"
     }

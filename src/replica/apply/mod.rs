@@ -44,6 +44,8 @@ pub(super) struct Applier {
     pub(super) output: OutputTap,
     pause: Option<Pause>,
     rest: Option<Rest>,
+    /// The time of the rests that no heartbeat has ended, since this node last had no backlog.
+    rested_in_vain_ns: u64,
     checkpoints: Option<Checkpoints>,
     hash_reports: HashReports,
     timing: Timing,

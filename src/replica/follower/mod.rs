@@ -180,6 +180,11 @@ impl Following {
         (self.echo.0 > Nanos(0)).then(|| now.since(self.echo.1))
     }
 
+    /// The newest send time of the leader, on its own clock.
+    pub(super) fn leader_stamp(&self) -> Nanos {
+        self.echo.0
+    }
+
     /// The highest commit position that the leader has sent.
     pub(super) fn leader_commit(&self) -> Position {
         self.leader_commit
@@ -594,6 +599,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         following.reported = Some((verified, promised));
         // Every heartbeat is answered. This fallback is for a leader whose heartbeats do not arrive.
         following.status_due = now.at.plus(2 * self.settings.resting_heartbeat_ns());
+        if self.applied.0 < self.commit.0 {
+            // An idle leader would otherwise take this node for a lagging one until its next heartbeat.
+            following.status_due = now.at.plus(self.settings.heartbeat_ns);
+        }
         if self.provisional {
             flags |= STATUS_PROVISIONAL;
         }
@@ -619,7 +628,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             reserved: U32::new(following.multicasts),
         };
         let leader = following.leader;
-        let header = self.header(DatagramKind::Status, now);
+        let mut header = self.header(DatagramKind::Status, now);
+        header.position = U64::new(self.applied.0.0);
         self.send(Destination::Node(leader), &header, status.as_bytes());
         self.reached(Stage::Acknowledged, promised);
     }

@@ -512,7 +512,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if flags & STATUS_SUBSCRIBED != 0 {
             leading.subscribed_until = now.at.plus(self.settings.leader_timeout_ns);
         }
-        self.share_follower(now, peer, status);
+        self.share_follower(now, peer, status, header.position());
         self.on_path_status(now, peer, status);
         let Work::Leader(leading) = &mut self.work else { return };
         leading.rejoins[peer] = match leading.rejoins[peer] {

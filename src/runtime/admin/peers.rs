@@ -32,7 +32,7 @@ impl Peer {
     }
 
     /// One entry of the answer to the admin request `members`.
-    fn parse(member: &Member) -> Option<Self> {
+    pub(crate) fn parse(member: &Member) -> Option<Self> {
         let endpoint = |text: &str| text.parse::<Endpoint>().ok();
         let all =
             [endpoint(&member.data)?, endpoint(&member.control)?, endpoint(&member.catch_up)?];

@@ -545,6 +545,10 @@ objects! {
         under_way: bool,
         /// Whether a `quorate restart` has chosen this node as the next. Other such commands wait.
         claimed: bool,
+        /// Whether the node runs a new build that has not served yet.
+        on_trial: bool,
+        /// Why the node's last start or its last new build has failed, or null.
+        failure: Option<String>,
     }
 
     /// The last entry of a cluster that has stopped.

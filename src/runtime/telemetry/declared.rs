@@ -17,6 +17,7 @@ use quorate_base::types::{Generation, NodeId, Position, Sequence};
 use quorate_control::event::fields::object;
 use quorate_journal::snapshot::Stamp;
 use quorate_machine::service::Rejection;
+use quorate_stream::transport::path_mtu::setting_for;
 
 /// A field that holds the text of a value.
 type Text<'a> = &'a dyn Display;
@@ -331,7 +332,7 @@ events! {
     path_mtu_reduced(peer: NodeId, datagram_bytes: u64; before: u64) => PATH_MTU_REDUCED
         "the path to node {peer} drops datagrams of {before} bytes but delivers heartbeats (small \
          MTU); sending at most {datagram_bytes} bytes. Correct the MTU, or set \
-         transport.datagram_bytes = {datagram_bytes}";
+         transport.datagram_bytes = {}", setting_for(datagram_bytes as usize);
     path_mtu_restored(peer: NodeId, datagram_bytes: u64) => PATH_MTU_RESTORED
         "the path to node {peer} carries {datagram_bytes} bytes again";
     data_path_blocked(peer: NodeId; remedy: &str) => DATA_PATH_BLOCKED

@@ -14,6 +14,7 @@ pub(super) mod releases;
 pub(super) mod repair;
 pub(super) mod replay;
 pub(super) mod restricted_clients;
+pub(super) mod slow_commands;
 pub(super) mod stories;
 pub(super) mod takeovers;
 
@@ -29,6 +30,7 @@ pub(crate) struct Faults {
     pub(crate) hints: hints::Hints,
     pub(crate) credentials: identities::Credentials,
     pub(crate) interruptions: Interruptions,
+    pub(crate) slow_commands: Option<slow_commands::SlowCommands>,
     /// By node: the datagrams that it received, to replay them.
     pub(crate) captured: Vec<replay::Captured>,
     host: host_faults::HostFaults,
@@ -47,6 +49,7 @@ impl Faults {
             hints: hints::Hints::new(plan.seed, plan.nodes),
             credentials: identities::Credentials::new(plan),
             interruptions: Interruptions::new(plan.seed),
+            slow_commands: None,
             captured: (0..plan.nodes).map(|_| replay::Captured::default()).collect(),
             host: host_faults::HostFaults::new(plan.seed),
             restrictions: restricted_clients::Restrictions::new(plan.seed),

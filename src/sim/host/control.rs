@@ -23,6 +23,7 @@ use quorate_control::datagram::Datagram;
 use quorate_control::election::CoreStatus;
 use quorate_control::event::{self, CatchUpFailure};
 use quorate_control::message::{ControlDatagram, Envelope, Message, is_ours};
+use quorate_control::monitor::stall::CoreSample;
 use quorate_control::output::{Output, Record, Report, Restart, Stop};
 
 /// Shortest sleep of the control thread, ns.
@@ -73,6 +74,7 @@ impl World {
             return self.step_stopping(node);
         }
         self.see_locations(node, local)?;
+        let now = self.now;
         let process = self.process(node);
         // After a delay, the cycle continues with the stale sample and its time.
         let fresh = (CoreStatus::of(process.shared.words()), local);
@@ -80,6 +82,12 @@ impl World {
         process.cycle_at = local;
         process.receive_lists();
         process.handle(Input::Sample(sample));
+        if let Some(applying) = process.applying {
+            process.handle(Input::Stall(CoreSample {
+                cycle_ns: now.since(applying.since),
+                query: None,
+            }));
+        }
         for bytes in datagrams {
             self.receive_datagram(node, local, &bytes)?;
         }
@@ -327,6 +335,7 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: core is told {request:?}"));
         match *request {
             ControlToCore::Fence(to) => self.checks.fence_sent(node, to),
+            ControlToCore::LeaderCommitted { .. } => self.coverage.hit("stall-notice", 1),
             ControlToCore::TakeOver { .. } => self.checks.take_over(node),
             ControlToCore::RaiseLevel(level) => return self.check_switch(node, level),
             _ => {}

@@ -164,6 +164,7 @@ pub(crate) struct Process {
     pub(crate) persisting: Option<(HardState, Nanos)>,
     /// A core status that control sampled before it was delayed, and the time of the sample.
     pub(crate) looked: Option<(CoreStatus, Nanos)>,
+    pub(crate) applying: Option<crate::faults::slow_commands::Applying>,
     pub(crate) stopping: Stopping,
     /// Why the node is stopping, if it will restart by itself.
     pub(crate) restart: Option<Restart>,
@@ -601,6 +602,7 @@ impl Machine {
             sync_wake,
             persisting: None,
             looked: None,
+            applying: None,
             stopping: Stopping::No,
             restart: None,
             event_receiver,

@@ -5,6 +5,7 @@ use core::sync::atomic::Ordering::{Acquire, Relaxed};
 
 use super::machine::{Part, Process, Stopping};
 use crate::check::Violation;
+use crate::faults::slow_commands;
 use crate::world::wire::Endpoint;
 use crate::world::{Event, World};
 use quorate_base::link::{ControlToCore, CoreToControl};
@@ -54,8 +55,10 @@ impl World {
 
     fn step_core(&mut self, node: usize) -> Result<(), Violation> {
         let (now, at) = (self.now, self.machines[node].clock.local(self.now));
+        let applied = self.begin_timed_cycle(node);
         let process = self.process(node);
         let work = process.core.step(Now { at, time: process.clock_guard.time(now) });
+        slow_commands::stop_clock();
         // A panic ends the process before anything of this step leaves it.
         if let Some(entry) = process.core.state().service().met_poison()
             && self.meet_poison(node, entry)?
@@ -92,6 +95,7 @@ impl World {
             RoleState::Follows { matched: true } => self.coverage.hit("follower-matched", 1),
             _ => {}
         }
+        self.end_timed_cycle(node, applied);
         self.transmit(Endpoint::Node(node));
         if control {
             self.wake_soon(node, Part::Control);

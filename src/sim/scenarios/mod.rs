@@ -11,6 +11,7 @@ mod failures;
 mod hints;
 mod holes;
 mod interruptions;
+mod lag;
 mod locations;
 mod lost_segments;
 mod member_changes;

@@ -191,6 +191,7 @@ impl Service for Ledger {
         reply: &mut Reply<'_>,
     ) -> Result<(), Rejection> {
         let number = Self::number(command).ok_or(REFUSED)?;
+        crate::faults::slow_commands::spend(number);
         // The result of a call has no session, and is the number of its event.
         if self.effects && context.session.0 == 0 {
             if !self.results.insert(number) {

@@ -44,6 +44,8 @@ pub const STATES: &[&str] = &[
     "leader-sync",
     "handed-over",
     "kept-vote-given",
+    "slow-command",
+    "stall-notice",
     "range-gone",
     "caught-up",
     "snapshot-taken",

@@ -164,6 +164,7 @@ pub(crate) struct World {
 #[must_use]
 pub fn run(plan: &Plan, text: bool) -> Outcome {
     let mut world = World::new(plan, text);
+    world.faults.slow_commands = crate::faults::slow_commands::SlowCommands::of(plan);
     world.begin();
     if plan.streams { crate::campaigns::streams::play(world) } else { play_out(world) }
 }

@@ -27,6 +27,13 @@ const NAKS_MIN: u32 = 6;
 /// How long the position must have been stuck, in nanoseconds.
 const STUCK_NS: u64 = 20 * Nanos::MILLISECOND;
 
+/// The value of `transport.datagram_bytes` with which no datagram exceeds `bytes`. The default would
+/// not do, because it allows [`JUMBO_SIZES`].
+#[must_use]
+pub const fn setting_for(bytes: usize) -> usize {
+    if bytes == DATAGRAM_BYTES_DEFAULT { 1400 } else { bytes }
+}
+
 /// The first gap of the receiver.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 struct Gap {

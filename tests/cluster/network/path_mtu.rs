@@ -82,6 +82,17 @@ fn leader_uses_jumbo_frames_where_they_arrive_and_falls_back_when_they_stop() {
         assert_eq!(term(&group), before);
         group.wait_for_event(0, "Q-1202");
         assert_eq!(group.told(0).matches("Q-1202").count(), 1, "{}", group.told(0));
+
+        // The advised setting ends the jumbo frames, even on a path that carries them.
+        let told = group.told(0);
+        let advice = told.split("transport.datagram_bytes = ").nth(1).unwrap();
+        let size = advice.split_whitespace().next().unwrap().parse().unwrap();
+        lab.hosts.set_mtu(1, 9000);
+        group.stop(0);
+        group.start_node_with(0, &[&format!("transport.datagram_bytes={size}")]);
+        group.lead(0);
+        commit(&mut group, 20, 20_000);
+        wait_for_sizes(&mut group, [size; 2]);
     });
 }
 

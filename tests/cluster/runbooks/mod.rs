@@ -1,5 +1,7 @@
 //! Runs the commands of the operating pages against a cluster, while a client sends commands.
 
+mod advice;
+mod builds;
 mod operations;
 mod rotation;
 mod sites;

@@ -71,6 +71,10 @@ fn lost_host_gets_no_keys_when_its_id_is_used_again() {
             eventually says 'key file of node 2 lacks' quorate rotate status
             refuses 'key file of node' quorate rotate finish --wait 3
             head -n 2 own.key | cmp - <(head -n 2 first.key)
+            # Nor does it help to come without data.
+            crash 2; rm -r "$(head -n 1 node-2/hot.path)" node-2; start 2
+            eventually says 'key file of node 2 lacks' quorate rotate status
+            sleep 2; head -n 2 own.key | cmp - <(head -n 2 first.key)
             crash 2; mv new.key own.key; mv new.pem node-2.pem; start 2; settle 2
             quorate rotate finish"#,
         )
@@ -95,7 +99,10 @@ fn node_with_an_old_key_file_gets_the_new_one() {
             "put_back() { crash 2; cp first.key own.key; start 2; settle 0 1 2; cmp group.key own.key; }
             quorate rotate start --to new-files; put_back; reports 2 Q-1343
             unload; load --set keys.file=new-files/client.key; progress
-            quorate rotate finish; put_back; head -n 2 first.key > old.key; absent old.key own.key",
+            quorate rotate finish; put_back; head -n 2 first.key > old.key; absent old.key own.key
+            # A rebuilt host has no data either.
+            crash 2; rm -r \"$(head -n 1 node-2/hot.path)\" node-2; cp first.key own.key
+            start 2; settle 2; cmp group.key own.key",
         )
         .run();
 }

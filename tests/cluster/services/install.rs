@@ -1,9 +1,13 @@
 //! `install` below another root, and the commands that its units run. `tools/package/check` runs them under systemd.
 
-use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::{fs, io};
+
+use quorate::config::ConfigBuilder;
+use quorate::service::Echo;
+use quorate::{Context, Engine, Rejection, Reply, Service};
 
 use super::example::{Example, LEDGER, LEDGER_V2};
 use crate::group::{Folder, Group, err, out, quorate, quorate_at};
@@ -136,6 +140,7 @@ fn own_program_installs_itself_and_a_new_build_takes_its_place() {
     }
 
     let path = site.path("usr/local/bin/ledger");
+    assert_eq!(fs::read_link(site.path("usr/local/bin/quorate")).unwrap(), Path::new("ledger"));
     let running = fs::File::open(&path).unwrap();
     is_refused(&site.install_with(&Example("credit").path(), &[]), "\"ledger\"");
     assert_eq!(succeeds(&site.install_with(&LEDGER_V2.path(), &[])).matches("wrote").count(), 1);
@@ -474,4 +479,101 @@ fn always_slave_mode_is_installed_and_kept_until_the_profile_drops_it() {
             has_mode
         );
     }
+}
+
+/// The service `echo`, with a rule that the stock program does not have.
+#[derive(Clone)]
+struct Shout(Echo);
+
+impl Service for Shout {
+    fn name(&self) -> &'static str {
+        self.0.name()
+    }
+    fn begin(&mut self) {
+        self.0.begin();
+    }
+    fn keep(&mut self) {
+        self.0.keep();
+    }
+    fn roll_back(&mut self) {
+        self.0.roll_back();
+    }
+    fn apply(
+        &mut self,
+        context: &Context<'_>,
+        command: &[u8],
+        reply: &mut Reply<'_>,
+    ) -> Result<(), Rejection> {
+        self.0.apply(context, &command.to_ascii_uppercase(), reply)
+    }
+    fn query(&self, request: &[u8], reply: &mut Reply<'_>) -> Result<(), Rejection> {
+        self.0.query(request, reply)
+    }
+    fn snapshot(&self, writer: &mut dyn io::Write) -> io::Result<()> {
+        self.0.snapshot(writer)
+    }
+    fn restore(&mut self, reader: &mut dyn io::Read) -> io::Result<()> {
+        self.0.restore(reader)
+    }
+    fn state_hash(&self) -> u64 {
+        self.0.state_hash()
+    }
+}
+
+/// A host whose data directory has `command` as [`Shout`] applied it, and then a snapshot. Also
+/// returns that node's file.
+fn with_data(command: &[u8]) -> (Site, Group, String) {
+    let site = Site::new(Path::new(env!("CARGO_BIN_EXE_quorate")), &[]);
+    let group = Group::found(1, "echo", &["node.data_dir=/var/lib/quorate"]);
+    let file = &group.nodes[0].file;
+    let layers = ConfigBuilder::new()
+        .file(file)
+        .set("node.data_dir", site.path("var/lib/quorate").to_str().unwrap());
+    let layers = layers.set("node.hot_dir", group.hot(0).to_str().unwrap());
+    let engine = Engine::node_of(layers).open(Shout(Echo::new())).unwrap();
+    group.client("one").call(command);
+    engine.snapshot().unwrap();
+    drop(engine);
+    let file = file.to_str().unwrap().to_owned();
+    (site, group, file)
+}
+
+#[test]
+fn build_with_other_results_is_not_installed_even_just_after_a_snapshot() {
+    let (site, _group, file) = with_data(b"quiet");
+    let output = site.install(&[&file]);
+    assert!(err(&output).contains("replaying entries"), "{}", err(&output));
+    assert_eq!(output.status.code(), Some(1));
+    assert!(!site.path("usr").exists());
+}
+
+#[test]
+fn uninstall_keeps_data_and_keys_and_makes_room_for_another_cluster() {
+    let (site, _group, file) = with_data(b"LOUD");
+    let uninstall = |args: &[&str]| {
+        site.command(&site.program)
+            .args(["uninstall", "--root", "root"])
+            .args(args)
+            .output()
+            .unwrap()
+    };
+    let has = |name: &str| site.path("var/lib/quorate").join(name).exists();
+    succeeds(&site.install(&[&file]));
+    is_refused(&site.install(&["g/node-1.toml"]), "first run `uninstall`");
+    is_refused(&uninstall(&["node-7"]), "node-7 is not installed");
+    succeeds(&uninstall(&[]));
+    for emptied in ["usr/local/bin", "usr/local/lib/systemd/system", "etc/systemd/system"] {
+        assert_eq!(fs::read_dir(site.path(emptied)).unwrap().count(), 0, "{emptied}");
+    }
+    assert!(has("node.state"));
+
+    succeeds(&site.install(&["g/node-1.toml"]));
+    assert!(!has("node.state") && !has(".set-aside-1"));
+    succeeds(&uninstall(&["--delete-data"]));
+    assert!(has(".other-cluster-1/node.state"));
+
+    succeeds(&site.install(&["root/etc/quorate/uninstalled-1/node-0.toml"]));
+    assert!(has(".set-aside-1/node.state"), "the first cluster must not bootstrap again");
+    succeeds(&uninstall(&["--delete-data"]));
+    assert!(!has(".set-aside-1"));
 }

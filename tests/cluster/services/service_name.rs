@@ -53,6 +53,16 @@ fn other_programs_refuse_the_files_before_there_is_data() {
 }
 
 #[test]
+fn config_check_refuses_a_service_that_the_program_lacks() {
+    let (_folder, file) = init(quorate(), &["--service", "book"]);
+    for (name, code) in [("book", 0), ("boook", 1)] {
+        let set = format!("--set=group.service={name}");
+        let output = quorate().args(["config", "check", &set]).arg(&file).output().unwrap();
+        assert_eq!(output.status.code(), Some(code), "{}", err(&output));
+    }
+}
+
+#[test]
 fn files_of_an_earlier_release_run_and_no_output_calls_their_service_echo() {
     let mut group = LEDGER.start(1, &[]);
     let file = group.nodes[0].file.clone();

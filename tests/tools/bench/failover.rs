@@ -16,13 +16,22 @@ fn bench(folder: &TempDir, arguments: &[&str]) -> Output {
 #[test]
 fn cluster_recovers_from_each_fault_and_the_outage_is_reported() {
     let folder = TempDir::new().unwrap();
-    let output = bench(&folder, &["--rounds", "1", "--rate", "300", "--json"]);
+    let output = bench(
+        &folder,
+        &[
+            "--kinds=kill,stop,pause,transfer,calm",
+            "--lag-ms=100",
+            "--rounds=1",
+            "--rate=300",
+            "--json",
+        ],
+    );
     let talk = String::from_utf8_lossy(&output.stderr).into_owned();
     let text = String::from_utf8_lossy(&output.stdout);
     let last = text.lines().last().unwrap_or_else(|| panic!("nothing was printed: {talk}"));
     let report: Value = serde_json::from_str(last).unwrap_or_else(|why| panic!("{why}: {last}"));
     assert_eq!(report["outages_ms"]["count"], 1, "{report}");
-    for kind in ["kill", "pause", "transfer", "calm"] {
+    for kind in ["kill", "stop", "pause", "transfer", "calm"] {
         let each = report["kinds"][kind]["each_ms"].as_array().expect("a list");
         assert_eq!(each.len(), 1, "{report}");
         assert!(each[0].as_f64() > Some(0.0), "{report}");

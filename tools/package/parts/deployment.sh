@@ -2,7 +2,7 @@
 # Runs on the operator's machine, once the exchange is deployed on db-0 to db-2: operates it while a FIX counterparty trades.
 
 # on NUMBER COMMAND: runs a shell command as root on a host.
-on() { ssh "db-$1.example.com" sudo QUORATE_CONFIG=/etc/quorate sh -ec "'$2'" < /dev/null; }
+on() { ssh "db-$1.example.com" sudo sh -ec "'$2'" < /dev/null; }
 # wait_for COMMAND…
 wait_for() {
   local end=$((SECONDS + 180))
@@ -11,7 +11,7 @@ wait_for() {
     sleep 1
   done
 }
-all_synced() { for n in 0 1 2; do on $n 'exchange health --synced --wait 180'; done; }
+all_synced() { for n in 0 1 2; do on $n 'quorate health --synced --wait 180'; done; }
 has_more_than() { [ "$(wc -l < acknowledged)" -gt "$1" ]; }
 trading_continues() { wait_for has_more_than $(($(wc -l < acknowledged) + 20)); }
 # Each order has its number as its price, and rests in the book.
@@ -23,6 +23,24 @@ book_has() {
   [ -s expected ]
   if { comm -23 expected found; uniq -d found; } | grep .; then return 1; fi
   echo "the book has all $(wc -l < expected) orders"
+}
+
+# reboot_host NUMBER
+reboot_host() {
+  local boot
+  boot=$(on "$1" 'cat /proc/sys/kernel/random/boot_id')
+  on "$1" 'systemctl reboot' || :
+  wait_for on "$1" "! grep -q $boot /proc/sys/kernel/random/boot_id && systemctl is-active quorate-fix@node-$1"
+  all_synced
+  on "$1" "systemctl is-active quorate-backup@node-$1.timer"
+  trading_continues
+}
+# all_run FILE: every node runs the build that its host has in that file.
+all_run() { for n in 0 1 2; do on $n "cmp $1 /proc/\$(systemctl show --value -p MainPID quorate@node-$n)/exe"; done; }
+# refuses PATTERN COMMAND…: the command fails, and its output matches.
+refuses() {
+  if "${@:2}" > refusal 2>&1; then return 1; fi
+  grep -e "$1" refusal || { cat refusal; return 1; }
 }
 
 echo '=== a client and the FIX gateways'
@@ -40,17 +58,6 @@ ssh db-1.example.com '! exchange snapshot --config /etc/quorate && ! cat /etc/qu
 on 1 '! runuser -u quorate-fix -- test -r /etc/quorate/group.key'
 on 1 'test -s /disk/node.state; ! grep Q-1192 /srv/data/events.jsonl'
 on 1 'nsenter -m -t $(systemctl show --value -p MainPID quorate@node-1) setpriv --reuid quorate test -w /srv/archive'
-
-echo "=== a reboot of the leader's host"
-leader=$(on 0 'exchange status' | awk '$1 == "leader" { print $2 }')
-boot=$(on "$leader" 'cat /proc/sys/kernel/random/boot_id')
-on "$leader" 'systemctl reboot' || :
-has_rebooted() { on "$leader" "! grep -q $boot /proc/sys/kernel/random/boot_id && systemctl is-active quorate-fix@node-$leader"; }
-wait_for has_rebooted
-all_synced
-on "$leader" "systemctl is-active quorate-backup@node-$leader.timer"
-trading_continues
-book_has acknowledged
 
 echo '=== a rotation of the keys and certificates'
 datagram_keys() { on 2 'cat /etc/quorate/group.key' | grep -E '^(group|client)' | grep -Eo '[0-9a-f]{64}'; }
@@ -70,16 +77,37 @@ on 0 'exchange rotate finish --authority new.pem'
 trading_continues
 book_has acknowledged
 
-echo '=== a new build'
+echo '=== a build that changes a rule'
 processes() { for n in 0 1 2; do on $n "systemctl show -p MainPID -p InvocationID quorate@node-$n"; done; }
-# runs_new_build NUMBER
-runs_new_build() { on "$1" "cmp -s exchange /proc/\$(systemctl show --value -p MainPID quorate@node-$1)/exe"; }
+# In this build, another identity may list symbols.
+perl -pe 's/(?<!access\.)operator/operatoz/g' exchange > changed
+chmod +x changed
+for n in 0 1 2; do scp changed "db-$n.example.com:"; done
+echo '{"List": "BETA"}' | ./exchange send --client client/client.toml
+trading_continues
+for n in 0 1 2; do
+  refuses 'replaying entries' on $n './changed install'
+  on $n 'cp exchange first; cmp first /usr/local/bin/exchange; install changed /usr/local/bin/exchange'
+done
+refuses 'replaying entries' on 0 './first restart --cluster'
+
+echo "=== reboots of the leader's host and of another, while that build is in place"
+leader=$(on 0 'quorate status' | awk '$1 == "leader" { print $2 }')
+reboot_host "$leader"
+reboot_host $(((leader + 1) % 3))
+all_run first
+book_has acknowledged
+
+echo '=== a new build, and back'
 before=$(processes)
 echo 'another build' >> exchange
 . <(grep -v ' restart ' page-on-builds)
-for n in 0 1 2; do if runs_new_build $n; then exit 1; fi; done
+all_run first
 . <(grep ' restart ' page-on-builds)
-for n in 0 1 2; do runs_new_build $n; done
+all_run exchange
+trading_continues
+. ./page-on-going-back
+all_run first
 [ "$(processes)" = "$before" ]
 trading_continues
 book_has acknowledged
@@ -103,4 +131,28 @@ book_has backed-up
 if grep -x "$undone" found; then exit 1; fi
 
 kill $trader
-for n in 0 1 2; do on $n "systemctl stop quorate-backup@node-$n.timer quorate-fix@node-$n quorate@node-$n"; done
+
+echo '=== uninstall, and a new cluster from a backup on the same hosts'
+backup=/var/backups/quorate/$(backups | tail -n 1)
+on 0 'quorate uninstall --delete-data; test -z "$(ls /srv/data | grep -vx lock)"'
+for n in 1 2; do on $n 'quorate uninstall; test -s /srv/data/node.state'; done
+for n in 0 1 2; do
+  on $n 'test -z "$(find /etc/systemd /usr/local -name "quorate*" -o -name exchange)"'
+  on $n 'test -z "$(systemctl list-units --state active --no-legend "quorate*.service" "quorate*.timer")"'
+done
+. ./settings
+scp hosts.csv db-1.example.com:
+on 1 "./exchange init --members hosts.csv --dir new --from-backup $backup --set node.data_dir=/srv/data ${calm:?}; chown -R ann new"
+scp -r db-1.example.com:new .
+on 1 './exchange install new/node-1.toml; systemctl stop quorate@node-1'
+on 1 "quorate recover --config node-1.toml --from $backup --as-new-cluster --yes; systemctl start quorate@node-1"
+for n in 0 2; do
+  scp new/node-$n.* new/group.key "db-$n.example.com:"
+  on $n "./exchange install --move node-$n.toml"
+done
+all_synced
+on 2 'test -s /srv/data/.other-cluster-1/node.state; quorate config client --dir client'
+rm -r client
+scp -r db-2.example.com:client .
+book_has backed-up
+for n in 0 1 2; do on $n "systemctl stop quorate@node-$n"; done

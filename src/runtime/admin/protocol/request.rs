@@ -129,6 +129,8 @@ requests! {
     Stop = "stop", Operate, Local, audited;
     /// Each new ticket starts a check. The node that receives this or `Restart` passes it to `NODE`.
     CheckRestart(node: NodeId, ticket: Hex) = "restart check NODE TICKET", Operate, Any;
+    /// The same for the build that served before the installed one.
+    CheckRollBack(node: NodeId, ticket: Hex) = "restart check-previous NODE TICKET", Operate, Any;
     /// Shows other callers for a few seconds that the node is next, or stops doing so.
     ClaimRestart(node: NodeId) = "restart claim NODE", Operate, Any;
     ReleaseRestart(node: NodeId) = "restart release NODE", Operate, Any;

@@ -17,6 +17,7 @@ events 5:120
 slow 5 120
 export guard-key london
 restart check 1 00000000000000ff
+restart check-previous 1 00000000000000ff
 restart claim 1
 restart release 1
 restart 1 00000000000000ff

@@ -261,12 +261,13 @@ fn path_mtu(local: &Local, peer: &Peer, seen: &Observed) -> Check {
             Check::good(NAME, format!("datagrams of {wanted} bytes arrive unfragmented"))
         }
         Some(Ok(largest)) => {
+            let setting = quorate_stream::transport::path_mtu::setting_for(*largest);
             let headers = if peer.data.is_ipv4() { 28 } else { 48 };
             let (mtu, needed) = (largest + headers, wanted + headers);
             Check::finding(
                 NAME,
                 format!("the path MTU is {mtu}; datagrams of {wanted} bytes need {needed}"),
-                format!("set transport.datagram_bytes = {largest} on every node, or raise the MTU"),
+                format!("set transport.datagram_bytes = {setting} on every node, or raise the MTU"),
             )
         }
     }

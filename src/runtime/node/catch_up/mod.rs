@@ -1,6 +1,8 @@
 //! Catch-up over TCP: the handler on the control thread, and the transport thread that it drives.
 
 pub(crate) mod connection;
+#[cfg(feature = "main")]
+pub(crate) mod failure_notice;
 pub(crate) mod stats;
 pub(crate) mod transport;
 

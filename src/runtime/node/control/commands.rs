@@ -19,8 +19,9 @@ use crate::admin::protocol::codec::{self, Forward};
 use crate::admin::protocol::response::{Transferring, audit_outcome};
 use crate::admin::protocol::{Answer, Form, Refusal, Request, Response, Route, Scope};
 use crate::admin::recovery::PlanRequest;
+
 use crate::node::catch_up::transport::{Passed, TransferCommand};
-use crate::node::process::Running;
+use crate::node::process::{FAILURE_PREFIX, Running};
 use crate::telemetry::stages;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
@@ -145,6 +146,8 @@ impl ControlThread {
             self.receive_key_offer(from, offer, now)
         } else if let Some(inventory) = text.strip_prefix(REQUEST_PREFIX) {
             Ok(self.receive_key_request(from, inventory))
+        } else if let Some(why) = text.strip_prefix(FAILURE_PREFIX) {
+            Ok(self.admin.survey.note_failure(now, from, why))
         } else if let Some(digest) = text.strip_prefix(COMPARE_PREFIX) {
             self.security.operators.compare((from, digest), &self.controller, &mut self.events)
         } else {
@@ -263,6 +266,7 @@ impl ControlThread {
                 Ok(Response::Stopping)
             }
             Request::CheckRestart(node, _)
+            | Request::CheckRollBack(node, _)
             | Request::ClaimRestart(node)
             | Request::ReleaseRestart(node)
             | Request::Restart(node, _)
@@ -270,9 +274,10 @@ impl ControlThread {
             {
                 self.forward_to_member(node, call, now)
             }
-            Request::CheckRestart(_, ticket) => {
+            Request::CheckRestart(_, ticket) | Request::CheckRollBack(_, ticket) => {
+                let rolls_back = matches!(request, Request::CheckRollBack(..));
                 let has_logged_members = controller.members().is_logged();
-                let running = Running { status: self.status(now), has_logged_members };
+                let running = Running { status: self.status(now), has_logged_members, rolls_back };
                 self.departure.check(now, ticket, running)
             }
             Request::ClaimRestart(_) => Ok(self.departure.claim(Some(now))),

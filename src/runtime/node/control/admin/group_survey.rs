@@ -3,13 +3,15 @@
 //! It sends each member the command `status`, which every release accepts from another node.
 //! Callers who ask during a survey share its result.
 
+use std::collections::BTreeMap;
+
 use jiff::Timestamp;
 
 use crate::admin::group::{GroupStatus, Observation};
 use crate::admin::members::Member;
 use crate::admin::protocol::codec::{self, Forward};
 use crate::admin::protocol::{Request, Response};
-use crate::admin::status::Status;
+use crate::admin::status::{Restart, Status};
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::TransferCommand;
 use crate::node::control::cluster::membership::Membership;
@@ -32,6 +34,8 @@ pub(crate) struct GroupSurvey {
     number: u64,
     running: Option<Running>,
     last_table: GroupStatus,
+    /// When and why each member last said that it had failed.
+    failures: BTreeMap<NodeId, (Nanos, String)>,
 }
 
 #[derive(Debug)]
@@ -47,7 +51,13 @@ struct Running {
 impl Default for GroupSurvey {
     fn default() -> Self {
         let first = FIRST_NUMBER + (random_u64() >> 16);
-        Self { first, number: first, running: None, last_table: GroupStatus::default() }
+        Self {
+            first,
+            number: first,
+            running: None,
+            last_table: GroupStatus::default(),
+            failures: BTreeMap::new(),
+        }
     }
 }
 
@@ -70,6 +80,12 @@ impl GroupSurvey {
         (self.first..self.number)
             .contains(&number)
             .then(|| Response::Group(Box::new(self.last_table.clone())))
+    }
+
+    /// Keeps a failed member's reason for the tables, until that member is heard again.
+    pub(crate) fn note_failure(&mut self, now: Nanos, from: NodeId, why: &str) -> Response {
+        self.failures.insert(from, (now, why.to_owned()));
+        Response::Started
     }
 
     /// Takes another node's answer, if it belongs to the running survey.
@@ -96,6 +112,13 @@ impl GroupSurvey {
         let silent: Vec<_> = silent.map(|(node, _)| *node).collect();
         if silent.is_empty() || now.since(running.started) >= TIMEOUT_NS {
             self.last_table = running.table(now, controller, members);
+            self.failures.retain(|node, (at, _)| members.addresses.heard(*node) <= Some(*at));
+            for row in self.last_table.members.iter_mut().filter(|row| row.restart.is_none()) {
+                if let Some((_, why)) = self.failures.get(&NodeId(row.node)) {
+                    row.restart =
+                        Some(Restart { failure: Some(why.clone()), ..Restart::default() });
+                }
+            }
             (self.running, self.number) = (None, self.number + 1);
         } else if now >= running.ask_at {
             running.ask_at = now.plus(RETRY_NS);

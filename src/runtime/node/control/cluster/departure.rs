@@ -76,6 +76,8 @@ impl Departure {
             instance: self.process.as_ref().map(|process| format!("{:016x}", process.instance)),
             under_way: self.restarts() || self.leaving.is_some() || self.event_gate.is_closed(),
             claimed: self.claimed_at.is_some_and(|at| now.since(at) < CLAIM_NS),
+            on_trial: self.process.as_ref().is_some_and(|process| process.is_on_trial()),
+            failure: self.process.as_ref().and_then(|process| process.failure.clone()),
         }
     }
 
@@ -144,7 +146,7 @@ impl Departure {
         }
         let election = controller.election();
         let is_transferring = election.handing().is_some();
-        let has_successor = election.successor(|_| true).is_some();
+        let has_successor = election.successor().is_some();
         let later = now.plus(PAUSE_NS);
         let waits = has_successor || is_transferring || self.restarts();
         let first = Leaving { since: now, tried: now, due: if waits { later } else { now } };
@@ -158,8 +160,8 @@ impl Departure {
         if now < *due {
             return false;
         }
-        // A follower that has just stopped still counts as present.
-        if let Some(to) = election.successor(|node| heard(words, node) > *tried) {
+        // A follower that has just stopped still counts as current, until another one has answered.
+        if let Some(to) = election.successor().filter(|node| heard(words, *node) > *tried) {
             // An event reports the result. The next attempt takes a follower that has answered since.
             let _ = controller.transfer(now, to);
             (*due, *tried) = (later, now);

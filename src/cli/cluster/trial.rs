@@ -1,0 +1,100 @@
+//! Tries a new build of an installed node. The build is kept once it has served. If it fails before
+//! that, the process goes back to the last one that did.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use quorate_base::text::escape;
+use quorate_runtime::node::process::OwnProcess;
+use quorate_runtime::terminal::complain;
+
+use super::builds::{Builds, is_running};
+use super::next_program::{Candidate, execute};
+use crate::admin::Admin;
+use crate::failure::Failure;
+use crate::flags::ConfigFlags;
+
+/// How long a new build must be synced. The members compare their states about once a second.
+const TRIAL_TIME: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Executes the installed build if it is due, and passes its check. Otherwise returns why the last new
+/// build has failed, if one has.
+pub(super) fn begin(builds: &Builds, config: &ConfigFlags) -> Option<String> {
+    let is_allowed = builds.allow_trial();
+    if !is_running(&builds.serving) {
+        return None;
+    }
+    // Neither a reboot nor a crash changes the build, unless the configuration has keys that only the new one may know.
+    if (is_allowed || config.settings().is_err()) && builds.has_untried() {
+        let candidate = Candidate { path: &builds.installed, config_flags: &config.arguments() };
+        let passed = candidate.describe().and_then(|description| {
+            let keeps_builds = description.is_some_and(|it| it.keeps_builds);
+            candidate.replay(keeps_builds)?;
+            builds
+                .leave_for(candidate.path, keeps_builds)
+                .map_err(Failure::host("recording the trial"))
+        });
+        let failure = passed.map_or_else(|failure| failure, |()| execute(candidate.path));
+        if builds.reject_installed(&failure.to_string()).is_err() {
+            return Some(report(&failure.to_string()));
+        }
+    }
+    builds.take_failure().map(|why| report(&why))
+}
+
+fn report(why: &str) -> String {
+    let text =
+        format!("the new build has failed, so the node runs the last one that served: {why}");
+    complain(&format_args!("warning: {text}"));
+    text
+}
+
+/// Whether this process runs a build that has not served, and has another to go back to.
+pub(super) fn is_open(builds: &Builds) -> bool {
+    builds.serving.exists() && !is_running(&builds.serving)
+}
+
+/// Starts a thread that keeps the running build once it has served.
+pub(super) fn watch(
+    builds: Builds,
+    admin_socket: PathBuf,
+    process: Arc<OwnProcess>,
+) -> io::Result<()> {
+    process.set_on_trial(!is_running(&builds.serving));
+    let needed = if is_open(&builds) { TRIAL_TIME } else { Duration::ZERO };
+    let keep = move || {
+        let mut synced_since: Option<Instant> = None;
+        while synced_since.is_none_or(|since| since.elapsed() < needed) {
+            thread::sleep(POLL_INTERVAL);
+            let status = Admin(&admin_socket).status();
+            let is_synced = status.is_ok_and(|it| {
+                it.sync_problems().is_empty() && it.health.is_some_and(|health| health.ready)
+            });
+            synced_since = is_synced.then(|| synced_since.unwrap_or_else(Instant::now));
+        }
+        builds.forbid_trial();
+        if process.is_on_trial()
+            && let Err(error) = builds.keep_running_build()
+        {
+            complain(&format_args!(
+                "warning: cannot keep this build as {}, so a reboot may start another: {error}",
+                escape::path(&builds.serving)
+            ));
+        }
+        process.set_on_trial(false);
+    };
+    thread::Builder::new().name("quorate-trial".to_owned()).spawn(keep).map(drop)
+}
+
+/// Executes the last build that served. Returns only if that is impossible.
+pub(super) fn go_back(builds: &Builds, why: &str) {
+    // Without this record, the two builds would execute each other for ever.
+    match builds.reject_installed(why) {
+        Ok(()) => complain(&execute(&builds.serving)),
+        Err(error) => complain(&format_args!("cannot record that this build has failed: {error}")),
+    }
+}

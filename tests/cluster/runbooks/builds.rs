@@ -1,0 +1,55 @@
+//! New builds that fail, serve and are taken back. `tools/package/check` does the same under systemd.
+
+use super::Runbook;
+
+/// Installs node 2 below another root. `unit` starts it as systemd would.
+const INSTALLED: &str = r#"
+    crash 2; mkdir files; cp -p node-2.* group.key files; first=$(type -P quorate)
+    sed -i 's,^data_dir.*,data_dir = "/var/lib/quorate",' files/node-2.toml
+    quorate install --root root files/node-2.toml
+    program=$PWD/root/usr/local/bin/quorate builds=$PWD/root/var/lib/quorate/.builds-node-2
+    unit() {
+      command=$(sed -n 's/^ExecStart=//; T; s/\$\$/$/g; s,/\(etc\|var\|usr\)/,'"$PWD"'/root&,g; p' root/etc/systemd/system/*/11-*)
+      QUORATE_NODE_DATA_DIR=$PWD/node-2 sh -c "$command" & settle 2
+    }
+    runs() { cmp "$1" "/proc/$(< node-2/lock)/exe"; }
+    stage() { rm "$program"; printf '#!/bin/sh\n%s\nexec %s "$@"\n' "$1" "$first" > "$program"; chmod +x "$program"; }
+    down() { quorate stop --config node-2.toml; eventually test -e "$builds/boot"; }
+    restart() { quorate restart --config node-2.toml "$@"; }
+    unit; eventually test -e "$builds/serving/quorate"
+"#;
+
+#[test]
+fn build_replaces_another_only_after_it_has_served_and_can_be_taken_back() {
+    let script = r#"
+        stage 'case $* in *--verify*) echo other results; exit 1;; esac'
+        refuses 'replay of the recent log failed.*other results' restart
+        down; unit; runs "$first"
+
+        stage 'case $* in "node --config"*) exit 9;; esac'
+        { eventually test ! -e "/proc/$(< node-2/lock)/exe"; unit; } &
+        refuses 'did not restart.*runs the last one that served' restart
+        settle 2
+
+        eventually test ! -e "$builds/boot"
+        { cat "$first"; echo second; } > second; chmod +x second; ./second install --root root
+        crash 2; unit; runs "$first"
+        down; echo an earlier boot > "$builds/boot"; unit; runs "$first"
+        restart; runs second; cmp second "$builds/serving/quorate"
+        restart --roll-back; runs "$first"
+        restart --roll-back; restart; down; unit; runs "$first"
+        ./second install --root root; down; unit; runs second
+    "#;
+    Runbook::start(3, &[]).shell(INSTALLED).shell(script).run();
+}
+
+#[test]
+fn restart_gives_the_reason_of_a_node_that_stays_down() {
+    let script = "
+        for asked in '--cluster --config node-0.toml' '--config node-1.toml'; do
+          touch node-1/notes.txt
+          refuses 'node 1 did not restart.*notes.txt' quorate restart --wait 60 $asked
+          rm node-1/notes.txt; start 1; settle 0 1 2
+        done";
+    Runbook::start(3, &[]).shell(script).run();
+}
