@@ -7,7 +7,7 @@
 //! ```text
 //! serving/NAME     the last build that has served
 //! previous/NAME    the one before it
-//! boot             the boot in which a start may try the installed build; absent while the node serves
+//! boot             the boot in which a start may try the installed build, unless it is marked as serving
 //! tried            the installed file that was tried last; only `restart` tries it again
 //! declined         the installed file from which an operator has rolled back
 //! failure          why the build that is being tried has not served
@@ -36,6 +36,8 @@ pub(super) struct Builds {
     pub(super) installed: PathBuf,
     pub(super) serving: PathBuf,
     previous: PathBuf,
+    /// The process before this one crashed while it served.
+    follows_crash: bool,
 }
 
 impl Builds {
@@ -46,20 +48,30 @@ impl Builds {
         let previous = directory.join(PREVIOUS).join(installed.file_name()?);
         let is_owner = directory.parent()?.metadata().ok()?.uid() == Peer::own().user;
         let is_known = [&serving, &installed, &previous].into_iter().any(|path| is_running(path));
-        (is_owner && is_known).then_some(Self { directory, installed, serving, previous })
+        let follows_crash =
+            fs::read_to_string(directory.join(BOOT)).is_ok_and(|it| it == boot_id() + SERVING);
+        (is_owner && is_known).then_some(Self {
+            directory,
+            installed,
+            serving,
+            previous,
+            follows_crash,
+        })
     }
 
     /// Lets the next start in this boot try the installed build. Returns whether this one may.
     pub(super) fn allow_trial(&self) -> bool {
-        let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let boot = boot_id();
         let is_repeated = self.read(BOOT).as_ref() == Some(&boot);
         let _ = self.write(BOOT, &boot); // without it, only `restart` changes the build
         is_repeated
     }
 
-    /// Keeps a crash from changing the build.
+    /// Keeps a crash from changing the build. A second one in a row may, because the installed build may be the fix.
     pub(super) fn forbid_trial(&self) {
-        let _ = fs::remove_file(self.directory.join(BOOT)); // that build would still have to pass its check
+        if !self.follows_crash {
+            let _ = self.write(BOOT, &(boot_id() + SERVING)); // that build would still have to pass its check
+        }
     }
 
     /// Whether the installed program is another build than this one, and has not had its chance.
@@ -168,6 +180,13 @@ impl Builds {
         fs::write(&path, text)?;
         File::open(path)?.sync_all()
     }
+}
+
+/// In a system container, a unit sees the id of the outer host. A directory that systemd creates when
+/// it starts tells the container's boots apart.
+fn boot_id() -> String {
+    let kernel = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+    kernel + &edition(Path::new("/run/systemd/inaccessible")).unwrap_or_default()
 }
 
 /// A text that changes whenever the file is replaced or installed again.

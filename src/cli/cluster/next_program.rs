@@ -21,6 +21,7 @@ use quorate_base::text::escape;
 use quorate_host::config::{Settings, Value};
 use quorate_machine::service::Service;
 use quorate_runtime::UpgradeState;
+use quorate_runtime::admin::protocol::response::RestartCheck;
 use quorate_runtime::node::process::{Running, Verdict};
 use quorate_runtime::terminal::complain;
 use serde::{Deserialize, Serialize};
@@ -196,7 +197,7 @@ impl NextProgram {
         self.find_obstacle(path, running).map_err(|why| format!("{}: {why}", escape::path(path)))
     }
 
-    fn find_obstacle(&self, path: &Path, running: &Running) -> Result<bool, Failure> {
+    fn find_obstacle(&self, path: &Path, running: &Running) -> Result<RestartCheck, Failure> {
         let candidate = Candidate { path, config_flags: &self.config_flags };
         let description = candidate.describe()?;
         let fits = match &description {
@@ -205,12 +206,13 @@ impl NextProgram {
         };
         fits.map_err(Failure::refused)?;
         let keeps_builds = description.as_ref().is_some_and(|it| it.keeps_builds);
-        if !is_running(path) {
+        let same_build = is_running(path);
+        if !same_build {
             candidate.replay(keeps_builds)?;
         }
         *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
             Some((path.to_owned(), keeps_builds));
-        Ok(description.is_some())
+        Ok(RestartCheck { passed: true, forwards: description.is_some(), same_build })
     }
 
     /// Executes the program that has passed its check. Returns only after a failure.

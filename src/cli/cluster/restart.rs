@@ -71,6 +71,11 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
+    let advice = "to take back a node that is down, run `install` with the old build on its host, and restart its unit";
+    restart(args).map_err(|failure| if args.roll_back { failure.hint(advice) } else { failure })
+}
+
+fn restart(args: &Args) -> Outcome {
     let target = args.node.target()?;
     let restart = Restart { args, target: &target };
     let table = restart.table()?;
@@ -126,8 +131,15 @@ impl Restart<'_> {
         let table = self.settled(left)?;
         let mut last = None;
         for row in table.members.iter().filter(|row| left.contains(&row.node)) {
+            let check = self.check(row)?;
+            if self.args.roll_back && check.same_build {
+                complain(&format_args!(
+                    "warning: node {} keeps its build, because it has not taken the installed one or has gone back already",
+                    row.node
+                ));
+            }
             // After a rollback to 0.1.3, the node that is asked could not pass on a request.
-            if !self.check(row)? && row.node == table.node {
+            if !check.forwards && row.node == table.node {
                 last = Some(row.node);
             }
         }
@@ -196,12 +208,11 @@ impl Restart<'_> {
         }
     }
 
-    /// Has a node check its program and its configuration. Returns whether the node will still
-    /// pass on requests after its restart.
-    fn check(&self, row: &MemberRow) -> Result<bool, Failure> {
+    /// Has a node check its program and its configuration.
+    fn check(&self, row: &MemberRow) -> Result<RestartCheck, Failure> {
         let node = row.node;
         if self.args.with.is_some() {
-            return Ok(true);
+            return Ok(RestartCheck { passed: true, forwards: true, same_build: false });
         }
         if instance(row).is_none() {
             return Err(Failure::refused(format!(
@@ -216,7 +227,7 @@ impl Restart<'_> {
         let begin = Instant::now();
         while begin.elapsed() < CHECK_TIMEOUT.max(Duration::from_secs(self.args.wait)) {
             match self.target.admin().reply(&request, Route::Direct)? {
-                Ok(RestartCheck { passed: true, forwards }) => return Ok(forwards),
+                Ok(check @ RestartCheck { passed: true, .. }) => return Ok(check),
                 Ok(_) | Err(Refusal::NoAnswer(_)) => std::thread::sleep(POLL_INTERVAL),
                 Err(why) => {
                     return Err(Failure::refused(format!("cannot restart node {node}: {why}")));

@@ -28,7 +28,7 @@ pub(super) fn begin(builds: &Builds, config: &ConfigFlags) -> Option<String> {
     if !is_running(&builds.serving) {
         return None;
     }
-    // Neither a reboot nor a crash changes the build, unless the configuration has keys that only the new one may know.
+    // Neither a reboot nor a single crash changes the build, unless the configuration has keys that only the new one may know.
     if (is_allowed || config.settings().is_err()) && builds.has_untried() {
         let candidate = Candidate { path: &builds.installed, config_flags: &config.arguments() };
         let passed = candidate.describe().and_then(|description| {

@@ -1,5 +1,7 @@
 //! Replays a node's recent log with this build, before the build takes the place of another.
 
+use std::io;
+
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::types::Position;
 use quorate_host::config::Settings;
@@ -9,6 +11,7 @@ use quorate_journal::snapshot::{SnapshotError, SnapshotReader, snapshots};
 use quorate_machine::session::{Checkpoint, State};
 use quorate_replica::maintenance::recorder::Records;
 use quorate_replica::{Place, ReplayLog, stop_in};
+use quorate_runtime::erased::AnyService;
 use quorate_runtime::node::has_diverged;
 use quorate_runtime::state_limits;
 
@@ -23,6 +26,8 @@ pub(crate) enum Unproven {
     Stops(ApplyStop),
     #[error("this build cannot restore the intact snapshot at position {0}: {1}")]
     Snapshot(Position, Box<SnapshotError>),
+    #[error("this build cannot restore its own snapshot: {0}")]
+    OwnSnapshot(io::Error),
     /// This says nothing about the build.
     #[error("cannot replay the log: {0}")]
     Unreadable(Failure),
@@ -49,7 +54,7 @@ pub(crate) fn run(settings: &Settings, program: &dyn Program) -> Result<(), Unpr
         segment_bytes: settings.group.segment_bytes,
     };
     let check = Check { settings, program, log, checkpoints, end };
-    check.replay(end, recorded)?;
+    check.restore_own(check.replay(end, recorded)?).map_err(Unproven::OwnSnapshot)?;
     // Few entries follow a fresh snapshot, so the interval before it is replayed too. No start needs
     // that interval, so its log and its service version may be gone.
     let earlier = newest.map(|at| check.replay(Position(at.0.saturating_sub(1)), at));
@@ -69,11 +74,28 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
+    fn new_state(&self) -> State<AnyService> {
+        State::new(self.program.service(&self.settings.group), state_limits(self.settings))
+    }
+
+    /// Checks that a snapshot of `state` restores it.
+    fn restore_own(&self, state: State<AnyService>) -> io::Result<()> {
+        let mut image = Vec::new();
+        state.snapshot(&mut image)?;
+        let hash = state.state_hash();
+        drop(state); // a large state need not fit twice
+        let mut restored = self.new_state();
+        restored.restore(&mut image.as_slice())?;
+        if restored.state_hash() != hash {
+            return Err(io::Error::other("the restored state has another hash"));
+        }
+        Ok(())
+    }
+
     /// Restores the newest snapshot at or before `start`, and applies the entries up to `goal`.
-    fn replay(&self, start: Position, goal: Position) -> Result<(), Unproven> {
+    fn replay(&self, start: Position, goal: Position) -> Result<State<AnyService>, Unproven> {
         let log = &self.log;
-        let mut state =
-            State::new(self.program.service(&self.settings.group), state_limits(self.settings));
+        let mut state = self.new_state();
         state.expect(&self.checkpoints);
         let (snapshot, refused) = log.restore(start, &mut state);
         for (position, error) in refused {
@@ -94,7 +116,7 @@ impl Check<'_> {
         // Damage before `goal` is reported below.
         let _ = log.find_skipped(from, self.end, state.skipped_mut());
         let bytes = goal.0.saturating_sub(from.before.position.0);
-        log.apply(from, self.end, bytes, &mut state).map(drop).map_err(|failure| {
+        log.apply(from, self.end, bytes, &mut state).map(|_| state).map_err(|failure| {
             stop_in(&failure)
                 .map_or_else(|| Unproven::Unreadable(Failure::failed(&failure)), Unproven::Stops)
         })

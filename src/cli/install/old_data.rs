@@ -33,7 +33,11 @@ pub(super) fn make_way(settings: &Settings) -> Result<(), Failure> {
     }
     // A cluster that returns to this host must not bootstrap again beside its own data.
     for folder in other_clusters(directory).into_iter().filter(|it| !is_foreign(settings, it)) {
-        rename(&folder, &next_folder(directory), "this cluster's earlier data")?;
+        rename(
+            &folder,
+            &next_folder(directory),
+            "the node starts empty, and this cluster's earlier data",
+        )?;
     }
     for folder in folders(directory).into_iter().filter(|it| is_foreign(settings, it)) {
         rename(&folder, &unused(directory, FOLDER_PREFIX), "the data of another cluster")?;

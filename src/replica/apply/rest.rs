@@ -17,7 +17,7 @@ use quorate_stream::transport::network::Network;
 /// A step is slow if it takes the leader timeout divided by this.
 const SLOW_DIVISOR: u64 = 8;
 /// A follower rests at most for the step's time, or the leader timeout if that is less, divided by this.
-const REST_DIVISOR: u64 = 8;
+const REST_DIVISOR: u64 = 4;
 /// The budget is the leader timeout divided by this.
 const BUDGET_DIVISOR: u64 = 2;
 
@@ -29,6 +29,8 @@ pub(crate) struct Rest {
     until: Nanos,
     /// A follower goes on once it has a datagram of this send time, on the leader's clock.
     stamp: Nanos,
+    /// The count of received datagrams in the previous duty cycle.
+    received: u64,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -44,7 +46,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 Work::Follower(following) => following.leader_stamp().plus(step_ns / 2),
                 _ => Nanos(0),
             };
-            self.applier.rest = Some(Rest { began, until, stamp });
+            self.applier.rest =
+                Some(Rest { began, until, stamp, received: self.counters.datagrams_received });
             self.send_heartbeat_at(began);
         }
     }
@@ -52,8 +55,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Ends `rest` if it is over. Returns whether nothing may be applied yet.
     #[cold]
     pub(super) fn rests(&mut self, now: Now, rest: Rest) -> bool {
+        let received = self.counters.datagrams_received;
         let rests = match &self.work {
             Work::Leader(leading) => leading.awaits_echo(now.at, rest.began, &self.settings),
+            // One cycle reads only a part of what has queued up, and the echo must be of the newest.
+            Work::Follower(_) if received > rest.received && now.at < rest.until => true,
             Work::Follower(following) if following.leader_stamp() >= rest.stamp => false,
             Work::Follower(_) if now.at >= rest.until => {
                 self.applier.rested_in_vain_ns += rest.until.since(rest.began);
@@ -64,7 +70,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
             Work::Idle | Work::LogSync(_) | Work::Halted => false,
         };
-        self.applier.rest = rests.then_some(rest);
+        self.applier.rest = rests.then_some(Rest { received, ..rest });
         rests
     }
 

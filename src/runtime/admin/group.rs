@@ -172,6 +172,7 @@ impl Context<'_> {
         row.subscribers = status.subscribers.as_ref().map(|all| all.connected);
         row.version = Some(status.identity.version.clone());
         row.problems = problems(status, self.now);
+        row.problems.extend(status.restart.as_ref().and_then(|it| it.failure.clone()));
         let is_ready = status.health.as_ref().is_some_and(|health| health.ready);
         row.synced = Some(is_ready && status.sync_problems().is_empty());
         row.restart.clone_from(&status.restart);

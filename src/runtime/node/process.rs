@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 #[cfg(feature = "main")]
 pub use super::catch_up::failure_notice::send as announce_failure;
+use crate::admin::protocol::response::RestartCheck;
 use crate::admin::status::Status;
 use quorate_io::random::random_u64;
 
@@ -20,9 +21,8 @@ pub struct Running {
     pub rolls_back: bool,
 }
 
-/// Whether the next program can pass requests for restarts to other members, or else why the node
-/// would not come back from a restart.
-pub type Verdict = Result<bool, String>;
+/// The passed check, or else why the node would not come back from a restart.
+pub type Verdict = Result<RestartCheck, String>;
 
 /// It may block.
 type Check = Box<dyn Fn(&Running) -> Verdict + Send + Sync>;

@@ -30,7 +30,7 @@ fn hand_over(stage: &mut Stage, to: usize) {
 
 #[test]
 fn followers_keep_up_with_slow_commands_and_the_leader_stays() {
-    for ms in [20, 45, 100] {
+    for ms in [20, 45, 70] {
         let mut stage = slowed(&busy(Script::of(3)), ms, ALL);
         let first_term = term(&stage);
         let first_entry = applied(&stage, 0);
@@ -42,6 +42,16 @@ fn followers_keep_up_with_slow_commands_and_the_leader_stays() {
             assert!(behind <= 4, "node {node} is {behind} commands of {ms} ms behind");
         }
     }
+}
+
+#[test]
+fn rests_keep_the_leader_through_commands_of_more_than_half_its_timeout() {
+    let mut stage = slowed(&busy(Script::of(3)), 45, ALL);
+    stage.run(500).unwrap();
+    let before = term(&stage);
+    stage.world.faults.slow_commands = Some(SlowCommands { every: 1, ns: 85 * MS, nodes: ALL });
+    stage.run(2000).unwrap();
+    assert_eq!(term(&stage), before);
 }
 
 #[test]

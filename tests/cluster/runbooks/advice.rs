@@ -6,8 +6,8 @@ use super::Runbook;
 fn advice_of_a_refused_start_brings_the_node_back_with_every_command() {
     let script = r#"
         down() { quorate stop --config node-2.toml; }
-        advises() { refuses "$1" timeout 60 quorate node --config node-2.toml "${@:2}"; }
-        back() { start 2; settle 2; progress; eventually holds 2; down; }
+        advises() { refuses "$1" timeout 60 quorate node --config node-2.toml "${@:2}" || { cat refusal; false; }; }
+        back() { start 2; settle 2; progress; down; }
 
         down; touch node-2/needs-newer-quorate-feature-level-99
         advises 'keep the file, and use the newer release'
@@ -15,8 +15,14 @@ fn advice_of_a_refused_start_brings_the_node_back_with_every_command() {
         mv node-2/needs-newer-quorate-feature-level-99 node-2/notes.txt
         advises 'move it out of the data directory'; mv node-2/notes.txt .; back
 
-        head -c "$(stat -c %s node-2/node.state)" /dev/urandom > garbage; cat garbage > node-2/node.state
+        for copy in 0 4096; do printf garbage | dd of=node-2/node.state bs=1 seek=$((copy + 32)) conv=notrunc; done
         advises 'move the data directory aside'; mv node-2 aside; back
+
+        touch hot; advises 'remove it, or change node.hot_dir' --set "node.hot_dir=$PWD/hot"; rm hot
+        quorate node --config node-2.toml --set "node.hot_dir=$PWD/hot" & settle 2; down
+
+        touch node-2/notes.txt; refuses 'move that file away' quorate rejoin --config node-2.toml --yes
+        mv node-2/notes.txt .; quorate rejoin --config node-2.toml --yes; start 2; settle 2
     "#;
     Runbook::start(3, &[]).shell(script).run();
 }

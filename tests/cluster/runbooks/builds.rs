@@ -14,7 +14,7 @@ const INSTALLED: &str = r#"
     }
     runs() { cmp "$1" "/proc/$(< node-2/lock)/exe"; }
     stage() { rm "$program"; printf '#!/bin/sh\n%s\nexec %s "$@"\n' "$1" "$first" > "$program"; chmod +x "$program"; }
-    down() { quorate stop --config node-2.toml; eventually test -e "$builds/boot"; }
+    down() { quorate stop --config node-2.toml; eventually grep -qvz serving "$builds/boot"; }
     restart() { quorate restart --config node-2.toml "$@"; }
     unit; eventually test -e "$builds/serving/quorate"
 "#;
@@ -31,7 +31,7 @@ fn build_replaces_another_only_after_it_has_served_and_can_be_taken_back() {
         refuses 'did not restart.*runs the last one that served' restart
         settle 2
 
-        eventually test ! -e "$builds/boot"
+        eventually grep -q serving "$builds/boot"
         { cat "$first"; echo second; } > second; chmod +x second; ./second install --root root
         crash 2; unit; runs "$first"
         down; echo an earlier boot > "$builds/boot"; unit; runs "$first"

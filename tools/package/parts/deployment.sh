@@ -99,9 +99,10 @@ all_run first
 book_has acknowledged
 
 echo '=== a new build, and back'
-before=$(processes)
 echo 'another build' >> exchange
 . <(grep -v ' restart ' page-on-builds)
+reboot_host 2
+before=$(processes)
 all_run first
 . <(grep ' restart ' page-on-builds)
 all_run exchange

@@ -166,9 +166,6 @@ objects! {
         group: Vec<u8>, client: Vec<u8>, certificate_until: Option<String>,
         encryption: Option<String>
     }
-    /// `passed` is false while the check runs. A failed check is a refusal. `forwards` says whether
-    /// the node will still pass requests for restarts to other members after its own.
-    RestartCheck { passed: bool, forwards: bool }
     Transferring { handing_to: u16 }
     /// Whether the entry has been skipped.
     Resolving { done: bool }
@@ -182,6 +179,17 @@ objects! {
     IdentityAccepted { id: Hex, changed: u64 }
     /// `file` is the secret text of the credential file.
     DerivedCredential { id: Hex, key: Hex, file: String }
+}
+
+/// The state of the check before a restart.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct RestartCheck {
+    pub passed: bool,
+    /// The next program can pass requests for restarts to other members.
+    pub forwards: bool,
+    /// The next program is the build that the node runs.
+    #[serde(default)]
+    pub same_build: bool,
 }
 
 /// A member's answer to an offer of keys: the text of its progress, or `None` if it has no keys.

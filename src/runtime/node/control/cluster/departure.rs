@@ -27,7 +27,7 @@ const CLAIM_NS: u64 = 15 * Nanos::SECOND;
 
 enum Check {
     Running(JoinHandle<Verdict>),
-    Passed { at: Nanos, forwards: bool },
+    Passed { at: Nanos, result: RestartCheck },
     Failed(String),
 }
 
@@ -100,8 +100,7 @@ impl Departure {
                 let result = thread.join().unwrap_or_else(|_| Err("the check panicked".to_owned()));
                 (
                     owner,
-                    result
-                        .map_or_else(Check::Failed, |forwards| Check::Passed { at: now, forwards }),
+                    result.map_or_else(Check::Failed, |result| Check::Passed { at: now, result }),
                 )
             }
             Some((owner, check)) if owner == ticket || matches!(check, Check::Running(_)) => {
@@ -113,12 +112,12 @@ impl Departure {
                 (ticket, Check::Running(thread.map_err(Refusal::invalid)?))
             }
         };
-        let (passed, forwards) = match &self.check.insert((owner, check)).1 {
+        let result = match &self.check.insert((owner, check)).1 {
             Check::Failed(why) if owner == ticket => return Err(Refusal::invalid(why)),
-            Check::Passed { forwards, .. } => (owner == ticket, *forwards),
-            Check::Failed(_) | Check::Running(_) => (false, false),
+            Check::Passed { result, .. } => RestartCheck { passed: owner == ticket, ..*result },
+            Check::Failed(_) | Check::Running(_) => RestartCheck::default(),
         };
-        Ok(Response::RestartCheck(RestartCheck { passed, forwards }))
+        Ok(Response::RestartCheck(result))
     }
 
     /// The admin command `restart`. Repeating it for an `instance` that has ended changes nothing.
