@@ -80,7 +80,7 @@ pub(crate) fn run(
     if let Some(builds) = &builds {
         builds.allow_trial();
     }
-    let on_trial = builds.filter(trial::is_open);
+    let on_trial = builds.clone().filter(trial::is_open);
     let why = match &outcome {
         Ok(EXIT_FAILURE) => Some(last_failure::of_halt(&settings)),
         Ok(_) => None,
@@ -89,6 +89,9 @@ pub(crate) fn run(
     if let Some(why) = why.filter(|_| !stop.load(Ordering::Acquire)) {
         if let Some(builds) = &on_trial {
             trial::go_back(builds, &why);
+        } else if let Some(builds) = &builds {
+            // The old build fails too, so the installed one was not at fault, and may be the fix.
+            builds.forget_trial();
         }
         last_failure::publish(&settings, &why);
     } else if let Some(builds) = &on_trial {
