@@ -97,6 +97,8 @@ impl Builds {
 
     /// Records that this process is about to execute `next`.
     pub(super) fn leave_for(&self, next: &Path, keeps_builds: bool) -> io::Result<()> {
+        // The next process must not take this restart for a crash.
+        self.allow_trial();
         self.mark_installed(if next == self.installed { TRIED } else { DECLINED })?;
         if !keeps_builds {
             // A release before 0.1.5 would never replace the copy, so the unit must start that release itself.

@@ -14,7 +14,7 @@ const INSTALLED: &str = r#"
     }
     runs() { cmp "$1" "/proc/$(< node-2/lock)/exe"; }
     stage() { rm "$program"; printf '#!/bin/sh\n%s\nexec %s "$@"\n' "$1" "$first" > "$program"; chmod +x "$program"; }
-    down() { quorate stop --config node-2.toml; eventually grep -qvz serving "$builds/boot"; }
+    down() { pid=$(< node-2/lock); quorate stop --config node-2.toml; eventually test ! -e "/proc/$pid/exe"; }
     restart() { quorate restart --config node-2.toml "$@"; }
     unit; eventually test -e "$builds/serving/quorate"
 "#;
