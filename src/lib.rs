@@ -102,7 +102,7 @@ pub use {
 pub use {quorate_io as io, quorate_runtime as runtime};
 
 #[cfg(feature = "io")]
-pub use api::{admin, config, environment, events, locations, log, subscribe};
+pub use api::{admin, config, environment, events, locations, log, messages, subscribe};
 #[cfg(feature = "main")]
 #[doc(inline)]
 pub use cli::{custom::Program, main};

@@ -40,8 +40,8 @@ pub mod environment {
     pub use crate::io::wake::WAITS_MAX;
     pub use crate::journal::{Disk, DurableFile, HotTier, SegmentMemory, SegmentView};
     pub use crate::runtime::environment::{
-        CatchUpNet, CatchUpStream, ControlNetwork, Environment, Host, InMemory, InProcess,
-        LiveNetwork, SharedMemoryCounters, Storage, Transport,
+        CatchUpNet, CatchUpStream, ControlNetwork, DatagramSocket, Datagrams, Environment, Host,
+        InMemory, InProcess, LiveNetwork, SharedMemoryCounters, Storage, Transport,
     };
     pub use crate::stream::transport::network::{Destination, Network};
 
@@ -66,6 +66,8 @@ pub mod events {
 pub mod locations {
     pub use crate::edge::{GuardAnswer, GuardQuestion, Ownership, Token};
     pub use crate::frame::locations::RecordId;
+    #[cfg(feature = "http")]
+    pub use crate::runtime::run_edge_with_https;
     pub use crate::runtime::{
         AskError, ClientEnd, EdgeOptions, GuardKey, LocationCaller, LocationClient, LocationError,
         LocationModule, LocationRequest, LogKeeping, ModuleContext, OwnModules, RequestEnd,
@@ -74,6 +76,11 @@ pub mod locations {
 
     #[doc(hidden)]
     pub use self::{ModuleContext as ModuleCharge, Ownership as Charge};
+}
+
+/// Messages between the programs on the nodes, outside the log.
+pub mod messages {
+    pub use crate::runtime::messages::{MESSAGE_BYTES_MAX, MessageError, Messenger};
 }
 
 /// Reading a node's log from another process, while the node runs or after it has stopped.

@@ -4,9 +4,11 @@ use std::fmt::{self, Display};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
+use super::cluster::node::MessageThread;
 use super::cluster::service_events::NewHandler;
 use quorate_base::link::outlet::EventKey;
 use quorate_base::link::{EventReceiver, ServiceEvent};
+use quorate_base::types::NodeId;
 use quorate_host::config::GroupSettings;
 use quorate_machine::service::Service;
 use quorate_machine::testing::probe::Probe;
@@ -14,6 +16,7 @@ use quorate_machine::typed::{Machine, Message};
 use quorate_runtime::Client;
 use quorate_runtime::ClientConfig;
 use quorate_runtime::calls::{Calls, handle_in_order};
+use quorate_runtime::messages::Messenger;
 
 /// Like [`main`](crate::main), with a handler for the service's events. `tools/examples/credit.rs` is
 /// a complete program.
@@ -22,6 +25,7 @@ pub struct Program<F> {
     factory: F,
     handler: Option<NewHandler>,
     credential_file: Option<PathBuf>,
+    messages: Option<MessageThread>,
 }
 
 impl<F> fmt::Debug for Program<F> {
@@ -33,7 +37,7 @@ impl<F> fmt::Debug for Program<F> {
 impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     /// `factory` creates the service in its initial state.
     pub fn new(factory: F) -> Self {
-        Self { factory, handler: None, credential_file: None }
+        Self { factory, handler: None, credential_file: None, messages: None }
     }
 
     /// Passes the service's events to `handler` instead of printing them. It runs on the leader, in
@@ -100,6 +104,18 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
         Self { handler: Some(NewHandler { start, makes_calls: true }), ..self }
     }
 
+    /// Calls `run` on a thread of its own once the node has started, with the node's id and a handle for
+    /// messages between the nodes. A drill does not call it.
+    pub fn messenger<M: Message>(
+        self,
+        run: impl FnOnce(NodeId, Messenger<M>) + Send + 'static,
+    ) -> Self {
+        Self {
+            messages: Some(Box::new(|node, messenger| run(node, messenger.with_type()))),
+            ..self
+        }
+    }
+
     /// Gives the handler's client an identity. It is anonymous otherwise.
     pub fn credential_file(self, path: impl Into<PathBuf>) -> Self {
         Self { credential_file: Some(path.into()), ..self }
@@ -108,7 +124,7 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     /// Runs the command line, and returns the exit code.
     #[must_use = "return it from `main`"]
     pub fn main(self) -> ExitCode {
-        let Self { factory, handler, credential_file } = self;
+        let Self { factory, handler, credential_file, messages } = self;
         let handler = handler.map(|NewHandler { start, makes_calls }| NewHandler {
             makes_calls,
             start: Box::new(move |mut config: ClientConfig, events| {
@@ -117,7 +133,7 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
             }),
         });
         super::program::set_custom();
-        super::run(&|_: &GroupSettings| factory(), handler, &|| {
+        super::run(&|_: &GroupSettings| factory(), handler, messages, &|| {
             Some(Probe::new(Box::new(factory())))
         })
     }

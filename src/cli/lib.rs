@@ -180,13 +180,14 @@ pub fn main<S: Service + Clone + 'static>(factory: impl Fn() -> S) -> ExitCode {
 pub fn built_in_main<S: Service + Clone + 'static>(
     factory: impl Fn(&GroupSettings) -> S,
 ) -> ExitCode {
-    run(&factory, None, &|| None)
+    run(&factory, None, None, &|| None)
 }
 
 /// Runs the subcommand that the command line names. `new_service` needs no configuration.
 fn run(
     program: &dyn Program,
     handler: Option<NewHandler>,
+    messages: Option<node::MessageThread>,
     new_service: &dyn Fn() -> Option<Probe>,
 ) -> ExitCode {
     quorate_io::process::host_process::allow_process_tuning();
@@ -200,7 +201,7 @@ fn run(
             Err(Failure::usage("`demo` needs the built-in services; run `quorate demo`"))
         }
         Command::Demo(args) => demo::run(&args),
-        Command::Node(args) => node::run(&args, program, handler),
+        Command::Node(args) => node::run(&args, program, handler, messages),
         Command::Send(args) => send::run(&args, program),
         Command::Query(args) => query::run(args, program),
         Command::Subscribe(args) => subscribe::run(&args, program),

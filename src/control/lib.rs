@@ -54,6 +54,7 @@ pub mod membership;
 pub mod message;
 pub mod monitor;
 pub mod output;
+pub mod program_message;
 pub mod repair;
 pub mod sites;
 

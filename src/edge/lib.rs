@@ -39,6 +39,7 @@ mod profile;
 mod random;
 mod reception;
 mod site;
+mod snapshot_wire;
 mod supervisor;
 mod task;
 mod token;
@@ -73,6 +74,7 @@ pub use negotiation::{Hello, LeaderReport, Rule, Situation, Verdict};
 pub use profile::{Assignment, Profile};
 pub use reception::{Refused, Route, Routing, Step};
 pub use site::{Site, SiteInput, SiteOutput, SiteRecord};
+pub use snapshot_wire::SnapshotMessage;
 pub use supervisor::{Job, ModuleState, Supervisor, SupervisorOutput, Terms};
 pub use task::{
     Act, EndFrame, Ownership, TASK_TEXT_BYTES_MAX, Task, TaskEnd, TaskFrame, TaskReport,

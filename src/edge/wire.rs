@@ -12,6 +12,7 @@ use super::log_wire::{LOG_FRAME_BYTES_MAX, LogFrame, LogPiece, LogWant, WantFram
 use super::message::HandoffMessage;
 use super::negotiation::{Hello, LeaderReport};
 use super::profile::{Assignment, Profile};
+use super::snapshot_wire::SnapshotMessage;
 use super::task::{
     EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskFrame, TaskReport, answer_flags, append_answer,
     append_task, read_answer, read_task,
@@ -52,6 +53,7 @@ const CHANGE: u8 = 17;
 const FACTS: u8 = 18;
 const WANT: u8 = 19;
 const LOG: u8 = 20;
+const SNAPSHOT: u8 = 21;
 
 /// The header of every frame. Most frame types consist of nothing else. In a record frame, the
 /// record follows as it is encoded in its log entry.
@@ -157,6 +159,8 @@ pub enum EdgeFrame {
     Want(LogWant),
     /// From the node: the requested piece.
     Log(Box<LogPiece>),
+    /// From either side: a step in the transfer of a snapshot.
+    Snapshot(SnapshotMessage),
 }
 
 /// An invalid frame. Holds the name of the bad field.
@@ -251,6 +255,10 @@ impl EdgeFrame {
                 let (facts, from) = want.facts();
                 (WANT, facts, from)
             }
+            Self::Snapshot(message) => {
+                let (facts, at) = message.facts();
+                (SNAPSHOT, facts, at)
+            }
             Self::Log(piece) => (LOG, piece.begins.into(), piece.from.0),
         };
         let (begin, length, number) = (to.len(), U16::new(0), number.into());
@@ -277,6 +285,7 @@ impl EdgeFrame {
             Self::Pointer(pointer) => pointer.append(head, to),
             Self::Change(change) => change.append(head, to),
             Self::Want(want) => want.append(head, to),
+            Self::Snapshot(message) => message.append(head, to),
             Self::Log(piece) => piece.append(head, to),
             _ => to.extend_from_slice(head.as_bytes()),
         }
@@ -302,11 +311,11 @@ impl EdgeFrame {
             POINTER => (size_of::<PointerFrame>(), true),
             CHANGE => (size_of::<ChangeFrame>(), true),
             WANT => (size_of::<WantFrame>(), false),
-            LOG => (size_of::<LogFrame>(), true),
+            LOG | SNAPSHOT => (size_of::<LogFrame>(), true),
             _ => (size_of::<HandoffFrame>(), false),
         };
         let most = match head.kind {
-            LOG => LOG_FRAME_BYTES_MAX,
+            LOG | SNAPSHOT => LOG_FRAME_BYTES_MAX,
             _ if has_more => EDGE_FRAME_BYTES_MAX,
             _ => least,
         };
@@ -342,6 +351,9 @@ impl EdgeFrame {
             CHANGE => Self::Change(Box::new(Change::read(all)?)),
             WANT => Self::Want(LogWant::read(all)?),
             LOG => Self::Log(Box::new(LogPiece::read(all)?)),
+            SNAPSHOT => {
+                Self::Snapshot(SnapshotMessage::read(&head, &all[size_of::<HandoffFrame>()..])?)
+            }
             _ => Self::read_message(&head)?,
         };
         Ok(Some((frame, whole)))

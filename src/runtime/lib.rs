@@ -15,6 +15,7 @@ pub mod erased;
 pub mod fix;
 #[cfg(feature = "http")]
 pub(crate) mod http;
+pub mod messages;
 pub mod node;
 pub(crate) mod subscription;
 mod telemetry;
@@ -26,7 +27,7 @@ pub use admin::socket::{ask, ask_value};
 pub use admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 #[doc(hidden)]
 pub use admin::{members, status};
-pub use edge::agent::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes};
+pub use edge::agent::{EdgeOptions, LogKeeping, run_edge, run_edge_with_nodes, run_plain_edge};
 pub use edge::api::admin::{LocationCaller, LocationError, location_order};
 pub use edge::api::client::LocationClient;
 pub use edge::api::client_credentials::{ClientOptions, make_client, make_client_with_nodes};
@@ -36,9 +37,9 @@ pub use edge::api::requests::{ClientEnd, LocationRequest, ModuleListener, Reques
 pub use edge::api::views as location_views;
 pub use edge::api::views::{locations_json, record_json};
 pub use edge::guard::{AskError, GuardKey, GuardOptions, ask_guard, draw_guard_key, run_guard};
-pub use edge::net::secret::draw_location_secret;
+pub use edge::net::secret::{check_location_secret, draw_location_secret};
 #[cfg(feature = "main")]
-pub use edge::supervisor::check_drivers;
+pub use edge::supervisor::{DriverPaths, check_drivers};
 pub use edge::supervisor::{
     LocationModule, ModuleContext, OwnModules, SupervisorOptions, run_crew,
 };
@@ -46,6 +47,8 @@ pub use engine::{
     Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, MemberChange,
     SnapshotInfo,
 };
+#[cfg(feature = "http")]
+pub use http::edge::run_edge_with_https;
 pub use node::control::cluster::membership::{member_json, members_json};
 pub use node::control::{Ended, SourceError};
 pub use node::{Node, NodeError, NodeOptions, state_limits};

@@ -42,6 +42,18 @@ fn missing_files_missing_anchors_and_orphans_are_found() {
 }
 
 #[test]
+fn every_listed_behaviour_has_its_test() {
+    let tests = super::source::sources(&["tests"]);
+    let rows = include_str!("../../docs/internals/behaviours.md")
+        .lines()
+        .filter(|line| line.starts_with("| "));
+    for row in rows.skip(1) {
+        let function = format!("fn {}()", row.split('`').nth(1).unwrap());
+        assert!(tests.iter().any(|source| source.text.contains(&function)), "{row}");
+    }
+}
+
+#[test]
 fn every_alert_links_to_its_runbook() {
     let read = |path| fs::read_to_string(root().join(path)).unwrap();
     let (rules, page) = (read("tools/deploy/alerts.yml"), read(RUNBOOKS));

@@ -14,6 +14,7 @@ const ORDER: &[&[&str]] = &[
     &["config"],
     &["terminal"],
     &["calls"],
+    &["messages"],
     &["telemetry"],
     &["security"],
     // A transport opens a client's network from the client's options.

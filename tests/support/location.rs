@@ -24,6 +24,7 @@ while read -r number method text; do
     *" settings") printf '%s\n' "quorate: done $number $MODULE_SETTINGS";;
     *" pid") echo "quorate: done $number $$";;
     *" where") echo "quorate: done $number at [$MODULE_LOCATION] on $SIDE";;
+    *" on" | *" off") echo "quorate: done $number $method by $SIDE";;
     *" token") echo "quorate: done $number $(cat "$MODULE_TOKEN_FILE")";;
   esac
 done
@@ -49,6 +50,8 @@ pub(crate) struct Location {
     pub(crate) node: usize,
     /// The address on which the edge serves clients.
     pub(crate) clients: String,
+    /// Further flags of the edge.
+    pub(crate) edge_flags: Vec<String>,
     edge: Option<Child>,
 }
 
@@ -64,7 +67,14 @@ impl Location {
     /// Starts nothing.
     pub(crate) fn of(group: Group) -> Self {
         let listeners = group.nodes.iter().map(|_| group.free_address()).collect();
-        Self { clients: group.free_address(), group, listeners, node: 0, edge: None }
+        Self {
+            clients: group.free_address(),
+            group,
+            listeners,
+            node: 0,
+            edge_flags: Vec::new(),
+            edge: None,
+        }
     }
 
     /// Writes a drivers file: `live` takes updates and calls from elsewhere, `plain` does not.
@@ -141,7 +151,7 @@ impl Location {
         self.kill_edge();
         program.args(["edge", "london", "--with-parent", &std::process::id().to_string()]);
         program.args(["--nodes", &self.nodes(), "--drivers"]).arg(self.drivers("edge"));
-        program.args(["--clients", &self.clients]);
+        program.args(["--clients", &self.clients]).args(&self.edge_flags);
         for (flag, path) in [
             ("--data-dir", "edge"),
             ("--secret-file", "london/secret"),
@@ -152,6 +162,10 @@ impl Location {
         let log = File::create(self.group.path().join("edge.out")).unwrap();
         program.stderr(log.try_clone().unwrap()).stdout(log);
         self.edge = Some(program.spawn().unwrap());
+    }
+
+    pub(crate) fn signal_edge(&self, signal: &str) {
+        crate::group::send_signal(self.edge.as_ref().unwrap().id(), signal);
     }
 
     pub(crate) fn kill_edge(&mut self) {

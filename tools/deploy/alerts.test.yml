@@ -533,6 +533,19 @@ tests:
             exp_annotations:
               summary: "A location of quorate has a new incident. Run quorate location incidents."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratelocationincident"
+  - name: LocationCodeMissing
+    interval: 10s
+    input_series:
+      - {series: 'quorate_locations_without_code{job="quorate",instance="a"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateLocationCodeMissing}
+      - eval_time: 12m
+        alertname: QuorateLocationCodeMissing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "a cannot check out the code of a location. Run quorate doctor there."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratelocationcodemissing"
   - name: GatewayDown
     interval: 10s
     input_series:

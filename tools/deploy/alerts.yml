@@ -279,6 +279,13 @@ groups:
         annotations:
           summary: "A location of {{ $labels.job }} has a new incident. Run quorate location incidents."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelocationincident"
+      - alert: QuorateLocationCodeMissing
+        expr: quorate_locations_without_code > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot check out the code of a location. Run quorate doctor there."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratelocationcodemissing"
       - alert: QuorateGatewayDown
         expr: up == 0 and on (job) quorate:gateway_job
         for: 30s

@@ -25,6 +25,8 @@ pub(super) fn run(
     confirmation: Confirmation,
     program: &dyn Program,
 ) -> Outcome {
+    crate::data::local_node::require_files(settings)?;
+
     let directory = &settings.node.data_dir;
     // Opening must not create a data directory.
     std::fs::metadata(directory).map_err(|error| Failure::file(directory, error))?;

@@ -7,10 +7,12 @@ use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
+use quorate_base::types::NodeId;
 use quorate_host::config::Settings;
 use quorate_io::memory::bus_error::exit_on_mapping_fault;
 use quorate_machine::service::{Service, ServiceKind};
 use quorate_runtime::ClientConfig;
+use quorate_runtime::messages::Messenger;
 use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::node::start::restart_loop::Launcher;
 use quorate_runtime::node::threads::placement::Placement;
@@ -53,10 +55,14 @@ pub(crate) struct Args {
     verify: bool,
 }
 
+/// The program's own use of messages between the nodes.
+pub(crate) type MessageThread = Box<dyn FnOnce(NodeId, Messenger<()>) + Send>;
+
 pub(crate) fn run(
     args: &Args,
     program: &dyn Program,
     handler: Option<service_events::NewHandler>,
+    messages: Option<MessageThread>,
 ) -> Outcome {
     if args.describe {
         let settings = args.config.settings()?;
@@ -75,8 +81,9 @@ pub(crate) fn run(
     let failure = builds.as_ref().and_then(|builds| trial::begin(builds, &args.config));
     let stop = Arc::new(AtomicBool::new(false));
     let settings = args.config.settings()?;
+    crate::data::local_node::require_files(&settings)?;
     let start = Start { args, builds: builds.clone(), failure, stop: Arc::clone(&stop) };
-    let outcome = serve(start, &settings, program, handler);
+    let outcome = serve(start, &settings, program, handler, messages);
     if let Some(builds) = &builds {
         builds.allow_trial();
     }
@@ -114,8 +121,10 @@ fn serve(
     settings: &Settings,
     program: &dyn Program,
     handler: Option<service_events::NewHandler>,
+    messages: Option<MessageThread>,
 ) -> Outcome {
     program.admit(settings)?;
+
     if let Some(warning) = settings.sites_in_other_case() {
         complain(&format_args!("warning: {warning}"));
     }
@@ -179,7 +188,17 @@ fn serve(
     launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     launcher.handles.process = Some(Arc::clone(&process));
-    match launcher.start(&Host).and_then(|node| launcher.supervise(&Host, node, watch)) {
+    let node = launcher.start(&Host).map_err(Failure::failed)?;
+    if let Some(run) = messages.filter(|_| drill.is_none()) {
+        let _background = Placement::enter(&settings.threads);
+        let id = settings.node.id;
+        let messenger = launcher.handles.messages.messenger.clone();
+        let thread = std::thread::Builder::new().name("messages".to_owned());
+        thread
+            .spawn(move || run(id, messenger))
+            .map_err(Failure::host("starting the thread for messages"))?;
+    }
+    match launcher.supervise(&Host, node, watch) {
         Ok(Ended::Orderly) if process.restarts() && !stop.load(Ordering::Acquire) => {
             last_failure::prepare(settings);
             Err(next.execute())

@@ -13,6 +13,8 @@ use super::confirmation::Confirmation;
 use crate::failure::{Failure, Outcome};
 
 pub(super) fn run(settings: &Settings, confirmation: Confirmation) -> Outcome {
+    crate::data::local_node::require_files(settings)?;
+
     let directory = &settings.node.data_dir;
     let failed = |error| Failure::file(directory, error);
     // Opening must not create a data directory.

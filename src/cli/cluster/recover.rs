@@ -99,6 +99,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         if let Some(found) = discard_running::surplus(target.admin(), &deadline)? {
             return discard_running::run(target.admin(), confirmation, found, args.all, &deadline);
         }
+        crate::data::local_node::require_files(settings)?;
         let found = look(settings, program.service(&settings.group), args.all)?;
         return discard::run(settings, confirmation, program, &found);
     }
@@ -134,6 +135,8 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         ));
     }
     let settings = target.local_settings("recovering a stopped node")?;
+    crate::data::local_node::require_files(settings)?;
+
     check_may_lead(args, settings)?;
     let service = || program.service(&settings.group);
     let found = match survey_assuming(settings, service(), args.overwrite, &args.assume_down) {

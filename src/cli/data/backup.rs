@@ -92,6 +92,7 @@ impl PaceFlags {
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     background::enter();
     let settings = args.config.settings()?;
+    super::local_node::require_files(&settings)?;
     let directory = &settings.node.data_dir;
     let directory = &history_of(directory, settings.group.id)
         .map_err(|error| Failure::file(directory, error))?;

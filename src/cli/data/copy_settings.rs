@@ -1,4 +1,4 @@
-//! The settings for reading a backup or an archive on a host that has no node's configuration.
+//! The settings for reading a backup, an archive or an edge's copy on a host that has no node's configuration.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -7,8 +7,9 @@ use quorate_host::config::{Bootstrap, BootstrapMember, ConfigBuilder, Settings, 
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_journal::backup::read_manifest;
+use quorate_journal::state::description::Description;
 
-use crate::drill::start::recorded;
+use crate::drill::start::{described, recorded};
 use crate::failure::Failure;
 use crate::flags::ConfigFlags;
 
@@ -30,7 +31,17 @@ pub(super) fn load(flags: &ConfigFlags) -> Result<Settings, Failure> {
         Err(_) => {
             let log =
                 LogReader::open(directory, ReadOptions::default()).map_err(Failure::failed)?;
-            (log.group(), vec![("group.segment_bytes".to_owned(), log.segment_bytes().to_string())])
+            let description =
+                Description::read(&disk).map_err(|error| Failure::file(directory, error))?;
+            (
+                log.group(),
+                described(
+                    &disk,
+                    &description.unwrap_or_default(),
+                    log.group(),
+                    log.segment_bytes(),
+                ),
+            )
         }
     };
     // A configuration needs a member, but no socket is opened.

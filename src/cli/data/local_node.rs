@@ -8,6 +8,7 @@ use quorate_runtime::AdminError;
 use quorate_runtime::status::VoterStatus;
 
 use crate::admin::Admin;
+use crate::failure::Failure;
 
 /// How long a node gets to end an election or its start.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -41,4 +42,11 @@ pub(super) fn staleness(settings: &Settings) -> Option<Stale> {
         }
         std::thread::sleep(RETRY);
     }
+}
+
+/// Refuses a node whose log is on a custom storage.
+pub(crate) fn require_files(settings: &Settings) -> Result<(), Failure> {
+    let directory = &settings.node.data_dir;
+    quorate_io::disk::custom_storage::refuse(directory)
+        .map_err(|why| Failure::refused(why).at(directory))
 }

@@ -9,7 +9,7 @@ mod dead_commands;
 mod dump;
 pub(crate) mod events;
 pub(crate) mod input;
-mod local_node;
+pub(crate) mod local_node;
 mod log_end;
 mod output;
 pub(crate) mod query;

@@ -14,6 +14,7 @@ use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
 use quorate_io::process::background;
 use quorate_io::process::panic_shield::{self, Panic, Shield};
+use quorate_journal::segment::files::first_segment;
 use quorate_machine::service::{MessageKind, Rejection, Reply, Service};
 use quorate_machine::session::State;
 use quorate_replica::{Place, ReplayLog};
@@ -85,6 +86,7 @@ enum Answer {
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let position_file = args.position_file.as_deref().map(Dump::open_position_file).transpose()?;
     let settings = super::copy_settings::load(&args.config)?;
+    super::local_node::require_files(&settings)?;
     let (group, directory) = (&settings.group, &settings.node.data_dir);
     let directory =
         &history_of(directory, group.id).map_err(|error| Failure::file(directory, error))?;
@@ -102,6 +104,13 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let end = end_position(directory, args.to)?;
     if args.to.is_none() {
         super::log_end::check(directory, end)?;
+        // An edge's copy that awaits its first snapshot would pass for an empty log.
+        if first_segment(&disk).is_ok_and(|first| first > Some(end)) {
+            return Err(Failure::file(
+                directory,
+                "the log lacks its start, and has no committed entry yet",
+            ));
+        }
     }
 
     let mut state = State::new(program.service(group), state_limits(&settings));

@@ -144,6 +144,7 @@ impl OldData {
     /// `None` if the directory is empty or missing. Refuses one that has files of anything but a node.
     pub(crate) fn find(settings: &Settings) -> Result<Option<Self>, Failure> {
         let directory = &settings.node.data_dir;
+        super::local_node::require_files(settings)?;
         wait_for_exit(settings);
         let names = match BesideDisk::new(directory).list() {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),

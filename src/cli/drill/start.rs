@@ -160,6 +160,16 @@ fn fitting_sizes(backup: &Manifest) -> Pairs {
 /// The settings that a backup records.
 pub(crate) fn recorded(backup: &BesideDisk, manifest: &Manifest) -> std::io::Result<Pairs> {
     let description = Description::of_backup(backup)?.unwrap_or_default();
+    Ok(described(backup, &description, manifest.group, manifest.segment_bytes))
+}
+
+/// The settings with which the log on `disk` must be replayed.
+pub(crate) fn described(
+    disk: &BesideDisk,
+    description: &Description,
+    group: quorate_base::types::GroupId,
+    segment_bytes: u64,
+) -> Pairs {
     let is_limit = |(key, value): &(&str, &str)| {
         (key.starts_with("group.") || key.starts_with("capacity."))
             && !files::is_reserved(key)
@@ -167,11 +177,11 @@ pub(crate) fn recorded(backup: &BesideDisk, manifest: &Manifest) -> std::io::Res
     };
     let limits = description.values().filter(is_limit);
     let mut pairs: Pairs = limits.map(|(key, value)| (key.to_owned(), value.to_owned())).collect();
-    pairs.push(("group.segment_bytes".to_owned(), manifest.segment_bytes.to_string()));
+    pairs.push(("group.segment_bytes".to_owned(), segment_bytes.to_string()));
     let service = description.get("service").map(str::to_owned);
-    let service = service.or_else(|| service_name::owner(backup, manifest.group));
+    let service = service.or_else(|| service_name::owner(disk, group));
     pairs.extend(service.as_deref().and_then(quorate_host::config::service::setting));
-    Ok(pairs)
+    pairs
 }
 
 /// `restore` accepts the backup of a service that this program cannot run, but a drill must run it.

@@ -1,5 +1,6 @@
 //! `quorate edge`: runs the edge agent of one location.
 
+use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
-use quorate_runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_nodes};
+use quorate_runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_https, run_plain_edge};
 
 use crate::cluster::node::{OWN_PROGRAM, end_with, stop_on_signals};
 use crate::failure::{Failure, Outcome};
@@ -23,10 +24,10 @@ use crate::failure::{Failure, Outcome};
 pub(crate) struct Args {
     /// Location ID
     #[arg(env = "QUORATE_EDGE")]
-    location: String,
+    pub(crate) location: String,
     /// Directory for the edge's durable state, module logs and log copy
     #[arg(long, value_name = "DIR")]
-    data_dir: PathBuf,
+    pub(crate) data_dir: PathBuf,
     /// File with the location's secret, from `quorate location create --secret-file`
     #[arg(long, value_name = "FILE")]
     secret_file: PathBuf,
@@ -39,22 +40,58 @@ pub(crate) struct Args {
     /// File that maps driver names to commands; without it, the edge runs no modules and only
     /// reports ownership
     #[arg(long, value_name = "FILE")]
-    drivers: Option<PathBuf>,
+    pub(crate) drivers: Option<PathBuf>,
     /// File with the location's guard key, from `quorate guard key`
     #[arg(long, value_name = "FILE")]
     guard_key: Option<PathBuf>,
     /// Serve location clients (`quorate client`) on this address, which is also advertised to them
     #[arg(long, value_name = "IP:PORT")]
     clients: Option<SocketAddr>,
-    /// Keep a copy of this many MiB of the newest log; 0 disables the copy
+    /// Serve browser panels over HTTPS on this address
+    #[arg(long, value_name = "IP:PORT", requires_all = ["clients", "https_certificate"])]
+    https: Option<SocketAddr>,
+    /// PEM file with a certificate chain that the panels trust, and its key
+    #[arg(long, value_name = "FILE", requires = "https")]
+    https_certificate: Option<PathBuf>,
+    /// Keep a snapshot and this many MiB of the newest log; 0 disables the copy
     #[arg(long, value_name = "MIB", default_value_t = 1024)]
     log_mib: u32,
     /// Limit the log transfer to this many KiB per second
     #[arg(long, value_name = "KIB", default_value = "4096")]
     log_kib_per_second: NonZeroU32,
+    /// Exit with 0 when a newer edge replaces this one, so that a service manager does not restart it
+    #[arg(long)]
+    stay_replaced: bool,
     /// Exit when the process with this ID exits
     #[arg(long, value_name = "PID", hide = true)]
     with_parent: Option<u32>,
+}
+
+impl Args {
+    /// The files that the edge reads, each with its flag.
+    pub(crate) fn files(&self) -> Vec<(&'static str, &PathBuf)> {
+        let all = [
+            ("--secret-file", Some(&self.secret_file)),
+            ("--trust", Some(&self.trust)),
+            ("--drivers", self.drivers.as_ref()),
+            ("--guard-key", self.guard_key.as_ref()),
+            ("--https-certificate", self.https_certificate.as_ref()),
+        ];
+        all.into_iter().filter_map(|(flag, path)| Some((flag, path?))).collect()
+    }
+
+    /// The flags that name no path.
+    pub(crate) fn other_flags(&self) -> Vec<String> {
+        let nodes: Vec<_> = self.nodes.iter().map(|(node, at)| format!("{node}={at}")).collect();
+        let mut flags = vec![
+            format!("--nodes {}", nodes.join(",")),
+            format!("--log-mib {}", self.log_mib),
+            format!("--log-kib-per-second {}", self.log_kib_per_second),
+        ];
+        flags.extend(self.clients.map(|at| format!("--clients {at}")));
+        flags.extend(self.https.map(|at| format!("--https {at}")));
+        flags
+    }
 }
 
 pub(crate) fn node(text: &str) -> Result<(NodeId, Endpoint), String> {
@@ -92,7 +129,19 @@ pub(crate) fn run(args: &Args) -> Outcome {
         // Nobody may listen any more: the edge goes on.
         let _ = writeln!(std::io::stdout(), "{}", escape::text(text));
     };
-    run_edge_with_nodes(&options, args.nodes.clone(), &mut tell).map_err(Failure::failed)?;
+    let nodes = args.nodes.clone();
+    let ended = match args.https.zip(args.https_certificate.as_deref()) {
+        Some((address, certificate)) => {
+            run_edge_with_https(&options, nodes, address, certificate, &mut tell)
+        }
+        None => run_plain_edge(&options, nodes, &mut tell),
+    };
+    match ended {
+        Err(error) if args.stay_replaced && error.kind() == ErrorKind::AlreadyExists => {
+            tell(&error.to_string())
+        }
+        ended => ended.map_err(Failure::failed)?,
+    }
     Ok(EXIT_DONE)
 }
 

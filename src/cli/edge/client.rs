@@ -15,7 +15,7 @@ use quorate_runtime::{ClientEnd, ClientOptions, Endpoint, LocationClient, make_c
 use super::agent::{node, parse_id};
 use super::location::{ModuleFields, set_of};
 use super::requests::{Timeout, exit_code};
-use crate::failure::{Failure, Outcome};
+use crate::failure::{Failure, Outcome, print_line};
 
 /// Seconds of a day.
 const DAY_S: u64 = 24 * 3600;
@@ -37,6 +37,12 @@ pub(crate) enum Args {
     /// If the edge is offline, the change takes effect there and is queued until it reconnects. A
     /// concurrent change in the cluster wins.
     Set(SetArgs),
+    /// Print the bearer token with which a browser panel acts as this client
+    Token {
+        /// Credentials file from `quorate client new`
+        #[arg(long, value_name = "FILE")]
+        file: PathBuf,
+    },
 }
 
 #[derive(clap::Args)]
@@ -111,6 +117,9 @@ struct ClientFlags {
 pub(crate) fn run(args: &Args) -> Outcome {
     match args {
         Args::New(args) => make(args),
+        Args::Token { file } => {
+            Ok(print_line(LocationClient::open(file).map_err(Failure::usage)?.panel_token()))
+        }
         Args::Exec(args) => ask(&args.how, |client, within| {
             client.pass_on(args.pass_on);
             client.exec(&args.module, &args.method, &args.text, within)

@@ -95,14 +95,14 @@ pub(crate) enum ModuleCommand {
         #[command(flatten)]
         within: Timeout,
     },
-    /// Run `git pull --ff-only` in the owner's repository and print the new commit
+    /// Advance the location's code to the upstream branch, and print the new commit
     Pull {
         /// Location ID
         location: String,
         #[command(flatten)]
         then: RepositoryFlags,
     },
-    /// Run `git reset --hard` in the owner's repository, discarding local changes
+    /// Set the location's code to any commit, also an earlier one
     Reset {
         /// Location ID
         location: String,

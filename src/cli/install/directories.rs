@@ -14,6 +14,7 @@ use super::node::{self, Node};
 use super::{CONFIG_DIR, units};
 use crate::failure::Failure;
 
+pub(super) const FILES_KEY: &str = "a driver's `files`";
 /// The unit's `StateDirectory`.
 const STATE_DIR: &str = "/var/lib/quorate";
 /// The unit hides these, or gives the node empty ones.
@@ -62,6 +63,11 @@ pub(super) fn of(node: &Node) -> Vec<Directory<'_>> {
     ];
     all.into_iter()
         .filter_map(|(key, path, need)| Some(Directory { key, path: path?, need }))
+        .chain(node.module_files.iter().map(|path| Directory {
+            key: FILES_KEY,
+            path,
+            need: Need::Always,
+        }))
         .collect()
 }
 
@@ -81,24 +87,33 @@ pub(super) fn check_visible(key: &str, path: &Path) -> Result<(), Failure> {
     }
 }
 
+/// Refuses a directory that a unit cannot have for itself.
+pub(super) fn check_own(key: &str, path: &Path) -> Result<(), Failure> {
+    let wrong = |why: &str| Failure::usage(format_args!("{key} is {}; {why}", escape::path(path)));
+    check_visible(key, path)?;
+    if path.is_relative()
+        || path.starts_with(CONFIG_DIR)
+        || path.components().any(|part| part == Component::ParentDir)
+    {
+        return Err(wrong(&format!(
+            "set it to an absolute path, such as {STATE_DIR} or a directory on a disk of its own"
+        )));
+    }
+    if SHARED.iter().any(|shared| path == Path::new(shared)) {
+        return Err(wrong("the node needs a directory of its own"));
+    }
+    Ok(())
+}
+
 pub(super) fn check(node: &Node) -> Result<(), Failure> {
     for directory in of(node) {
         let Directory { key, path, need } = directory;
-        let wrong =
-            |why: &str| Failure::usage(format_args!("{key} is {}; {why}", escape::path(path)));
-        check_visible(key, path)?;
-        if path.starts_with(CONFIG_DIR)
-            || path.components().any(|part| part == Component::ParentDir)
-        {
-            return Err(wrong(&format!(
-                "set it to an absolute path, such as {STATE_DIR} or a directory on a disk of its own"
-            )));
-        }
-        if SHARED.iter().any(|shared| path == Path::new(shared)) {
-            return Err(wrong("the node needs a directory of its own"));
-        }
+        check_own(key, path)?;
         if need == Need::Backups && path.starts_with(&node.settings.node.data_dir) {
-            return Err(wrong("backups must be outside the data directory"));
+            return Err(Failure::usage(format_args!(
+                "{key} is {}; backups must be outside the data directory",
+                escape::path(path)
+            )));
         }
         if !directory.is_provided() || need == Need::Backups {
             units::check_path(key, path)?;
@@ -162,17 +177,24 @@ pub(super) fn create(host: &Host, node: &Node) -> Result<(), Failure> {
                 Err(failure) if may_be_remote => complain(&format_args!("warning: {failure}")),
                 result => result?,
             }
-        } else if is_foreign && !path.starts_with(state) {
-            let (path, user) = (escape::path(path), &node.user);
-            complain(&format_args!(
-                "warning: {path} belongs to user {owner}; make sure that {user} can write there"
-            ));
+        } else if !path.starts_with(state) {
+            warn_if_foreign(host, path, &node.user);
         }
     }
     if node.admits_others() {
         open_socket(host, node, &all)?;
     }
     Ok(())
+}
+
+pub(super) fn warn_if_foreign(host: &Host, path: &Path, user: &str) {
+    let owner = path.metadata().ok().map(|found| found.uid());
+    if let Some(owner) = owner.filter(|_| host.is_live() && owner != user_number(user)) {
+        let path = escape::path(path);
+        complain(&format_args!(
+            "warning: {path} belongs to user {owner}; make sure that {user} can write there"
+        ));
+    }
 }
 
 /// Lets everyone reach the admin socket, which checks its callers. The node's files stay unreadable.

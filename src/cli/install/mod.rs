@@ -4,13 +4,16 @@
 //! step can be repeated, so an interrupted run is completed by the next one.
 
 mod directories;
+mod edge;
 mod gateway;
 mod host;
+mod modules;
 mod node;
 mod old_data;
 pub(crate) mod uninstall;
 mod units;
 
+use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -57,10 +60,17 @@ pub(crate) struct Args {
     /// Write the files below this directory instead of /; create no user, and start nothing
     #[arg(long, value_name = "DIR", value_parser = directory())]
     root: Option<PathBuf>,
+    /// Install an edge instead of a node; all further arguments are those of `quorate edge`
+    #[arg(long, value_name = "ARGUMENT", num_args = 1.., allow_hyphen_values = true)]
+    #[arg(conflicts_with_all = ["file", "fix_dir", "moves"])]
+    edge: Vec<OsString>,
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let host = Host::new(args.root.as_deref())?;
+    if !args.edge.is_empty() {
+        return edge::install(&host, &args.edge);
+    }
     let nodes = match &args.file {
         Some(file) => vec![Node::load(&host, file, program)?],
         None => installed(&host, program)?,

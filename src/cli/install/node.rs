@@ -48,6 +48,8 @@ pub(super) struct Node {
     pub(super) group: String,
     /// `DELTACONTROL_ALWAYS_SLAVE`, which the unit passes on.
     pub(super) always_follower: bool,
+    /// The directories in which `location reload --file` replaces files.
+    pub(super) module_files: Vec<PathBuf>,
     /// The configuration file is the last one.
     copies: Vec<FileCopy>,
 }
@@ -136,8 +138,20 @@ impl Node {
         let always_follower = always_follower(host, &name, &settings)?;
         let local = localised(host, &settings, staged)
             .map_err(|failure| failure.hint("nothing was changed"))?;
-        let mut node =
-            Self { name, file, settings, local, systemd, user, group, always_follower, copies };
+        let module_files = super::modules::written(local.edge.drivers.as_deref())
+            .map_err(|failure| failure.hint("nothing was changed"))?;
+        let mut node = Self {
+            name,
+            file,
+            settings,
+            local,
+            systemd,
+            user,
+            group,
+            always_follower,
+            module_files,
+            copies,
+        };
         node.check(host, program).map_err(|failure| failure.hint("nothing was changed"))?;
         node.copies.retain(|copy| !is_same_file(&copy.from, &host.path(&copy.to)));
         Ok(node)

@@ -31,6 +31,9 @@ pub(crate) struct Args {
     /// Also delete the node's log, snapshots and output streams
     #[arg(long)]
     delete_data: bool,
+    /// Uninstall the edge of this location instead, and keep its data and its secret
+    #[arg(long, value_name = "LOCATION", conflicts_with_all = ["name", "delete_data"])]
+    edge: Option<String>,
     /// Remove the files below this directory instead of /, and stop nothing
     #[arg(long, value_name = "DIR", value_parser = directory())]
     root: Option<PathBuf>,
@@ -38,6 +41,9 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args) -> Outcome {
     let host = Host::new(args.root.as_deref())?;
+    if let Some(location) = &args.edge {
+        return super::edge::uninstall(&host, location);
+    }
     let wanted = args.name.as_deref().map(node::name_of).transpose()?;
     let files = node::installed_files(&host)?;
     let names = files.iter().map(|file| node::name_of(file)).collect::<Result<Vec<_>, _>>()?;

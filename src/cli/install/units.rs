@@ -24,11 +24,11 @@ const TEMPLATE: &str = include_str!("quorate@.service");
 pub(super) const TEMPLATE_FILE: &str = "/usr/local/lib/systemd/system/quorate@.service";
 const PACKAGED_TEMPLATE_FILE: &str = "/lib/systemd/system/quorate@.service";
 const OPERATORS_TEMPLATE_FILE: &str = "/etc/systemd/system/quorate@.service";
-const UNIT_DIR: &str = "/etc/systemd/system";
+pub(super) const UNIT_DIR: &str = "/etc/systemd/system";
 const ALWAYS_FOLLOWER: &str = "Environment=DELTACONTROL_ALWAYS_SLAVE=YES";
 const DEFAULT_USER: &str = "quorate";
 const HEAD: &str = "# Written by `install` from the node's configuration. To override a line, use `systemctl edit`.\n";
-const AFTER_NETWORK: &str =
+pub(super) const AFTER_NETWORK: &str =
     "Wants=network-online.target\nAfter=network-online.target time-sync.target";
 
 pub(super) fn backup_timer(name: &str) -> String {
@@ -229,7 +229,7 @@ SyslogIdentifier={}
     )
 }
 
-fn quoted(path: &Path) -> String {
+pub(super) fn quoted(path: &Path) -> String {
     format!("\"{}\"", path.display())
 }
 
@@ -239,6 +239,10 @@ fn node_drop_in(node: &Node, program: Option<&Path>) -> String {
     if let Some(program) = program {
         let file = node.file.display();
         service.push(format!("ExecStart=\nExecStart={} node --config {file}", quoted(program)));
+    }
+    if node.settings.edge.drivers.is_some() {
+        // A module may use a JIT compiler.
+        service.push("MemoryDenyWriteExecute=no".to_owned());
     }
     if node.always_follower {
         service.push(ALWAYS_FOLLOWER.to_owned());
@@ -276,7 +280,7 @@ fn node_drop_in(node: &Node, program: Option<&Path>) -> String {
 }
 
 /// The template's restrictions, which the other units share.
-fn sandbox() -> String {
+pub(super) fn sandbox() -> String {
     let lines = TEMPLATE.lines().skip_while(|line| !line.starts_with("CapabilityBoundingSet="));
     let lines = lines.take_while(|line| !line.starts_with('['));
     lines.filter(|line| !line.is_empty() && !line.starts_with('#')).collect::<Vec<_>>().join("\n")

@@ -29,6 +29,8 @@ use quorate_stream::auth::authenticator::Authenticator;
 
 /// Send buffer of each control socket, in bytes: more than the kernel queues for a dead host.
 const CONTROL_BUFFER_BYTES: usize = 256 * 1024;
+/// Programs' messages must not crowd out a vote while the control thread waits for the disk.
+const CONTROL_RECEIVE_BYTES: usize = 4 * 1024 * 1024;
 
 /// The default environment: UDP, files in the data directory, and recent segments in a memory file
 /// system if the host has one.
@@ -66,6 +68,7 @@ impl Transport for Host {
         // The buffer size and the extra sockets are best effort. The data socket already reports
         // these limits of the host.
         let enlarge = |socket: &Socket| drop(socket.set_send_buffer_size(CONTROL_BUFFER_BYTES));
+        let _ = socket.set_recv_buffer_size(CONTROL_RECEIVE_BYTES);
         let senders = SendSockets::open(&socket, enlarge).unwrap_or_default();
         Ok(UdpControl { socket: socket.into(), senders })
     }
@@ -90,18 +93,23 @@ impl Transport for Host {
         options: &ConnectOptions,
         _: Arc<dyn Wake>,
     ) -> Result<UdpNetwork, ConnectError> {
-        let all = || options.members.iter().map(|(_, address)| address.ip());
-        let bind = match all().next() {
-            Some(ip) if all().all(|ip| ip.is_loopback()) => ip,
-            Some(IpAddr::V6(_)) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
-            _ => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
-        };
         let mut members = options.members.clone();
         members.retain(|(_, address)| !address.ip().is_unspecified());
-        let bind = SocketAddr::new(bind, 0);
+        let bind = client_address(options);
         let udp = UdpSettings { faults: options.faults, ..UdpSettings::client(members, bind) };
         UdpNetwork::open(&udp).map_err(ConnectError::Network)
     }
+}
+
+/// The address, with port 0, from which a client reaches the members.
+pub(super) fn client_address(options: &ConnectOptions) -> SocketAddr {
+    let all = || options.members.iter().map(|(_, address)| address.ip());
+    let bind = match all().next() {
+        Some(ip) if all().all(|ip| ip.is_loopback()) => ip,
+        Some(IpAddr::V6(_)) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+        _ => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+    };
+    SocketAddr::new(bind, 0)
 }
 
 impl LiveNetwork for UdpNetwork {

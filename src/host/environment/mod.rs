@@ -1,6 +1,7 @@
 //! The traits through which a node uses the network and the disk, and their implementations.
 
 pub mod catch_up;
+mod datagrams;
 pub mod error;
 mod host;
 mod in_memory;
@@ -16,6 +17,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 pub use self::catch_up::{CatchUpNet, CatchUpStream};
+pub use self::datagrams::{DatagramSocket, Datagrams, SocketEndpoint, SocketNetwork};
 use self::error::NodeError;
 pub use self::host::{Host, UdpControl};
 pub use self::in_memory::{InMemory, OwnedDisk};
@@ -43,7 +45,7 @@ impl<E: Transport + Storage + 'static> Environment for E {}
 /// Carries datagrams between nodes, and between clients and nodes.
 ///
 /// The transport decides what the members' addresses mean, and how to use the `[transport]` and
-/// `[faults]` settings.
+/// `[faults]` settings. If yours only sends and receives bytes, implement [`DatagramSocket`] instead.
 pub trait Transport {
     /// The data network of a core thread or a client.
     type Network: LiveNetwork;

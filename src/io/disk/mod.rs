@@ -2,6 +2,7 @@
 
 pub mod archive;
 pub mod backup_folder;
+pub mod custom_storage;
 pub(super) mod file_system;
 pub mod files;
 pub mod host_files;

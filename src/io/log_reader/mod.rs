@@ -198,6 +198,9 @@ impl LogReader {
             (list(&places)?, Place::Directories(places))
         };
         let first = segments.iter().find_map(|segment| segment.header.ok());
+        if first.is_none() {
+            crate::disk::custom_storage::refuse(path).map_err(host(path))?;
+        }
         let first = first.ok_or_else(|| OpenError::NoSegments { path: path.into() })?;
         let cut = first.content == Content::Quarantine;
         let files = Files { cut, ..Files::new(first.segment_bytes, place) };

@@ -28,7 +28,7 @@ use quorate_base::types::{Commit, CutEpoch, Position};
 pub const OLD_FOLDER: &str = "old/";
 
 /// The disk space that the copy leaves free for other files.
-const SPARE_BYTES: u64 = 64 * 1024 * 1024;
+pub const SPARE_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Why a piece was rejected.
 #[derive(Debug)]
@@ -71,6 +71,8 @@ impl fmt::Display for CopyError {
 pub struct LogCopy<D: Disk> {
     disk: D,
     keep_bytes: u64,
+    /// The log from here on is kept, even beyond `keep_bytes`.
+    keep_from: Position,
     last: Option<LastSegment<D::File>>,
 }
 
@@ -95,7 +97,8 @@ impl<D: Disk> LogCopy<D> {
     /// # Errors
     /// Any I/O error.
     pub fn open(disk: D, keep_bytes: u64) -> io::Result<Self> {
-        let mut copy = Self { disk, keep_bytes, last: None };
+        // Opening deletes nothing, because the caller has yet to say what it needs.
+        let mut copy = Self { disk, keep_bytes, keep_from: Position(0), last: None };
         let mut seal = 0;
         for base in copy.segments()? {
             let name = segment_name(base);
@@ -124,6 +127,7 @@ impl<D: Disk> LogCopy<D> {
             last.truncate()?;
         }
         copy.go_on()?;
+        copy.keep_from = Position(u64::MAX);
         Ok(copy)
     }
 
@@ -164,7 +168,8 @@ impl<D: Disk> LogCopy<D> {
         let here = self.segments()?;
         if !here.is_empty() {
             let names = self.disk.list()?;
-            let old = names.iter().filter(|name| name.starts_with(OLD_FOLDER));
+            let old =
+                names.iter().filter(|name| name.starts_with(OLD_FOLDER) && !name.ends_with('/'));
             old.into_iter().try_for_each(|name| self.disk.remove(name))?;
             for name in here.into_iter().map(segment_name) {
                 self.disk.rename(&name, &format!("{OLD_FOLDER}{name}"))?;
@@ -231,7 +236,36 @@ impl<D: Disk> LogCopy<D> {
         let segments = self.segments()?;
         let kept = (self.keep_bytes / segment_bytes).max(1) as usize;
         let leave = segments.len().saturating_sub(kept + 1);
-        segments.iter().take(leave).try_for_each(|base| self.disk.remove(&segment_name(*base)))
+        let is_needless = |base: &&Position| base.plus(segment_bytes) <= self.keep_from;
+        segments
+            .iter()
+            .take(leave)
+            .filter(is_needless)
+            .try_for_each(|base| self.disk.remove(&segment_name(*base)))
+    }
+
+    /// Keeps the log from `position` on whatever its size, and deletes the excess before it.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn keep_from(&mut self, position: Position) -> io::Result<()> {
+        self.keep_from = position;
+        self.header().map_or(Ok(()), |header| self.purge_oldest(header.segment_bytes))
+    }
+
+    /// The header of the newest segment.
+    #[must_use]
+    pub fn header(&self) -> Option<SegmentHeader> {
+        self.last.as_ref().map(|last| last.header)
+    }
+
+    /// Deletes the copy, and leaves the previous one.
+    ///
+    /// # Errors
+    /// Any I/O error.
+    pub fn clear(&mut self) -> io::Result<()> {
+        self.last = None;
+        self.remove_from(Position(0))
     }
 
     /// Syncs and seals all complete frames.

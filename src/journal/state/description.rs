@@ -160,7 +160,10 @@ impl Description {
         (!differences.is_empty()).then(|| differences.join("; "))
     }
 
-    pub(crate) fn encode(&self) -> String {
+    /// The values as `key value` lines.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encode(&self) -> String {
         self.values().fold(String::new(), |mut text, (key, value)| {
             let _ = writeln!(text, "{key} {value}");
             text

@@ -130,6 +130,9 @@ pub struct Status {
     pub slow_requests: SlowRequests,
     /// The limits that can be raised. The text output has a line `limit_NAME` for each.
     pub capacities: Vec<Capacity>,
+    /// A message for each location whose recorded commit this node cannot check out. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_code: Vec<String>,
 }
 
 // Not derived: the derived visitor holds all fields at once and drops them on each of its error
@@ -731,6 +734,7 @@ impl Status {
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop restart scrub keys subscribers output_history
             member_transports send_error elections latency health upgrade capacities slow_requests
+            missing_code
         }
         let rest = Rest::deserialize(Value::Object(object))?;
         (status.identity, status.counters) = (rest.identity, rest.counters);

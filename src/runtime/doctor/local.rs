@@ -8,7 +8,8 @@ use std::time::SystemTime;
 use super::host::{HostInfo, check_host};
 use super::report::{Check, Verdict};
 use crate::admin::peers::Peer;
-use crate::admin::socket::ask;
+use crate::admin::socket::{ask, ask_value};
+use crate::admin::status::Status;
 use quorate_host::config::Settings;
 use quorate_host::security::certificates::{Credentials, EXPIRY_WARNING, date};
 use quorate_host::security::key_file::read_keys;
@@ -45,6 +46,22 @@ pub(super) fn subscribers(settings: &Settings) -> Option<Check> {
     Some(match capacity.shortage() {
         Some(detail) => Check::finding(NAME, detail, FIX),
         None => Check::good(NAME, format!("enough open files for {}", capacity.subscribers)),
+    })
+}
+
+/// Checks that the running node has the code that a failover would start.
+pub(super) fn module_code(settings: &Settings) -> Option<Check> {
+    const NAME: &str = "module code";
+    const FIX: &str =
+        "let the node's user fetch that commit, or fetch it into `repository` yourself";
+    settings.edge.drivers.as_ref()?;
+    let status = ask_value(&settings.node.admin_socket, "status").ok();
+    Some(match status.and_then(|status| serde_json::from_value::<Status>(status).ok()) {
+        Some(status) if status.missing_code.is_empty() => {
+            Check::good(NAME, "no checkout has failed")
+        }
+        Some(status) => Check::finding(NAME, status.missing_code.join("; "), FIX),
+        None => Check::unknown(NAME, "the node does not answer"),
     })
 }
 

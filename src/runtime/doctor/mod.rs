@@ -64,6 +64,9 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     checks.push(cpu_quota::check(settings, admin_answers));
     checks.push(clock_sync::check(ClockSync::read()));
     checks.extend(local::subscribers(settings));
+    if admin_answers {
+        checks.extend(local::module_code(settings));
+    }
     let (keys_check, keys) = local::keys(settings);
     let (certificate_check, credentials) = local::certificate(settings, &members);
     let addresses = local::addresses(settings, own, others);

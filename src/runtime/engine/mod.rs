@@ -33,6 +33,7 @@ use super::node::start::application::Application;
 use super::node::start::restart_loop::Launcher;
 use super::node::{NodeError, NodeOptions, leadership};
 use crate::edge::supervisor::OwnModules;
+use crate::messages::Messenger;
 use crate::node::control::Ended;
 use crate::telemetry::event_sink::NodeEvent;
 use quorate_base::link::{CoreRole, EventReceiver, SharedWords, outlet};
@@ -46,6 +47,7 @@ use quorate_host::environment::{Environment, Host, Transport};
 use quorate_io::memory::hot_tier::Cleanup;
 use quorate_journal::recovery::AcceptedLoss;
 use quorate_machine::service::{Role, Service};
+use quorate_machine::typed::Message;
 
 /// Maximum number of unread events in [`Engine::events`]. Further ones are dropped.
 const EVENTS_MAX: usize = 1024;
@@ -83,6 +85,7 @@ pub struct Engine<E: Environment = Host> {
     settings: Settings,
     events: Receiver<Event>,
     service_events: EventReceiver,
+    messenger: Messenger<()>,
     asker: Mutex<Option<OwnClient<<E as Transport>::Network>>>,
     reader: Mutex<Option<UdpReader<<E as Transport>::Network>>>,
 }
@@ -320,6 +323,7 @@ impl<E: Environment> EngineBuilder<E> {
             // The program knows only its folder, so anything outside would leak when it deletes that.
             launcher.handles.cleanup = Some(Cleanup::All);
         }
+        let messenger = launcher.handles.messages.messenger.clone();
         let node = Supervisor::start(
             &environment,
             launcher,
@@ -327,7 +331,7 @@ impl<E: Environment> EngineBuilder<E> {
         );
         let node = Some(node.map_err(EngineError::Node)?);
         let (asker, reader) = (Mutex::new(None), Mutex::new(None));
-        Ok(Engine { node, environment, settings, events, service_events, asker, reader })
+        Ok(Engine { node, environment, settings, events, service_events, messenger, asker, reader })
     }
 }
 
@@ -487,6 +491,13 @@ impl<E: Environment> Engine<E> {
     #[must_use]
     pub fn service_events(&self) -> EventReceiver {
         self.service_events.clone()
+    }
+
+    /// Returns a handle for messages to and from the programs on the other members, outside the log.
+    /// Use one type `M` on all nodes, such as an enum.
+    #[must_use]
+    pub fn messenger<M: Message>(&self) -> Messenger<M> {
+        self.messenger.with_type()
     }
 
     /// Returns the node's role, leader and log positions.

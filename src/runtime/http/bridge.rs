@@ -19,6 +19,7 @@ use crate::admin::operators::LoginRules;
 use crate::admin::protocol::{Request, codec};
 use crate::admin::status::Status;
 use crate::admin::vitals::{Phase, Vitals};
+use crate::edge::net::panels::PanelPort;
 use crate::subscription::margins::Measured;
 use crate::subscription::roster::Roster;
 use crate::telemetry::event_sink::EventSink;
@@ -121,6 +122,7 @@ pub(crate) struct SharedState {
     pub(crate) credentials: Mutex<Option<Arc<Credentials>>>,
     /// The control thread only ever tries this lock too.
     pub(crate) logins: Mutex<LoginRules>,
+    pub(crate) panels: PanelPort,
     /// Wakes the control thread of the latest start.
     waker: Mutex<Option<Arc<dyn Wake>>>,
     refusals: [AtomicU64; Refusal::ALL.len()],

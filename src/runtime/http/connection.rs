@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use http_body_util::{BodyExt, LengthLimitError, Limited};
@@ -13,7 +14,8 @@ use hyper::header::{CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use rustls::server::Acceptor;
+use rustls::ServerConfig;
+use rustls::server::{Acceptor, ClientHello};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
@@ -21,9 +23,7 @@ use tokio_rustls::LazyConfigAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::bridge::Refusal;
-use super::context::Context;
 use super::message::{Request, Response, text};
-use super::routes::route;
 
 /// For each of the first byte, the TLS handshake, the headers and the body.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
@@ -40,32 +40,42 @@ const BODY_BYTES_MAX: usize = 16 * 1024;
 /// The first byte of a TLS handshake. No HTTP method starts with it.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-pub(super) async fn serve(context: &Context, stream: TcpStream, peer: SocketAddr) {
+/// What differs between the servers of a node and of an edge.
+pub(super) trait Routes: 'static {
+    async fn route(&self, request: &Request) -> Response;
+    async fn certificate(&self, hello: &ClientHello<'_>) -> Option<Arc<ServerConfig>>;
+    /// Runs once a second.
+    async fn refresh(&self);
+    fn count(&self, refusal: Refusal);
+    /// Requests take turns to pause, which bounds their total rate.
+    fn turn(&self) -> &tokio::sync::Mutex<()>;
+}
+
+pub(super) async fn serve(context: &impl Routes, stream: TcpStream, peer: SocketAddr) {
     let mut first = [0];
     let peeked = timeout(READ_TIMEOUT, stream.peek(&mut first)).await;
     match peeked {
-        Err(_) => context.bridge.count(Refusal::Slow),
+        Err(_) => context.count(Refusal::Slow),
         Ok(Ok(0) | Err(_)) => {}
         Ok(Ok(_)) if first[0] == TLS_HANDSHAKE => {
             match timeout(READ_TIMEOUT, handshake(context, stream)).await {
                 Ok(Some(stream)) => serve_requests(context, stream, peer, true).await,
-                Ok(None) => context.bridge.count(Refusal::Tls),
-                Err(_) => context.bridge.count(Refusal::Slow),
+                Ok(None) => context.count(Refusal::Tls),
+                Err(_) => context.count(Refusal::Slow),
             }
         }
         Ok(Ok(_)) => serve_requests(context, stream, peer, false).await,
     }
 }
 
-async fn handshake(context: &Context, stream: TcpStream) -> Option<Box<TlsStream<TcpStream>>> {
+async fn handshake(context: &impl Routes, stream: TcpStream) -> Option<Box<TlsStream<TcpStream>>> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.ok()?;
-    context.certificates.refresh(&context.bridge).await;
-    let config = context.certificates.choose(&start.client_hello(), &context.bridge)?;
+    let config = context.certificate(&start.client_hello()).await?;
     start.into_stream(config).await.ok().map(Box::new)
 }
 
 async fn serve_requests(
-    context: &Context,
+    context: &impl Routes,
     stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     peer: SocketAddr,
     tls: bool,
@@ -92,16 +102,16 @@ async fn serve_requests(
         Ok(Err(error)) if error.is_parse() => Refusal::Malformed,
         Ok(_) => return,
     };
-    context.bridge.count(refusal);
+    context.count(refusal);
 }
 
 async fn answer(
-    context: &Context,
+    context: &impl Routes,
     request: hyper::Request<Incoming>,
     peer: SocketAddr,
     tls: bool,
 ) -> Response {
-    let turn = context.turn.lock().await;
+    let turn = context.turn().lock().await;
     sleep(REQUEST_PAUSE).await;
     drop(turn);
     let (head, body) = request.into_parts();
@@ -118,13 +128,13 @@ async fn answer(
     };
     let request =
         Request { method: head.method, uri: head.uri, headers: head.headers, body, peer, tls };
-    let response = timeout(HANDLER_TIMEOUT, route(context, &request)).await;
+    let response = timeout(HANDLER_TIMEOUT, context.route(&request)).await;
     response.unwrap_or_else(|_| text(StatusCode::GATEWAY_TIMEOUT, "no answer within 30 s"))
 }
 
 /// Refuses a request for its body, and closes the connection.
-fn refuse(context: &Context, refusal: Refusal) -> Response {
-    context.bridge.count(refusal);
+fn refuse(context: &impl Routes, refusal: Refusal) -> Response {
+    context.count(refusal);
     let mut response = match refusal {
         Refusal::Oversize => text(StatusCode::PAYLOAD_TOO_LARGE, "the body is larger than 16 KiB"),
         Refusal::Slow => text(StatusCode::REQUEST_TIMEOUT, "the body did not arrive within 5 s"),

@@ -389,6 +389,11 @@ fn locations(page: &mut Page, sample: &Sample) {
     let owned_by = |owner: &str| all.iter().filter(|location| location.who == owner).count();
     page.metric("locations", "Edge locations by owner.")
         .by("owner", ["edge", "group", "nobody"].map(|owner| (owner, owned_by(owner))));
+    page.metric(
+        "locations_without_code",
+        "Locations whose recorded commit this node cannot check out.",
+    )
+    .value(sample.status.missing_code.len());
     page.metric("location_incidents", "The sum of all locations' incidents.")
         .value(all.iter().map(|location| u64::from(location.incidents)).sum::<u64>());
 }

@@ -1,4 +1,5 @@
-//! A node's HTTP server: metrics, health probes, remote administration and the web console.
+//! A node's HTTP server: metrics, health probes, remote administration and the web console. Its
+//! routes for panels also run on an edge.
 //!
 //! The server has its own thread. It reads the shared counters, and reaches the control thread only through [`bridge`].
 
@@ -8,12 +9,14 @@ mod connection;
 mod console;
 pub(crate) mod context;
 mod disk;
+pub(crate) mod edge;
 pub(super) mod exposition;
 pub(crate) mod message;
 mod metrics;
 #[cfg(test)]
 mod metrics_page_tests;
 mod outage;
+mod panel;
 mod probes;
 mod routes;
 pub(crate) mod server;

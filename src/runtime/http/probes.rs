@@ -64,7 +64,7 @@ pub(super) async fn serve(context: &Context, request: &Request) -> Response {
     }
     let sample = context.bridge.sample().await;
     if request.path() == "/metrics" {
-        context.certificates.refresh(&context.bridge).await;
+        context.refresh_certificate().await;
         let page = metrics_page(context, sample.ok());
         return respond(StatusCode::OK, "text/plain; version=0.0.4; charset=utf-8", page);
     }

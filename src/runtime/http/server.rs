@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, LocalSet, spawn_local};
 use tokio::time::{sleep, timeout};
 
 use super::bridge::{ControlEnd, Refusal, bridge};
-use super::connection;
+use super::connection::{self, Routes};
 use super::console::ConsoleState;
 use super::context::Context;
 use super::disk::DiskReader;
@@ -40,6 +40,11 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Serves until it is dropped.
 pub(crate) struct HttpServer {
     pub(crate) end: ControlEnd,
+    _thread: ServerThread,
+}
+
+/// Ends the thread when it is dropped.
+pub(super) struct ServerThread {
     ended: Arc<AtomicBool>,
     thread: Option<thread::JoinHandle<()>>,
 }
@@ -66,17 +71,12 @@ impl HttpServer {
         let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
         let certificates = Certificates::open(settings.http().certificate.as_deref());
         let certificates = certificates.map_err(NodeError::Certificates)?;
-        let (listener, runtime) = listen(address).map_err(|error| NodeError::Host {
-            action: "listening on http.listen",
-            error: io::Error::new(error.kind(), format!("{address}: {error}")),
-        })?;
         let (bridge, end) = bridge(vitals, credentials);
-        let (settings, ended) = (settings.clone(), Arc::<AtomicBool>::default());
-        let has_ended = Arc::clone(&ended);
-        let thread = thread::Builder::new().name("quorate-http".to_owned()).spawn(move || {
+        let settings = settings.clone();
+        let thread = ServerThread::start(address, move || {
             // The snapshot thread asks for the same scheduling, and reports a refusal.
             let _ = background::stand_back(background::Work::Paced);
-            let context = Rc::new(Context {
+            Context {
                 http: settings.http(),
                 event_reader: DiskReader::default(),
                 operator_reader: DiskReader::default(),
@@ -87,20 +87,37 @@ impl HttpServer {
                 certificates,
                 metrics: MetricsCache::default(),
                 turn: tokio::sync::Mutex::default(),
-            });
+            }
+        });
+        let thread = thread
+            .map_err(|error| NodeError::Host { action: "listening on http.listen", error })?;
+        Ok(Self { end, _thread: thread })
+    }
+}
+
+impl ServerThread {
+    /// Binds `address`, and calls `routes` on the new thread.
+    pub(super) fn start<R: Routes>(
+        address: SocketAddr,
+        routes: impl FnOnce() -> R + Send + 'static,
+    ) -> io::Result<Self> {
+        let (listener, runtime) = listen(address)
+            .map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+        let ended = Arc::<AtomicBool>::default();
+        let has_ended = Arc::clone(&ended);
+        let thread = thread::Builder::new().name("quorate-http".to_owned()).spawn(move || {
+            let context = Rc::new(routes());
             if let Some(runtime) = &runtime.0 {
                 let tasks = LocalSet::new();
                 tasks.spawn_local(refresh(Rc::clone(&context)));
                 tasks.block_on(runtime, accept(listener, context, &has_ended));
             }
-        });
-        let thread =
-            thread.map_err(|error| NodeError::Host { action: "starting a thread", error })?;
-        Ok(Self { end, ended, thread: Some(thread) })
+        })?;
+        Ok(Self { ended, thread: Some(thread) })
     }
 }
 
-impl Drop for HttpServer {
+impl Drop for ServerThread {
     fn drop(&mut self) {
         self.ended.store(true, Ordering::Release);
         if let Some(thread) = self.thread.take() {
@@ -109,11 +126,9 @@ impl Drop for HttpServer {
     }
 }
 
-/// Keeps a recent sample for the time when the control thread is stuck, and finds certificate problems without a client.
-async fn refresh(context: Rc<Context>) {
+async fn refresh(context: Rc<impl Routes>) {
     loop {
-        let _ = context.bridge.sample().await;
-        context.certificates.refresh(&context.bridge).await;
+        context.refresh().await;
         sleep(REFRESH_INTERVAL).await;
     }
 }
@@ -131,7 +146,7 @@ fn listen(address: SocketAddr) -> io::Result<(TcpListener, ParkedRuntime)> {
     Ok((listener, runtime))
 }
 
-async fn accept(listener: TcpListener, context: Rc<Context>, ended: &AtomicBool) {
+async fn accept(listener: TcpListener, context: Rc<impl Routes>, ended: &AtomicBool) {
     let mut open: Vec<(IpAddr, JoinHandle<()>)> = Vec::new();
     while !ended.load(Ordering::Acquire) {
         let (stream, peer) = match timeout(TICK, listener.accept()).await {
@@ -147,12 +162,12 @@ async fn accept(listener: TcpListener, context: Rc<Context>, ended: &AtomicBool)
         if open.len() >= CONNECTIONS_MAX {
             let addresses: Vec<_> = open.iter().map(|(address, _)| *address).collect();
             open.remove(victim(&addresses)).1.abort();
-            context.bridge.count(Refusal::Evicted);
+            context.count(Refusal::Evicted);
         }
         let _ = stream.set_nodelay(true); // the connection also works without
         let peer = SocketAddr::new(peer.ip().to_canonical(), peer.port());
         let context = Rc::clone(&context);
-        let task = async move { connection::serve(&context, stream, peer).await };
+        let task = async move { connection::serve(&*context, stream, peer).await };
         open.push((peer.ip(), spawn_local(task)));
         sleep(ACCEPT_PAUSE).await;
     }

@@ -12,7 +12,7 @@ use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, timeout_at};
 
-use super::bridge::Bridge;
+use super::bridge::{Bridge, Report};
 use crate::admin::protocol::NODE_PROTOCOL;
 use crate::telemetry::event_sink::EventSink;
 use quorate_host::security::certificates::{
@@ -67,7 +67,7 @@ impl Certificates {
     }
 
     /// Adopts a changed file if it is valid, and reports problems.
-    pub(super) async fn refresh(&self, bridge: &Bridge) {
+    pub(super) async fn refresh(&self, setting: &str, report: impl Fn(Report, String)) {
         let Some((current, watch)) = &self.0 else { return };
         let mut watch = watch.lock().await;
         match watch.change().await {
@@ -77,9 +77,8 @@ impl Certificates {
             }
             Some((version, Err(why))) if version != watch.refused => {
                 watch.refused = version;
-                let text =
-                    format!("cannot reload http.certificate, so the old one stays in use: {why}");
-                bridge.report_certificate(EventSink::http_certificate_unusable, text);
+                let text = format!("cannot reload {setting}, so the old one stays in use: {why}");
+                report(EventSink::http_certificate_unusable, text);
             }
             _ => {}
         }
@@ -88,8 +87,8 @@ impl Certificates {
             let (current, now) = (current.borrow(), SystemTime::now());
             let invalid = current.check(now).err().map(|error| error.to_string());
             if let Some(why) = invalid.or_else(|| current.expiry.warning(now)) {
-                let text = format!("http.certificate: {why}");
-                bridge.report_certificate(EventSink::http_certificate_problem, text);
+                let text = format!("{setting}: {why}");
+                report(EventSink::http_certificate_problem, text);
             }
         }
     }

@@ -9,6 +9,7 @@ use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
 use crate::group::{PATIENCE, err, out, quorate};
+use crate::location::eventually;
 use crate::processes::site::{Site, edge_has};
 use quorate::runtime::ask_value;
 use serde_json::{Value, json};
@@ -151,11 +152,13 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     let theirs = folder.join("theirs");
     git(&folder, &["clone", "--quiet", "origin", "theirs"]);
 
-    // What was changed there is in the way of a pull: the old version goes on. A reset takes it away.
-    commit(&code, "by hand");
+    assert_eq!(git(&code, &["rev-parse", "HEAD"]), first, "the clone is only read");
+
+    // A pull does not follow a rewritten history, and the old version goes on. A reset does.
+    git(&origin, &["reset", "--quiet", "--hard", &first]);
     commit(&origin, "fifth");
     let (code, said) = order(&site, lead, &["pull", "london", "--reload"]);
-    assert_eq!((code, said.contains("failed: git: ")), (1, true), "{said}");
+    assert_eq!((code, said.contains("does not continue")), (1, true), "{said}");
     let status = site.done(lead, &["status", "london"]);
     assert_eq!(status[1]["how"]["restarts"], 1, "{status}");
     assert_eq!(site.done(lead, &["show", "london"])["commit"], *second);
@@ -165,7 +168,9 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     assert_eq!(order(&site, lead, &["reset", "london", "--", "--hard"]).0, 1, "that is no commit");
 
     // The group takes it over, on a host that has not heard of the newest version yet.
-    let (code, said) = order(&site, lead, &["reset", "london", "--reload"]);
+    fs::write(folder.join("edge-london/modules/code/.objects/config.lock"), "").unwrap();
+    let branch = git(&origin, &["branch", "--show-current"]);
+    let (code, said) = order(&site, lead, &["reset", "london", &branch, "--reload"]);
     assert_eq!(code, 0, "{said}");
     assert_eq!(last(&mut site, 1), "begins as fifth at");
     let drivers = folder.join("drivers.toml");
@@ -175,15 +180,32 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     site.done(lead, &["take-over", "london"]);
     wait_until(&mut site, "the group runs them", |status| state(status) == ["up", "up"]);
     assert_eq!(last(&mut site, 1), "begins as fifth at");
-    // It never goes back by itself, and says where it is.
-    site.done(lead, &["edit", "london", "--commit", &first]);
+    // A withdrawn release is withdrawn on every node, before any failover.
     site.done(lead, &["restore", "london"]);
     site.until("the edge has it", edge_has);
+    fs::remove_dir_all(&origin).unwrap();
+    site.done(lead, &["reset", "london", &first]);
+    let checkout = site.group.data(other).join("modules/code").join(&first);
+    eventually("a follower's checkout", || {
+        fs::metadata(&checkout).map_err(|error| error.to_string())
+    });
     site.done(lead, &["take-over", "london"]);
     wait_until(&mut site, "the group runs them again", |status| state(status) == ["up", "up"]);
-    assert_eq!(last(&mut site, 1), "begins as fifth at");
-    let said = format!("expects commit {first}, but the local repository is at ");
-    assert!(site.group.events(lead).contains(&said), "{}", site.group.events(lead));
+    assert_eq!(last(&mut site, 1), "begins as third at");
+
+    // Without the recorded commit, no other code runs in its place.
+    site.done(lead, &["edit", "london", "--commit", "v6"]);
+    let (code, said) = order(&site, lead, &["reload", "rules"]);
+    assert_eq!((code, said.contains("v6 is not checked out")), (1, true), "{said}");
+    let setting = format!("--set=edge.drivers={}", drivers.display());
+    eventually("the finding", || {
+        let report = out(&site.group.run(other, "doctor", &[&setting, "--timeout-ms=100"]));
+        if report.contains("cannot check out commit v6") { Ok(()) } else { Err(report) }
+    });
+    git(&theirs, &["tag", "v6", &commit(&theirs, "sixth")]);
+    wait_until(&mut site, "it has the code", |status| {
+        status[1]["how"]["line"] == "begins as sixth at"
+    });
 }
 
 /// Somebody who listens to a module.

@@ -13,6 +13,7 @@ use quorate::runtime::{Engine, LocationModule, OwnModules};
 use quorate::service::Echo;
 use serde_json::{Map, Value, json};
 
+use super::example::LEDGER;
 use crate::group::{Group, SMALL, err, out, quorate};
 use crate::location::{Location, eventually};
 
@@ -318,4 +319,72 @@ fn edge_says_that_its_cluster_is_unreachable_and_keeps_trying() {
     site.until_edge_prints("cannot reach a leader of the cluster");
     site.start_node(1, quorate());
     site.until_edge_prints("in charge of the location");
+}
+
+#[test]
+fn late_edge_has_the_state_and_keeps_it_while_its_copy_is_trimmed() {
+    let set = [SMALL, &["snapshot.interval_bytes=262144", "retention.size_bytes=524288"]].concat();
+    let mut site = Location::of(LEDGER.found(1, &set));
+    site.start_node(0, LEDGER.command());
+    site.wait_for_leader();
+    site.create_london();
+    let mut accounts = 0_u64;
+    let mut open_more = |site: &Location| {
+        let open = |account| json!({"Open": {"account": account, "balance": 42}}).to_string();
+        let commands: Vec<_> = (accounts..accounts + 4000).map(open).collect();
+        LEDGER.ok(&site.group, 0, &["send"], &commands.join("\n"));
+        accounts += 4000;
+        accounts - 1
+    };
+    let oldest = |folder: &Path| {
+        let paths = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.extension().is_some_and(|it| it == "qlog")).min().unwrap()
+    };
+    let copy = site.group.path().join("edge/log");
+    site.edge_flags = vec!["--log-mib=1".into()];
+    // First the node deletes the start of its log, and then the edge that of its copy.
+    for folder in [site.group.data(0).to_owned(), copy.clone()] {
+        let segment = oldest(&folder);
+        let last = eventually("a deletion", || {
+            let last = open_more(&site);
+            if segment.exists() { Err(site.edge_output()) } else { Ok(last) }
+        });
+        site.start_edge(quorate());
+        site.until_edge_prints("the log copy is up to date");
+        eventually("the balances", || {
+            let mut replay = LEDGER.command();
+            replay.args(["replay", "--query=0", &format!("--query={last}")]);
+            let output =
+                replay.arg(format!("--set=node.data_dir={}", copy.display())).output().unwrap();
+            let said = out(&output) + &err(&output);
+            if said.contains(&format!("0: 42\n{last}: 42\n")) { Ok(()) } else { Err(said) }
+        });
+    }
+}
+
+#[test]
+fn installed_edge_has_its_files_and_may_write_those_of_its_modules() {
+    let site = Location::start(1);
+    site.create_london();
+    let folder = site.group.path();
+    fs::write(folder.join("drivers"), "[lamp]\ncommand = [\"/bin/cat\"]\nfiles = \"/srv/lamp\"\n")
+        .unwrap();
+    let run = |line: &str| quorate().current_dir(folder).args(line.split(' ')).output().unwrap();
+    let install = |secret: &str| {
+        let files = format!("--secret-file {secret} --trust london/trust.pem --drivers drivers");
+        run(&format!(
+            "install --root host --edge london --data-dir /srv/edge {files} --nodes {}",
+            site.nodes()
+        ))
+    };
+    assert_eq!(install("london/trust.pem").status.code(), Some(2));
+    assert!(!folder.join("host").exists());
+    let output = install("london/secret");
+    assert!(output.status.success(), "{}", err(&output));
+    let unit = folder.join("host/etc/systemd/system/quorate-edge@london.service");
+    let text = fs::read_to_string(&unit).unwrap();
+    assert!(text.contains("\nReadWritePaths=\"/srv/lamp\" \"/srv/edge\"\n"), "{text}");
+    assert!(text.contains(" --secret-file /etc/quorate-edge/london/secret-file "), "{text}");
+    assert!(run("uninstall --root host --edge london").status.success());
+    assert!(!unit.exists() && folder.join("host/etc/quorate-edge/london/secret-file").exists());
 }

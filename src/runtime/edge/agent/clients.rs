@@ -14,6 +14,7 @@ use crate::edge::net::listener::reject_revoked;
 use crate::edge::net::listener::{
     ClientRequest, EdgeListener, ListenerCommand, ListenerEvent, ListenerHandle, REJECTION_REASON,
 };
+use crate::edge::net::panels::PanelView;
 use crate::edge::net::pinned_tls::pinned_server;
 use crate::edge::net::secret::LocationSecret;
 use crate::edge::supervisor::response;
@@ -23,7 +24,7 @@ use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
 use quorate_edge::{
     Act, Ask, CALLS_MAX, CallId, Change, EdgeFrame, End, LinkId, ModuleCall, Ownership, Pointed,
-    Pointer, Response, Routing, Task, TaskEnd, TaskReport,
+    Pointer, Response, Routing, Side, Task, TaskEnd, TaskReport,
 };
 
 /// Tasks from clients are numbered from here. Tasks from the leader have lower numbers.
@@ -33,7 +34,7 @@ const REFUSED_NS: u64 = 10 * Nanos::SECOND;
 
 /// The edge's client listener, and the client requests in progress.
 pub(super) struct Clients {
-    listener: ListenerHandle,
+    pub(super) listener: ListenerHandle,
     at: SocketAddr,
     next: u64,
     /// The requests that local modules are running, by task number.
@@ -132,17 +133,23 @@ impl EdgeAgent<'_> {
         {
             match news {
                 ListenerEvent::Knocks(link, location, client) => {
-                    let is_void = client.is_some_and(|name| self.records.revokes(&name));
-                    let is_good = location == self.options.location && !is_void;
-                    let keys = is_good.then(|| self.secret.public()).into_iter().collect();
-                    self.order(ListenerCommand::Judge(link, keys, self.life));
+                    self.order(ListenerCommand::Judge(
+                        link,
+                        self.keys_for(location, client),
+                        self.life,
+                    ));
                 }
-                ListenerEvent::Refused(from, _, as_what) => self.tell_refused(
-                    now,
-                    &format!(
-                        "rejected {from}, claiming to be {as_what} of this location: {REJECTION_REASON}"
-                    ),
-                ),
+                ListenerEvent::Panel(link, location, name) => {
+                    let keys = self.keys_for(location, Some(name));
+                    self.order(ListenerCommand::Admit(link, keys, self.panel_view(now)));
+                }
+                ListenerEvent::Refused(from, _, as_what) => {
+                    let claim = format!("claiming to be {as_what} of this location");
+                    self.tell_refused(
+                        now,
+                        &format!("rejected {from}, {claim}: {REJECTION_REASON}"),
+                    );
+                }
                 ListenerEvent::Ask(link, asked) => {
                     let ClientRequest { name, ask, .. } = *asked;
                     if !self.turns_out(link, ask.id, &name) {
@@ -171,6 +178,21 @@ impl EdgeAgent<'_> {
         if let Some(clients) = &self.clients {
             clients.order(order);
         }
+    }
+
+    /// The keys with which a peer may authenticate.
+    fn keys_for(&self, location: RecordId, client: Option<RecordId>) -> Vec<[u8; 32]> {
+        let is_revoked = client.is_some_and(|name| self.records.revokes(&name));
+        Vec::from_iter(
+            (location == self.options.location && !is_revoked).then(|| self.secret.public()),
+        )
+    }
+
+    fn panel_view(&self, now: Nanos) -> PanelView {
+        let is_owner = self.charge(now).is_some();
+        let silent_ns = self.agent.is_linked().then(|| self.agent.silent_ns(now));
+        let owner = if is_owner { Some(Side::Edge) } else { silent_ns.map(|_| Side::Master) };
+        PanelView { side: Side::Edge, owner, is_owner, silent_ns }
     }
 
     /// Rejects the request if the client has been revoked since it connected. Returns whether it

@@ -11,11 +11,12 @@ use std::time::Duration;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::EdgeAgent;
+use super::data_copy::{DataCopy, Need};
 use quorate_base::link::Wake;
 use quorate_base::types::{Chain, Nanos, Position};
-use quorate_edge::{Copier, EdgeFrame, Here, LogPiece, LogWant};
+use quorate_edge::{Copier, EdgeFrame, Here, LogPiece, LogWant, SnapshotMessage};
 use quorate_io::disk::files::FileDisk;
-use quorate_journal::backup::log_copy::{CopyError, LogCopy, OLD_FOLDER};
+use quorate_journal::backup::log_copy::{CopyError, OLD_FOLDER};
 
 /// The directory of the copy, inside the edge's data directory.
 const LOG_FOLDER: &str = "log";
@@ -44,6 +45,8 @@ struct Copied {
     last: Option<(Position, Chain)>,
     /// The position up to which bytes have been received.
     come: Position,
+    yields_state: bool,
+    need: Need,
 }
 
 /// A progress report from the writer thread.
@@ -58,7 +61,7 @@ struct Written {
 /// Requests chunks from the leader, and passes them to the writer thread.
 pub(super) struct LogFetcher {
     copier: Copier,
-    pieces: Sender<LogPiece>,
+    pieces: Sender<EdgeFrame>,
     written: Receiver<Written>,
     copied: Option<Copied>,
     /// The writer thread is busy with a chunk.
@@ -67,7 +70,39 @@ pub(super) struct LogFetcher {
     is_same: bool,
     /// The end of the leader's log when it sent the last chunk.
     end: Position,
-    reported: bool,
+    /// Whether the copy yielded the state when it was last reported to have reached that end.
+    reported: Option<bool>,
+    /// `None` while the leader sends no snapshots.
+    snapshots: Option<SnapshotRequests>,
+}
+
+#[derive(Default)]
+struct SnapshotRequests {
+    /// When an offer was last asked for.
+    offer_asked: Option<Nanos>,
+    /// The last request was not for the log.
+    was_last: bool,
+}
+
+impl SnapshotRequests {
+    /// The position and offset to ask for, unless it is the log's turn.
+    fn next(&mut self, now: Nanos, copied: &Copied) -> Option<(Position, u64)> {
+        // The first offer of a connection brings the replay settings.
+        let is_due = |asked| copied.need == Need::Offer && now.since(asked) >= Nanos::SECOND;
+        let wanted = match copied.need {
+            // The first snapshot comes before the log. Later ones take turns with it.
+            Need::Piece(at, offset) => {
+                (!self.was_last || !copied.yields_state).then_some((at, offset))
+            }
+            _ if !self.was_last && self.offer_asked.is_none_or(is_due) => {
+                self.offer_asked = Some(now);
+                Some((Position(0), 0))
+            }
+            _ => None,
+        };
+        self.was_last = wanted.is_some();
+        wanted
+    }
 }
 
 impl LogFetcher {
@@ -95,7 +130,8 @@ impl LogFetcher {
             writes: false,
             is_same: false,
             end: Position(0),
-            reported: false,
+            reported: None,
+            snapshots: None,
         };
         Ok(Some((thread, desk)))
     }
@@ -107,23 +143,37 @@ impl LogFetcher {
             (self.copied, self.writes) = (copied, false);
             self.is_same &= !is_doubtful;
             texts.extend(reported);
-            let come = copied.unwrap_or_default().come;
-            if self.is_same && come >= self.end && !core::mem::replace(&mut self.reported, true) {
-                texts.push(format!("the log copy is up to date at position {come}"));
+            let Copied { come, yields_state, .. } = copied.unwrap_or_default();
+            let state = (self.is_same && come >= self.end).then_some(yields_state);
+            if state.is_some() && core::mem::replace(&mut self.reported, state) != state {
+                texts.push(if yields_state {
+                    format!("the log copy is up to date at position {come}")
+                } else if self.snapshots.is_some() {
+                    "the log copy yields no state until a snapshot has arrived".to_owned()
+                } else {
+                    "the log copy yields no state; the cluster sends snapshots from feature level 7"
+                        .to_owned()
+                });
             }
         }
         texts
     }
 
     /// The next request to the leader, if one is due.
-    fn ask(&mut self, now: Nanos) -> Option<LogWant> {
-        let Copied { last, come } = self.copied.filter(|_| !self.writes)?;
+    fn ask(&mut self, now: Nanos) -> Option<EdgeFrame> {
+        let copied @ Copied { last, come, .. } = self.copied.filter(|_| !self.writes)?;
+        let at_most = self.copier.ask(now)?;
+        if let Some(snapshots) = self.snapshots.as_mut().filter(|_| self.is_same)
+            && let Some((at, offset)) = snapshots.next(now, &copied)
+        {
+            return Some(EdgeFrame::Snapshot(SnapshotMessage::Want { at, offset, at_most }));
+        }
         let here = match last {
             None => Here::Nothing,
             Some(_) if self.is_same => Here::Piece(come),
             Some((at, chain)) => Here::Entry(at, chain),
         };
-        self.copier.ask(now).map(|at_most| LogWant { here, at_most })
+        Some(EdgeFrame::Want(LogWant { here, at_most }))
     }
 }
 
@@ -136,7 +186,7 @@ impl EdgeAgent<'_> {
         }
         if let Some((_, line)) = &mut self.link
             && let Some(want) = log.ask(now)
-            && let Err(error) = line.say(&EdgeFrame::Want(want))
+            && let Err(error) = line.say(&want)
         {
             self.lost(now, &error);
         }
@@ -153,6 +203,7 @@ impl EdgeAgent<'_> {
         if let Some(log) = &mut self.log {
             log.copier.connected(now);
             log.is_same = false;
+            log.snapshots = None;
         }
     }
 
@@ -160,19 +211,33 @@ impl EdgeAgent<'_> {
     pub(super) fn take_piece(&mut self, now: Nanos, piece: LogPiece) {
         let Some(log) = &mut self.log else { return };
         let end = piece.from.plus(piece.bytes.len() as u64);
-        let is_last = !piece.begins && end >= piece.end;
+        let copies_snapshot = log.snapshots.is_some()
+            && log.copied.is_some_and(|it| matches!(it.need, Need::Piece(..)));
+        let is_last = !piece.begins && end >= piece.end && !copies_snapshot;
         log.copier.came(now, piece.bytes.len(), is_last);
         (log.end, log.is_same) = (piece.end, true);
-        log.reported &= !piece.begins;
+        log.reported.take_if(|_| piece.begins);
         // A repeated request can bring a chunk twice. It is dropped if the queue is full.
-        log.writes |= log.pieces.try_send(piece).is_ok();
+        log.writes |= log.pieces.try_send(EdgeFrame::Log(Box::new(piece))).is_ok();
+    }
+
+    pub(super) fn take_snapshot(&mut self, now: Nanos, message: SnapshotMessage) {
+        let Some(log) = &mut self.log else { return };
+        match &message {
+            SnapshotMessage::Available => log.snapshots = Some(SnapshotRequests::default()),
+            SnapshotMessage::Offer { bytes, .. } | SnapshotMessage::Piece { bytes, .. } => {
+                log.copier.came(now, bytes.len(), false);
+                log.writes |= log.pieces.try_send(EdgeFrame::Snapshot(message)).is_ok();
+            }
+            SnapshotMessage::Want { .. } => {}
+        }
     }
 }
 
 struct Writer {
     folder: PathBuf,
     keep: u64,
-    pieces: Receiver<LogPiece>,
+    pieces: Receiver<EdgeFrame>,
     news: Sender<Written>,
     owner: Arc<dyn Wake>,
     ended: Arc<AtomicBool>,
@@ -204,41 +269,46 @@ impl Writer {
 
     /// Writes the received chunks until the edge stops.
     fn copy(&self, disk: FileDisk) -> io::Result<()> {
-        let mut copy = LogCopy::open(disk, self.keep)?;
-        let mut synced = copy.come();
+        let mut copy = DataCopy::open(disk, self.keep)?;
+        let mut synced = copy.log.come();
         self.tell(Written { copied: Some(copied(&copy)), is_doubtful: true, reported: None });
         while !self.ended.load(Ordering::Acquire) {
             let Ok(piece) = self.pieces.recv_timeout(SLEEP) else {
-                copy.sync()?;
-                synced = copy.come();
+                copy.log.sync()?;
+                synced = copy.log.come();
                 continue;
             };
-            let taken = if piece.begins {
-                copy.begin(&piece.bytes)
-            } else {
-                copy.take(piece.from, &piece.bytes)
+            let taken = match &piece {
+                EdgeFrame::Log(piece) => copy.take_log(piece),
+                EdgeFrame::Snapshot(SnapshotMessage::Offer { at, file_bytes, bytes }) => {
+                    copy.take_offer(*at, *file_bytes, bytes)
+                }
+                EdgeFrame::Snapshot(SnapshotMessage::Piece { at, offset, bytes }) => {
+                    copy.take_snapshot(*at, *offset, bytes)
+                }
+                _ => Ok(()),
             };
+            let is_doubtful = taken.is_err();
             let reported = match taken {
-                Ok(()) if piece.begins => Some(format!(
+                Ok(()) if matches!(&piece, EdgeFrame::Log(piece) if piece.begins) => Some(format!(
                     "the log copy starts at position {}; any previous copy was moved to \
                      {OLD_FOLDER}",
-                    piece.from
+                    copy.log.come()
                 )),
                 Ok(()) => None,
                 Err(CopyError::Host(error)) => return Err(error),
                 Err(error) => Some(format!("rejected log data from the leader: {error}")),
             };
-            let is_doubtful = reported.is_some() && !piece.begins;
-            if copy.come().0.abs_diff(synced.0) >= SYNC_BYTES {
-                copy.sync()?;
-                synced = copy.come();
+            if copy.log.come().0.abs_diff(synced.0) >= SYNC_BYTES {
+                copy.log.sync()?;
+                synced = copy.log.come();
             }
             if is_doubtful {
                 thread::sleep(AGAIN); // or the same bad chunk would arrive again at once
             }
             self.tell(Written { copied: Some(copied(&copy)), is_doubtful, reported });
         }
-        copy.sync()
+        copy.log.sync()
     }
 
     fn tell(&self, written: Written) {
@@ -248,6 +318,7 @@ impl Writer {
     }
 }
 
-fn copied(copy: &LogCopy<FileDisk>) -> Copied {
-    Copied { last: copy.end().map(|end| (end.position, end.chain)), come: copy.come() }
+fn copied(copy: &DataCopy) -> Copied {
+    let last = copy.log.end().map(|end| (end.position, end.chain));
+    Copied { last, come: copy.log.come(), yields_state: copy.yields_state(), need: copy.need() }
 }

@@ -3,6 +3,7 @@
 
 pub(crate) mod calls;
 mod clients;
+mod data_copy;
 mod dial_report;
 mod ledger;
 mod log;
@@ -33,6 +34,7 @@ use self::state::{read_state, write_state};
 use self::tasks::{Dispatch, EdgeTasks};
 use super::net::connection::EdgeConnection;
 use super::net::connector::{Attempt, Handshake};
+use super::net::panels::PanelPort;
 use super::net::secret::{LocationSecret, SignaturePurpose};
 use super::supervisor::{
     Answer, OwnModules, SupervisorCommand, SupervisorEvent, SupervisorHandle, SupervisorOptions,
@@ -128,7 +130,7 @@ struct EdgeAgent<'a> {
     /// `None` if the edge keeps no copy of the cluster's log.
     log: Option<LogFetcher>,
     /// Set while the edge shuts down: its result, and the deadline for its modules to stop.
-    leaves: Option<(Result<(), String>, Nanos)>,
+    leaves: Option<(Departure, Nanos)>,
     tell: &'a mut dyn FnMut(&str),
 }
 
@@ -153,6 +155,48 @@ pub fn run_edge_with_nodes(
     nodes: Vec<(NodeId, Endpoint)>,
     tell: &mut dyn FnMut(&str),
 ) -> Result<(), String> {
+    run_plain_edge(options, nodes, tell).map_err(|error| error.to_string())
+}
+
+/// As [`run_edge_with_nodes`]. The error is `AlreadyExists` if a newer edge has replaced this one.
+#[doc(hidden)]
+pub fn run_plain_edge(
+    options: &EdgeOptions,
+    nodes: Vec<(NodeId, Endpoint)>,
+    tell: &mut dyn FnMut(&str),
+) -> io::Result<()> {
+    run_with_panels(options, nodes, &PanelPort::default(), tell)
+}
+
+/// Why an edge that has not failed ends.
+#[derive(Clone, Copy)]
+enum Departure {
+    Stopped,
+    Replaced,
+}
+
+/// Also serves the requests that arrive at `panels`.
+pub(crate) fn run_with_panels(
+    options: &EdgeOptions,
+    nodes: Vec<(NodeId, Endpoint)>,
+    panels: &PanelPort,
+    tell: &mut dyn FnMut(&str),
+) -> io::Result<()> {
+    match run_agent(options, nodes, panels, tell).map_err(io::Error::other)? {
+        Departure::Stopped => Ok(()),
+        Departure::Replaced => Err(io::Error::new(
+            ErrorKind::AlreadyExists,
+            "replaced by a newer edge of this location; exiting",
+        )),
+    }
+}
+
+fn run_agent(
+    options: &EdgeOptions,
+    nodes: Vec<(NodeId, Endpoint)>,
+    panels: &PanelPort,
+    tell: &mut dyn FnMut(&str),
+) -> Result<Departure, String> {
     let named = |path: &Path, error: String| format!("{}: {error}", path.display());
     if !is_id(&options.location) {
         return Err(format!("invalid location ID {:?}", options.location));
@@ -177,6 +221,9 @@ pub fn run_edge_with_nodes(
     let waker: Arc<dyn Wake> = waker;
     let (runner, supervisor) = supervisor(options, &waker, &ended).map_err(host)?.unzip();
     let (listener, clients) = Clients::open(options, &secret, &waker, &ended)?.unzip();
+    if let Some(clients) = &clients {
+        panels.attach(&clients.listener.orders);
+    }
     let (writer, log) =
         LogFetcher::open(&options.data_dir, options.log, &waker, &ended).map_err(host)?.unzip();
     let mut process = EdgeAgent {
@@ -206,7 +253,7 @@ pub fn run_edge_with_nodes(
         leaves: None,
         tell,
     };
-    let end = process.run();
+    let end = process.run(panels);
     drop(process);
     ended.store(true, Ordering::Release);
     // If this thread has panicked, the supervisor process has seen its input close, and has killed
@@ -235,24 +282,27 @@ fn supervisor(
 }
 
 impl EdgeAgent<'_> {
-    fn run(&mut self) -> Result<(), String> {
+    fn run(&mut self, panels: &PanelPort) -> Result<Departure, String> {
+        self.prepare_code();
         let mut polled = Events::with_capacity(16);
         loop {
             let now = SystemClock.now();
             if self.options.stop.load(Ordering::Acquire) {
-                self.leave(now, Ok(()));
+                self.leave(now, Departure::Stopped);
             }
             self.poll_supervisor(now);
             self.poll_clients(now);
+            if let Some(text) = panels.notice.lock().ok().and_then(|mut notice| notice.take()) {
+                (self.tell)(&text);
+            }
             self.look_at_calls(now);
             self.copy_log(now);
             self.note(now, self.agent.site().drives());
             if let Some((why, until)) = &self.leaves
                 && (self.agent.site().drives().is_none() || now >= *until)
             {
-                let why = why.clone();
                 (self.tell)("stopped");
-                return why;
+                return Ok(*why);
             }
             if self.link.is_none()
                 && self.nodes.refresh(now)
@@ -281,7 +331,7 @@ impl EdgeAgent<'_> {
     }
 
     /// Starts to shut down. The modules are stopped first.
-    fn leave(&mut self, now: Nanos, why: Result<(), String>) {
+    fn leave(&mut self, now: Nanos, why: Departure) {
         if self.leaves.is_none() {
             self.leaves = Some((why, now.plus(LEAVE_NS)));
             self.drive(None, false);
@@ -305,8 +355,15 @@ impl EdgeAgent<'_> {
 
     /// Passes changed module records to the supervisor, if the modules are running.
     fn drive_anew(&mut self) {
+        self.prepare_code();
         if self.driven.1.is_some() && self.leaves.is_none() {
             self.drive(self.driven.1, false);
+        }
+    }
+
+    fn prepare_code(&self) {
+        if let Some(supervisor) = &self.supervisor {
+            supervisor.order(SupervisorCommand::prepare(self.records.known()));
         }
     }
 
@@ -339,6 +396,11 @@ impl EdgeAgent<'_> {
                     };
                     if let Some(end) = refused {
                         self.answer_caller(by, end);
+                    }
+                }
+                SupervisorEvent::MissingCode { problems } => {
+                    for text in problems {
+                        (self.tell)(&text);
                     }
                 }
                 SupervisorEvent::Told { text } => (self.tell)(&text),
@@ -414,8 +476,7 @@ impl EdgeAgent<'_> {
                 );
             }
             AgentOutput::End => {
-                let why = "replaced by a newer edge of this location; exiting";
-                self.leave(now, Err(why.into()));
+                self.leave(now, Departure::Replaced);
             }
         }
         Ok(())
@@ -462,6 +523,7 @@ impl EdgeAgent<'_> {
                 Ok(Some(EdgeFrame::List(count))) => self.records.begin(count),
                 Ok(Some(EdgeFrame::Record(record))) => self.learn(&record),
                 Ok(Some(EdgeFrame::Task(asker, request))) => self.take_task(now, asker, &request),
+                Ok(Some(EdgeFrame::Snapshot(message))) => self.take_snapshot(now, message),
                 Ok(Some(EdgeFrame::Log(piece))) => self.take_piece(now, *piece),
                 Ok(Some(EdgeFrame::Answer(answer))) if self.take_judgement(&answer) => {}
                 Ok(Some(EdgeFrame::Answer(answer))) => {

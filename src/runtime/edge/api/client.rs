@@ -32,6 +32,10 @@ use quorate_io::clock::SystemClock;
 const PAUSE: Duration = Duration::from_millis(100);
 /// The server times a request out. The client waits this many nanoseconds longer for that answer.
 const GRACE_NS: u64 = 2 * Nanos::SECOND;
+/// A side that has left a connection attempt unanswered is not dialled for this long.
+const AVOIDED: Duration = Duration::from_secs(10);
+/// After that it gets this many nanoseconds, as long as the other side can forward the request.
+const PROBE_NS: u64 = 500 * Nanos::MILLISECOND;
 /// A placeholder for connection attempts to the edge, which has no node ID.
 const EDGE: NodeId = NodeId(0);
 
@@ -97,6 +101,16 @@ impl LocationClient {
         self.pass_on = wanted;
     }
 
+    /// Returns the bearer token with which a browser acts as this client over HTTPS. Keep it secret.
+    #[must_use]
+    pub fn panel_token(&self) -> String {
+        let hello = self.file.hello;
+        let proof = self.file.secret.sign(SignaturePurpose::Panel, &hello.vouched());
+        let mut bytes = Vec::new();
+        EdgeFrame::Hail(Box::new(ClientHello { proof, ..hello })).append(&mut bytes);
+        hex::encode(bytes)
+    }
+
     /// Runs `method` of `module` with the argument `text`, one line of at most 2,048 bytes. Blocks
     /// until the outcome is known, for at most `within` plus two seconds.
     pub fn exec(&mut self, module: &str, method: &str, text: &str, within: Duration) -> ClientEnd {
@@ -144,6 +158,7 @@ impl LocationClient {
         let until = now().plus(u64::try_from(within.as_nanos()).unwrap_or(u64::MAX));
         let mut route = Route::new(self.file.places.first, self.pass_on);
         let mut why = Vec::new();
+        let mut silent = self.file.silent;
         loop {
             let (side, pass_on) = route.whom();
             let left = u32::try_from(until.since(now()) / Nanos::MILLISECOND).unwrap_or(u32::MAX);
@@ -155,7 +170,12 @@ impl LocationClient {
             }
             self.asked += 1;
             let wanted = frame(self.asked, left.min(*CALL_MS.end()), pass_on);
-            let refused = match self.ask(side, &wanted, until) {
+            let dial_ns = match silent.filter(|(silent, _)| *silent == side) {
+                Some((_, at)) if at.elapsed().is_ok_and(|age| age < AVOIDED) => 0,
+                Some(_) => PROBE_NS,
+                None => SILENCE_NS,
+            };
+            let refused = match self.ask(side, &wanted, until, dial_ns) {
                 Reply::Ended(end) => {
                     if !pass_on && end.charge.is_some() {
                         self.file.pointed(side, "");
@@ -178,6 +198,12 @@ impl LocationClient {
             };
             match route.refused(refused) {
                 Step::Ask => {}
+                // The other side cannot help, so the silent one gets its full time after all.
+                _ if silent.is_some() => {
+                    silent = None;
+                    why.clear();
+                    route = Route::new(self.file.places.first, self.pass_on);
+                }
                 Step::AskAgain => sleep(PAUSE),
                 Step::GiveUp => {
                     return ClientEnd::without_charge(RequestEnd::Offline(why.join("; ")));
@@ -194,10 +220,16 @@ impl LocationClient {
         format!("{side} is not the owner and has not heard from {there} at {other} for {silent} s")
     }
 
-    fn ask(&mut self, side: Side, wanted: &(CallId, EdgeFrame), until: Nanos) -> Reply {
+    fn ask(
+        &mut self,
+        side: Side,
+        wanted: &(CallId, EdgeFrame),
+        until: Nanos,
+        dial_ns: u64,
+    ) -> Reply {
         let nothing = |why: String| Reply::Nothing(format!("{} {why}", who(side)));
         loop {
-            let mut line = match self.connected(side, until) {
+            let mut line = match self.connected(side, until.min(now().plus(dial_ns))) {
                 Ok(Some(line)) => line,
                 Ok(None) => {
                     let at = self.file.places.of(side);
@@ -227,16 +259,20 @@ impl LocationClient {
     ///
     /// # Errors
     /// That side rejects the client's credentials.
-    fn connected(&mut self, side: Side, until: Nanos) -> Result<Option<EdgeConnection>, String> {
+    fn connected(&mut self, side: Side, give_up: Nanos) -> Result<Option<EdgeConnection>, String> {
+        if now() >= give_up {
+            return Ok(None);
+        }
         if let Some((to, mut line)) = self.line.take()
             && to == side
             && is_up(&mut line)
         {
             return Ok(Some(line));
         }
-        let give_up = until.min(now().plus(SILENCE_NS));
         loop {
-            match self.dial(side, give_up) {
+            let result = self.dial(side, give_up);
+            self.file.set_silent(side, matches!(result, ConnectResult::Nobody) && now() >= give_up);
+            match result {
                 // The cluster may be electing a leader.
                 ConnectResult::Elsewhere if now() < give_up => sleep(PAUSE),
                 ConnectResult::Elsewhere | ConnectResult::Nobody => return Ok(None),

@@ -67,6 +67,8 @@ pub(crate) struct ClientFile {
     pub(crate) key: [u8; 32],
     pub(crate) trust: Trust,
     pub(crate) places: Addresses,
+    /// The side at which the last connection attempt timed out, and when.
+    pub(crate) silent: Option<(Side, SystemTime)>,
     last: PathBuf,
 }
 
@@ -181,7 +183,19 @@ impl ClientFile {
         if let Ok(text) = fs::read(&last) {
             places.take(&String::from_utf8_lossy(&text));
         }
-        Ok(Self { hello, secret, key, trust, places, last })
+        let silent = read_silent(&last.with_extension("silent"));
+        Ok(Self { hello, secret, key, trust, places, silent, last })
+    }
+
+    /// Saves in `FILE.silent` whether a connection attempt has timed out. A failure only costs the next start that time.
+    pub(crate) fn set_silent(&mut self, side: Side, is_silent: bool) {
+        let path = self.last.with_extension("silent");
+        if is_silent {
+            self.silent = Some((side, SystemTime::now()));
+            let _ = replace(&beside(&path, ".new"), &path, name_of(side));
+        } else if self.silent.take_if(|(silent, _)| *silent == side).is_some() {
+            let _ = fs::remove_file(path);
+        }
     }
 
     /// Saves that `side` owns the location, for the next start. An empty `place` keeps its address.
@@ -194,6 +208,12 @@ impl ClientFile {
             let _ = replace(&beside(&self.last, ".new"), &self.last, &text);
         }
     }
+}
+
+fn read_silent(path: &Path) -> Option<(Side, SystemTime)> {
+    let name = fs::read_to_string(path).ok()?;
+    let side = [Side::Edge, Side::Master].into_iter().find(|side| name_of(*side) == name)?;
+    Some((side, path.metadata().ok()?.modified().ok()?))
 }
 
 /// Appends `ending` to the file name.

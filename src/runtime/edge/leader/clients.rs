@@ -7,10 +7,11 @@ use serde_json::{Value, json};
 
 use super::state::{CorePort, LocationHandler};
 use crate::edge::api::fields::clients_in;
+use crate::edge::net::panels::PanelView;
 use crate::edge::net::secret::random_id;
 use quorate_base::frame::locations::{ClientsRecord, RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::LinkId;
+use quorate_edge::{LinkId, Side};
 
 /// An address that has not committed after this time is proposed again, in nanoseconds.
 const AGAIN_NS: u64 = 100 * Nanos::MILLISECOND;
@@ -26,6 +27,23 @@ impl LocationHandler {
     /// Whether the client of this name has been revoked.
     pub(crate) fn is_revoked(&self, location: &RecordId, name: &RecordId) -> bool {
         self.clients_of(location).is_some_and(|clients| clients.revoked().any(|one| one == name))
+    }
+
+    pub(super) fn panel_view(&self, now: Nanos, location: &RecordId) -> PanelView {
+        let logged =
+            self.known.find(RecordKind::Location, location).map(|kept| kept.assigned.record);
+        let owner = logged.and_then(|record| match (record.owner, record.alone) {
+            (2, _) | (_, 1) => Some(Side::Master),
+            (1, _) => Some(Side::Edge),
+            _ => None,
+        });
+        let live = self.masters.sight(now, location);
+        PanelView {
+            side: Side::Master,
+            owner,
+            is_owner: live.is_some_and(|live| live.token.is_some()),
+            silent_ns: live.filter(|live| live.linked).map(|live| live.silent_ns),
+        }
     }
 
     /// Records the address at which an edge serves clients.

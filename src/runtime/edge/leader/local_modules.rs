@@ -138,9 +138,14 @@ impl LocationHandler {
         }
     }
 
-    /// Handles the supervisor's events, and returns its messages for the operator.
-    pub(crate) fn poll_supervisor(&mut self, now: Nanos) -> Vec<String> {
-        let mut texts = Vec::new();
+    /// Has every recorded commit checked out, also on a follower.
+    pub(crate) fn prepare_code(&self) {
+        if let Some(supervisor) = &self.supervisor {
+            supervisor.order(SupervisorCommand::prepare(self.known.all().map(|kept| &kept.record)));
+        }
+    }
+
+    pub(crate) fn poll_supervisor(&mut self, now: Nanos, events: &mut EventSink) {
         while let Some(news) =
             self.supervisor.as_ref().and_then(|supervisor| supervisor.news.try_recv().ok())
         {
@@ -163,11 +168,16 @@ impl LocationHandler {
                     self.tasks.done_here(now, number, end.into());
                 }
                 SupervisorEvent::Call { number, call } => self.call_from_here(now, number, &call),
-                SupervisorEvent::Told { text } => texts.push(text),
+                SupervisorEvent::Told { text } => events.module_report(&text),
+                SupervisorEvent::MissingCode { problems } => {
+                    for text in problems.iter().filter(|text| !self.missing_code.contains(text)) {
+                        events.module_warning(text);
+                    }
+                    self.missing_code = problems;
+                }
                 SupervisorEvent::Began { .. } | SupervisorEvent::Gone { .. } => {}
             }
         }
-        texts
     }
 
     /// Passes changed records to the connected edges and to the local supervisor.
@@ -228,6 +238,7 @@ impl LocationHandler {
     pub(super) fn forget_link(&mut self, link: LinkId) {
         self.reported.remove(&link);
         self.copied.remove(&link);
+        self.awaiting_snapshots.retain(|other| *other != link);
         self.old_edges.remove(&link);
         self.trusted.remove(&link);
         self.tasks.broken(link);

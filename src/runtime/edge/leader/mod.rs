@@ -114,6 +114,8 @@ impl LocationHandler {
             listener: None,
             supervisor: None,
             driven: (0, BTreeMap::new()),
+            missing_code: Vec::new(),
+            awaiting_snapshots: Vec::new(),
             tasks: Tasks::default(),
             ledgers: Ledgers::new(),
             booted: false,
@@ -326,6 +328,7 @@ impl LocationHandler {
         }
         if changed {
             self.has_unassigned = unassigned::exist(&self.known);
+            self.prepare_code();
             self.spread(now, events);
             self.drive_unassigned(now, events);
             // A pending change may have committed, and its client may have more to send.

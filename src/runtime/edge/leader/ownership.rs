@@ -104,6 +104,11 @@ impl LocationHandler {
                         self.masters.incarnation().map_or(ListenerCommand::Turn(link), judge),
                     );
                 }
+                ListenerEvent::Panel(link, id, name) => {
+                    let keys =
+                        if self.is_revoked(&id, &name) { Vec::new() } else { self.keys_of(&id) };
+                    self.order(ListenerCommand::Admit(link, keys, self.panel_view(now, &id)));
+                }
                 ListenerEvent::Connected(link, id, life, level, trusted) => {
                     let leadership = self.masters.incarnation();
                     if let Some(leadership) = leadership
@@ -249,10 +254,8 @@ impl LocationHandler {
         self.poll_edges(now, events);
         self.look_at_changes(now, core, events);
         self.keep_places(now, core);
-        let supervisor = self.poll_supervisor(now);
-        for text in supervisor {
-            events.module_report(&text);
-        }
+        self.announce_snapshots(core.feature_level);
+        self.poll_supervisor(now, events);
         self.look_at_windows(now);
         self.look_at_tasks(now);
         self.answer_callers();

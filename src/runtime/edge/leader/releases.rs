@@ -1,17 +1,30 @@
 //! The releases and authorities of the connected edges, which matter for an upgrade and a rotation. Only the leader knows them.
 
 use super::state::{LocationHandler, OldEdge};
+use crate::edge::net::listener::ListenerCommand;
 use crate::telemetry::event_sink::EventSink;
-use quorate_base::frame::levels::{LEVEL_5, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::{RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::{LinkId, TIMEOUT_MIN_NS};
+use quorate_edge::{LinkId, SnapshotMessage, TIMEOUT_MIN_NS};
 
 impl LocationHandler {
     /// An edge that supports the feature level `level` has connected.
     pub(super) fn record_release(&mut self, link: LinkId, level: u64) {
+        if level >= LEVEL_7 {
+            self.awaiting_snapshots.push(link);
+        }
         if level < LEVEL_5 {
             self.old_edges.insert(link, OldEdge { level, is_reported: false });
+        }
+    }
+
+    /// Lets the edges ask for snapshots, once the cluster's feature level allows that.
+    pub(super) fn announce_snapshots(&mut self, level: u64) {
+        if let Some(listener) = self.listener.as_ref().filter(|_| level >= LEVEL_7) {
+            self.awaiting_snapshots.retain(|link| {
+                !listener.order(ListenerCommand::Snapshot(*link, SnapshotMessage::Available))
+            });
         }
     }
 

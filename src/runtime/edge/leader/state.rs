@@ -37,6 +37,10 @@ pub(crate) struct LocationHandler {
     pub(crate) old_edges: BTreeMap<LinkId, OldEdge>,
     /// For each connected edge that trusts it, the authority that was this node's newest at the handshake.
     pub(crate) trusted: BTreeMap<LinkId, u64>,
+    /// A message for each location whose recorded commit this node cannot check out.
+    pub(crate) missing_code: Vec<String>,
+    /// The edges that can take snapshots, and have yet to be told that they may ask.
+    pub(crate) awaiting_snapshots: Vec<LinkId>,
     pub(crate) tasks: Tasks,
     /// The periods in which each side acted alone.
     pub(crate) ledgers: Ledgers,

@@ -9,7 +9,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 use mio::net::TcpListener as Listener;
@@ -18,7 +18,8 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use rustls::{ServerConfig, ServerConnection};
 
 use super::connection::{EdgeConnection, protocols};
-use super::secret::SignaturePurpose;
+use super::panels::{PanelRequest, PanelView, Panels};
+use super::secret::{SignaturePurpose, is_valid_client};
 use crate::edge::api::fields::ledger_in;
 use crate::edge::api::views::Rejections;
 use quorate_base::frame::locations::{LedgerRecord, Record, RecordId};
@@ -27,8 +28,8 @@ use quorate_base::types::{Nanos, Position};
 use quorate_edge::CallId;
 use quorate_edge::{
     Ask, Change, ClientHello, EdgeFrame, EdgeFrameError, EdgeHello, HandoffMessage, Instance,
-    LinkId, LogPiece, LogWant, ModuleCall, Pointed, Pointer, Rejected, Request, Response,
-    SILENCE_NS, Task, TaskReport,
+    LinkId, LogPiece, ModuleCall, Pointed, Pointer, Rejected, Request, Response, SILENCE_NS,
+    SnapshotMessage, Task, TaskReport,
 };
 use quorate_host::environment::tls::TlsStream;
 use quorate_host::security::certificates::Credentials;
@@ -74,6 +75,8 @@ pub(crate) enum ListenerEvent {
     Call(LinkId, Box<Request<ModuleCall>>),
     /// An edge serves clients at this address.
     Served(LinkId, String),
+    /// A panel claims to be this location's client of this name. Answer with `Admit`.
+    Panel(LinkId, RecordId, RecordId),
     /// A client has sent a request.
     Ask(LinkId, Box<ClientRequest>),
     /// A module change from a client of this location or, with `None`, from an edge's queue.
@@ -97,8 +100,12 @@ pub(crate) struct ClientRequest {
 }
 
 /// A command from the control thread or the edge agent.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub(crate) enum ListenerCommand {
+    /// A request from the HTTP thread.
+    Panel(Box<PanelRequest>),
+    /// Serves a panel if its credential is signed with one of these keys.
+    Admit(LinkId, Vec<[u8; 32]>, PanelView),
     /// Accepts the peer into this term if its proof matches one of these public keys. The list is
     /// empty for an unknown location or a revoked client.
     Judge(LinkId, Vec<[u8; 32]>, Instance),
@@ -117,6 +124,7 @@ pub(crate) enum ListenerCommand {
     Point(LinkId, Pointer),
     /// Sends an edge the log chunk that it requested.
     Log(LinkId, Box<LogPiece>),
+    Snapshot(LinkId, SnapshotMessage),
     Close(LinkId),
     /// Uses this TLS configuration for new connections.
     Renew(Arc<ServerConfig>),
@@ -221,12 +229,7 @@ impl PeerHello {
             Self::Edge(edge_hello) => {
                 SignaturePurpose::Edge.is_by(key, challenge, &edge_hello.proof)
             }
-            Self::Client(hello) => {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                hello.until_s > now.as_secs()
-                    && SignaturePurpose::Voucher.is_by(key, &hello.vouched(), &hello.voucher)
-                    && SignaturePurpose::Client.is_by(&hello.key, challenge, &hello.proof)
-            }
+            Self::Client(hello) => is_valid_client(hello, key, SignaturePurpose::Client, challenge),
         }
     }
 }
@@ -262,7 +265,10 @@ impl Peer {
                 link,
                 Box::new(*ledger_in(&record).ok_or(EdgeFrameError("kind"))?),
             ),
-            (EdgeFrame::Want(want), State::Edge(_)) => {
+            (
+                want @ (EdgeFrame::Want(_) | EdgeFrame::Snapshot(SnapshotMessage::Want { .. })),
+                State::Edge(_),
+            ) => {
                 if let Some(log) = log {
                     let _ = log.try_send((link, want)); // a dropped request is repeated
                 }
@@ -313,6 +319,7 @@ pub(crate) struct EdgeListener {
     listener: Listener,
     server: Arc<ServerConfig>,
     callers: BTreeMap<LinkId, Peer>,
+    panels: Panels,
     next: u64,
     orders: Receiver<ListenerCommand>,
     news: Sender<ListenerEvent>,
@@ -323,8 +330,8 @@ pub(crate) struct EdgeListener {
     pub(crate) log: Option<LogWants>,
 }
 
-/// Carries the edges' requests for log chunks.
-pub(crate) type LogWants = Sender<(LinkId, LogWant)>;
+/// Carries the edges' requests for chunks of the log and of snapshots.
+pub(crate) type LogWants = Sender<(LinkId, EdgeFrame)>;
 
 impl EdgeListener {
     /// Binds `address`. `server` is the TLS configuration for incoming connections.
@@ -349,6 +356,7 @@ impl EdgeListener {
             listener,
             server,
             callers,
+            panels: Panels::default(),
             next,
             orders,
             news,
@@ -391,6 +399,9 @@ impl EdgeListener {
                 State::Client(heard, _) => now.since(heard) >= CLIENT_SILENCE_NS,
             };
             self.callers.retain(|_, caller| !late(caller));
+            for event in self.panels.tick(now) {
+                self.tell(event);
+            }
         }
     }
 
@@ -461,6 +472,15 @@ impl EdgeListener {
 
     fn obey(&mut self, now: Nanos, order: ListenerCommand) {
         let (link, frames, stays) = match order {
+            ListenerCommand::Panel(request) => {
+                let event = self.panels.begin(LinkId(self.next), *request);
+                self.next += 1;
+                return event.into_iter().for_each(|event| self.tell(event));
+            }
+            ListenerCommand::Admit(link, keys, view) => {
+                let event = self.panels.admit(now, link, &keys, view);
+                return event.into_iter().for_each(|event| self.tell(event));
+            }
             ListenerCommand::Judge(link, keys, life) => return self.judge(now, link, &keys, life),
             ListenerCommand::Keys(location, keys) => return self.keep_only(location, &keys),
             ListenerCommand::Turn(link) => {
@@ -483,13 +503,18 @@ impl EdgeListener {
                 self.tell_copied(now, link, &piece);
                 (link, vec![EdgeFrame::Log(piece)], true)
             }
+            ListenerCommand::Snapshot(link, message) => {
+                (link, vec![EdgeFrame::Snapshot(message)], true)
+            }
             ListenerCommand::Close(link) => (link, vec![], false),
             ListenerCommand::Renew(server) => {
                 self.server = server;
                 return;
             }
         };
-        let Some(caller) = self.callers.get_mut(&link) else { return };
+        let Some(caller) = self.callers.get_mut(&link) else {
+            return self.panels.answer(link, frames.into_iter().next());
+        };
         let said = frames.iter().all(|frame| caller.line.say(frame).is_ok());
         if !said || !stays {
             self.drop_caller(link);

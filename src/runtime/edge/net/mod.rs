@@ -3,5 +3,6 @@
 pub(crate) mod connection;
 pub(crate) mod connector;
 pub(crate) mod listener;
+pub(crate) mod panels;
 pub(crate) mod pinned_tls;
 pub(crate) mod secret;

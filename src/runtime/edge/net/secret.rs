@@ -8,6 +8,7 @@ use std::path::Path;
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
+use quorate_edge::ClientHello;
 use quorate_host::security::key_file::read_secret;
 use quorate_io::random::random_u64;
 
@@ -26,6 +27,11 @@ pub fn draw_location_secret(path: &Path) -> io::Result<String> {
     Ok(hex::encode(secret.public()))
 }
 
+#[doc(hidden)]
+pub fn check_location_secret(path: &Path) -> io::Result<()> {
+    LocationSecret::read(path).map(drop).map_err(io::Error::other)
+}
+
 /// Selects the prefix of the signed text, so that a signature is valid for one purpose only.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum SignaturePurpose {
@@ -33,6 +39,8 @@ pub(crate) enum SignaturePurpose {
     Edge,
     /// Proves that the peer of a connection is a particular client.
     Client,
+    /// Makes a client's bearer token, with which nobody can open a connection.
+    Panel,
     /// Certifies a client's credentials.
     Voucher,
 }
@@ -42,6 +50,7 @@ impl SignaturePurpose {
         let purpose: &[u8] = match self {
             Self::Edge => b"quorate edge 1 ",
             Self::Client => b"quorate client 1 ",
+            Self::Panel => b"quorate panel 1 ",
             Self::Voucher => b"quorate voucher 1 ",
         };
         [purpose, text].concat()
@@ -52,6 +61,19 @@ impl SignaturePurpose {
         let verifier = UnparsedPublicKey::new(&ED25519, key);
         *key != [0; 32] && verifier.verify(&self.with(text), signature).is_ok()
     }
+}
+
+/// Whether a client's credential is signed with the location's `key` and has not expired, and its
+/// proof is its own signature of `text`.
+pub(super) fn is_valid_client(
+    hello: &ClientHello,
+    key: &[u8; 32],
+    purpose: SignaturePurpose,
+    text: &[u8],
+) -> bool {
+    hello.until_s > std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs()
+        && SignaturePurpose::Voucher.is_by(key, &hello.vouched(), &hello.voucher)
+        && purpose.is_by(&hello.key, text, &hello.proof)
 }
 
 /// The Ed25519 private key of a location's edge or of one of its clients.

@@ -99,6 +99,9 @@ pub(super) struct Driver {
     check_every_s: u64,
     #[serde(default = "ten")]
     stop_within_s: u64,
+    /// The file's `repository`.
+    #[serde(skip)]
+    repository: Option<PathBuf>,
 }
 
 fn root() -> PathBuf {
@@ -116,6 +119,31 @@ impl Driver {
         let file = file.unwrap_or_else(|| Path::new(""));
         all.remove(name)
             .ok_or_else(|| DriversError::File(file.into(), Defect::Undefined(name.into())))
+    }
+
+    /// Replaces the repository's path with `checkout`, wherever this driver names it.
+    pub(super) fn in_checkout(mut self, checkout: &Path) -> Self {
+        let Some(repository) = &self.repository else { return self };
+        let through_link = |text: &str| {
+            let target = fs::canonicalize(text).ok().filter(|_| text.starts_with('/'))?;
+            Some(checkout.join(target.strip_prefix(repository.canonicalize().ok()?).ok()?))
+        };
+        let moved = |text: &str| {
+            let replaced =
+                replace_path(text, &repository.to_string_lossy(), &checkout.to_string_lossy());
+            through_link(text)
+                .filter(|_| replaced == text)
+                .map_or(replaced, |path| path.display().to_string())
+        };
+        for text in
+            self.command.iter_mut().chain(&mut self.check).chain(self.environment.values_mut())
+        {
+            *text = moved(text);
+        }
+        for path in self.files.iter_mut().chain([&mut self.folder]) {
+            *path = moved(&path.to_string_lossy()).into();
+        }
+        self
     }
 
     pub(super) fn knows(&self, task: Capability) -> bool {
@@ -142,6 +170,56 @@ impl Driver {
             SECONDS.start(),
             SECONDS.end()
         ))
+    }
+}
+
+/// Replaces the directory `from` in a text such as `--lib=/a:/b/c`, except as a part of another name.
+fn replace_path(text: &str, from: &str, to: &str) -> String {
+    let is_name = |c: char| c.is_alphanumeric() || "-_.".contains(c);
+    let mut replaced = text.to_owned();
+    for (start, _) in text.rmatch_indices(from) {
+        let end = start + from.len();
+        let word = text[..start].rsplit(|c| !is_name(c) && c != '/').next().unwrap_or_default();
+        // A short option, such as `-I`, may stand directly before a path.
+        let continues_path =
+            word.ends_with(is_name) && (word.contains('/') || !word.starts_with('-'));
+        if !continues_path && !text[end..].starts_with(is_name) {
+            replaced.replace_range(start..end, to);
+        }
+    }
+    replaced
+}
+
+/// The paths in a drivers file to which a service manager must give access.
+#[cfg(feature = "main")]
+#[derive(Debug, Default)]
+pub struct DriverPaths {
+    pub repository: Option<PathBuf>,
+    /// The programs and working directories.
+    pub read: Vec<PathBuf>,
+    /// The `files` directories that a checkout may not replace.
+    pub written: Vec<PathBuf>,
+}
+
+#[cfg(feature = "main")]
+impl DriverPaths {
+    pub fn of(file: &Path) -> io::Result<Self> {
+        let Drivers { repository, all } =
+            read(file, fs::metadata(file)?.uid()).map_err(io::Error::other)?;
+        let read = all
+            .values()
+            .flat_map(|it| [PathBuf::from(&it.command[0]), it.folder.clone()])
+            .collect();
+        let mut written: Vec<_> = all.into_values().filter_map(|driver| driver.files).collect();
+        // A checkout links to an untracked directory of the clone.
+        written.retain(|path| {
+            repository
+                .as_ref()
+                .is_none_or(|code| !path.starts_with(code) || (path != code && path.exists()))
+        });
+        written.sort();
+        written.dedup();
+        Ok(Self { repository, read, written })
     }
 }
 
@@ -174,8 +252,12 @@ fn read(file: &Path, user: u32) -> Result<Drivers, Defect> {
         return Err(Defect::TooLarge);
     }
     let text = fs::read_to_string(file)?;
-    let drivers: Drivers = toml::from_str(&text).map_err(Box::new)?;
-    for (name, driver) in &drivers.all {
+    let mut drivers: Drivers = toml::from_str(&text).map_err(Box::new)?;
+    // Without a final slash, so that it is found in the drivers' paths.
+    let repository = drivers.repository.take().map(std::path::absolute).transpose()?;
+    drivers.repository = repository.map(|path| path.components().collect());
+    for (name, driver) in &mut drivers.all {
+        driver.repository.clone_from(&drivers.repository);
         if let Some(fault) = driver.fault() {
             return Err(Defect::Driver { name: name.clone(), fault });
         }
@@ -219,5 +301,15 @@ mod tests {
             write(text, 0o600);
             assert!(why("screen").contains(fault), "{text}: {}", why("screen"));
         }
+    }
+
+    #[test]
+    fn only_whole_paths_move_into_the_checkout() {
+        assert_eq!(
+            replace_path("cd /code; x -I/code --lib=/code/a:/code", "/code", "/c"),
+            "cd /c; x -I/c --lib=/c/a:/c"
+        );
+        let others = "/code2 /code.d/a /usr/code ./code";
+        assert_eq!(replace_path(others, "/code", "/c"), others);
     }
 }

@@ -2,6 +2,7 @@
 //! [`Schedule`] directs.
 
 use std::collections::{BTreeMap, HashMap};
+use std::fs::File;
 use std::process::ExitStatus;
 
 use super::calls::Caller;
@@ -10,6 +11,7 @@ use super::message::{Answer, DesiredState, ModuleSpec, SupervisorEvent};
 use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, StartError, prepared};
 use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
+use super::repository::checkout_path;
 use super::requests::UPDATE_NS;
 use super::schedule::Schedule;
 use quorate_base::frame::locations::RecordId;
@@ -19,8 +21,6 @@ use quorate_io::process::end_group;
 
 /// The shortest interval between two reports of a module's status line.
 const STATUS_NS: u64 = Nanos::SECOND;
-/// How long modules wait for the location's commit. Then they start with the code that is there.
-const CODE_NS: u64 = 20 * Nanos::SECOND;
 /// A module has ended when this many consecutive searches have found none of its processes.
 const CLEAN_MAX: u8 = 2;
 
@@ -53,6 +53,10 @@ pub(super) struct Module {
     pub(super) reloads: Vec<Requester>,
     /// The module is restarted unless it confirms an update by this time.
     pub(super) update_by: Option<Nanos>,
+    /// Keeps the checkout from which it was started from being deleted.
+    checkout: Option<File>,
+    /// Its last start failed for lack of the checkout.
+    awaits_code: bool,
 }
 
 pub(super) enum Process {
@@ -64,6 +68,24 @@ pub(super) enum Process {
 }
 
 impl Module {
+    /// The module's driver. If that uses the repository, its paths lead into the checkout of `commit`,
+    /// whose lock is returned too.
+    pub(super) fn driver(
+        &self,
+        commit: &str,
+        common: &SharedState,
+    ) -> Result<(Driver, Option<File>), StartError> {
+        let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver)?;
+        // An invalid name has no checkout, and the empty path cannot be opened.
+        let path = checkout_path(&common.options.folder, commit).unwrap_or_default();
+        let moved = driver.clone().in_checkout(&path);
+        if commit.is_empty() || moved == driver {
+            return Ok((driver, None));
+        }
+        let lock = File::open(&path).ok().filter(|lock| lock.try_lock_shared().is_ok());
+        Ok((moved, Some(lock.ok_or_else(|| StartError::NoCode(commit.into()))?)))
+    }
+
     fn new(now: Nanos, order: ModuleSpec) -> Self {
         Self {
             order,
@@ -78,6 +100,8 @@ impl Module {
             said: OutputBuffer::default(),
             reloads: Vec::new(),
             update_by: None,
+            checkout: None,
+            awaits_code: false,
         }
     }
 }
@@ -102,11 +126,6 @@ impl LocationState {
             module.order.clone_from(spec);
         }
         self.on_new_plan();
-    }
-
-    /// Delays the start of modules until the repository has the location's commit.
-    pub(super) fn wait_for_code(&mut self, now: Nanos) {
-        self.schedule.code_by = Some(now.plus(CODE_NS));
     }
 
     /// Stops all modules at once, because the owner ends and another may soon start its own.
@@ -181,6 +200,7 @@ impl LocationState {
                 end_group(*group, true);
             }
         }
+        self.start_with_new_code(now, common);
         self.schedule.tick(now, &common.guards);
         self.look_at_reloads(now, common);
         while let Some(output) = self.schedule.supervisor.poll() {
@@ -191,6 +211,21 @@ impl LocationState {
             remove_token(&common.options.folder, &self.schedule.want.location);
             let DesiredState { place, number, .. } = self.schedule.want;
             common.tell(&SupervisorEvent::Stopped { place, number });
+        }
+    }
+
+    /// Ends the restart delay of the modules whose checkout has appeared.
+    fn start_with_new_code(&mut self, now: Nanos, common: &SharedState) {
+        let is_there = || {
+            checkout_path(&common.options.folder, &self.schedule.want.commit)
+                .is_ok_and(|path| path.exists())
+        };
+        if self.modules.values().any(|module| module.awaits_code) && is_there() {
+            for (id, module) in &mut self.modules {
+                if std::mem::take(&mut module.awaits_code) {
+                    self.schedule.restart(now, id);
+                }
+            }
         }
     }
 
@@ -233,7 +268,10 @@ impl LocationState {
         common: &mut SharedState,
     ) -> Result<Driver, StartError> {
         let module = self.modules.get_mut(id).ok_or(StartError::Removed)?;
-        let driver = Driver::find(common.options.drivers.as_deref(), &module.order.driver)?;
+        let found = module.driver(&self.schedule.want.commit, common);
+        module.awaits_code = matches!(found, Err(StartError::NoCode(_)));
+        let (driver, checkout) = found?;
+        module.checkout = checkout;
         let running = around(&self.schedule, common, |around| {
             Running::start(&driver, &module.order, around)
         })??;
@@ -318,6 +356,7 @@ impl LocationState {
                 if *times == CLEAN_MAX {
                     common.tell(&SupervisorEvent::Gone { group: *group });
                     module.process = Process::None;
+                    module.checkout = None;
                     gone.push(*id);
                 }
             }

@@ -1,6 +1,7 @@
 //! Messages between the supervisor process and its parent, a node or an edge. Each is one line of
 //! JSON; variant and field names are part of that protocol.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -91,11 +92,23 @@ pub(crate) enum SupervisorCommand {
     Cancel { number: u64 },
     /// Delivers the result of a call to a module that runs elsewhere.
     Called { number: u64, end: Answer },
+    /// Keeps the recorded commit of each of these locations checked out. The parent does that itself.
+    Prepare(BTreeMap<String, String>),
     /// Stops all modules, and then the supervisor.
     End,
 }
 
 impl SupervisorCommand {
+    pub(crate) fn prepare<'a>(records: impl IntoIterator<Item = &'a Record>) -> Self {
+        let commit = |record: &Record| match record.body()? {
+            Body::Location(location) if !location.commit.is_empty() => {
+                Some((record.head().id.to_string(), location.commit.to_string()))
+            }
+            _ => None,
+        };
+        Self::Prepare(records.into_iter().filter_map(commit).collect())
+    }
+
     pub(crate) fn task(place: usize, number: u64, task: &Task) -> Self {
         if task.act == Act::Cancel {
             return Self::Cancel { number };
@@ -242,6 +255,8 @@ pub(crate) enum SupervisorEvent {
     Began { group: u32 },
     /// All processes of this group have exited.
     Gone { group: u32 },
+    /// A message for each location whose recorded commit this host cannot check out.
+    MissingCode { problems: Vec<String> },
     /// A message for the operator.
     Told { text: String },
 }

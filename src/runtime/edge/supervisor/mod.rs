@@ -2,6 +2,7 @@
 //! the supervisor process on demand, relays messages, and restarts it if it dies.
 
 mod calls;
+mod checkouts;
 mod drivers;
 mod embedded;
 mod files;
@@ -29,8 +30,9 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use mio::unix::pipe;
 use mio::{Events, Interest, Poll, Token as PollToken, Waker};
 
+use self::checkouts::{Checkouts, Job};
 #[cfg(feature = "main")]
-pub use self::drivers::check_drivers;
+pub use self::drivers::{DriverPaths, check_drivers};
 pub use self::embedded::{LocationModule, ModuleContext, OwnModules};
 pub(crate) use self::files::{FILE_BYTES_MAX, is_file_name};
 pub(crate) use self::message::{
@@ -41,6 +43,7 @@ pub use self::process::{SupervisorOptions, run_crew};
 pub(crate) use self::runner::{SupervisorRunner, open_supervisor};
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
+use quorate_edge::Act;
 use quorate_io::clock::SystemClock;
 use quorate_io::process::{end_group, running};
 
@@ -97,6 +100,7 @@ pub(crate) struct SupervisorMonitor {
     /// The desired state of each location, which a restarted process is sent again.
     wanted: BTreeMap<usize, DesiredState>,
     process: Option<Process>,
+    checkouts: Checkouts,
     start_at: Nanos,
 }
 
@@ -122,7 +126,24 @@ impl SupervisorMonitor {
         let (to_runner, orders) = bounded(QUEUE);
         let (news, from_runner) = bounded(QUEUE);
         let (wanted, process, start_at) = (BTreeMap::new(), None, Nanos(0));
-        let runner = Self { program, poll, orders, news, owner, ended, wanted, process, start_at };
+        let checkouts = Checkouts::start(
+            program.options.clone(),
+            news.clone(),
+            Arc::clone(&owner),
+            Arc::clone(&ended),
+        )?;
+        let runner = Self {
+            program,
+            poll,
+            orders,
+            news,
+            owner,
+            ended,
+            wanted,
+            process,
+            checkouts,
+            start_at,
+        };
         Ok((runner, SupervisorHandle { news: from_runner, orders: to_runner, waker }))
     }
 
@@ -152,12 +173,12 @@ impl SupervisorMonitor {
                 self.settle();
             }
             match end_by {
-                Some(_) if self.process.is_none() => return,
+                Some(_) if self.process.is_none() => return self.checkouts.finish(),
                 Some(by) if now >= by => {
                     if let Some(process) = self.process.take() {
                         process.bury();
                     }
-                    return;
+                    return self.checkouts.finish();
                 }
                 _ => {}
             }
@@ -182,18 +203,32 @@ impl SupervisorMonitor {
             SupervisorCommand::Speak { .. } if self.process.is_none() && now >= self.start_at => {
                 self.start(now);
             }
-            SupervisorCommand::Task { number, .. } if self.process.is_none() => {
-                let end = Answer::Untaken("no modules are running here".into());
-                let _ = self.news.send(SupervisorEvent::Answered { number: *number, end }); // as above
-                self.owner.wake();
+            SupervisorCommand::Prepare(commits) => return self.checkouts.keep(commits),
+            SupervisorCommand::Task { number, act, target, text, .. } => {
+                if let Some(act) = Act::of(*act).filter(|act| act.is_of_location()) {
+                    let job =
+                        Job { number: *number, act, location: target.clone(), text: text.clone() };
+                    if !self.checkouts.ask(job) {
+                        self.refuse(*number, "too many queued repository jobs; retry later");
+                    }
+                    return;
+                }
+                if self.process.is_none() {
+                    self.refuse(*number, "no modules are running here");
+                }
             }
-            SupervisorCommand::Task { .. }
-            | SupervisorCommand::Cancel { .. }
+            SupervisorCommand::Cancel { .. }
             | SupervisorCommand::Called { .. }
             | SupervisorCommand::Speak { .. }
             | SupervisorCommand::End => {}
         }
         self.say(order);
+    }
+
+    fn refuse(&self, number: u64, why: &str) {
+        // This fails only if the owner has ended.
+        let _ = self.news.send(SupervisorEvent::Answered { number, end: Answer::untaken(why) });
+        self.owner.wake();
     }
 
     /// Reports each location that should stop as stopped, because no module runs without the process.

@@ -34,6 +34,8 @@ pub(super) enum StartError {
     Removed,
     #[error("this side no longer owns the location")]
     NotOwner,
+    #[error("the recorded commit {0} is not checked out on this host yet")]
+    NoCode(String),
     #[error(transparent)]
     Drivers(#[from] DriversError),
     #[error("this program has no embedded driver {0:?}")]
@@ -66,8 +68,6 @@ pub(super) enum Requester {
     Place(usize, RecordId),
     /// Another module, with the number of its call.
     Call(u64),
-    /// A location that waits for its Git commit. The flag is whether the job includes a fetch.
-    Code(usize, bool),
 }
 
 /// A module whose process has been started.

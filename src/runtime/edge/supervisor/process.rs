@@ -17,7 +17,6 @@ use super::guards::Guards;
 use super::location::LocationState;
 use super::message::{Answer, CallRequest, SupervisorCommand, SupervisorEvent};
 use super::module::Requester;
-use super::repository::Repository;
 use super::requests::ModuleRequest;
 use crate::edge::guard::GuardKey;
 use quorate_base::types::Nanos;
@@ -62,7 +61,6 @@ pub(super) struct Supervisor {
     output: pipe::Sender,
     pub(super) places: BTreeMap<usize, LocationState>,
     pub(super) calls: OpenCalls,
-    repository: Repository,
     ends: bool,
 }
 
@@ -96,7 +94,6 @@ pub fn run_crew(options: SupervisorOptions) -> Result<(), String> {
         output,
         places: BTreeMap::new(),
         calls: OpenCalls::default(),
-        repository: Repository::default(),
         ends: false,
     };
     let ended = process.run();
@@ -127,7 +124,6 @@ impl Supervisor {
                 place.turn(now, &mut self.common);
             }
             self.take_calls(now);
-            self.repository.turn(now, &mut self.common);
             self.pass_on(now);
             self.flush()?;
             let rests = self.places.values().all(LocationState::rests);
@@ -159,26 +155,15 @@ impl Supervisor {
         let now = SystemClock.now();
         match order {
             SupervisorCommand::Want(want) if !self.ends => {
-                let (number, commit) = (want.place, want.commit.clone());
-                let place = self.places.entry(number).or_default();
-                let rested = place.rests();
-                place.take(now, want);
-                if rested && place.schedule.token.is_some() && !commit.is_empty() {
-                    place.wait_for_code(now);
-                    self.go_forward(number, false, &commit);
-                }
+                self.places.entry(want.place).or_default().take(now, want);
             }
-            SupervisorCommand::Want(_) => {}
+            SupervisorCommand::Prepare(_) | SupervisorCommand::Want(_) => {}
             SupervisorCommand::Speak { place, location, epoch, silence_ns, guards } => {
                 self.common.guards.speak(place, &location, &guards, Epoch(epoch), silence_ns);
             }
             SupervisorCommand::Task { place, number, act, target, method, text } => {
                 let asker = Requester::Owner(number);
                 let answer = match (Act::of(act), self.places.get_mut(&place)) {
-                    (Some(act), Some(_)) if act.is_of_location() => {
-                        let taken = self.repository.ask(asker, act, &text, &self.common);
-                        taken.err().map(|why| Answer::Untaken(why.to_string()))
-                    }
                     (Some(act), Some(place)) => {
                         let (target, method, text) = (&*target, &*method, &*text);
                         let wanted = ModuleRequest { asker, act, target, method, text };
@@ -217,38 +202,7 @@ impl Supervisor {
                     }
                 }
                 Requester::Call(number) => self.end_call(number, answer),
-                Requester::Code(place, fetched) => self.take_code(place, fetched, answer),
             }
-        }
-    }
-
-    /// Updates the repository to the location's commit, which the other side may have changed.
-    fn go_forward(&mut self, place: usize, fetches: bool, commit: &str) {
-        if let Err(why) = self.repository.go_forward(place, fetches, commit, &self.common) {
-            // Most hosts have no repository.
-            self.take_code(place, true, Answer::Untaken(why.to_string()));
-        }
-    }
-
-    fn take_code(&mut self, number: usize, fetched: bool, answer: Answer) {
-        let Some(place) = self.places.get_mut(&number) else { return };
-        let (location, commit) =
-            (place.schedule.want.location.clone(), place.schedule.want.commit.clone());
-        let is_at = match answer {
-            // The repository does not have that commit, so fetch it.
-            Answer::Failed(_) if !fetched => return self.go_forward(number, true, &commit),
-            Answer::Done(at) if at == commit => None,
-            Answer::Done(at) => Some(format!("is at {at}")),
-            Answer::Failed(why) => Some(format!("cannot be updated: {why}")),
-            Answer::Untaken(_) | Answer::Unknown => None,
-        };
-        place.schedule.code_by = None;
-        if let Some(is_at) = is_at {
-            let text = format!(
-                "location {location:?} expects commit {commit}, but the local repository \
-                 {is_at}; use `quorate location pull` or `reset`"
-            );
-            self.common.tell(&SupervisorEvent::Told { text });
         }
     }
 
@@ -267,18 +221,12 @@ impl Supervisor {
     fn take_ends(&mut self, now: Nanos) -> io::Result<()> {
         while let Some(pid) = ended_child() {
             let place = self.places.values_mut().find(|place| place.has(pid));
-            if place.is_some() || self.repository.has(pid) {
+            if place.is_some() {
                 // It has not been reaped yet, so no other process group can have this id.
                 end_group(pid, true);
             }
-            match (place, reap(pid)) {
-                (Some(place), Some(status)) => {
-                    place.process_ended(now, pid, status, &mut self.common);
-                }
-                (None, Some(status)) if self.repository.has(pid) => {
-                    self.repository.ended(status, &mut self.common);
-                }
-                _ => {}
+            if let (Some(place), Some(status)) = (place, reap(pid)) {
+                place.process_ended(now, pid, status, &mut self.common);
             }
         }
         // Search twice, because a process whose parent exits during a search can be missed.
@@ -300,9 +248,7 @@ impl Supervisor {
     fn clear(&self) -> io::Result<impl Fn(u32) -> bool + use<>> {
         let all = running()?;
         let own = std::process::id();
-        let is_live = |group| {
-            self.repository.has(group) || self.places.values().any(|place| place.has(group))
-        };
+        let is_live = |group| self.places.values().any(|place| place.has(group));
         let strays: Vec<_> = all
             .iter()
             .filter(|of| of.parent == own && !is_live(of.pid) && !is_live(of.group))

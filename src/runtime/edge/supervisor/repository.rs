@@ -1,224 +1,328 @@
-//! Runs `git` in the host's module repository, one job at a time.
+//! Checks out commits of the modules' code inside the data directory. The host's clone is only read.
+//!
+//! ```text
+//! modules/code/.objects/   a bare repository, with the commits of the clone and of its remotes
+//! modules/code/.new/       a checkout that is being written or deleted
+//! modules/code/<commit>/   a complete checkout; each module that runs from it holds a shared lock
+//! ```
 
-use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 use super::drivers::{Drivers, DriversError};
-use super::message::Answer;
-use super::module::Requester;
 use super::output_buffer::cut;
-use super::process::SharedState;
-use quorate_base::types::Nanos;
-use quorate_edge::Act;
-use quorate_io::process::{contain, end_group};
+use super::process::SupervisorOptions;
+use quorate_io::process::end_group;
 
-/// The most queued jobs.
-const WAITING_MAX: usize = 64;
-/// The time limit of one `git` command. The shorter one applies while modules wait for it.
-const STEP_NS: u64 = 300 * Nanos::SECOND;
-const CODE_STEP_NS: u64 = 10 * Nanos::SECOND;
-/// The file in the modules' directory that receives the output of `git`.
-const OUTPUT_NAME: &str = "repository.out";
-/// The most bytes of that output in an answer.
+const FOLDER: &str = "code";
+const STEP_TIMEOUT: Duration = Duration::from_secs(300);
+const SLOW: Duration = Duration::from_secs(5);
+const EXIT_CHECK: Duration = Duration::from_millis(5);
+/// The most bytes of Git's output in an error.
 const REPORT_BYTES_MAX: usize = 1024;
-/// Options for every `git` command, so that it leaves no background process behind.
-const ALWAYS: [&str; 4] = ["-c", "gc.auto=0", "-c", "maintenance.auto=false"];
+/// The clone may belong to another user: whoever names it in the drivers file already runs its code.
+/// Git must leave no background process behind.
+const CONFIG: &str = "[include]\npath = /etc/gitconfig\n[safe]\ndirectory = *\n\
+    [gc]\nauto = 0\n[maintenance]\nauto = false\n[core]\nfsync = all\n";
 
-/// Why a repository job cannot start.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum GitError {
     #[error("invalid commit name {0:?}")]
-    Commit(String),
-    #[error("too many queued repository jobs; retry later")]
-    QueueFull,
+    Name(String),
+    #[error("neither the repository nor its remotes have a commit {0}")]
+    Unknown(String),
+    #[error("the upstream branch does not continue commit {0}; use `reset` to go there")]
+    NotForward(String),
     #[error(transparent)]
     Drivers(#[from] DriversError),
     #[error("the drivers file has no `repository`")]
     NoRepository,
-    #[error("`{0}` is not installed on this host")]
-    NotInstalled(String),
-    #[error("{}: {}", .0.display(), .1)]
-    File(PathBuf, #[source] io::Error),
+    #[error("cannot run `git`: {0}")]
+    Start(#[source] io::Error),
+    #[error("git: {0}")]
+    Failed(String),
+    #[error("cannot write the checkout in the data directory: {0}")]
+    File(#[from] io::Error),
 }
 
-/// The repository of this host.
-#[derive(Debug, Default)]
-pub(super) struct Repository {
-    jobs: VecDeque<Job>,
-    /// The process group and the deadline of the first job's running command.
-    step: Option<(u32, Nanos)>,
+/// The directory of a commit's checkout. `folder` is the modules' directory.
+pub(super) fn checkout_path(folder: &Path, commit: &str) -> Result<PathBuf, GitError> {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
+    if commit.is_empty() || commit.starts_with(['-', '.']) || !commit.bytes().all(is_plain) {
+        return Err(GitError::Name(commit.into()));
+    }
+    Ok(std::path::absolute(folder)?.join(FOLDER).join(commit.replace('/', "+")))
 }
 
-#[derive(Debug)]
-struct Job {
-    asker: Requester,
+/// Follows a running Git command.
+pub(super) trait Watcher {
+    fn must_end(&self, is_slow: bool) -> bool;
+    /// Called repeatedly while the command is slow.
+    fn still_waiting(&self);
+}
+
+/// Every method blocks.
+pub(super) struct Repository<'a> {
+    clone: PathBuf,
     folder: PathBuf,
-    /// The remaining commands. The output of the last one is the job's answer.
-    steps: Steps,
+    watcher: &'a dyn Watcher,
 }
 
-/// The arguments of each `git` command of a job.
-type Steps = VecDeque<Vec<String>>;
-
-/// The commands that carry out `act`.
-fn steps(act: Act, text: &str) -> Result<Steps, GitError> {
-    let to = if text.is_empty() { "@{upstream}" } else { text };
-    let all: &[&[&str]] = match act {
-        Act::Pull => &[&["pull", "--ff-only", "--quiet"]],
-        Act::Reset => &[&["fetch", "--quiet"], &["reset", "--hard", "--quiet", to]],
-        _ => &[],
-    };
-    steps_to(text, all)
-}
-
-/// The commands that fast-forward to `commit`, which never discards local changes.
-fn steps_forward(commit: &str, fetches: bool) -> Result<Steps, GitError> {
-    let fetch: &[&str] = &["fetch", "--quiet"];
-    let merge: &[&str] = &["merge", "--ff-only", "--quiet", commit];
-    let all = [fetch, merge];
-    steps_to(commit, if fetches { &all } else { &all[1..] })
-}
-
-/// Validates `commit`. Returns the commands in `all`, and then one that prints the current commit.
-fn steps_to(commit: &str, all: &[&[&str]]) -> Result<Steps, GitError> {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./".contains(&byte);
-    if commit.starts_with('-') || !commit.bytes().all(plain) {
-        return Err(GitError::Commit(commit.into()));
-    }
-    let last: &[&str] = &["rev-parse", "HEAD"];
-    let all = all.iter().copied().chain([last]);
-    Ok(all.map(|step| step.iter().map(ToString::to_string).collect()).collect())
-}
-
-impl Repository {
-    /// Queues a job. After an error, nothing has been done.
-    pub(super) fn ask(
-        &mut self,
-        asker: Requester,
-        act: Act,
-        text: &str,
-        common: &SharedState,
-    ) -> Result<(), GitError> {
-        self.add(asker, steps(act, text)?, common)
+impl<'a> Repository<'a> {
+    pub(super) fn open(
+        options: &SupervisorOptions,
+        watcher: &'a dyn Watcher,
+    ) -> Result<Self, GitError> {
+        let drivers = Drivers::read(options.drivers.as_deref())?;
+        let clone = drivers.repository.ok_or(GitError::NoRepository)?;
+        Ok(Self { clone, folder: std::path::absolute(&options.folder)?, watcher })
     }
 
-    /// Queues a fast-forward to the commit that a location's modules need.
-    pub(super) fn go_forward(
-        &mut self,
-        place: usize,
-        fetches: bool,
-        commit: &str,
-        common: &SharedState,
-    ) -> Result<(), GitError> {
-        self.add(Requester::Code(place, fetches), steps_forward(commit, fetches)?, common)
-    }
-
-    fn add(
-        &mut self,
-        asker: Requester,
-        steps: Steps,
-        common: &SharedState,
-    ) -> Result<(), GitError> {
-        if self.jobs.len() == WAITING_MAX {
-            return Err(GitError::QueueFull);
+    /// The commit from which modules start: the recorded one, or else that of the clone.
+    pub(super) fn current(&self, recorded: &str) -> Result<String, GitError> {
+        if recorded.is_empty() {
+            self.in_clone(&["rev-parse", "HEAD"])
+        } else {
+            self.find(recorded)
         }
-        let drivers = Drivers::read(common.options.drivers.as_deref())?;
-        let folder = drivers.repository.ok_or(GitError::NoRepository)?;
-        self.jobs.push_back(Job { asker, folder, steps });
+    }
+
+    /// Checks out the upstream branch if it continues the current commit, and returns its commit.
+    pub(super) fn pull(&self, recorded: &str) -> Result<String, GitError> {
+        let current = self.current(recorded)?;
+        let commit = self.upstream("")?;
+        self.in_cache(&["merge-base", "--is-ancestor", &current, &commit])
+            .map_err(|_| GitError::NotForward(current))?;
+        self.prepare(&commit)?;
+        Ok(commit)
+    }
+
+    /// Checks out `name`, or the upstream branch if that is empty, and returns its commit.
+    pub(super) fn reset(&self, recorded: &str, name: &str) -> Result<String, GitError> {
+        let commit = match name {
+            "" => self.upstream("")?,
+            "HEAD" => self.current(recorded)?,
+            // Nothing moves the clone's own branches, so their names stand for their upstream branches.
+            name if checkout_path(&self.folder, name).is_ok() && self.upstream_of(name).is_ok() => {
+                self.upstream(name)?
+            }
+            name => self.find(name)?,
+        };
+        let path = checkout_path(&self.folder, &commit)?;
+        if path.exists() {
+            // This undoes `reload --file`.
+            self.write_files(&commit, &path)?;
+        }
+        self.prepare(&commit)?;
+        Ok(commit)
+    }
+
+    /// Creates the checkout of a commit, unless it exists.
+    pub(super) fn prepare(&self, name: &str) -> Result<(), GitError> {
+        let path = checkout_path(&self.folder, name)?;
+        if path.exists() {
+            return Ok(());
+        }
+        let commit = self.find(name)?;
+        let new = self.clear_scratch()?;
+        fs::create_dir(&new)?;
+        self.write_files(&commit, &new)?;
+        Ok(fs::rename(new, path)?)
+    }
+
+    /// Deletes the checkouts that are not `wanted`, and from which no module runs.
+    pub(super) fn prune(&self, wanted: &[PathBuf]) -> io::Result<()> {
+        for entry in fs::read_dir(self.own(""))? {
+            let entry = entry?;
+            if entry.file_name().to_string_lossy().starts_with('.')
+                || wanted.contains(&entry.path())
+            {
+                continue;
+            }
+            let lock = File::open(entry.path())?;
+            if lock.try_lock().is_ok() {
+                // A crash must not leave half a checkout under the commit's name.
+                fs::rename(entry.path(), self.clear_scratch()?)?;
+                self.clear_scratch()?;
+            }
+        }
         Ok(())
     }
 
-    /// Whether this process group is the running `git` command.
-    pub(super) fn has(&self, group: u32) -> bool {
-        self.step.is_some_and(|(own, _)| own == group)
+    fn own(&self, name: &str) -> PathBuf {
+        self.folder.join(FOLDER).join(name)
     }
 
-    /// Kills a command that has timed out, or starts the next one.
-    pub(super) fn turn(&mut self, now: Nanos, common: &mut SharedState) {
-        match self.step {
-            Some((group, until)) if now >= until => end_group(group, true),
-            Some(_) => {}
-            None => {
-                while self.step.is_none()
-                    && let Some(job) = self.jobs.front_mut()
-                {
-                    let step = job.steps.pop_front().unwrap_or_default();
-                    let output = common.options.folder.join(OUTPUT_NAME);
-                    match start("git", &job.folder, &step, &output) {
-                        Ok(group) => {
-                            let waits = matches!(job.asker, Requester::Code(..));
-                            let step_ns = if waits { CODE_STEP_NS } else { STEP_NS };
-                            self.step = Some((group, now.plus(step_ns)));
-                        }
-                        Err(why) => self.end(Answer::Failed(why.to_string()), common),
-                    }
-                }
+    fn clear_scratch(&self) -> io::Result<PathBuf> {
+        let path = self.own(".new");
+        ignore_missing(fs::remove_dir_all(&path)).map(|()| path)
+    }
+
+    fn write_files(&self, commit: &str, to: &Path) -> Result<(), GitError> {
+        // `repository` may be a subdirectory of the clone.
+        let tree = format!("{commit}:{}", self.in_clone(&["rev-parse", "--show-prefix"])?);
+        ignore_missing(fs::remove_file(self.own(".objects/index")))?;
+        self.in_cache(&[
+            "--work-tree",
+            &to.to_string_lossy(),
+            "read-tree",
+            "--reset",
+            "-u",
+            &tree,
+        ])?;
+        // No commit has what was installed into the clone, such as a virtual environment.
+        let untracked = self.in_clone(&["ls-files", "--others", "--directory", "-z"])?;
+        for name in untracked.split_terminator('\0').map(|name| name.trim_end_matches('/')) {
+            let link = to.join(name);
+            // Python would take another commit's bytecode from a shared cache.
+            if link.symlink_metadata().is_err() && !link.ends_with("__pycache__") {
+                ignore_missing(std::os::unix::fs::symlink(self.clone.join(name), link))?;
             }
         }
+        Ok(sync_tree(to)?)
     }
 
-    fn end(&mut self, answer: Answer, common: &mut SharedState) {
-        common.answers.extend(self.jobs.pop_front().map(|job| (job.asker, answer)));
+    fn upstream_of(&self, branch: &str) -> Result<String, GitError> {
+        self.in_clone(&["rev-parse", "--symbolic-full-name", &format!("{branch}@{{upstream}}")])
     }
 
-    /// Handles the exit of the running command.
-    pub(super) fn ended(&mut self, status: ExitStatus, common: &mut SharedState) {
-        self.step = None;
-        let output = fs::read(common.options.folder.join(OUTPUT_NAME)).unwrap_or_default();
-        let output = String::from_utf8_lossy(&output).trim().replace('\n', "; ");
-        let output = cut(&output, REPORT_BYTES_MAX);
-        if !status.success() {
-            self.end(Answer::Failed(format!("git: {output} ({status})")), common);
-        } else if self.jobs.front().is_some_and(|job| job.steps.is_empty()) {
-            self.end(Answer::Done(output), common);
+    /// The newest upstream commit of a branch. The empty name is the clone's current branch.
+    fn upstream(&self, branch: &str) -> Result<String, GitError> {
+        let upstream = self.upstream_of(branch)?;
+        self.fetch_clone()?;
+        if let Some((remote, _)) =
+            upstream.strip_prefix("refs/remotes/").and_then(|it| it.split_once('/'))
+        {
+            self.fetch_remote(&[remote])?;
         }
+        self.resolve(&upstream)
+    }
+
+    /// Asks the remotes only if it must, so that a release can be withdrawn while they are down.
+    fn find(&self, name: &str) -> Result<String, GitError> {
+        checkout_path(&self.folder, name)?;
+        self.fetch_clone()?;
+        let is_fixed = |commit: &String| {
+            commit.starts_with(name) || self.resolve(&format!("refs/tags/{name}")).is_ok()
+        };
+        if let Some(commit) = self.resolve(name).ok().filter(is_fixed) {
+            return Ok(commit);
+        }
+        let mut fetched = self.fetch_remote(&["--all"]);
+        if fetched.is_ok() && self.resolve(name).is_err() {
+            // The branches of a shallow clone do not lead to an older commit.
+            fetched = self.fetch_remote(&["origin", name]);
+        }
+        match self.resolve(name) {
+            Ok(commit) if is_fixed(&commit) => Ok(commit),
+            resolved => fetched.and(resolved),
+        }
+    }
+
+    fn resolve(&self, name: &str) -> Result<String, GitError> {
+        self.in_cache(&["rev-parse", "--verify", &format!("{name}^{{commit}}")])
+            .map_err(|_| GitError::Unknown(name.into()))
+    }
+
+    fn fetch_clone(&self) -> Result<(), GitError> {
+        let from = self.in_clone(&["rev-parse", "--absolute-git-dir"])?;
+        ignore_missing(remove_locks(&self.own(".objects")))?;
+        self.in_cache(&["init", "--quiet", "--bare"])?;
+        let fetch = ["fetch", "--quiet", "--update-shallow", "--prune", "--tags", "--force", &from];
+        let refs = ["refs/heads/*:refs/heads/*", "refs/remotes/*:refs/remotes/*", "HEAD"];
+        self.in_cache(&[&fetch[..], &refs[..]].concat()).map(drop)
+    }
+
+    /// Uses the addresses and credentials in the clone's configuration.
+    fn fetch_remote(&self, source: &[&str]) -> Result<(), GitError> {
+        let config = self.clone.join(self.in_clone(&["rev-parse", "--git-path", "config"])?);
+        let include = format!("include.path={}", config.display());
+        let fetch = ["-c", &include, "fetch", "--quiet", "--prune", "--tags", "--force"];
+        self.in_cache(&[&fetch[..], source].concat()).map(drop)
+    }
+
+    fn in_cache(&self, args: &[&str]) -> Result<String, GitError> {
+        self.in_clone(&[&["--git-dir", &self.own(".objects").to_string_lossy()], args].concat())
+    }
+
+    /// Runs Git, and returns its output.
+    fn in_clone(&self, args: &[&str]) -> Result<String, GitError> {
+        fs::create_dir_all(self.own(""))?;
+        fs::write(self.own(".config"), CONFIG)?;
+        let mut command = Command::new("git");
+        command.arg("-C").arg(&self.clone).args(args).env("GIT_CONFIG_SYSTEM", self.own(".config"));
+        // Nobody could answer a password prompt.
+        command.env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null());
+        command.stdout(File::create(self.own(".out"))?).stderr(File::create(self.own(".err"))?);
+        // Without a `pre_exec` hook, spawning does not copy the node's page tables.
+        let mut child = command.process_group(0).spawn().map_err(GitError::Start)?;
+        let begin = Instant::now();
+        let status = loop {
+            if let Some(status) = child.try_wait().map_err(GitError::Start)? {
+                break status;
+            }
+            let is_slow = begin.elapsed() >= SLOW;
+            if begin.elapsed() >= STEP_TIMEOUT || self.watcher.must_end(is_slow) {
+                end_group(child.id(), true);
+            } else if is_slow {
+                self.watcher.still_waiting();
+            }
+            std::thread::sleep(if is_slow { 20 * EXIT_CHECK } else { EXIT_CHECK });
+        };
+        let output = fs::read(self.own(if status.success() { ".out" } else { ".err" }))?;
+        let output = String::from_utf8_lossy(&output);
+        if status.success() {
+            return Ok(output.trim_end().to_owned());
+        }
+        let output = cut(&output.trim().replace('\n', "; "), REPORT_BYTES_MAX);
+        Err(GitError::Failed(format!("{output} ({status})")))
     }
 }
 
-fn start(git: &str, folder: &Path, step: &[String], output: &Path) -> Result<u32, GitError> {
-    let file = File::create(output).map_err(|error| GitError::File(output.into(), error))?;
-    let mut command = Command::new(git);
-    command.args(ALWAYS).arg("-C").arg(folder).args(step);
-    // Nobody could answer a password prompt.
-    command.env("GIT_TERMINAL_PROMPT", "0").stdin(Stdio::null()).stdout(file);
-    contain(&mut command);
-    match command.spawn() {
-        Ok(child) => Ok(child.id()),
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            Err(GitError::NotInstalled(git.into()))
+fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
+/// Only one command runs at a time, so any lock file is from one that was killed.
+fn remove_locks(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            remove_locks(&entry.path())?;
+        } else if entry.path().extension().is_some_and(|it| it == "lock") {
+            fs::remove_file(entry.path())?;
         }
-        Err(error) => Err(GitError::File(git.into(), error)),
     }
+    Ok(())
+}
+
+fn sync_tree(directory: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        let kind = entry.file_type()?;
+        if kind.is_dir() {
+            sync_tree(&entry.path())?;
+        } else if kind.is_file() {
+            File::open(entry.path())?.sync_all()?;
+        }
+    }
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_io::disk::test_directory::TestDirectory;
 
     #[test]
-    fn a_host_without_git_is_told_so() {
-        let folder = TestDirectory::new("no-git");
-        let started = start("git-of-nobody", folder.path(), &[], &folder.path().join("out"));
-        assert_eq!(
-            started.unwrap_err().to_string(),
-            "`git-of-nobody` is not installed on this host"
-        );
-    }
-
-    #[test]
-    fn a_commit_is_a_name_and_never_an_option() {
-        for (act, text, count) in
-            [(Act::Commit, "", 1), (Act::Pull, "", 2), (Act::Reset, "v1.2/x", 3)]
-        {
-            assert_eq!(steps(act, text).expect("it can be asked").len(), count);
-        }
-        for text in ["--upload-pack=x", "a b", "a;b", "$(a)", "a\u{e9}"] {
-            assert!(steps(Act::Reset, text).is_err(), "{text}");
-            assert!(steps_forward(text, true).is_err(), "{text}");
+    fn commit_is_a_name_and_never_an_option_or_a_path() {
+        let path = |name| checkout_path(Path::new("/modules"), name).ok();
+        assert_eq!(path("v1.2/x"), Some("/modules/code/v1.2+x".into()));
+        for name in ["--upload-pack=x", "a b", "a;b", "$(a)", "a\u{e9}", "..", ".objects", ""] {
+            assert_eq!(path(name), None, "{name}");
         }
     }
 }

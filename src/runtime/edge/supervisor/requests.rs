@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::drivers::{Capability, Driver};
+use super::drivers::Capability;
 use super::files::{replace_files, take_part};
 use super::location::{LocationState, Module, Process};
 use super::message::Answer;
@@ -54,6 +54,12 @@ impl LocationState {
             Act::Call if !module.knows(Capability::Call) => {
                 Err("the module does not accept calls from other locations")
             }
+            // The module could not tell that line from a change of its record.
+            Act::Exec | Act::Call
+                if wanted.method == "update" && module.knows(Capability::Update) =>
+            {
+                Err("`update` is not a method of this module")
+            }
             Act::Exec | Act::Call => module.ask(asker, &format!("{} {text}", wanted.method)),
             Act::Update if module.knows(Capability::Update) => module.update(asker),
             Act::Update => Err("the module's driver does not support `update`; use `reload`"),
@@ -66,7 +72,7 @@ impl LocationState {
             Act::Status => return Some(Answer::Done(self.status(now, &id))),
             Act::Output => return Some(Answer::Done(module.said.since(text).to_string())),
             Act::Part => {
-                let folder = match module.files(common) {
+                let folder = match module.files(&self.schedule.want.commit, common) {
                     Ok(folder) => folder,
                     Err(why) => return Some(Answer::Untaken(why)),
                 };
@@ -105,7 +111,7 @@ impl LocationState {
     ) -> Option<Answer> {
         let module = self.modules.get_mut(id)?;
         if !wanted.text.is_empty() {
-            match module.files(common) {
+            match module.files(&self.schedule.want.commit, common) {
                 Ok(folder) => {
                     if let Err(why) = replace_files(&folder, wanted.text) {
                         return Some(Answer::Failed(why.to_string()));
@@ -195,12 +201,9 @@ impl Module {
     }
 
     /// The directory in which a reload may replace the module's files.
-    fn files(&self, common: &SharedState) -> Result<std::path::PathBuf, String> {
-        let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver);
-        driver
-            .map_err(|why| why.to_string())?
-            .files
-            .ok_or_else(|| "the module's driver has no `files` directory".into())
+    fn files(&self, commit: &str, common: &SharedState) -> Result<std::path::PathBuf, String> {
+        let (driver, _) = self.driver(commit, common).map_err(|why| why.to_string())?;
+        driver.files.ok_or_else(|| "the module's driver has no `files` directory".into())
     }
 
     pub(super) fn answer_reloads(&mut self, answer: &Answer, common: &mut SharedState) {

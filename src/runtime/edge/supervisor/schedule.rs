@@ -44,8 +44,6 @@ pub(super) struct Schedule {
     passed: Option<Token>,
     /// No module starts before this time.
     open_at: Nanos,
-    /// Modules also wait for the location's code, at most until this time.
-    pub(super) code_by: Option<Nanos>,
 }
 
 impl Schedule {
@@ -141,7 +139,7 @@ impl Schedule {
         if now >= self.show_at {
             self.show_token(now, guards);
         }
-        if now >= self.opens_at()
+        if now >= self.open_at
             && let Some(token) = self.passed.take()
         {
             self.supervisor.admitted(now, token);
@@ -151,13 +149,9 @@ impl Schedule {
 
     /// When [`Schedule::tick`] has work, unless a guard replies first.
     pub(super) fn deadline(&self) -> Nanos {
-        let open = self.passed.map(|_| self.opens_at());
+        let open = self.passed.map(|_| self.open_at);
         let show = self.token.filter(|_| !self.is_asking()).map(|_| self.show_at);
         open.into_iter().chain(show).fold(self.supervisor.deadline(), Nanos::min)
-    }
-
-    fn opens_at(&self) -> Nanos {
-        self.code_by.map_or(self.open_at, |by| by.max(self.open_at))
     }
 
     /// Whether a round for the current token is open. A second one would count its replies.

@@ -1,4 +1,5 @@
 //! Reads the control port: authenticates each datagram, and passes it to the controller or answers it.
+//! The messages between programs use this port too.
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
@@ -10,6 +11,7 @@ use quorate_base::types::Nanos;
 use quorate_control::controller::Admission;
 use quorate_control::datagram::Datagram;
 use quorate_control::message::ControlDatagram;
+use quorate_control::program_message;
 use quorate_host::environment::ControlNetwork;
 
 impl ControlThread {
@@ -24,6 +26,23 @@ impl ControlThread {
         }
         self.monitor.dropped.report(now, &mut self.events);
         self.security.keys.report_refusals(now, self.shared.words(), &mut self.events);
+    }
+
+    pub(super) fn send_messages(&mut self, network: &mut AnyControl) {
+        self.messages.follow(&self.controller);
+        let own = self.controller.members().own();
+        for (to, payload) in self.messages.outgoing() {
+            if to == Some(own) {
+                self.messages.deliver(own, &payload);
+            }
+            let others =
+                self.cluster.members.addresses.located().members().filter(|it| it.node() != own);
+            for member in others.filter(|it| to.is_none_or(|to| to == it.node())) {
+                let mut bytes = program_message::encode(self.group, own, member.node(), &payload);
+                self.security.keys.protect(own, &mut bytes);
+                network.send(member.control.into(), &bytes);
+            }
+        }
     }
 
     /// Replies if `bytes` is a request of `quorate doctor`, and returns whether it is authentic. `None` for other datagrams.
@@ -54,6 +73,14 @@ impl ControlThread {
         let Some(bytes) = self.security.keys.admit(now, bytes, is_elsewhere, is_listed) else {
             return false;
         };
+        if let Some((sender, payload)) =
+            program_message::decode(bytes, self.group, self.controller.members().own())
+        {
+            if is_listed(sender) {
+                self.messages.deliver(sender, payload);
+            }
+            return is_listed(sender);
+        }
         let datagram = match Datagram::decode(bytes, self.group) {
             Ok(datagram) => datagram,
             Err(error) => {

@@ -11,7 +11,7 @@
 //! 7. The commands at the admin socket.
 //! 8. The controller's timers, and then all its outputs.
 //! 9. One job of the HTTP thread, which must not delay the outputs of an election.
-//! 10. Reloads, surveys and subscribers, on which no decision waits.
+//! 10. The program's messages, reloads, surveys and subscribers, on which no decision waits.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -124,6 +124,7 @@ impl ControlThread {
             self.serve_http(now);
             self.carry_out(&mut sources.network)
         });
+        self.send_messages(&mut sources.network);
         self.do_background_work(now);
         self.end(now, stop.max(self.cluster.group_stop.due(now)))
     }

@@ -106,6 +106,7 @@ impl ControlThread {
             upgrade: Some(self.upgrade(now).summary()),
             slow_requests: self.monitor.slow.status(),
             capacities: limits::status(&self.controller),
+            missing_code: self.locations.missing_code.clone(),
         }
     }
 

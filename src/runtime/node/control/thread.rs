@@ -14,6 +14,7 @@ use super::security::Security;
 use super::storage::NodeStorage;
 use super::subscribers::SubscriberHandler;
 use crate::edge::leader::LocationHandler;
+use crate::messages::MessagePort;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::threads::panic_guard::PanicGuard;
 use crate::telemetry::event_sink::EventSink;
@@ -38,6 +39,7 @@ pub(crate) struct ControlThread {
     /// `None` if the service does not accept FIX sessions.
     pub(crate) fix: Option<FixHandler>,
     pub(crate) calls: CallHandler,
+    pub(crate) messages: MessagePort,
     /// `None` if the node serves no output streams.
     pub(crate) subscribers: Option<SubscriberHandler>,
     pub(crate) shared: Shared,

@@ -133,6 +133,7 @@ impl Node {
             guard,
             skips,
             output,
+            messages: handles.messages.clone(),
         };
         let (control, others) =
             wire(settings, &options, ready)?.spawn(settings, placement.core())?;

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use crossbeam_channel::Receiver;
 
 use crate::erased::{AnyDisk, AnyEnvironment, AnyFile, AnyHotTier, AnyMemory, AnyNetwork, AnyView};
+use crate::messages::MessagePort;
 use crate::node::control::security::keys::KeyHandler;
 use crate::node::control::{Bell, Sources};
 use crate::node::process::OwnProcess;
@@ -23,6 +24,7 @@ use quorate_host::config::Settings;
 use quorate_host::environment::CatchUpNet;
 use quorate_host::security::key_file::NUMBERS_NAME;
 use quorate_io::disk::archive::ArchiveFolder;
+use quorate_io::disk::custom_storage;
 use quorate_io::disk::files::{FileDisk, LOCK_NAME, boot_id};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::memory::hot_tier::{Cleanup, HOT_PATH_FILE};
@@ -59,6 +61,7 @@ pub struct Handles {
     /// The counters to use again, instead of new ones.
     pub(crate) shared: Option<Shared>,
     pub forced: SharedForced,
+    pub messages: MessagePort,
     pub(crate) monitoring: Arc<Monitoring>,
     /// `None` in a node that another program embeds.
     pub process: Option<Arc<OwnProcess>>,
@@ -74,6 +77,7 @@ impl Handles {
             events,
             shared: None,
             forced: SharedForced::default(),
+            messages: MessagePort::new(),
             monitoring: Arc::default(),
             process: None,
             cleanup: None,
@@ -215,6 +219,9 @@ impl Opened {
         }
         let Recovery { recovered, rollback, is_observer } = recovered
             .map_err(|error| NodeError::Recovery { directory: directory.clone(), error })?;
+        if !dry_run {
+            custom_storage::record(directory, &disk).map_err(host("recording where the log is"))?;
+        }
         let shared = match &handles.shared {
             Some(shared) => {
                 shared.words().clear();

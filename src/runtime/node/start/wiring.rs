@@ -15,6 +15,7 @@ use crate::edge::supervisor::{
     SupervisorHandle, SupervisorOptions, SupervisorRunner, open_supervisor,
 };
 use crate::erased::{AnyDisk, AnyService};
+use crate::messages::MessagePort;
 use crate::node::catch_up::CatchUpHandler;
 use crate::node::catch_up::transport::CatchUpTransport;
 use crate::node::control::ControlThread;
@@ -100,6 +101,7 @@ pub(crate) struct Ready {
     pub(crate) guard: Arc<PanicGuard>,
     pub(crate) skips: SkipHandler,
     pub(crate) output: StartedOutput<AnyDisk>,
+    pub(crate) messages: MessagePort,
 }
 
 /// Builds the state of every thread, but starts none.
@@ -120,6 +122,7 @@ pub(crate) fn wire(
         guard,
         skips,
         output,
+        messages,
     } = ready;
     let departure = Departure::new(opened.process.clone(), options.outlet.clone());
     let Opened { lock, disk, hot, store, recovered, shared, forced, monitoring, .. } = opened;
@@ -143,9 +146,12 @@ pub(crate) fn wire(
     let carrier = carrier.map(|carrier| carrier.with_output(output.store.history()));
     let (edges, locations) = locations(settings, state, options, (&disk, &shared, &waker, &ended))?;
     #[cfg(feature = "http")]
-    let http = monitoring
-        .http()
-        .map(|end| HttpHandler::new(end, Arc::clone(&waker), output.store.reader()));
+    let http = monitoring.http().map(|end| {
+        if let Some(listener) = &locations.listener {
+            end.state.panels.attach(&listener.orders);
+        }
+        HttpHandler::new(end, Arc::clone(&waker), output.store.reader())
+    });
     let wakers = CoreWakers { control: Arc::clone(&waker), sync: Arc::new(bells.sync.1) };
     let time = CheckedTime::default();
     let (retention_work, retention) =
@@ -176,10 +182,12 @@ pub(crate) fn wire(
     let Assembled { core, syncer, allocator, mut control, schemas } =
         assemble(settings, &node, Inputs { log, replayed, network, connections });
     let (logged, changes) = (&control.logged, &mut control.settings.members);
+    messages.attach(Arc::clone(&waker));
     let members = Membership::new(settings, logged, changes, waker, &mut events);
     let overwrite = OverwriteHandler::new(settings, logged, forced.clone(), &mut events);
     let modes = overwrite.modes(&control_disk.disk, control.settings.election.promised)?;
     let (mut controller, control_link) = control.start(SystemClock.now(), modes);
+    messages.follow(&controller);
     if may_have_peers {
         controller.listen_for_leader();
     }
@@ -260,6 +268,7 @@ pub(crate) fn wire(
         catch_up: transfers,
         locations,
         fix,
+        messages,
         subscribers,
         shared,
         events,
@@ -376,6 +385,7 @@ fn locations(
     let mut locations = LocationHandler::new(state);
     let (supervisor, link) = supervisor_runner(settings, options, control, ended)?.unzip();
     locations.supervisor = link;
+    locations.prepare_code();
     let credentials = Credentials::configured(settings).map_err(NodeError::Certificates)?;
     let (Some(listen), Some(credentials)) = (settings.edge.listen, credentials) else {
         return Ok((Edges { listener: None, supervisor, log: None }, locations));

@@ -281,7 +281,7 @@ impl EmbeddedSupervisor {
                     self.common.owner.end(Requester::Module(answer), end);
                 }
             }
-            SupervisorCommand::End => {}
+            SupervisorCommand::Prepare(_) | SupervisorCommand::End => {}
         }
     }
 }

@@ -1,0 +1,159 @@
+//! A typed service in embedded engines: a custom transport, a custom storage, and messages between them.
+
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use quorate::config::ConfigBuilder;
+use quorate::environment::{Datagrams, Environment, Host, InMemory};
+use quorate::messages::{MESSAGE_BYTES_MAX, MessageError};
+use quorate::typed::Message;
+use quorate::types::NodeId;
+use quorate::{ConnectOptions, Engine, UdpClient};
+
+use self::example::Plain;
+use super::example::LEDGER;
+use super::ledger::Ledger;
+use crate::group::{Group, PATIENCE, SMALL, STEADY, err};
+use crate::location::eventually;
+
+#[allow(dead_code)] // its `main`
+#[path = "../../../tools/examples/transport.rs"]
+mod example;
+
+const OPEN: &str = r#"{"Open":{"account":1,"balance":42}}"#;
+
+fn open<E: Environment>(group: &Group, node: usize, environment: E) -> Engine<E> {
+    let builder = Engine::node_of(ConfigBuilder::new().file(&group.nodes[node].file));
+    let builder = builder.set("node.hot_dir", group.hot(node).to_str().unwrap());
+    builder.environment(environment).open(Ledger::default()).unwrap()
+}
+
+fn leader<E: Environment>(engines: &[Engine<E>]) -> usize {
+    eventually("a leader", || {
+        engines.iter().position(|it| it.status().quorum).ok_or_else(String::new)
+    })
+}
+
+/// A message with a marshaller of its own.
+#[derive(PartialEq, Debug)]
+struct Note(String);
+
+impl Message for Note {
+    fn encode(&self, mut writer: impl Write) -> io::Result<()> {
+        writer.write_all(self.0.as_bytes())
+    }
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        String::from_utf8(bytes.to_vec()).ok().map(Self)
+    }
+    fn from_text(text: &str) -> Result<Self, String> {
+        Ok(Self(text.to_owned()))
+    }
+    fn to_text(&self) -> Option<String> {
+        Some(self.0.clone())
+    }
+}
+
+#[test]
+fn plain_udp_socket_conforms() {
+    assert!(quorate::conformance::transport::check(&Datagrams::new(Plain::open)).unwrap().wakes);
+}
+
+#[test]
+fn custom_socket_replicates_a_typed_service_and_checks_keys() {
+    let group = LEDGER.found(3, &[SMALL, STEADY].concat());
+    let mut engines: Vec<_> =
+        (0..3).map(|node| open(&group, node, (Datagrams::new(Plain::open), Host))).collect();
+    let first = leader(&engines);
+    LEDGER.ok(&group, first, &["send"], OPEN);
+    engines.remove(first).stop();
+    let next = &engines[leader(&engines)];
+    assert_eq!(next.query(&[1], PATIENCE).unwrap().reply, [1, 42]);
+
+    let options = ConnectOptions { keys: None, ..ConnectOptions::of(next.settings(), "keyless") };
+    let mut keyless = UdpClient::new(options).unwrap();
+    eventually("the refusal", || {
+        assert!(keyless.connect(300_000_000).is_err());
+        let is_counted =
+            engines.iter().any(|it| it.words().refused_untagged.load(Ordering::Relaxed) > 0);
+        is_counted.then_some(()).ok_or_else(String::new)
+    });
+}
+
+#[test]
+fn commands_that_need_files_refuse_a_custom_storage() {
+    let group = LEDGER.found(1, SMALL);
+    let storage = InMemory::new();
+    let engine = open(&group, 0, (Host, storage.clone()));
+    LEDGER.ok(&group, 0, &["send"], OPEN);
+    engine.stop();
+    let backup = format!("backup --to {}", group.path().join("backup").display());
+    for line in [
+        &backup,
+        "replay",
+        "set-aside --yes",
+        "rejoin --yes",
+        "recover --yes",
+        "recover --rebuild-state --yes",
+        "recover --accept-loss --yes",
+        "node",
+    ] {
+        let output = LEDGER.run(&group, 0, &line.split(' ').collect::<Vec<_>>(), "");
+        assert!(err(&output).contains("on a custom storage"), "{line}: {}", err(&output));
+        assert_eq!(output.status.code(), Some(1), "{line}");
+    }
+    assert_eq!(open(&group, 0, (Host, storage)).query(&[1], PATIENCE).unwrap().reply, [1, 42]);
+}
+
+#[test]
+fn messages_reach_one_member_or_all_and_need_no_quorum() {
+    let group = LEDGER.found(4, &[SMALL, STEADY].concat());
+    let mut engines: Vec<_> = (0..4).map(|node| open(&group, node, Host)).collect();
+    let all: Vec<_> = engines.iter().map(Engine::messenger::<Note>).collect();
+    let note = |bytes| Note("x".repeat(bytes));
+    eventually("the feature level", || {
+        all[0].send(NodeId(2), &note(1)).map_err(|it| it.to_string())
+    });
+    assert_eq!(all[2].receive(PATIENCE).unwrap(), (NodeId(0), note(1)));
+    all[0].broadcast(&note(MESSAGE_BYTES_MAX)).unwrap();
+    for other in &all[1..] {
+        assert_eq!(other.receive(PATIENCE).unwrap(), (NodeId(0), note(MESSAGE_BYTES_MAX)));
+    }
+    assert!(matches!(all[0].receive(Duration::ZERO), Err(MessageError::Timeout)));
+    assert!(matches!(all[0].broadcast(&note(1025)), Err(MessageError::TooLarge(1025))));
+    assert!(matches!(all[0].send(NodeId(4), &note(1)), Err(MessageError::NotMember(_))));
+
+    // Two of four start again, and so never have a quorum.
+    engines.clear();
+    assert!(matches!(all[0].receive(PATIENCE), Err(MessageError::Stopped)));
+    engines.extend((0..2).map(|node| open(&group, node, Host)));
+    engines[0].messenger().broadcast(&note(2)).unwrap();
+    assert_eq!(engines[1].messenger().receive(PATIENCE).unwrap(), (NodeId(0), note(2)));
+}
+
+#[test]
+fn leader_is_elected_during_a_flood_of_messages() {
+    let group = LEDGER.found(3, &[SMALL, STEADY].concat());
+    let mut engines: Vec<_> = (0..3).map(|node| open(&group, node, Host)).collect();
+    let first = leader(&engines);
+    LEDGER.ok(&group, first, &["send"], OPEN);
+    let was_limited = std::sync::Arc::new(AtomicBool::new(false));
+    for messenger in engines.iter().map(Engine::messenger) {
+        let was_limited = std::sync::Arc::clone(&was_limited);
+        std::thread::spawn(move || {
+            loop {
+                match messenger.broadcast(&Note("x".repeat(MESSAGE_BYTES_MAX))) {
+                    Err(MessageError::Stopped) => return,
+                    Err(MessageError::Busy) => was_limited.store(true, Ordering::Relaxed),
+                    _ => {}
+                }
+                std::thread::sleep(Duration::from_micros(100));
+            }
+        });
+    }
+    eventually("the limit", || {
+        was_limited.load(Ordering::Relaxed).then_some(()).ok_or_else(String::new)
+    });
+    engines.remove(first).stop();
+    assert_eq!(engines[leader(&engines)].query(&[1], PATIENCE).unwrap().reply, [1, 42]);
+}
