@@ -304,8 +304,21 @@ fn event_handler_does_not_run_in_a_drill() {
         .feed("send --timeout 40 --client drill/client.toml", r#"{"Request":{"id":2,"amount":5}}"#);
     wait("the next event is recorded", || recorded("2 [2,5]\n"));
     assert_eq!(drill.feed("query --client drill/client.toml", "1\n2\n"), "null\nnull\n");
-    drill.ok(r#"calls answer 2 {"Decide":{"id":2,"granted":true}} --config drill/node-0.toml"#);
-    assert_eq!(drill.feed("query --client drill/client.toml", "1\n2\n"), "null\ntrue\n");
+}
+
+#[test]
+fn operator_answers_a_call_in_a_drill() {
+    let payouts = Example("payouts");
+    let mut group = payouts.start(1, SMALL);
+    group.stop(0);
+    let drill = Drill { program: payouts.path(), folder: Folder::new() };
+    drill.ok(&format!("drill start --config {}", group.nodes[0].file.display()));
+    drill.feed(
+        "send --timeout 40 --client drill/client.toml",
+        r#"{"Pay":{"id":1,"account":1,"cents":5}}"#,
+    );
+    drill.ok(r#"calls answer 1 {"Settle":{"id":1,"status":"Paid"}} --config drill/node-0.toml"#);
+    assert!(drill.feed("query --client drill/client.toml", "1\n").contains("Paid"));
 }
 
 #[test]
