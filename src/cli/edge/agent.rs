@@ -138,7 +138,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     };
     match ended {
         Err(error) if args.stay_replaced && error.kind() == ErrorKind::AlreadyExists => {
-            tell(&error.to_string())
+            tell(&error.to_string());
         }
         ended => ended.map_err(Failure::failed)?,
     }

@@ -133,7 +133,7 @@ fn read_checked(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {
     match flag {
         "--secret-file" => check_location_secret(path).map_err(Failure::usage)?,
         "--trust" => drop(Trust::read(path).map_err(|why| Failure::usage(why).at(path))?),
-        "--guard-key" => drop(GuardKey::read(path).map_err(Failure::usage)?),
+        "--guard-key" => GuardKey::read(path).map(drop).map_err(Failure::usage)?,
         "--https-certificate" => drop(WebCertificate::read_valid(path).map_err(Failure::usage)?),
         _ => {}
     }
