@@ -269,5 +269,10 @@ mod tests {
         });
         std::fs::write(&state, "4.granted.1 00000000\n").expect("a folder of this test");
         assert!(read_state(&state).expect_err("damaged").contains("damaged"));
+        std::fs::remove_file(&state).expect("as the error advises");
+        with_guard(&state, &key, |address| {
+            let answer = ask_guard(address, &key, GuardQuestion::Act(edge), PATIENCE);
+            assert_eq!(answer.expect("answered"), GuardAnswer::Passes);
+        });
     }
 }
