@@ -1,4 +1,4 @@
-//! Checks out commits of the modules' code inside the data directory. The host's clone is only read.
+//! Checks out commits of the modules' code inside the data directory. The host's clone may be read-only.
 //!
 //! ```text
 //! modules/code/.objects/   a bare repository, with the commits of the clone and of its remotes
@@ -8,6 +8,7 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
+use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 use super::drivers::{Drivers, DriversError};
 use super::output_buffer::cut;
 use super::process::SupervisorOptions;
+use quorate_io::net::peer::Peer;
 use quorate_io::process::end_group;
 
 const FOLDER: &str = "code";
@@ -98,6 +100,7 @@ impl<'a> Repository<'a> {
         self.in_cache(&["merge-base", "--is-ancestor", &current, &commit])
             .map_err(|_| GitError::NotForward(current))?;
         self.prepare(&commit)?;
+        self.move_clone(["merge", "--ff-only"], &commit);
         Ok(commit)
     }
 
@@ -106,7 +109,7 @@ impl<'a> Repository<'a> {
         let commit = match name {
             "" => self.upstream("")?,
             "HEAD" => self.current(recorded)?,
-            // Nothing moves the clone's own branches, so their names stand for their upstream branches.
+            // The branches of a read-only clone never move, so their names stand for their upstream branches.
             name if checkout_path(&self.folder, name).is_ok() && self.upstream_of(name).is_ok() => {
                 self.upstream(name)?
             }
@@ -118,6 +121,7 @@ impl<'a> Repository<'a> {
             self.write_files(&commit, &path)?;
         }
         self.prepare(&commit)?;
+        self.move_clone(["reset", "--hard"], &commit);
         Ok(commit)
     }
 
@@ -131,7 +135,24 @@ impl<'a> Repository<'a> {
         let new = self.clear_scratch()?;
         fs::create_dir(&new)?;
         self.write_files(&commit, &new)?;
-        Ok(fs::rename(new, path)?)
+        fs::rename(new, path)?;
+        self.move_clone(["merge", "--ff-only"], &commit);
+        Ok(())
+    }
+
+    /// Moves a clone of this user too, for the programs that have its path built in. A failure is no
+    /// error, because drivers get the checkout, and the clone may be mounted read-only.
+    fn move_clone(&self, [command, mode]: [&str; 2], commit: &str) {
+        if self.clone.metadata().is_ok_and(|it| it.uid() == Peer::own().user) {
+            let cache = self.own(".objects");
+            let _ = self.in_clone(&[
+                "fetch",
+                "--no-recurse-submodules",
+                &cache.to_string_lossy(),
+                commit,
+            ]);
+            let _ = self.in_clone(&[command, mode, "--quiet", commit]);
+        }
     }
 
     /// Deletes the checkouts that are not `wanted`, and from which no module runs.
@@ -166,14 +187,25 @@ impl<'a> Repository<'a> {
         // `repository` may be a subdirectory of the clone.
         let tree = format!("{commit}:{}", self.in_clone(&["rev-parse", "--show-prefix"])?);
         ignore_missing(fs::remove_file(self.own(".objects/index")))?;
-        self.in_cache(&[
+        self.with_remotes(&[
             "--work-tree",
             &to.to_string_lossy(),
             "read-tree",
+            "--no-recurse-submodules",
+            "--no-sparse-checkout",
             "--reset",
             "-u",
             &tree,
         ])?;
+        // Git leaves an empty directory for each submodule, and the operator updates those of the clone.
+        let directories =
+            self.with_remotes(&["ls-tree", "--full-tree", "-r", "-d", "-z", &tree])?;
+        let submodules = directories.split('\0').filter(|line| line.starts_with("160000"));
+        for (_, name) in submodules.filter_map(|line| line.split_once('\t')) {
+            if fs::remove_dir(to.join(name)).is_ok() {
+                std::os::unix::fs::symlink(self.clone.join(name), to.join(name))?;
+            }
+        }
         // No commit has what was installed into the clone, such as a virtual environment.
         let untracked = self.in_clone(&["ls-files", "--others", "--directory", "-z"])?;
         for name in untracked.split_terminator('\0').map(|name| name.trim_end_matches('/')) {
@@ -232,17 +264,25 @@ impl<'a> Repository<'a> {
         let from = self.in_clone(&["rev-parse", "--absolute-git-dir"])?;
         ignore_missing(remove_locks(&self.own(".objects")))?;
         self.in_cache(&["init", "--quiet", "--bare"])?;
+        // A partial clone cannot send its history. The cache reads it in place, and gets the rest from the remotes.
+        if self.in_clone(&["config", "--get-regexp", r"^remote\..*\.promisor$"]).is_ok() {
+            fs::write(self.own(".objects/objects/info/alternates"), format!("{from}/objects\n"))?;
+        }
         let fetch = ["fetch", "--quiet", "--update-shallow", "--prune", "--tags", "--force", &from];
         let refs = ["refs/heads/*:refs/heads/*", "refs/remotes/*:refs/remotes/*", "HEAD"];
-        self.in_cache(&[&fetch[..], &refs[..]].concat()).map(drop)
+        self.with_remotes(&[&fetch[..], &refs[..]].concat()).map(drop)
     }
 
-    /// Uses the addresses and credentials in the clone's configuration.
     fn fetch_remote(&self, source: &[&str]) -> Result<(), GitError> {
+        let fetch = ["fetch", "--quiet", "--prune", "--tags", "--force"];
+        self.with_remotes(&[&fetch[..], source].concat()).map(drop)
+    }
+
+    /// Runs Git in the cache, with the addresses and credentials of the clone's configuration.
+    fn with_remotes(&self, args: &[&str]) -> Result<String, GitError> {
         let config = self.clone.join(self.in_clone(&["rev-parse", "--git-path", "config"])?);
         let include = format!("include.path={}", config.display());
-        let fetch = ["-c", &include, "fetch", "--quiet", "--prune", "--tags", "--force"];
-        self.in_cache(&[&fetch[..], source].concat()).map(drop)
+        self.in_cache(&[&["-c", &include, "-c", "fetch.recurseSubmodules=no"], args].concat())
     }
 
     fn in_cache(&self, args: &[&str]) -> Result<String, GitError> {
@@ -323,6 +363,55 @@ mod tests {
         assert_eq!(path("v1.2/x"), Some("/modules/code/v1.2+x".into()));
         for name in ["--upload-pack=x", "a b", "a;b", "$(a)", "a\u{e9}", "..", ".objects", ""] {
             assert_eq!(path(name), None, "{name}");
+        }
+    }
+
+    struct Patient;
+
+    impl Watcher for Patient {
+        fn must_end(&self, _: bool) -> bool {
+            false
+        }
+        fn still_waiting(&self) {}
+    }
+
+    #[test]
+    fn every_kind_of_clone_goes_forward_and_back_with_its_submodules() {
+        for kind in ["", "--filter=blob:none", "--filter=tree:0", "--depth=1"] {
+            let folder = tempfile::tempdir().unwrap();
+            let script = format!(
+                r#"g() {{ git -c user.name=a -c user.email=a@example.com -c protocol.file.allow=always "$@"; }}
+                save() {{ echo $2 > $1/code; g -C $1 add .; g -C $1 commit -m $2; }}
+                g init library; save library shared
+                g init origin; g -C origin config uploadpack.allowFilter true
+                g -C origin submodule add "$PWD/library" parts/library
+                save origin v0; save origin v1
+                g clone --recurse-submodules {kind} "file://$PWD/origin" clone
+                save origin v2; save origin v3"#
+            );
+            let made =
+                Command::new("sh").args(["-ec", &script]).current_dir(&folder).output().unwrap();
+            assert!(made.status.success(), "{made:?}");
+            let repository = Repository {
+                clone: folder.path().join("clone"),
+                folder: folder.path().join("modules"),
+                watcher: &Patient,
+            };
+            let check = |commit: &str, version: &str| {
+                for place in [repository.own(commit), repository.clone.clone()] {
+                    let read = |name| fs::read_to_string(place.join(name)).unwrap();
+                    assert_eq!(
+                        [read("code"), read("parts/library/code")],
+                        [version, "shared\n"],
+                        "{kind}"
+                    );
+                }
+            };
+            let first = repository.current("").unwrap();
+            let newest = repository.pull("").unwrap();
+            check(&newest, "v3\n");
+            check(&repository.reset(&newest, &first).unwrap(), "v1\n");
+            check(&repository.reset(&first, "HEAD").unwrap(), "v1\n");
         }
     }
 }
