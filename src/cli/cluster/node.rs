@@ -35,6 +35,7 @@ use crate::program::Program;
 /// SIGTERM or SIGINT stops it, after a leader has transferred its leadership. SIGHUP reloads its keys.
 /// Exits with 3 if the node cannot start or halts.
 #[derive(clap::Args)]
+#[allow(clippy::struct_excessive_bools)] // each is a flag
 pub(crate) struct Args {
     #[command(flatten)]
     config: ConfigFlags,

@@ -326,8 +326,11 @@ fn print_clock(out: &mut dyn Write, clock: &Clock) -> io::Result<()> {
 /// Prints how a leader reaches each member, and the last send error.
 fn print_network(out: &mut dyn Write, status: &Status) -> io::Result<()> {
     for member in &status.member_transports {
-        let (transport, bytes) = (&member.transport, member.datagram_bytes);
-        let value = format!("{transport}, datagrams of up to {bytes} bytes");
+        let transport = &member.transport;
+        let value = match member.datagram_bytes {
+            0 => transport.clone(),
+            bytes => format!("{transport}, datagrams of up to {bytes} bytes"),
+        };
         line(out, &format!("member_{}", member.node), &value)?;
     }
     if let Some(error) = &status.send_error {

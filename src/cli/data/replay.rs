@@ -9,15 +9,18 @@ use serde_json::{Value, json};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_base::types::{Position, Sequence};
+use quorate_host::config::Settings;
 use quorate_io::disk::archive::history_of;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions, Tiers};
 use quorate_io::process::background;
 use quorate_io::process::panic_shield::{self, Panic, Shield};
 use quorate_journal::segment::files::first_segment;
+use quorate_journal::snapshot::Stamp;
 use quorate_machine::service::{MessageKind, Rejection, Reply, Service};
 use quorate_machine::session::State;
 use quorate_replica::{Place, ReplayLog};
+use quorate_runtime::erased::AnyService;
 use quorate_runtime::node::check_service;
 use quorate_runtime::state_limits;
 use quorate_runtime::terminal::{complain, with_stdout};
@@ -68,6 +71,15 @@ pub(crate) struct Args {
     json: bool,
 }
 
+/// How often a replay is tried on a log that is being trimmed.
+const ATTEMPTS_MAX: u32 = 5;
+
+struct Rebuilt {
+    state: State<AnyService>,
+    snapshot: Option<Stamp>,
+    reached: Place,
+}
+
 /// The rebuilt state, and what it answered.
 struct Report {
     sequence: Sequence,
@@ -101,6 +113,38 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     let disk = BesideDisk::new(directory);
     check_service(&disk, &settings, codec.name()).map_err(Failure::failed)?;
+    let mut attempts = 0;
+    let Rebuilt { mut state, snapshot, reached } = loop {
+        let start = first_segment(&disk).ok();
+        let rebuilt = rebuild(args, &settings, directory, program);
+        attempts += 1;
+        // A running node or edge may have trimmed the log meanwhile. It then has a newer snapshot.
+        if rebuilt.is_ok() || attempts == ATTEMPTS_MAX || first_segment(&disk).ok() == start {
+            break rebuilt?;
+        }
+    };
+    if let Some(dump) = dump {
+        return dump.print(&state);
+    }
+
+    let report = Report {
+        answers: answer(&mut state, &queries).map_err(Failure::host("starting a thread"))?,
+        sequence: state.sequence(),
+        position: reached.before.position,
+        state_hash: state.state_hash(),
+        from_snapshot: snapshot.map(|stamp| stamp.before.sequence),
+    };
+    Ok(with_stdout(|out| print(out, args, codec, &report)))
+}
+
+fn rebuild(
+    args: &Args,
+    settings: &Settings,
+    directory: &Path,
+    program: &dyn Program,
+) -> Result<Rebuilt, Failure> {
+    let group = &settings.group;
+    let disk = BesideDisk::new(directory);
     let end = end_position(directory, args.to)?;
     if args.to.is_none() {
         super::log_end::check(directory, end)?;
@@ -113,7 +157,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         }
     }
 
-    let mut state = State::new(program.service(group), state_limits(&settings));
+    let mut state = State::new(program.service(group), state_limits(settings));
     let log = ReplayLog { disk: &disk, group: group.id, segment_bytes: group.segment_bytes };
     match log.check_against_records(&mut state) {
         Ok(0) => {}
@@ -131,18 +175,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let reached = log.apply(from, end, u64::MAX, &mut state).map_err(|failure| {
         Failure::file(directory, format_args!("cannot replay the log: {failure}"))
     })?;
-    if let Some(dump) = dump {
-        return dump.print(&state);
-    }
-
-    let report = Report {
-        answers: answer(&mut state, &queries).map_err(Failure::host("starting a thread"))?,
-        sequence: state.sequence(),
-        position: reached.before.position,
-        state_hash: state.state_hash(),
-        from_snapshot: snapshot.map(|stamp| stamp.before.sequence),
-    };
-    Ok(with_stdout(|out| print(out, args, codec, &report)))
+    Ok(Rebuilt { state, snapshot, reached })
 }
 
 /// Runs each query, even if an earlier one has panicked.

@@ -64,6 +64,7 @@ pub(super) fn install(host: &Host, words: &[OsString]) -> Outcome {
     let layout = Layout::of(&edge.location)?;
     directories::check_own("--data-dir", &edge.data_dir)?;
     units::check_path("--data-dir", &edge.data_dir)?;
+    check_unshared(host, &layout, &edge.data_dir)?;
     let mut written = modules::written(edge.drivers.as_deref())?;
     written.push(edge.data_dir.clone());
     let files = edge.files().into_iter().map(|(flag, path)| Ok((flag, read_checked(flag, path)?)));
@@ -126,6 +127,19 @@ pub(super) fn uninstall(host: &Host, location: &str) -> Outcome {
         layout.unit,
         escape::path(&layout.config)
     )))
+}
+
+fn check_unshared(host: &Host, layout: &Layout, data_dir: &Path) -> Result<(), Failure> {
+    let flag = format!(" --data-dir {} ", quoted(data_dir));
+    for unit in fs::read_dir(host.path(UNIT_DIR)).into_iter().flatten().flatten() {
+        let name = unit.file_name().to_string_lossy().into_owned();
+        let is_other = name.starts_with("quorate-edge@") && name != layout.unit;
+        if is_other && fs::read_to_string(unit.path()).is_ok_and(|text| text.contains(&flag)) {
+            let why = format!("{} uses this --data-dir; choose another", escape::text(&name));
+            return Err(Failure::usage(why).at(data_dir));
+        }
+    }
+    Ok(())
 }
 
 fn read_checked(flag: &str, path: &Path) -> Result<Vec<u8>, Failure> {

@@ -12,6 +12,7 @@ use quorate_host::config::{ConfigBuilder, Settings};
 
 use super::host::{Host, SYSCTL_FILE};
 use super::{COMMON_NAME, CONFIG_DIR, PROGRAM_DIR, directories, gateway, node, old_data, units};
+use crate::data::set_aside::OldData;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::directory;
 
@@ -57,6 +58,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
     // Only this flag needs a valid configuration.
     let doomed = leaving.iter().filter(|_| args.delete_data).map(|name| settings(&host, name));
     let doomed = doomed.collect::<Result<Vec<_>, _>>()?;
+    // A refusal must come before any node is stopped.
+    doomed.iter().try_for_each(|settings| OldData::find(settings).map(drop))?;
     let programs = |names: &[String]| -> Vec<_> {
         names.iter().filter_map(|name| units::recorded_program(&host, name)).collect()
     };

@@ -93,6 +93,7 @@ pub enum SnapshotEvent {
 }
 
 /// The snapshot worker's state machine.
+#[allow(clippy::struct_excessive_bools)] // they are independent
 pub struct Snapshotter<D, S> {
     disk: D,
     shared: Shared,

@@ -10,7 +10,7 @@ use std::time::Duration;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::StatusCode;
 use hyper::body::{Body, Incoming};
-use hyper::header::{CONNECTION, HeaderValue};
+use hyper::header::{ACCESS_CONTROL_ALLOW_ORIGIN, CONNECTION, HeaderValue};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -141,5 +141,7 @@ fn refuse(context: &impl Routes, refusal: Refusal) -> Response {
         _ => text(StatusCode::BAD_REQUEST, "the body is malformed"),
     };
     response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    // A panel from another origin must be able to see that nothing ran.
+    response.headers_mut().insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
     response
 }

@@ -182,8 +182,8 @@ impl Pool {
     fn give_back(&mut self, chunk: u32) -> (u32, usize) {
         let width = self.width(chunk);
         let last = chunk.wrapping_add(width as u32).wrapping_sub(1);
-        let list = if width == 1 { &mut self.free } else { &mut self.free_large };
-        let older = core::mem::replace(list, last);
+        let free = if width == 1 { &mut self.free } else { &mut self.free_large };
+        let older = core::mem::replace(free, last);
         self.free_count += width;
         (core::mem::replace(&mut self.links[last as usize], older), width)
     }

@@ -15,7 +15,8 @@ use quorate_edge::{Ask, BEAT_NS, Change, ClientHello, EdgeFrame, LinkId, Side};
 
 /// The most requests of one credential in a second.
 pub(crate) const REQUESTS_PER_SECOND: u32 = 50;
-const OPEN_MAX: usize = 256;
+/// Half of the HTTP server's connections, so that calls to a hung module leave room for probes.
+const OPEN_MAX: usize = 32;
 /// A link that has missed a heartbeat carries no call, although it is closed only later.
 const SUSPECT_NS: u64 = BEAT_NS * 3 / 2;
 /// How often the link is checked while a call is forwarded over it.

@@ -169,8 +169,9 @@ async fn submit(
         }
         Ok(Ok(PanelReply::Rejected)) => Err(Failure::rejected()),
         Ok(Ok(PanelReply::Busy)) => {
-            let why =
-                format!("too many requests; a client may send {REQUESTS_PER_SECOND} a second");
+            let why = format!(
+                "too many requests are in progress, or over {REQUESTS_PER_SECOND} a second"
+            );
             Err(Failure(StatusCode::TOO_MANY_REQUESTS, why))
         }
         _ if is_call => Ok(ClientEnd::from(None).json()),
