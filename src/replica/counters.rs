@@ -144,7 +144,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         words.local_refusals.store(counters.local_refusals, Relaxed);
         if let Work::Follower(following) = &self.work {
             words.multicasts_received.store(following.multicasts().into(), Relaxed);
-            words.leader_commit.store(following.leader_commit().0, Release);
         } else {
             words.leader_commit.store(0, Release);
         }

@@ -286,7 +286,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         });
         self.state.role_changed(Role::Follower);
         self.publish_role();
-        self.publish_leader_contact(now.at);
+        self.publish_leader_contact(now.at, Position(0));
         if self.planted(Mutant::ForgetAtEntering) {
             self.truncate_to_commit();
         }
@@ -316,8 +316,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn follow(&mut self, now: Now) -> usize {
         self.ask_for_match(now);
         self.report_behind(now);
-        if let Work::Follower(Following { echo: (_, heard), .. }) = self.work {
-            self.publish_leader_contact(heard);
+        if let Work::Follower(Following { echo: (_, heard), leader_commit, .. }) = self.work {
+            self.publish_leader_contact(heard, leader_commit);
         }
         let arrived = self.as_follower.receiver.received().0 > self.log.tail().position;
         let work = if arrived { self.verify(now) } else { 0 };
@@ -635,8 +635,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     /// Publishes when the leader was last heard. Control checks this before it times the leader out.
-    fn publish_leader_contact(&self, at: Nanos) {
-        self.shared.words().leader_heard.store(at.0, core::sync::atomic::Ordering::Relaxed);
+    fn publish_leader_contact(&self, at: Nanos, commit: Position) {
+        use core::sync::atomic::Ordering::Release;
+        let words = self.shared.words();
+        // In this order, because an old position beside a new time would make this node look current.
+        words.leader_commit.store(commit.0, Release);
+        words.leader_heard.store(at.0, Release);
     }
 
     /// The current leader, as far as this node knows.
