@@ -142,6 +142,7 @@ impl Controller {
         let own = self.election.promised();
         let theirs = envelope.leadership.generation;
         if theirs == own.generation {
+            self.waiting.hear_member(envelope.from);
             return self.adopt_activity(now, envelope, sender);
         }
         // A node without state has no history, and follows whichever leader announces itself.
