@@ -72,14 +72,14 @@ fn advice_about_damaged_files_brings_the_node_back_with_every_command() {
 #[test]
 fn advised_settings_make_a_refused_command_work() {
     let script = r#"
-        again() { quorate stop --config node-0.toml; quorate node --config "$@" & settle 0; }
+        again() { quorate stop --config node-0.toml; quorate node --config "$@" & eventually quorate status --config "$@"; }
         grep -v '^certificate' node-0.toml > plain.toml; again plain.toml
         refuses 'set keys.certificate' quorate rotate status --config plain.toml
-        again node-0.toml; quorate rotate status --config node-0.toml
+        again node-0.toml; settle 0; quorate rotate status --config node-0.toml
 
         grep -v '^file' node-0.toml > keyless.toml
         refuses 'set access.operators' quorate operator list --config keyless.toml
         quorate operator list --config keyless.toml --set "access.operators=$PWD/operators"
     "#;
-    Runbook::start(1, &[]).shell(script).run();
+    Runbook::start(3, &[]).shell(script).run();
 }
