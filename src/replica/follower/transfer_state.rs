@@ -193,6 +193,12 @@ impl LogTransfer {
             // Entries that have left the hot log are committed. A source of the same generation whose
             // log ends there is lagging, not diverged.
             truncation_rule::Verdict::Refuse(_) if at.position < log.hot_base() => Reply::Refuse,
+            // So is a follower that is asked for a catch-up, and has nothing beyond the match point.
+            truncation_rule::Verdict::Refuse(_)
+                if matches!(self.purpose, Purpose::CatchUp(_)) && end <= at.position =>
+            {
+                Reply::Refuse
+            }
             truncation_rule::Verdict::Refuse(_) => {
                 // The source lacks a committed entry. Truncate nothing.
                 let own =
