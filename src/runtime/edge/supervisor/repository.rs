@@ -268,7 +268,16 @@ impl<'a> Repository<'a> {
         if self.in_clone(&["config", "--get-regexp", r"^remote\..*\.promisor$"]).is_ok() {
             fs::write(self.own(".objects/objects/info/alternates"), format!("{from}/objects\n"))?;
         }
-        let fetch = ["fetch", "--quiet", "--update-shallow", "--prune", "--tags", "--force", &from];
+        let fetch = [
+            "fetch",
+            "--quiet",
+            "--update-shallow",
+            "--update-head-ok",
+            "--prune",
+            "--tags",
+            "--force",
+            &from,
+        ];
         let refs = ["refs/heads/*:refs/heads/*", "refs/remotes/*:refs/remotes/*", "HEAD"];
         self.with_remotes(&[&fetch[..], &refs[..]].concat()).map(drop)
     }
