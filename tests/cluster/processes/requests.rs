@@ -152,7 +152,7 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     let theirs = folder.join("theirs");
     git(&folder, &["clone", "--quiet", "origin", "theirs"]);
 
-    assert_eq!(git(&code, &["rev-parse", "HEAD"]), first, "the clone is only read");
+    assert_eq!(git(&code, &["rev-parse", "HEAD"]), second, "a writable clone moves too");
 
     // A pull does not follow a rewritten history, and the old version goes on. A reset does.
     git(&origin, &["reset", "--quiet", "--hard", &first]);
@@ -175,8 +175,8 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     assert_eq!(last(&mut site, 1), "begins as fifth at");
     let drivers = folder.join("drivers.toml");
     let text = fs::read_to_string(&drivers).unwrap();
-    fs::write(&drivers, text.replace("/code\"", "/theirs\"")).unwrap();
     assert_eq!(fs::read_to_string(theirs.join("version")).unwrap(), "fourth");
+    fs::write(&drivers, text.replace("/code\"", "/theirs\"")).unwrap();
     site.done(lead, &["take-over", "london"]);
     wait_until(&mut site, "the group runs them", |status| state(status) == ["up", "up"]);
     assert_eq!(last(&mut site, 1), "begins as fifth at");
