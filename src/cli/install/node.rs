@@ -273,9 +273,11 @@ pub(super) fn localised(
     layers: ConfigBuilder,
 ) -> Result<Settings, Failure> {
     let data = host.path(&settings.node.data_dir);
-    // Below another root, the default path of the socket could be too long.
-    let layers =
-        layers.set("node.data_dir", &data.to_string_lossy()).set("node.admin_socket", "/unused");
+    let mut layers = layers.set("node.data_dir", &data.to_string_lossy());
+    if !host.is_live() {
+        // Below another root, the default path of the socket could be too long.
+        layers = layers.set("node.admin_socket", "/unused");
+    }
     Ok(layers.check()?)
 }
 
