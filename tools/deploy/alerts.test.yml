@@ -608,6 +608,19 @@ tests:
             exp_annotations:
               summary: "ALICE has not been logged on for 10 minutes of an open period."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
+  - name: FixLogonRefused
+    interval: 10s
+    input_series:
+      - {series: 'quorate_fix_logon_refused{job="quorate-fix",instance="a",counterparty="CME",text="Wrong password"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: QuorateFixLogonRefused}
+      - eval_time: 7m
+        alertname: QuorateFixLogonRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate-fix, counterparty: CME, text: Wrong password}
+            exp_annotations:
+              summary: "The Logon to CME has failed. Wrong password"
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixlogonrefused"
   - name: FixMessagesLost
     interval: 10s
     input_series:

@@ -318,6 +318,12 @@ groups:
         annotations:
           summary: "{{ $labels.counterparty }} has not been logged on for 10 minutes of an open period."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
+      - alert: QuorateFixLogonRefused
+        expr: max by (job, counterparty, text) (quorate_fix_logon_refused unless on (job, instance) up == 0) == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "The Logon to {{ $labels.counterparty }} has failed. {{ $labels.text }}"
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratefixlogonrefused"
       - alert: QuorateFixMessagesLost
         expr: increase(quorate_fix_losses_total[15m]) > 0
         labels: {severity: critical}

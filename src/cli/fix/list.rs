@@ -8,6 +8,7 @@ use quorate_base::text::escape;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::fix_sessions::{FixPage, FixSession};
 use quorate_runtime::admin::protocol::Request;
+use quorate_runtime::terminal::complain;
 use serde_json::json;
 
 use super::Args;
@@ -65,6 +66,16 @@ pub(super) fn run(args: &Args, name: Option<&str>) -> Outcome {
         }
         Ok(EXIT_DONE)
     })?;
+    for session in sessions.iter().filter(|_| !args.json) {
+        if let Some(open) = session.open_cancels.as_ref().filter(|open| open.count > 0) {
+            complain(&format_args!(
+                "warning: {} has open cancels: {}, beginning with {}",
+                session.identity,
+                open.count,
+                escape::text(&open.first_ids.join(", "))
+            ));
+        }
+    }
     match stale {
         Some(why) => Err(Failure::finding(format!(
             "this list may be stale: {}; ask another node",

@@ -11,7 +11,7 @@ use quorate_io::random::random_u64;
 use quorate_machine::service::fix_acceptor::{Action, Ending, Ticket};
 use quorate_machine::service::{IdentityName, Rejection};
 use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
+use quorate_runtime::admin::fix_sessions::{Cancels, FixPage, FixSession, NOT_FINALIZED};
 use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
 use quorate_runtime::terminal::complain;
@@ -47,7 +47,7 @@ pub(super) fn run(args: &Args, name: &str, action: Action) -> Outcome {
         session = only_session(leader.ask(&leader.show)?)?;
     }
     let next_inbound = session.next_inbound;
-    let ending = loop {
+    let mut ending = loop {
         let ticket = Ticket { id: random_u64(), revision: session.revision, next_inbound };
         session = leader.apply(&request(session.identity, action, ticket), ticket)?;
         match session.last_operation.filter(|last| last.id == Hex(ticket.id)) {
@@ -59,8 +59,15 @@ pub(super) fn run(args: &Args, name: &str, action: Action) -> Outcome {
             }
         }
     };
+    if matches!(action, Action::Cancel | Action::Kill) && ending == Ending::NotLoggedOn {
+        session = leader.await_cancels(session)?;
+        ending = session.last_operation.map_or(ending, |last| last.ending);
+    }
     let result = describe(&session, action, ending);
-    if matches!(action, Action::Suspend | Action::Kill) && next_inbound == 1 {
+    if matches!(action, Action::Suspend | Action::Kill)
+        && next_inbound == 1
+        && session.open_cancels.is_none()
+    {
         complain(&format_args!(
             "warning: {} has sent no FIX message under its current numbers; if it uses another \
              protocol, revoke the identity to stop it",
@@ -103,6 +110,29 @@ impl Leader<'_> {
         }
     }
 
+    /// Returns the session once a venue has answered all cancels, or at the deadline.
+    fn await_cancels(&self, mut session: FixSession) -> Result<FixSession, Failure> {
+        while session
+            .open_cancels
+            .as_ref()
+            .is_some_and(|open| open.count > open.refused || open.count == 0)
+            && session.last_operation.is_some_and(|last| last.ending == Ending::NotLoggedOn)
+            && !self.deadline.has_passed()
+        {
+            sleep(POLL_INTERVAL);
+            // The cancels go on through an election, so the wait does too.
+            let shown = self.node.ask_leader(&self.show).map_err(Failure::from);
+            match shown.and_then(only_session) {
+                Ok(newer) if newer.revision == session.revision => session = newer,
+                Ok(newer) if newer.revision > session.revision => {
+                    return Err(unknown_outcome("another command has changed the session"));
+                }
+                _ => {}
+            }
+        }
+        Ok(session)
+    }
+
     /// Returns the session once its revision differs from the ticket's.
     fn apply(&self, operation: &Request, ticket: Ticket) -> Result<FixSession, Failure> {
         self.ask::<Value>(operation)?;
@@ -135,6 +165,27 @@ fn unknown_outcome(cause: &str) -> Failure {
     ))
 }
 
+fn still_open(session: &FixSession, open: &Cancels) -> String {
+    let Cancels { count, refused, first_ids } = open;
+    let name = session.identity;
+    let ids = first_ids.join(", ");
+    let more = if *count > first_ids.len() as u64 { " and more" } else { "" };
+    let state = if session.logged_on { "is logged on" } else { "is down" };
+    if *count == 0 {
+        return format!(
+            "reports are missing, so unknown orders may be live. The session {state}, and the \
+             cluster cancels again when it has them. Repeat the command to check"
+        );
+    }
+    format!(
+        "orders may still be live. Unanswered cancels: {}; refused cancels: {refused}; ids: \
+         {}{more}. The session {state}, and the cluster keeps waiting. Watch `fix list {name}`, \
+         repeat the command, or cancel at the counterparty",
+        count.saturating_sub(*refused),
+        escape::text(&ids)
+    )
+}
+
 /// The line for the operator: an error unless the operation has had its whole effect.
 fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<String, String> {
     let name = session.identity;
@@ -142,11 +193,23 @@ fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<Stri
         Action::Suspend | Action::Kill => format!("{name} is suspended, but "),
         _ => String::new(),
     };
+    match (&session.open_cancels, ending, action) {
+        (Some(open), Ending::NotLoggedOn, Action::Cancel | Action::Kill) => {
+            return Err(suspended + &still_open(session, open));
+        }
+        (Some(_), Ending::Done, Action::Cancel) => {
+            return Ok(format!("{name} has confirmed all cancels"));
+        }
+        (Some(_), Ending::Done, Action::Kill) => {
+            return Ok(format!("suspended {name}, which has confirmed all cancels"));
+        }
+        _ => {}
+    }
     match (ending, action) {
         (Ending::Done, Action::LogOut) => Ok(format!("sent a Logout to {name}")),
         (Ending::Done, Action::Suspend) => Ok(format!("suspended {name}")),
         (Ending::Done, Action::Resume) => Ok(format!("resumed {name}")),
-        // On a dialled session, the counterparty has yet to confirm them.
+        // Below feature level 7, a dialled counterparty has yet to confirm them.
         (Ending::Done, Action::Cancel) => Ok(format!("issued cancels for all orders of {name}")),
         (Ending::Done, Action::Kill) => {
             Ok(format!("suspended {name} and issued cancels for all its orders"))

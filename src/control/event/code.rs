@@ -554,7 +554,7 @@ catalogue! {
         "A FIX connection ended without logging on."
         "Check the named cause.",
     1543 FIX_MESSAGES_LOST Error
-        "Retention, a recovery or a sequence reset has removed FIX messages."
+        "Retention, a recovery or a sequence reset has removed FIX messages, or messages of a dialled counterparty were skipped or rejected."
         "Reconcile orders with the counterparty.",
     1544 FIX_MESSAGE_REJECTED Warning
         "A counterparty rejected a message, or the service rolled one back."

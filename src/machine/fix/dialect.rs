@@ -13,7 +13,18 @@ pub struct Dialect {
     /// For FIXT 1.1, this includes the transport dictionary.
     #[doc(hidden)]
     pub dictionary: Arc<Dictionary>,
-    pub is_lenient: bool,
+    pub validation: Validation,
+    pub is_dialled: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Validation {
+    Strict,
+    /// Allows extra fields, any order of fields, and any value of the right format. It ignores fields
+    /// without a value.
+    Lenient,
+    /// Allows whatever can be split into fields.
+    Off,
 }
 
 impl Dialect {
@@ -29,8 +40,11 @@ impl Dialect {
     #[doc(hidden)]
     #[must_use]
     pub fn validate<'a>(&'a self, body: &'a [u8]) -> Option<(Received, &'a [u8])> {
-        let (mut received, password) = self.dictionary.validate_as(body, self.is_lenient)?;
-        if let Some(id) = self.version.application_id() {
+        let (mut received, password) =
+            self.dictionary.validate_as(body, self.validation, self.is_dialled)?;
+        if let Some(id) = self.version.application_id()
+            && self.validation != Validation::Off
+        {
             let message = received.fields.message();
             let differs = |&tag: &u32| message.get(tag).is_some_and(|it| it != id.as_bytes());
             let wrong = [tag::APPL_VER_ID, tag::DEFAULT_APPL_VER_ID].into_iter().find(differs);
@@ -57,7 +71,13 @@ mod tests {
     const ORDER: &str = "11=a|55=X|54=1|60=20260102-03:04:05|40=2";
 
     fn dialect(version: Version, xml: &str, is_lenient: bool) -> Dialect {
-        Dialect { version, dictionary: Arc::new(Dictionary::parse(xml).unwrap()), is_lenient }
+        let validation = if is_lenient { Validation::Lenient } else { Validation::Strict };
+        Dialect {
+            version,
+            dictionary: Arc::new(Dictionary::parse(xml).unwrap()),
+            validation,
+            is_dialled: false,
+        }
     }
 
     fn validate(dialect: &Dialect, text: &str) -> (Received, String) {
@@ -173,5 +193,23 @@ mod tests {
         let verdicts =
             [8, 9].map(|id| verdict(&dialect, &format!("35=D|1128={id}|{HEADER}|{ORDER}")));
         assert_eq!(verdicts, ["valid", "Value 1128"]);
+    }
+
+    #[test]
+    fn without_validation_any_fields_pass_and_groups_are_still_found() {
+        let off = Dialect { validation: Validation::Off, ..dialect(Version::Fix44, XML, true) };
+        assert_eq!(verdict(&off, &format!("35=XLR|{HEADER}|11=a|11=b")), "valid");
+        let (order, _) = validate(&off, &format!("35=D|{HEADER}|38=1e3|453=3|448=p|448=q"));
+        assert_eq!((order.fault, order.message().group(453).count()), (None, 2));
+    }
+
+    #[test]
+    fn dictionary_without_resend_messages_gets_the_standard_ones() {
+        let xml = XML
+            .replace(r#"msgtype="2""#, r#"msgtype="U2""#)
+            .replace(r#"msgtype="4""#, r#"msgtype="U4""#);
+        let strict = dialect(Version::Fix44, &xml, false);
+        assert_eq!(verdict(&strict, &format!("35=4|{HEADER}|123=Y|36=5")), "valid");
+        assert_eq!(verdict(&strict, &format!("35=2|{HEADER}|7=1")), "Missing 16");
     }
 }

@@ -11,7 +11,8 @@ use quorate_base::text::escape::{self, quoted};
 const DEPTH_MAX: usize = 32;
 /// After components are expanded.
 const ELEMENTS_MAX: usize = 1_000_000;
-const SESSION_MESSAGES: &[u8] = b"012345A";
+/// Those that a dictionary must have. A venue without resends leaves out the other two.
+const SESSION_MESSAGES: &[u8] = b"0135A";
 
 /// The messages and fields that a gateway accepts.
 #[derive(Clone, Debug)]
@@ -125,6 +126,9 @@ impl Dictionary {
         } else if version == Some(Version::Fix42) {
             parsed.allow_credentials();
         }
+        if parsed.has_session_messages() {
+            parsed.allow_resends();
+        }
         Ok(parsed)
     }
 
@@ -170,6 +174,29 @@ impl Dictionary {
             _ => Version::Fix50,
         };
         self.messages.keys().map(version).max().unwrap_or(Version::Fix50)
+    }
+
+    /// Adds the standard ResendRequest and SequenceReset, if they are missing.
+    fn allow_resends(&mut self) {
+        use Format::{Boolean, Timestamp, Unsigned};
+        let mut add = |layout: &mut Layout, fields: [(i64, Format); 2]| {
+            for (tag, format) in fields {
+                self.fields.entry(tag).or_insert_with(|| Definition::new(format));
+                let place = layout.members.len();
+                layout.members.entry(tag).or_insert(Member { place, group: None });
+            }
+        };
+        for (kind, fields, required) in [
+            (b'2', [(7, Unsigned), (16, Unsigned)], vec![7, 16]),
+            (b'4', [(36, Unsigned), (123, Boolean)], vec![36]),
+        ] {
+            self.messages.entry(vec![kind]).or_insert_with(|| {
+                let mut layout = Layout { required, ..Layout::default() };
+                add(&mut layout, fields);
+                add(&mut self.header, [(43, Boolean), (122, Timestamp)]);
+                layout
+            });
+        }
     }
 
     /// FIX 4.2 has no `Username` and `Password`. Its engines borrow them, or use `RawData`.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::dictionary::Dictionary;
 use super::message::{Fields, Message};
 use super::schedule::Schedule;
-use super::terms::{DialTerms, Options, Terms};
+use super::terms::{DialTerms, LineTerms, Options, Terms};
 use super::{Version, tag};
 use quorate_base::types::{Nanos, Timestamp};
 
@@ -14,6 +14,8 @@ use quorate_base::types::{Nanos, Timestamp};
 const CLOCK_DIFFERENCE_NS_MAX: u64 = 120 * Nanos::SECOND;
 
 pub(super) const THROTTLED: &str = "Throttle limit exceeded";
+/// What is kept of a message that is too long to deliver.
+const ABRIDGED_BYTES: usize = 768;
 
 /// A command from a gateway. Give it a variant in the service's command type, and pass it to
 /// [`apply`](super::apply).
@@ -120,6 +122,8 @@ pub enum Request {
         record: u64,
         number: u64,
     },
+    /// Like `Dial`, under the rules of feature level 7. Those then stay for as long as it is dialled.
+    Claim(DialTerms, LineTerms),
 }
 
 impl Request {
@@ -170,6 +174,30 @@ impl Received {
     #[doc(hidden)]
     pub fn mark_throttled(&mut self) {
         self.fault.get_or_insert(Fault { reason: Reason::Throttled, tag: None });
+    }
+
+    /// Returns the start of a message that is too long, which the session layer rejects and announces.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn abridged(&self) -> Self {
+        let mut fields = Fields::default();
+        for field in self.message().fields() {
+            if fields.0.len() + field.value.len() <= ABRIDGED_BYTES {
+                fields.push(field.tag, field.value, field.flags, 0);
+            }
+        }
+        Self { fields, fault: Some(Reason::Value.at(tag::BODY_LENGTH)) }
+    }
+
+    /// Returns why the message is invalid, for people.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fault_text(&self) -> Option<String> {
+        let fault = self.fault?;
+        if fault == Reason::Value.at(tag::BODY_LENGTH) {
+            return Some("It is too long".to_owned());
+        }
+        Some(String::from_utf8_lossy(&super::value::to_buffer(fault.text())).into_owned())
     }
 
     /// Compares the header with the connection. These faults outrank the dictionary's.

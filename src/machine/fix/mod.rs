@@ -1,5 +1,7 @@
 //! FIX sessions as part of a service's replicated state. `quorate-runtime` has their gateway.
 
+#[doc(hidden)]
+pub mod additions;
 mod buffer;
 #[doc(hidden)]
 pub mod deadlines;
@@ -12,6 +14,7 @@ pub mod file;
 pub mod input;
 #[doc(hidden)]
 pub mod liveness;
+mod logon;
 pub(crate) mod message;
 pub(crate) mod outgoing;
 #[doc(hidden)]
@@ -39,6 +42,7 @@ pub mod wire;
 
 pub use dictionary::{Dictionary, DictionaryError};
 pub use input::Input;
+pub use logon::{Logon, LogonError};
 pub use message::{Field, Message};
 pub use outgoing::Outgoing;
 pub use record::message_text;

@@ -1,76 +1,21 @@
-//! Decides which messages of a stream a gateway writes to a counterparty that it has dialled, and adds
-//! the fields that only the gateway knows.
+//! Decides which messages of a stream a gateway writes to a counterparty that it has dialled.
 
-use std::collections::BTreeMap;
+use std::collections::VecDeque;
 
+use super::additions::Additions;
 use super::input::Request;
 use super::record::{RESTORED, Route, Stored};
+use super::terms::RATE_WINDOW_NS;
 use super::throttle::Class;
-use super::value::{self, to_buffer};
-use super::wire::{SOH, find_field};
-use super::{secret, tag};
+use super::{LogonError, value};
 use quorate_base::types::{Nanos, Timestamp};
 
 /// A gateway that has stalled for longer may have lost its right to dial.
 const LOGON_AGE_MAX_NS: u64 = 5 * Nanos::SECOND;
-/// A shorter value in a Logon field of the venue's own is a flag or a code, and is not masked.
-const SECRET_BYTES_MIN: usize = 8;
-/// The optional header fields that route a message.
-pub const ROUTING_TAGS: [u32; 10] = [50, 57, 115, 116, 128, 129, 142, 143, 144, 145];
 
 /// Whether a message of this type is harmful when it is late. A cancel is not.
 pub(super) fn can_expire(kind: &[u8]) -> bool {
     str::from_utf8(kind).is_ok_and(|kind| Class::of(kind, false) == Class::Order)
-}
-
-/// The fields from a gateway's file. They may be secret, so they never enter the log.
-#[derive(Clone, Default)]
-pub struct Additions {
-    /// For every message. All of them are in [`ROUTING_TAGS`].
-    pub header: BTreeMap<u32, String>,
-    pub logon: BTreeMap<u32, String>,
-}
-
-impl Additions {
-    /// Overwrites the secrets that an inbound message quotes in its `Text` or `EncodedText`. Returns `None` if there are
-    /// none.
-    #[must_use]
-    pub fn mask(&self, body: &[u8]) -> Option<Vec<u8>> {
-        let (mut masked, mut start) = (None, 0);
-        for field in body.split(|&byte| byte == SOH) {
-            if let Some(text) = field.strip_prefix(b"58=").or(field.strip_prefix(b"355=")) {
-                for (_, value) in self.logon.iter().filter(|(tag, value)| {
-                    secret::is_secret((**tag).into()) || value.len() >= SECRET_BYTES_MIN
-                }) {
-                    for at in (0..text.len()).filter(|&at| text[at..].starts_with(value.as_bytes()))
-                    {
-                        let copy: &mut Vec<u8> = masked.get_or_insert_with(|| body.to_vec());
-                        copy[start + field.len() - text.len() + at..][..value.len()].fill(b'*');
-                    }
-                }
-            }
-            start += field.len() + 1;
-        }
-        masked
-    }
-
-    /// Returns the fields of `message` after its required header.
-    fn complete(&self, message: Stored<'_>) -> Vec<u8> {
-        let (mut header, mut body) = (Vec::new(), Vec::new());
-        let own = (message.kind == b"A").then_some(&self.logon);
-        let shared =
-            self.header.iter().filter(|(tag, _)| own.is_none_or(|it| !it.contains_key(*tag)));
-        for (&tag, value) in shared.chain(own.into_iter().flatten()) {
-            if find_field(message.fields, tag).is_none() {
-                let part = if ROUTING_TAGS.contains(&tag) { &mut header } else { &mut body };
-                if tag == tag::RAW_DATA {
-                    part.extend_from_slice(&to_buffer((("95=", value.len()), "\x01")));
-                }
-                part.extend_from_slice(&to_buffer(((tag, "="), (value, "\x01"))));
-            }
-        }
-        [&header[..], message.fields, &body[..]].concat()
-    }
 }
 
 /// What has become of a message.
@@ -81,6 +26,8 @@ pub enum Passage {
     Skipped,
     /// It is stale. Send this request to the cluster.
     Withheld(Box<Request>),
+    /// The program could not complete the Logon.
+    Failed(LogonError),
 }
 
 /// One connection's outbound side, from the grant of the right to dial.
@@ -88,6 +35,9 @@ pub struct Outlet {
     pub additions: Additions,
     order_age_max_ns: u64,
     state: State,
+    rate: Option<u32>,
+    /// When the newest messages were written, for at most `rate` of them.
+    written_at: VecDeque<Timestamp>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -101,8 +51,23 @@ enum State {
 
 impl Outlet {
     #[must_use]
-    pub fn new(additions: Additions, order_age_max_ns: u64) -> Self {
-        Self { additions, order_age_max_ns, state: State::LoggingOn }
+    pub fn new(additions: Additions, order_age_max_ns: u64, rate: Option<u32>) -> Self {
+        Self {
+            additions,
+            order_age_max_ns,
+            state: State::LoggingOn,
+            rate,
+            written_at: VecDeque::new(),
+        }
+    }
+
+    /// Whether the next record must wait. The cluster keeps to the rate, but a resend or a stall of
+    /// the gateway brings many messages at once.
+    pub fn is_at_rate(&mut self, now: Timestamp) -> bool {
+        while self.written_at.front().is_some_and(|at| at.0.abs_diff(now.0) >= RATE_WINDOW_NS) {
+            self.written_at.pop_front();
+        }
+        self.rate.is_some_and(|rate| self.written_at.len() >= rate as usize)
     }
 
     /// Follows `Instruction::Transmit`.
@@ -138,6 +103,12 @@ impl Outlet {
                 number: message.number,
             }));
         }
+        if message.kind == b"A"
+            && let Err(error) = self.additions.compute(message, route, now)
+        {
+            return Passage::Failed(error);
+        }
+        self.written_at.extend(self.rate.map(|_| now));
         let original = message.fields.strip_prefix(RESTORED);
         message.fields = original.unwrap_or(message.fields);
         if self.additions.header.is_empty() && message.kind != b"A" {

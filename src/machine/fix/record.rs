@@ -49,7 +49,7 @@ pub enum Instruction<'a> {
     Close(&'a [u8]),
     /// The answer to `Request::Mark`. Only its place in the stream matters.
     Mark,
-    /// Send the Logon again after this time. The current connection is being probed.
+    /// Send the Logon or the `Claim` again after this time.
     Retry {
         after_ms: u64,
     },
@@ -68,6 +68,13 @@ pub enum Instruction<'a> {
     GivenUp {
         count: u64,
     },
+    /// It precedes `Dial` from feature level 7. The number of failures selects the address.
+    Attempt {
+        failures: u64,
+        uses_new_password: bool,
+    },
+    /// Why the last Logon to a dialled counterparty has failed. It is empty if that was accepted.
+    Refused(&'a [u8]),
 }
 
 impl<'a> Instruction<'a> {
@@ -86,6 +93,10 @@ impl<'a> Instruction<'a> {
             Self::Mark => line("#mark ", &""),
             Self::Retry { after_ms } => line("#retry ", &after_ms),
             Self::Wake { after_ms } => line("#wake ", &after_ms),
+            Self::Attempt { failures, uses_new_password } => {
+                line("#attempt ", &(failures, (" ", u64::from(uses_new_password))))
+            }
+            Self::Refused(text) => line("#refused ", &text),
             Self::Dial => line("#dial ", &""),
             Self::Transmit => line("#transmit ", &""),
             Self::Continue => line("#continue ", &""),
@@ -114,6 +125,8 @@ impl<'a> Instruction<'a> {
             b"mark" => Self::Mark,
             b"retry" => Self::Retry { after_ms: next()? },
             b"wake" => Self::Wake { after_ms: next()? },
+            b"attempt" => Self::Attempt { failures: next()?, uses_new_password: next()? == 1 },
+            b"refused" => Self::Refused(rest),
             b"dial" => Self::Dial,
             b"transmit" => Self::Transmit,
             b"continue" => Self::Continue,

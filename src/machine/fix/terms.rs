@@ -37,3 +37,30 @@ pub struct DialTerms {
     /// The Logon has `NextExpectedMsgSeqNum`.
     pub states_next_expected: bool,
 }
+
+/// The time in which a dialled counterparty gets at most its rate of messages. It is a little more than
+/// a second, because the network can move messages closer together.
+pub(super) const RATE_WINDOW_NS: u64 = 1_050_000_000;
+
+/// The further settings of a dialled counterparty from feature level 7.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub struct LineTerms {
+    /// Outbound messages per second, and how many may leave at once.
+    pub rate: Option<u32>,
+    pub burst: u32,
+    pub resend_request_max: u32,
+    pub reconnect_min_s: Option<u32>,
+    pub reconnect_max_s: Option<u32>,
+    /// How many addresses the counterparty has.
+    pub addresses: u32,
+    /// A digest of the configured `NewPassword`, under a key that only the gateways have.
+    pub new_password: Option<u64>,
+    /// The gateway has reloaded other settings since its last request.
+    pub is_changed: bool,
+}
+
+impl LineTerms {
+    pub(super) fn interval_ns(&self) -> Option<u64> {
+        self.rate.map(|rate| RATE_WINDOW_NS.div_ceil(rate.max(1).into()))
+    }
+}

@@ -2,6 +2,7 @@
 
 use smallvec::SmallVec;
 
+use super::dialect::Validation;
 use super::dictionary::{Definition, Dictionary, Format, Layout, is_framing};
 use super::input::{Fault, Reason, Received, is_session_message};
 use super::message::{DATA, Fields, GROUP, IN_BODY, Message};
@@ -23,31 +24,49 @@ impl Dictionary {
     /// Returns the message with its first fault and without its secrets, and a Logon's password.
     /// Returns `None` if the header is garbled.
     pub(crate) fn validate<'a>(&'a self, body: &'a [u8]) -> Option<(Received, &'a [u8])> {
-        self.validate_as(body, false)
+        self.validate_as(body, Validation::Strict, false)
     }
 
-    /// Lenient validation allows extra fields, any order of fields, and any value of the right
-    /// format. It ignores fields without a value.
+    /// No message of a dialled counterparty is too long or too garbled to be announced, and its
+    /// times are not checked.
     pub(super) fn validate_as<'a>(
         &'a self,
         body: &'a [u8],
-        is_lenient: bool,
+        validation: Validation,
+        is_dialled: bool,
     ) -> Option<(Received, &'a [u8])> {
-        if body.len() > BODY_BYTES_MAX || !body.starts_with(b"35=") {
+        let is_lenient = validation != Validation::Strict;
+        let is_off = validation == Validation::Off;
+        if body.len() > BODY_BYTES_MAX && !is_dialled || !body.starts_with(b"35=") {
             return None;
         }
         let tokens = Vec::with_capacity(32);
-        let mut walk = Walk { tokens, next: 0, is_lenient, enclosing: SmallVec::new() };
+        let mut walk = Walk { tokens, next: 0, is_lenient, is_off, enclosing: SmallVec::new() };
         let split = self.split(body, &mut walk.tokens);
         let in_header = |token: &Token<'_>| self.header.members.contains_key(&token.tag);
-        if split.is_err_and(|fault| fault.tag.is_none()) && walk.tokens.iter().all(in_header) {
+        if split.is_err_and(|fault| fault.tag.is_none())
+            && walk.tokens.iter().all(in_header)
+            && !is_dialled
+        {
             return None;
         }
         let kind = walk.tokens.first()?.value;
         if is_lenient && !kind.is_empty() {
             walk.tokens.retain(|token| !token.value.is_empty());
         }
-        let checked = split.and_then(|()| walk.message(self, kind));
+        let mut checked = split.and_then(|()| walk.message(self, kind));
+        if is_off {
+            // The dictionary has only found the groups. What does not fit it stays as plain fields.
+            checked = split;
+            for token in walk.tokens[walk.next..].iter_mut().filter(|token| !in_header(token)) {
+                token.flags |= IN_BODY;
+            }
+        }
+        let fits = |token: &Token<'_>| u16::try_from(token.value.len()).is_ok();
+        if is_dialled && !walk.tokens.iter().all(fits) {
+            walk.tokens.retain(fits);
+            checked = Err(Reason::Value.at(tag::BODY_LENGTH));
+        }
         let password = if kind == b"A" { self.password(&walk.tokens) } else { &[] };
         let mut fields = Fields::default();
         for &Token { tag, value, flags, depth, is_secret, .. } in &walk.tokens {
@@ -61,7 +80,10 @@ impl Dictionary {
                 secret::mask(&mut fields.0[start..]);
             }
         }
-        let fault = checked.and_then(|()| check_duplicate(fields.message())).err();
+        if checked.is_ok() && !is_dialled {
+            checked = check_duplicate(fields.message());
+        }
+        let fault = checked.err();
         Some((Received { fields, fault }, password))
     }
 
@@ -132,6 +154,8 @@ struct Walk<'a> {
     tokens: Vec<Token<'a>>,
     next: usize,
     is_lenient: bool,
+    /// The walk goes on after a fault that leaves the groups recognisable.
+    is_off: bool,
     /// The sections of the message and the groups that are open. Only lenient validation keeps them.
     enclosing: SmallVec<[&'a Layout; 8]>,
 }
@@ -208,7 +232,7 @@ impl<'a> Walk<'a> {
         token.depth = depth;
         let Token { tag, value, definition, .. } = *token;
         match definition.map_or(Ok(()), |field| field.check(value)) {
-            Err(Reason::Value) if self.is_lenient => {}
+            Err(reason) if self.is_off || self.is_lenient && reason == Reason::Value => {}
             checked => checked.map_err(|reason| reason.at(tag))?,
         }
         let Some(layout) = group else { return Ok(()) };
@@ -218,7 +242,11 @@ impl<'a> Walk<'a> {
             entries += 1;
         }
         self.enclosing.pop();
-        if value::number(value) == Some(entries) { Ok(()) } else { Err(Reason::GroupCount.at(tag)) }
+        if value::number(value) == Some(entries) || self.is_off {
+            Ok(())
+        } else {
+            Err(Reason::GroupCount.at(tag))
+        }
     }
 
     /// Takes one entry of a group. Returns false at the end of the group.
@@ -244,7 +272,11 @@ impl<'a> Walk<'a> {
                 self.take_extra(extra, flags, depth);
             }
         }
-        if seen.is_empty() { Ok(false) } else { require(layout, &seen).map(|()| true) }
+        if seen.is_empty() || self.is_off {
+            Ok(!seen.is_empty())
+        } else {
+            require(layout, &seen).map(|()| true)
+        }
     }
 }
 

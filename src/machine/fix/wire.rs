@@ -7,10 +7,12 @@ use quorate_base::types::Timestamp;
 pub(super) const SOH: u8 = 1;
 /// The largest `BodyLength` of an inbound message.
 pub const BODY_BYTES_MAX: usize = 30_000;
+/// The same for a counterparty that a gateway dials. The fields of such a message fit into one command.
+pub const DIALLED_BODY_BYTES_MAX: usize = 256 << 10;
 const START: &[u8] = b"8=FIX";
 /// `BeginString` and `BodyLength` end within this many bytes.
 const PREFIX_BYTES_MAX: usize = 48;
-const TRAILER_BYTES: usize = 7;
+pub const TRAILER_BYTES: usize = 7;
 
 /// What a byte stream starts with.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,6 +39,13 @@ impl<'a> Frame<'a> {
     /// Examines the start of `stream`.
     #[must_use]
     pub fn read(stream: &'a [u8]) -> Self {
+        Self::read_up_to(stream, BODY_BYTES_MAX)
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn read_up_to(stream: &'a [u8], body_bytes_max: usize) -> Self {
         let may_start = |&at: &usize| stream[at..].iter().zip(START).all(|(a, b)| a == b);
         if let skipped @ 1.. = (0..stream.len()).find(may_start).unwrap_or(stream.len()) {
             return Self::Garbled(skipped);
@@ -51,7 +60,7 @@ impl<'a> Frame<'a> {
         let Some(length) = second.strip_prefix(b"9=").and_then(number) else {
             return Self::Garbled(1);
         };
-        if length > BODY_BYTES_MAX as u64 {
+        if length > body_bytes_max as u64 {
             return Self::Oversize(length);
         }
         let start = prefix.len() - rest.len();

@@ -12,6 +12,8 @@ pub const SEQUENCE_NUMBER_MAX: u64 = i32::MAX as u64;
 
 /// The sessions that one step of a [`Copier`] copies.
 const SESSIONS_PER_STEP: usize = 256;
+/// The sessions whose open cancels a [`Table`] lists, which is as many as a gateway can dial.
+const DIALLED_MAX: usize = 1024;
 
 /// Implemented by every `fix::Application`.
 pub trait FixAcceptor {
@@ -33,6 +35,45 @@ pub trait FixAcceptor {
         self.list_sessions(&mut |row| found = found.or((row.party == party).then_some(row)));
         found
     }
+    /// The open cancels of a counterparty that is dialled under the rules of feature level 7.
+    #[doc(hidden)]
+    fn open_cancels(&mut self, _party: IdentityName) -> Option<OpenCancels> {
+        None
+    }
+}
+
+/// The cancels of operators' commands whose orders a venue has not ended.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct OpenCancels {
+    pub party: IdentityName,
+    pub count: u64,
+    /// How many of them the venue has refused.
+    pub refused: u64,
+    /// The first ids, each followed by a zero. The core thread does not allocate.
+    ids: [u8; 256],
+}
+
+impl OpenCancels {
+    pub fn new<'a>(
+        party: IdentityName,
+        count: u64,
+        refused: u64,
+        ids: impl Iterator<Item = &'a str>,
+    ) -> Self {
+        let mut cancels = Self { party, count, refused, ids: [0; 256] };
+        let mut start = 0;
+        for id in ids {
+            let Some(room) = cancels.ids.get_mut(start..start + id.len()) else { break };
+            room.copy_from_slice(id.as_bytes());
+            start += id.len() + 1;
+        }
+        cancels
+    }
+
+    pub fn ids(&self) -> impl Iterator<Item = &str> {
+        str::from_utf8(&self.ids).unwrap_or_default().split('\0').filter(|id| !id.is_empty())
+    }
 }
 
 /// How an operation has ended. Snapshots store it, so variants may only be appended.
@@ -41,7 +82,7 @@ pub enum Ending {
     /// It has had its whole effect.
     #[default]
     Done,
-    /// There was no connection to log out, or to carry the cancels to a dialled counterparty.
+    /// There was no connection to log out, or the cancels have yet to take effect at a dialled counterparty.
     NotLoggedOn,
     /// The numbers were not set, because the counterparty has a connection.
     LoggedOn,
@@ -104,6 +145,8 @@ impl Row {
 #[derive(Debug)]
 pub struct Table {
     pub rows: Vec<Row>,
+    #[doc(hidden)]
+    pub cancels: Vec<OpenCancels>,
     /// The sessions for which there was no room.
     pub omitted: u64,
     /// The last entry that was applied when the copy began. A session may also reflect later ones.
@@ -116,7 +159,8 @@ impl Default for Table {
     /// Has room for a session on every stream.
     fn default() -> Self {
         let rows = Vec::with_capacity(STREAMS_MAX);
-        Self { rows, omitted: 0, entry: Sequence(0), accepts_fix: false }
+        let cancels = Vec::with_capacity(DIALLED_MAX);
+        Self { rows, cancels, omitted: 0, entry: Sequence(0), accepts_fix: false }
     }
 }
 
@@ -144,6 +188,7 @@ impl Copier {
     ) -> bool {
         if self.left.is_empty() {
             table.rows.clear();
+            table.cancels.clear();
             (table.omitted, table.entry) = (0, entry);
             table.accepts_fix = acceptor.accepts_fix(version);
             acceptor.list_parties(&mut |party| {
@@ -155,7 +200,12 @@ impl Copier {
             });
         }
         let parties = self.left.drain(self.left.len().saturating_sub(SESSIONS_PER_STEP)..);
-        table.rows.extend(parties.filter_map(|party| acceptor.session_of(party)));
+        for party in parties {
+            table.rows.extend(acceptor.session_of(party));
+            if table.cancels.len() < DIALLED_MAX {
+                table.cancels.extend(acceptor.open_cancels(party));
+            }
+        }
         self.left.is_empty()
     }
 }

@@ -34,7 +34,9 @@ use crate::service::output::Output;
 use crate::service::schema::{
     BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
 };
-use crate::service::schema::{LEVEL_6_ANSWER, LEVEL_6_QUERY, SERVICE_ANSWER, SERVICE_QUERY};
+use crate::service::schema::{
+    LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY, SERVICE_ANSWER, SERVICE_QUERY,
+};
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
 };
@@ -579,6 +581,10 @@ impl<S: Service> State<S> {
         if let Some(command) = request.strip_prefix(LEVEL_6_QUERY) {
             let admits = self.feature_level >= LEVEL_6 && self.schema.admits(self.version, command);
             return if admits { reply.write(LEVEL_6_ANSWER) } else { Ok(()) };
+        }
+        if let Some(command) = request.strip_prefix(LEVEL_7_QUERY) {
+            let admits = self.feature_level >= LEVEL_7 && self.schema.admits(self.version, command);
+            return if admits { reply.write(LEVEL_7_ANSWER) } else { Ok(()) };
         }
         if let Some(answered) = self.schema.answer(request, self.version, reply) {
             return answered;

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::protocol::Hex;
 use quorate_machine::service::IdentityName;
-use quorate_machine::service::fix_acceptor::{Ending, Row};
+use quorate_machine::service::fix_acceptor::{Ending, OpenCancels, Row};
 
 /// The refusal of every operation below feature level 5.
 pub const NOT_FINALIZED: &str = "operating a FIX session needs a finalized upgrade \
@@ -38,6 +38,24 @@ pub struct FixSession {
     pub backlog: u64,
     pub revision: u64,
     pub last_operation: Option<LastOperation>,
+    pub open_cancels: Option<Cancels>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Cancels {
+    pub count: u64,
+    pub refused: u64,
+    pub first_ids: Vec<String>,
+}
+
+impl From<&OpenCancels> for Cancels {
+    fn from(open: &OpenCancels) -> Self {
+        Self {
+            count: open.count,
+            refused: open.refused,
+            first_ids: open.ids().map(str::to_owned).collect(),
+        }
+    }
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -67,6 +85,7 @@ impl From<&Row> for FixSession {
             next_outbound: row.next_outbound,
             backlog: row.backlog,
             revision: row.revision,
+            open_cancels: None,
             last_operation: (row.revision > 0).then_some(LastOperation { id: Hex(id), ending }),
         }
     }

@@ -11,17 +11,18 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use mio::Token;
 
 use super::commands::Commands;
-use super::config::Counterparty;
 use super::destination::{self, Connected};
 use super::link::Link;
 use super::socket::Socket;
 use super::turn::{Next, Turn};
-use super::{Result, TICK, wall_time};
+use super::{Result, TICK, TICK_NS, wall_time};
 use crate::telemetry::event_sink::EventCode;
+use quorate_base::text::escape;
 use quorate_base::types::{Nanos, Timestamp};
 use quorate_machine::fix::input::Request;
 use quorate_machine::fix::outlet::{Outlet, Passage};
 use quorate_machine::fix::record::{DISCONNECTED, Instruction, Stored};
+use quorate_machine::fix::terms::LineTerms;
 
 /// For resolving the name, connecting and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -42,10 +43,18 @@ pub(super) enum Outcome {
     Abandoned,
 }
 
+pub(super) struct Ending {
+    pub(super) outcome: Outcome,
+    /// The cluster's count of the earlier failures, if it has timed this attempt.
+    pub(super) failures: Option<usize>,
+}
+
 enum Step {
     MustAsk,
     Asked(Nanos),
     StandingBy,
+    /// The cluster's retry clock has the gateway ask again at this time.
+    Waiting(Instant),
     Refused,
     Abandoned,
     Granted,
@@ -56,28 +65,30 @@ enum Step {
 
 pub(super) struct Attempt {
     step: Step,
-    address: String,
+    line: LineTerms,
+    failures: Option<usize>,
     pub(super) outlet: Outlet,
     /// What the outbound direction needs the cluster to hear.
     requests: Vec<Request>,
     /// When the oldest order that waits for the socket becomes stale.
     pub(super) batch_expires_at: Option<Timestamp>,
     has_stood_by: bool,
-    outcome: Sender<Outcome>,
+    outcome: Sender<Ending>,
 }
 
 impl Attempt {
-    pub(super) fn new(
-        party: &Counterparty,
-        address: &str,
-        outcome: Sender<Outcome>,
-    ) -> Result<Self> {
+    pub(super) fn new(link: &Link, is_changed: bool, outcome: Sender<Ending>) -> Result<Self> {
+        let party = &link.party;
+        let mut additions = destination::additions(party)?;
+        additions.hook = Some(link.shared.complete_logon);
         Ok(Self {
             step: Step::MustAsk,
-            address: address.to_owned(),
+            line: party.line_terms(&additions, is_changed)?,
+            failures: None,
             outlet: Outlet::new(
-                destination::additions(party)?,
+                additions,
                 party.order_age_max().as_nanos() as u64,
+                party.throttle_rate,
             ),
             requests: Vec::new(),
             batch_expires_at: None,
@@ -96,15 +107,18 @@ impl Attempt {
 
     /// Tells the dialler, which reports a failure and starts the next attempt.
     pub(super) fn end(&self, reason: &str) {
-        let _ = self.outcome.try_send(match self.step {
+        let outcome = match self.step {
             Step::LoggedOn(since) => Outcome::Ended(since.elapsed()),
             Step::Granted | Step::Connecting(..) | Step::LoggingOn(_) => {
                 Outcome::Failed(reason.into())
             }
-            Step::MustAsk | Step::Asked(_) | Step::StandingBy => Outcome::NoCluster(reason.into()),
+            Step::MustAsk | Step::Asked(_) | Step::StandingBy | Step::Waiting(_) => {
+                Outcome::NoCluster(reason.into())
+            }
             Step::Refused => Outcome::Refused(reason.into()),
             Step::Abandoned => Outcome::Abandoned,
-        });
+        };
+        let _ = self.outcome.try_send(Ending { outcome, failures: self.failures });
     }
 
     /// Takes the next step. Fails with the reason for ending the connection.
@@ -119,7 +133,10 @@ impl Attempt {
             commands.push(link, request)?;
         }
         let is_outdated = !self.is_granted() && !Arc::ptr_eq(&link.roster, turn.roster);
-        if is_outdated || turn.is_stopping && !self.has_socket() {
+        // The upgrade may have been finalized while the gateway stood by.
+        let must_ask_level =
+            matches!(self.step, Step::MustAsk) && self.has_stood_by && !commands.has_level_7();
+        if is_outdated || must_ask_level || turn.is_stopping && !self.has_socket() {
             self.step = Step::Abandoned;
             return Err("abandoned".into());
         }
@@ -127,14 +144,30 @@ impl Attempt {
         match &self.step {
             Step::MustAsk if !commands.has_level_6() => return Err(NEEDS_LEVEL_6.into()),
             Step::MustAsk => {
-                commands.push(link, Request::Dial(terms()?))?;
+                let request = if commands.has_level_7() {
+                    Request::Claim(terms()?, self.line)
+                } else {
+                    Request::Dial(terms()?)
+                };
+                commands.push(link, request)?;
+                self.line.is_changed = false;
                 self.step = Step::Asked(turn.now);
+            }
+            Step::Waiting(until) if *until <= Instant::now() => {
+                self.step = Step::MustAsk;
+                return Ok(Next::Now);
+            }
+            // A tick is too coarse for the outbound queue.
+            Step::LoggedOn(_)
+                if link.state.wake_at.is_some_and(|at| at < turn.now.plus(TICK_NS)) =>
+            {
+                return Ok(Next::Soon);
             }
             Step::Asked(since) if turn.elapsed(*since) > 2 * link.timeout() => {
                 return Err("the session layer has not answered the request to dial".into());
             }
             Step::Granted => {
-                self.step = Step::Connecting(turn.now, self.connect(link)?);
+                self.step = Step::Connecting(turn.now, Self::connect(link)?);
                 return Ok(Next::Soon);
             }
             Step::Connecting(since, result) => match result.try_recv() {
@@ -160,9 +193,9 @@ impl Attempt {
     }
 
     /// Files, DNS and the handshake block, so they get a thread.
-    fn connect(&self, link: &Link) -> Result<Receiver<Result<Connected>>> {
+    fn connect(link: &Link) -> Result<Receiver<Result<Connected>>> {
         let (roster, party, address) =
-            (Arc::clone(&link.roster), link.party.clone(), self.address.clone());
+            (Arc::clone(&link.roster), link.party.clone(), link.peer.clone());
         let (sender, receiver) = bounded(1);
         thread::Builder::new().name("fix-connect".to_owned()).spawn(move || {
             // If the attempt has ended, this closes the connection.
@@ -178,11 +211,27 @@ impl Attempt {
         instruction: Instruction<'_>,
         is_own: bool,
     ) -> bool {
+        if instruction == Instruction::Transmit {
+            link.account.refusal().clear();
+        }
         match (instruction, is_own) {
             (Instruction::Close(_), false) if matches!(self.step, Step::StandingBy) => {
                 self.step = Step::MustAsk;
             }
             (_, false) => {}
+            (Instruction::Refused(text), _) => {
+                *link.account.refusal() = escape::text(text).to_string();
+            }
+            (Instruction::Retry { after_ms }, _) => {
+                self.step = Step::Waiting(Instant::now() + Duration::from_millis(after_ms));
+            }
+            (Instruction::Attempt { failures, uses_new_password }, _) => {
+                self.failures = Some(failures as usize);
+                link.party.address(failures as usize).clone_into(&mut link.peer);
+                if uses_new_password {
+                    self.outlet.additions.use_new_password();
+                }
+            }
             (Instruction::Dial, _) => self.step = Step::Granted,
             (Instruction::Busy(_), _) => {
                 self.step = Step::StandingBy;
@@ -248,6 +297,12 @@ impl Attempt {
                 return true;
             }
             Passage::Skipped => {}
+            Passage::Failed(error) => {
+                link.event(EventCode::FIX_DIAL_FAILED, format!("complete_logon failed: {error}"));
+                // The program's own text stays out of the log.
+                let text = "The program could not complete the Logon";
+                self.requests.push(Request::Abort(text.to_owned()));
+            }
             Passage::Withheld(request) => {
                 if let Request::Withheld { number, .. } = *request {
                     let limit = link.party.order_age_max();

@@ -9,14 +9,15 @@ use super::turn::{Next, Turn};
 use super::uplink::Uplink;
 use super::{Result, TICK_NS};
 use crate::telemetry::event_sink::EventCode;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6};
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6, LEVEL_7};
 use quorate_base::types::{Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, SessionEvent, SessionKey};
 use quorate_machine::fix::input::{Input, Received, Request, is_session_message};
+use quorate_machine::fix::terms::{DialTerms, LineTerms};
 use quorate_machine::fix::window::{IN_FLIGHT_MAX, Window};
 use quorate_machine::service::Rejection;
 use quorate_machine::service::schema::{
-    ADMISSION_ANSWER, ADMISSION_QUERY, LEVEL_6_ANSWER, LEVEL_6_QUERY,
+    ADMISSION_ANSWER, ADMISSION_QUERY, LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY,
 };
 use quorate_machine::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
 
@@ -59,13 +60,13 @@ pub(super) struct Commands {
 }
 
 impl Commands {
-    pub(super) fn new(token: Token) -> Self {
+    pub(super) fn new(link: &Link, token: Token) -> Self {
         Self {
             token,
             key: None,
             session: None,
             admission: Admission::AskAt(Nanos(0)),
-            level: LEVEL_6,
+            level: newest_level(link),
             queue: VecDeque::new(),
             submitted: 0,
             window: Window::default(),
@@ -112,6 +113,10 @@ impl Commands {
         self.level >= LEVEL_5
     }
 
+    pub(super) fn has_level_7(&self) -> bool {
+        self.level >= LEVEL_7
+    }
+
     pub(super) fn has_level_6(&self) -> bool {
         self.level >= LEVEL_6
     }
@@ -147,16 +152,34 @@ impl Commands {
     }
 
     /// Passes the queued commands to the channel, as far as it takes them.
-    pub(super) fn submit(&mut self, uplink: &mut Uplink) -> Result<Next> {
+    pub(super) fn submit(&mut self, link: &Link, uplink: &mut Uplink) -> Result<Next> {
         while let Some((key, command)) = self.key.zip(self.queue.get(self.submitted)) {
             match uplink.host.gateway.send(key, &command.bytes) {
                 Ok(_) => self.submitted += 1,
-                Err(refusal @ Refusal::TooLong { .. }) => return Err(refusal.into()),
+                Err(refusal @ Refusal::TooLong { .. }) => self.abridge(link, refusal)?,
                 Err(Refusal::BackPressured) => return Ok(Next::AtAnswer),
                 Err(_) => return Ok(Next::Soon),
             }
         }
         Ok(Next::Later)
+    }
+
+    /// Replaces a venue's message that exceeds the cluster's limit, so that it blocks no later ones.
+    fn abridge(&mut self, link: &Link, refusal: Refusal) -> Result {
+        let command = &mut self.queue[self.submitted];
+        let received =
+            command.application.take().filter(|_| link.party.is_dialled()).ok_or(refusal)?;
+        link.counters().losses.increment();
+        link.event(
+            EventCode::FIX_MESSAGES_LOST,
+            format!("an inbound message is rejected: {refusal}"),
+        );
+        let input = Input {
+            request: Request::Message(received.abridged()),
+            transmitted: link.state.transmitted,
+        };
+        command.bytes.clear();
+        Ok((link.shared.encode)(input, &mut command.bytes)?)
     }
 
     /// Fails if the session has ended, a command has failed, or the cluster is gone.
@@ -170,7 +193,9 @@ impl Commands {
         if matches!(self.admission, Admission::AskAt(at) if at <= turn.now)
             && self.session.is_some()
         {
-            let (prefix, request) = if self.has_level_6() {
+            let (prefix, request) = if self.has_level_7() {
+                (LEVEL_7_QUERY, Request::Claim(DialTerms::default(), LineTerms::default()))
+            } else if self.has_level_6() {
                 (LEVEL_6_QUERY, Request::Flood)
             } else {
                 (ADMISSION_QUERY, Request::Confirm)
@@ -230,7 +255,11 @@ impl Commands {
     }
 
     fn take_admission(&mut self, link: &Link, answer: &Answer<'_>, now: Nanos) {
-        let yes = if self.has_level_6() { LEVEL_6_ANSWER } else { ADMISSION_ANSWER };
+        let yes = match self.level {
+            LEVEL_7 => LEVEL_7_ANSWER,
+            LEVEL_6 => LEVEL_6_ANSWER,
+            _ => ADMISSION_ANSWER,
+        };
         let is_admitted = match answer.outcome {
             Outcome::Applied => answer.reply == yes,
             Outcome::Rejected { code } if code != Rejection::DIVERGED.0 => false,
@@ -242,7 +271,7 @@ impl Commands {
         };
         self.level -= u64::from(!is_admitted);
         let is_known = is_admitted || !self.has_terms();
-        if is_known && !self.has_level_6() {
+        if is_known && self.level < newest_level(link) {
             let text = "the session follows an earlier release's rules until the upgrade is \
                         finalized, and the service version is raised";
             link.event(EventCode::FIX_EARLIER_RULES, text);
@@ -251,8 +280,8 @@ impl Commands {
     }
 
     /// Closes the session after the queued commands. Returns whether it is still open.
-    pub(super) fn close(&mut self, uplink: &mut Uplink) -> bool {
-        if (self.submit(uplink).is_err() || self.submitted == self.queue.len())
+    pub(super) fn close(&mut self, link: &Link, uplink: &mut Uplink) -> bool {
+        if (self.submit(link, uplink).is_err() || self.submitted == self.queue.len())
             && let Some(key) = self.key
         {
             uplink.host.gateway.close(key);
@@ -266,6 +295,11 @@ impl Commands {
             uplink.host.gateway.abandon(key);
         }
     }
+}
+
+/// The last feature level that has changed the rules for this kind of session.
+fn newest_level(link: &Link) -> u64 {
+    if link.party.is_dialled() { LEVEL_7 } else { LEVEL_6 }
 }
 
 fn cause(link: &Link, answer: &Answer<'_>) -> String {

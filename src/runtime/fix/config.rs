@@ -87,6 +87,8 @@ pub struct Counterparty {
     pub transport_dictionary: Option<PathBuf>,
     /// Accepts extra fields, empty fields, unlisted values and any order of fields.
     pub lenient: Option<bool>,
+    /// With `false`, its messages are not validated, and the dictionary only describes their groups.
+    pub validate: Option<bool>,
     /// Enables [`Application::cancel_orders`](quorate_machine::fix::Application::cancel_orders).
     #[serde(default)]
     pub cancel_on_disconnect: bool,
@@ -108,9 +110,11 @@ pub struct Counterparty {
     /// Exceptions to `open`, such as `12:00-13:00` or `2027-01-01`.
     #[serde(default)]
     pub closed: Vec<String>,
-    /// The orders that it may send per second, from 1 to 1,000,000. The default is no throttle.
+    /// The orders that it may send per second, from 1 to 1,000,000. The default is no throttle. With
+    /// `connect`, it is the number of messages that it gets per second.
     pub throttle_rate: Option<u32>,
-    /// The orders that it may send at once. The default is `throttle_rate`.
+    /// The orders that it may send at once. The default is `throttle_rate`. With `connect`, it is the
+    /// number of messages that it gets at once, and the default is a tenth of the rate.
     pub throttle_burst: Option<u32>,
     /// How many of its messages may be on their way through the cluster, from 1 to 256. The default
     /// is 16, or 128 while it is the gateway's only active counterparty.
@@ -130,8 +134,14 @@ pub struct Counterparty {
     pub order_age_max_ms: Option<u32>,
     /// The `HeartBtInt`. The default is 30.
     pub heartbeat_s: Option<u32>,
-    /// The longest pause between two attempts to connect. The default is 30.
+    /// The longest pause between two attempts to connect. The default is 30, or 300 after a refused Logon.
     pub reconnect_max_s: Option<u32>,
+    /// The shortest pause before an attempt, at any gateway and address.
+    pub reconnect_min_s: Option<u32>,
+    /// The most messages that one `ResendRequest` asks for. The default is 1,000.
+    pub resend_request_max: Option<u32>,
+    /// A key for [`Application::complete_logon`](quorate_machine::fix::Application::complete_logon). It is never sent.
+    pub logon_secret: Option<String>,
     /// The `Username` of the gateway's Logon.
     pub username: Option<String>,
     /// Puts `NextExpectedMsgSeqNum` into the gateway's Logon.
@@ -376,7 +386,9 @@ impl Counterparty {
     }
 
     pub(super) fn limit(&self) -> Option<Limit> {
-        self.throttle_rate.map(|rate| Limit { rate, burst: self.throttle_burst.unwrap_or(rate) })
+        // The rate of a dialled counterparty is for the other direction.
+        let rate = self.throttle_rate.filter(|_| !self.is_dialled());
+        rate.map(|rate| Limit { rate, burst: self.throttle_burst.unwrap_or(rate) })
     }
 
     pub(super) fn check_limits(&self) -> Result<(), LimitError> {

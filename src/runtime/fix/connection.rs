@@ -80,7 +80,7 @@ impl Connection {
             })),
             Phase::Closing(since) => {
                 let commands = &mut self.inbound.commands;
-                if commands.close(turn.uplink) && turn.elapsed(since) < LINGER {
+                if commands.close(&self.link, turn.uplink) && turn.elapsed(since) < LINGER {
                     return Some(Next::Later);
                 }
                 // Its unanswered orders must not reach the cluster long after the disconnection.

@@ -38,7 +38,7 @@ impl Defaults {
             party.daily_reset.clone_from(&self.daily_reset);
             party.weekly_reset.clone_from(&self.weekly_reset);
         }
-        // A throttle would reject the fills of a dialled counterparty.
+        // The limit for customers says nothing about that of a venue.
         if party.throttle_rate.is_none() && !party.is_dialled() {
             party.throttle_rate = self.throttle_rate;
             party.throttle_burst = party.throttle_burst.or(self.throttle_burst);

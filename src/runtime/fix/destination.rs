@@ -6,6 +6,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ring::hmac;
 use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, ClientConfig, ClientConnection};
 use serde::Deserializer;
@@ -17,17 +18,14 @@ use quorate_base::text::escape::quoted;
 use quorate_host::security::certificates::counterparty::SetupError;
 use quorate_host::security::certificates::dialled::client_config;
 use quorate_host::security::certificates::explain;
-use quorate_machine::fix::outlet::{Additions, ROUTING_TAGS};
-use quorate_machine::fix::terms::{DialTerms, Terms};
+use quorate_machine::fix::additions::{Additions, OWN_TAGS, ROUTING_TAGS};
+use quorate_machine::fix::terms::{DialTerms, LineTerms, Terms};
 use quorate_machine::fix::{Version, tag};
 
 const ADDRESSES_MAX: usize = 16;
 const FIELDS_MAX: usize = 32;
 const FIELD_BYTES_MAX: usize = 1024;
 const USERNAME: u32 = 553;
-/// The fields that the session layer writes itself. 95 is the length of `RawData`.
-const OWN_TAGS: [u32; 17] =
-    [8, 9, 10, 34, 35, 43, 49, 52, 56, 95, 97, 98, 108, 122, 141, 789, 1137];
 /// For each IP address of a host.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -94,6 +92,9 @@ pub(super) fn check(
             ("order_age_max_ms", party.order_age_max_ms.is_some()),
             ("heartbeat_s", party.heartbeat_s.is_some()),
             ("reconnect_max_s", party.reconnect_max_s.is_some()),
+            ("reconnect_min_s", party.reconnect_min_s.is_some()),
+            ("resend_request_max", party.resend_request_max.is_some()),
+            ("logon_secret", party.logon_secret.is_some()),
             ("username", party.username.is_some()),
             ("send_next_expected", party.send_next_expected),
             ("logon_fields", !party.logon_fields.is_empty()),
@@ -109,7 +110,6 @@ pub(super) fn check(
         ("client_name", party.client_name.is_some()),
         ("cancel_on_disconnect", party.cancel_on_disconnect),
         ("recognises_repeats", party.recognises_repeats),
-        ("throttle_rate", party.throttle_rate.is_some()),
     ]) {
         return Err(DestinationError::Accepting(key));
     }
@@ -127,7 +127,10 @@ pub(super) fn check(
     for (key, value, min, max) in [
         ("order_age_max_ms", party.order_age_max_ms, 10, 86_400_000),
         ("heartbeat_s", party.heartbeat_s, 1, 3600),
-        ("reconnect_max_s", party.reconnect_max_s, 1, 3600),
+        ("reconnect_min_s", party.reconnect_min_s, 1, 3600),
+        ("reconnect_max_s", party.reconnect_max_s, party.reconnect_min_s.unwrap_or(1), 3600),
+        ("resend_request_max", party.resend_request_max, 1, 1_000_000),
+        ("throttle_burst", party.throttle_burst, 1, party.throttle_rate.unwrap_or(1)),
     ] {
         if let Some(value) = value.filter(|value| !(min..=max).contains(value)) {
             return Err(DestinationError::Range { key, value, min, max });
@@ -202,7 +205,12 @@ pub(super) fn additions(party: &Counterparty) -> std::result::Result<Additions, 
     };
     match header.iter().chain(&logon).find(|(_, value)| is_wrong(value)) {
         Some((&tag, _)) => Err(DestinationError::Value(tag)),
-        None => Ok(Additions { header, logon }),
+        None => Ok(Additions {
+            header,
+            logon,
+            secret: party.logon_secret.clone(),
+            ..Additions::default()
+        }),
     }
 }
 
@@ -219,6 +227,31 @@ impl Counterparty {
     pub(super) fn pause(&self, rounds: usize) -> Duration {
         let seconds = 1_u64 << rounds.saturating_sub(1).min(12);
         Duration::from_secs(seconds.min(self.reconnect_max_s.unwrap_or(30).into()))
+    }
+
+    /// It may read the credential file, which is the key of a new password's digest.
+    pub(super) fn line_terms(&self, additions: &Additions, is_changed: bool) -> Result<LineTerms> {
+        let mut new_password = None;
+        if let Some(password) = additions.logon.get(&tag::NEW_PASSWORD) {
+            let key = hmac::Key::new(hmac::HMAC_SHA256, &std::fs::read(&self.credential)?);
+            let digest = hmac::sign(&key, password.as_bytes());
+            new_password = digest.as_ref().first_chunk().copied().map(u64::from_le_bytes);
+        }
+        Ok(LineTerms {
+            rate: self.throttle_rate,
+            burst: self.throttle_burst.unwrap_or(self.throttle_rate.unwrap_or(0).div_ceil(10)),
+            resend_request_max: self.resend_request_max.unwrap_or(1000),
+            reconnect_min_s: self.reconnect_min_s,
+            reconnect_max_s: self.reconnect_max_s,
+            addresses: self.connect.len() as u32,
+            new_password,
+            is_changed,
+        })
+    }
+
+    /// Returns the address to try after this many failures.
+    pub(super) fn address(&self, failures: usize) -> &str {
+        &self.connect[failures % self.connect.len()]
     }
 
     pub(super) fn dial_terms(&self, version: Version) -> Result<DialTerms> {

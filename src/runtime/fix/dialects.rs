@@ -10,7 +10,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::config::{Counterparty, GatewayConfig};
 use quorate_base::text::escape::{self, quoted};
-use quorate_machine::fix::dialect::Dialect;
+use quorate_machine::fix::dialect::{Dialect, Validation};
 use quorate_machine::fix::file::GatewayError;
 use quorate_machine::fix::{Dictionary, Version};
 
@@ -129,7 +129,13 @@ impl<'a> Library<'a> {
             own.push(Arc::clone(&self.dictionary));
         }
         let transport = own_transport.clone().or_else(|| self.transport.clone());
-        let is_lenient = party.lenient.unwrap_or(self.config.lenient);
+        let validation = if party.validate == Some(false) {
+            Validation::Off
+        } else if party.lenient.unwrap_or(self.config.lenient) {
+            Validation::Lenient
+        } else {
+            Validation::Strict
+        };
         let mut dialects = Vec::new();
         for version in Version::ALL.into_iter().filter(|&it| wanted.is_none_or(|only| only == it)) {
             // A later service pack has the fields of an earlier one.
@@ -144,7 +150,12 @@ impl<'a> Library<'a> {
                     return Err(DictionaryError::TransportMissing(version));
                 }
             };
-            dialects.push(Dialect { version, dictionary, is_lenient });
+            dialects.push(Dialect {
+                version,
+                dictionary,
+                validation,
+                is_dialled: party.is_dialled(),
+            });
         }
         if let (Some(version), true) = (wanted, dialects.is_empty()) {
             let found = own.iter().filter_map(|it| it.version()).collect();

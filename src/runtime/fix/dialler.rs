@@ -1,4 +1,5 @@
-//! The thread that starts an attempt for each counterparty with `connect`, and paces the attempts.
+//! The thread that starts an attempt for each counterparty with `connect`. It paces the attempts only
+//! below feature level 7, and while the cluster does not let it dial.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, TryRecvError, bounded};
 
-use super::attempt::{Attempt, Outcome};
+use super::attempt::{Attempt, Ending, Outcome};
 use super::config::Counterparty;
 use super::connection::Arrival;
 use super::event_loop::{Inbox, Mail};
@@ -33,10 +34,12 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The attempts for one counterparty.
 struct Series {
     party: Counterparty,
-    running: Option<Receiver<Outcome>>,
+    running: Option<Receiver<Ending>>,
     due_at: Instant,
     /// Since the last stable connection. It also selects the address.
     failures: usize,
+    /// The settings have changed since the last attempt began.
+    is_changed: bool,
     /// When each text was last reported.
     reported: BTreeMap<String, Instant>,
 }
@@ -51,6 +54,7 @@ pub(super) fn run(shared: &Arc<Shared>, inbox: &Inbox, stop: &AtomicBool) {
                 running: None,
                 due_at: Instant::now(),
                 failures: 0,
+                is_changed: false,
                 reported: BTreeMap::new(),
             });
             series.advance(shared, &roster, member, inbox);
@@ -69,12 +73,20 @@ impl Series {
     ) {
         match self.running.as_ref().map(Receiver::try_recv) {
             Some(Err(TryRecvError::Empty)) => return,
-            Some(ended) => self.finish(shared, ended.unwrap_or(Outcome::Abandoned)),
+            Some(Err(TryRecvError::Disconnected)) => self.finish(shared, Outcome::Abandoned),
+            Some(Ok(Ending { outcome, failures })) => {
+                self.failures = failures.unwrap_or(self.failures);
+                self.finish(shared, outcome);
+                if failures.is_some() {
+                    self.due_at = Instant::now();
+                }
+            }
             None => {}
         }
         // A corrected setting must not wait for a long pause.
         if self.party != *member.party {
             (self.party, self.due_at, self.failures) = (member.party.clone(), Instant::now(), 0);
+            self.is_changed = true;
         }
         if self.due_at <= Instant::now() {
             match self.start(shared, roster, member) {
@@ -85,7 +97,7 @@ impl Series {
     }
 
     fn address(&self) -> &str {
-        &self.party.connect[self.failures % self.party.connect.len()]
+        self.party.address(self.failures)
     }
 
     fn start(
@@ -98,9 +110,15 @@ impl Series {
         let credential = Credential::load(&member.party.credential)?;
         let mut link = Link::new(shared, roster, member, dialect, credential, self.address())?;
         let (sender, receiver) = bounded(1);
-        link.attempt = Some(Box::new(Attempt::new(member.party, self.address(), sender)?));
+        link.attempt = Some(Box::new(Attempt::new(&link, self.is_changed, sender)?));
+        self.is_changed = false;
         self.running = Some(receiver);
-        Ok(Arrival { link, socket: Socket::unconnected(), reader: Reader::new(), logon: None })
+        Ok(Arrival {
+            link,
+            socket: Socket::unconnected(),
+            reader: Reader::for_venue(),
+            logon: None,
+        })
     }
 
     fn finish(&mut self, shared: &Shared, outcome: Outcome) {
@@ -136,11 +154,12 @@ impl Series {
     fn count_failure(&mut self) -> Duration {
         self.failures += 1;
         let count = self.party.connect.len();
-        if self.failures.is_multiple_of(count) {
+        let pause = if self.failures.is_multiple_of(count) {
             self.party.pause(self.failures / count)
         } else {
             TICK
-        }
+        };
+        pause.max(Duration::from_secs(self.party.reconnect_min_s.unwrap_or(0).into()))
     }
 
     /// Returns `None` if the session is open by the gateway's clock.

@@ -80,6 +80,7 @@ impl Gateway {
             detour: Detour::default(),
             activity: Activity::default(),
             encode: |input, bytes| A::command(input).encode(bytes),
+            complete_logon: A::complete_logon,
             describe_error: |bytes| A::Error::decode(bytes)?.to_text(),
         };
         let (shared, uplink) = (Arc::new(shared), Mutex::new(uplink));

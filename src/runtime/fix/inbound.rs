@@ -16,6 +16,7 @@ use crate::telemetry::event_sink::EventCode;
 use quorate_base::text::escape::quoted;
 use quorate_base::types::{Nanos, Sequence};
 use quorate_machine::fix::deadlines::Deadlines;
+use quorate_machine::fix::dialect::Dialect;
 use quorate_machine::fix::input::{Received, Request, is_session_message};
 use quorate_machine::fix::liveness::{Due, Liveness};
 use quorate_machine::fix::terms::Terms;
@@ -105,7 +106,7 @@ impl Inbound {
     ) -> Self {
         let gate = Gate::new(link);
         Self {
-            commands: Commands::new(token),
+            commands: Commands::new(link, token),
             stage: Stage::Paused(now.plus(gate.logon_pause_ns(now))),
             token,
             liveness: liveness(link, logon.as_ref(), now),
@@ -194,7 +195,7 @@ impl Inbound {
             let advanced = link.with_attempt(|it, link| it.advance(link, commands, socket, turn));
             next = next.min(advanced.unwrap_or(Ok(Next::Later))?);
         }
-        Ok(next.min(self.commands.submit(turn.uplink)?))
+        Ok(next.min(self.commands.submit(link, turn.uplink)?))
     }
 
     fn log_on(&mut self, link: &Link, now: Nanos) -> Result {
@@ -225,7 +226,8 @@ impl Inbound {
         self.commands.window.release_through(read);
         let is_urgent = !self.commands.failed.is_empty()
             || link.state.logout.is_some()
-            || !link.state.purges.is_empty();
+            || !link.state.purges.is_empty()
+            || link.state.wake_at.is_some_and(|at| at <= turn.now);
         let mut step = Step::Continue;
         for _ in 0..STEPS_PER_TURN {
             if self.held.is_some() {
@@ -258,13 +260,17 @@ impl Inbound {
         #[deny(clippy::wildcard_enum_match_arm)]
         let (valid, bytes) = match self.reader.frame() {
             Frame::Message { version, body, bytes } if link.dialect.begins(version) => {
-                let masked = link.attempt.as_ref().and_then(|it| it.outlet.additions.mask(body));
-                let body = masked.as_deref().unwrap_or(body);
-                (self.changes.dialect.validate(body).map(|(received, _)| received), bytes)
+                (validate(link, &self.changes.dialect, body), bytes)
             }
             Frame::Message { version, .. } => {
                 let text = wrong_version(version, link.dialect.version);
                 return Step::Last(self.abort(text));
+            }
+            Frame::Oversize(length) if link.party.is_dialled() => {
+                let Some(start) = self.reader.skip_oversize(length) else {
+                    return self.fill(link, socket, turn);
+                };
+                (validate(link, &self.changes.dialect, &start).map(|it| it.abridged()), start.len())
             }
             Frame::Oversize(length) => return Step::Last(self.abort(oversize(length))),
             Frame::Garbled(bytes) => (None, bytes),
@@ -324,9 +330,13 @@ impl Inbound {
             }
         }
         link.counters().received.increment();
-        let arrival = self.gate.arrival(received.message());
-        let route = link.route();
-        received.check_header(route.target, route.sender, arrival);
+        if link.party.is_dialled() {
+            self.check_venue_message(link, &mut received);
+        } else {
+            let arrival = self.gate.arrival(received.message());
+            let route = link.route();
+            received.check_header(route.target, route.sender, arrival);
+        }
         let (message, activity) = (received.message(), &link.shared.activity);
         let (kind, session) = (message.kind(), self.commands.session().unwrap_or_default());
         if kind == "A" {
@@ -347,6 +357,29 @@ impl Inbound {
         self.commands.window.size = size.unwrap_or_else(|| activity.window(session, now));
         self.held = Some(Held::ByWindow(received, now));
         Step::Continue
+    }
+
+    /// Checks the header, and reports a message that the service will get only as a notice.
+    fn check_venue_message(&mut self, link: &Link, received: &mut Received) {
+        // A late fill is still a fill, so only the Logon is compared with the clock.
+        let sent =
+            received.message().time(tag::SENDING_TIME).filter(|_| received.message().kind() != "A");
+        let route = link.route();
+        received.check_header(route.target, route.sender, sent.unwrap_or_else(wall_time));
+        let message = received.message();
+        let is_application =
+            !is_session_message(message.kind().as_bytes()) && message.kind() != "j";
+        let Some(why) = received.fault_text().filter(|_| is_application) else { return };
+        link.counters().losses.increment();
+        if self.reject_events < REJECT_EVENTS_MAX {
+            self.reject_events += 1;
+            let number = message.number(tag::MSG_SEQ_NUM).unwrap_or(0);
+            let kind = quoted(message.kind());
+            link.event(
+                EventCode::FIX_MESSAGES_LOST,
+                format!("inbound message {number} of type {kind} is rejected. {why}"),
+            );
+        }
     }
 
     /// Sends a message of the counterparty if the window takes it. The gateway's own requests count
@@ -475,6 +508,12 @@ impl Inbound {
         }
         Ok(None)
     }
+}
+
+#[inline]
+fn validate(link: &Link, dialect: &Dialect, body: &[u8]) -> Option<Received> {
+    let masked = link.attempt.as_ref().and_then(|it| it.outlet.additions.mask(body));
+    dialect.validate(masked.as_deref().unwrap_or(body)).map(|(received, _)| received)
 }
 
 /// The side that connects chooses the interval.

@@ -30,7 +30,7 @@ pub(super) struct Link {
     pub(super) state: State,
     /// Set if the gateway dials the counterparty.
     pub(super) attempt: Option<Box<Attempt>>,
-    peer: String,
+    pub(super) peer: String,
 }
 
 #[derive(Default)]

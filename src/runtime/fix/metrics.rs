@@ -105,6 +105,14 @@ fn page(shared: &Shared) -> String {
         let (id, identity) = (member.party.comp_id.as_str(), member.identity.as_str());
         page.series(&[("counterparty", id), ("group", &group), ("identity", identity)], 1);
     }
+    page.metric("fix_logon_refused", "1 while the last Logon to a venue has failed (Q-1571).");
+    for member in roster.members().filter(|member| member.party.is_dialled()) {
+        let text = member.account.refusal().clone();
+        page.series(
+            &[("counterparty", member.party.comp_id.as_str()), ("text", &text)],
+            u8::from(!text.is_empty()),
+        );
+    }
     let mut each = |name, help, counter: fn(&Counters) -> &Counter| {
         let ids = roster.members().map(|member| member.party.comp_id.as_str());
         let values = roster.members().map(|member| counter(&member.account.counters).get());

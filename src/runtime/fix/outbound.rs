@@ -109,7 +109,9 @@ impl Outbound {
         if self.is_closed && self.batch.is_empty() {
             return Err("closed".into());
         }
-        link.state.is_output_stalled = !self.batch.is_empty() || self.replay.is_some();
+        link.state.is_output_stalled = !self.batch.is_empty()
+            || self.replay.is_some()
+            || link.attempt.as_mut().is_some_and(|it| it.outlet.is_at_rate(wall_time()));
         if let Some(node) = self.live.follower.node()
             && let Some(began) = self.searches_since.take()
         {
@@ -126,7 +128,9 @@ impl Outbound {
         if let Some(attempt) = &link.attempt {
             attempt.check_batch(self.blocked_since.is_some())?;
         }
-        if self.blocked_since.is_some() && socket.is_writable() {
+        // The signature of a Logon covers its time.
+        let may_be_signed = link.attempt.is_some() && !link.state.is_accepted;
+        if self.blocked_since.is_some() && socket.is_writable() && !may_be_signed {
             // A message's `SendingTime` is the time at which the socket takes it.
             restamp(&mut self.batch, self.sent, wall_time());
         }
@@ -150,6 +154,9 @@ impl Outbound {
         for _ in 0..RECORDS_PER_TURN {
             if self.is_closed || self.batch.len() >= BATCH_BYTES {
                 break;
+            }
+            if link.attempt.as_mut().is_some_and(|it| it.outlet.is_at_rate(time)) {
+                return Ok(Next::Soon);
             }
             if self.replay.is_some() {
                 if let Some(next) = self.resend(link, time, turn) {
@@ -201,6 +208,8 @@ impl Outbound {
             | Some(
                 Instruction::Mark
                 | Instruction::Dial
+                | Instruction::Attempt { .. }
+                | Instruction::Refused(_)
                 | Instruction::Transmit
                 | Instruction::Continue
                 | Instruction::GivenUp { .. },

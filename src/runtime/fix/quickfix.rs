@@ -24,6 +24,29 @@ const IRRELEVANT: [&str; 14] = [
     "Description",
 ];
 
+/// A key that contains one of these protects the connection, so it must not be left out.
+const SECURITY_WORDS: [&str; 19] = [
+    "ssl",
+    "tls",
+    "cert",
+    "socketca",
+    "keystore",
+    "keymanager",
+    "privatekey",
+    "trust",
+    "cipher",
+    "crypt",
+    "secur",
+    "crl",
+    "auth",
+    "proxy",
+    "usesni",
+    "snihost",
+    "enabledprotocols",
+    "endpointidentification",
+    "allowedremote",
+];
+
 /// Why a settings file cannot be converted. None of these quotes a line, which may hold a password.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConversionError {
@@ -31,6 +54,11 @@ pub(super) enum ConversionError {
     Syntax(usize),
     #[error("the file has no [SESSION]")]
     NoSession,
+    #[error(
+        "the session at line {line} has the security setting {key}, which cannot be converted; \
+         remove it, add SocketUseSSL=Y for TLS, and set its counterpart in the gateway file"
+    )]
+    Security { line: usize, key: String },
     #[error("the session at line {line} lacks {key}")]
     Missing { line: usize, key: String },
     #[error("the session at line {line} has {key}={}; expected {expected}", quoted(.value))]
@@ -56,8 +84,13 @@ pub(super) fn convert(text: &str) -> Result<Conversion, ConversionError> {
     let comp_id = first.ok_or(ConversionError::NoSession)?.keys.get("SenderCompID").cloned();
     let (comp_id, mut notes) = (comp_id.unwrap_or_default(), BTreeSet::new());
     let (mut names, mut shared_dictionary, mut tables) = (BTreeSet::new(), None, Vec::new());
+    let mut certificate = None;
     for session in &mut sessions {
         let mut party = session.convert(&comp_id, &mut names, &mut notes)?;
+        // All acceptors share the gateway's port.
+        if let Some(at) = party.iter().position(|(key, _)| *key == "certificate") {
+            certificate.get_or_insert(party.remove(at).1);
+        }
         if let Some((_, own)) = party.iter().find(|(key, _)| *key == "dictionary")
             && *shared_dictionary.get_or_insert_with(|| own.clone()) == *own
         {
@@ -65,9 +98,15 @@ pub(super) fn convert(text: &str) -> Result<Conversion, ConversionError> {
         }
         let lines = party.iter().map(|(key, value)| format!("{key} = {value}\n"));
         tables.push(format!("\n[[counterparty]]\n{}", lines.collect::<String>()));
-        let left =
-            session.keys.keys().filter(|key| !IRRELEVANT.iter().any(|it| key.starts_with(it)));
-        notes.extend(left.map(|key| format!("{key} has no counterpart, and is left out")));
+        session.keys.retain(|key, _| !IRRELEVANT.iter().any(|it| key.starts_with(it)));
+        for (key, value) in &session.keys {
+            let is_off =
+                matches!(value.as_str(), "" | "N") || key == "EncryptMethod" && value == "0";
+            if !is_off && SECURITY_WORDS.iter().any(|word| key.to_lowercase().contains(word)) {
+                return Err(ConversionError::Security { line: session.line, key: key.clone() });
+            }
+            notes.insert(format!("{key} has no counterpart, and is left out"));
+        }
     }
     notes.insert(
         "write client.toml with `config client`, and each credential with `identity issue`".into(),
@@ -75,16 +114,19 @@ pub(super) fn convert(text: &str) -> Result<Conversion, ConversionError> {
     let (comp_id, dictionary) = (Value::from(comp_id), shared_dictionary.unwrap_or("".into()));
     let head =
         format!("client = \"client.toml\"\ncomp_id = {comp_id}\ndictionary = {dictionary}\n");
-    Ok(Conversion { file: head + &tables.concat(), notes })
+    let certificate = certificate.map(|it| format!("certificate = {it}\n")).unwrap_or_default();
+    Ok(Conversion { file: head + &certificate + &tables.concat(), notes })
 }
 
 fn parse(text: &str) -> Result<Vec<Session>, ConversionError> {
     let (mut defaults, mut sessions) = (BTreeMap::new(), Vec::<Session>::new());
     let mut is_default = None;
     for (line, text) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
-        if text.eq_ignore_ascii_case("[DEFAULT]") {
+        // Only a heading can have a comment, because a password may contain these characters.
+        let heading = text.split(['#', ';']).next().unwrap_or(text).trim_end();
+        if heading.eq_ignore_ascii_case("[DEFAULT]") {
             is_default = Some(true);
-        } else if text.eq_ignore_ascii_case("[SESSION]") {
+        } else if heading.eq_ignore_ascii_case("[SESSION]") {
             is_default = Some(false);
             sessions.push(Session { line, keys: BTreeMap::new() });
         } else if !text.is_empty() && !text.starts_with(['#', ';']) {
@@ -126,6 +168,14 @@ impl Session {
         keys.iter().filter(|key| self.take(key).is_some_and(|it| it == wanted)).count() > 0
     }
 
+    /// QuickFIX/Go takes a unit.
+    fn seconds(&self, key: &'static str, text: &str) -> Result<u32, ConversionError> {
+        text.trim()
+            .trim_end_matches('s')
+            .parse()
+            .map_err(|_| self.wrong(key, text.into(), "seconds"))
+    }
+
     fn wrong(&self, key: &'static str, value: String, expected: &'static str) -> ConversionError {
         ConversionError::Value { line: self.line, key, value, expected }
     }
@@ -165,11 +215,46 @@ impl Session {
             keys.push(("reset_on_logon", true.into()));
         }
         if is_initiator {
-            self.initiator(&mut keys, notes)?;
+            self.initiator(&mut keys)?;
         } else {
             self.acceptor(&mut keys, notes);
         }
+        self.tls(is_initiator.then_some(&identity), &mut keys, notes)?;
         Ok(keys)
+    }
+
+    /// `dialled` is the identity of an initiator's counterparty.
+    fn tls(
+        &mut self,
+        dialled: Option<&str>,
+        keys: &mut Keys,
+        notes: &mut BTreeSet<String>,
+    ) -> Result<(), ConversionError> {
+        let is_asked = match self.take("SocketUseSSL").as_deref() {
+            None | Some("N") => false,
+            Some("Y") => true,
+            Some(other) => return Err(self.wrong("SocketUseSSL", other.into(), "Y or N")),
+        };
+        // QuickFIX/Go uses TLS as soon as it has a key and a certificate.
+        let files = ["SocketCertificateFile", "SocketPrivateKeyFile"].map(|key| self.take(key));
+        let has_own = files.iter().any(Option::is_some);
+        if !is_asked && !has_own {
+            return Ok(());
+        }
+        if has_own || dialled.is_none() {
+            let file = format!("{}-tls.pem", dialled.unwrap_or("gateway"));
+            notes.insert(format!("put your certificate and its private key together into {file}"));
+            keys.push((dialled.map_or("certificate", |_| "own_certificate"), file.into()));
+        }
+        if dialled.is_some() {
+            keys.push(("tls", true.into()));
+            for (theirs, ours) in
+                [("SocketCAFile", "server_authority"), ("SocketServerName", "server_name")]
+            {
+                keys.extend(self.take(theirs).map(|value| (ours, value.into())));
+            }
+        }
+        Ok(())
     }
 
     fn dictionaries(
@@ -203,8 +288,10 @@ impl Session {
         if begin == "FIXT.1.1" {
             keys.push(("transport_dictionary", file(self.take("TransportDataDictionary"), &begin)));
         }
+        if self.any_is(&["UseDataDictionary", "ValidateIncomingMessage"], "N") {
+            keys.push(("validate", false.into()));
+        }
         let checks = [
-            "UseDataDictionary",
             "ValidateUserDefinedFields",
             "ValidateFieldsOutOfOrder",
             "ValidateFieldsHaveValues",
@@ -278,9 +365,6 @@ impl Session {
             let host = host.as_deref().unwrap_or("0.0.0.0");
             notes.insert(format!("start the gateway with --listen {host}:{port}"));
         }
-        if self.any_is(&["SocketUseSSL"], "Y") {
-            notes.insert("the acceptor used TLS; set certificate to a PEM file".into());
-        }
         if let Some(password) = self.take("Password") {
             keys.push(("password", password.into()));
         } else {
@@ -290,11 +374,7 @@ impl Session {
         }
     }
 
-    fn initiator(
-        &mut self,
-        keys: &mut Keys,
-        notes: &mut BTreeSet<String>,
-    ) -> Result<(), ConversionError> {
+    fn initiator(&mut self, keys: &mut Keys) -> Result<(), ConversionError> {
         let suffixes = || core::iter::once(String::new()).chain((1..100).map(|it| it.to_string()));
         let mut addresses = Vec::new();
         for suffix in suffixes() {
@@ -307,16 +387,24 @@ impl Session {
             }
         }
         keys.push(("connect", addresses.into()));
-        for (theirs, ours) in
-            [("HeartBtInt", "heartbeat_s"), ("ReconnectInterval", "reconnect_max_s")]
-        {
-            let Some(text) = self.take(theirs) else { continue };
-            // QuickFIX/J takes a list of growing intervals, and QuickFIX/Go a unit.
-            let seconds = text
-                .rsplit([';', 'x'])
-                .next()
-                .and_then(|it| it.trim_end_matches('s').parse::<u32>().ok());
-            keys.push((ours, seconds.ok_or_else(|| self.wrong(theirs, text, "seconds"))?.into()));
+        if let Some(text) = self.take("HeartBtInt") {
+            keys.push(("heartbeat_s", self.seconds("HeartBtInt", &text)?.into()));
+        }
+        if let Some(text) = self.take("ReconnectInterval") {
+            // QuickFIX/J takes a list of intervals, each of which may follow a count, as in `3x5;60`.
+            let all = text
+                .split(';')
+                .map(|it| self.seconds("ReconnectInterval", it.rsplit('x').next().unwrap_or(it)));
+            let mut all = all.collect::<Result<BTreeSet<_>, _>>()?;
+            keys.extend(all.pop_first().map(|it| ("reconnect_min_s", it.into())));
+            keys.extend(all.pop_last().map(|it| ("reconnect_max_s", it.into())));
+        }
+        let chunk = self.take("ResendRequestChunkSize").or(self.take("MaxMessagesInResendRequest"));
+        if let Some(text) = chunk.filter(|it| it != "0") {
+            let count = text
+                .parse::<u32>()
+                .map_err(|_| self.wrong("ResendRequestChunkSize", text, "a number"))?;
+            keys.push(("resend_request_max", count.into()));
         }
         let mut logon = Table::new();
         for suffix in suffixes() {
@@ -350,12 +438,6 @@ impl Session {
         }
         if self.any_is(&["EnableNextExpectedMsgSeqNum"], "Y") {
             keys.push(("send_next_expected", true.into()));
-        }
-        if self.any_is(&["SocketUseSSL"], "Y") {
-            keys.push(("tls", true.into()));
-            let note =
-                "key stores are left out; set server_authority and own_certificate to PEM files";
-            notes.insert(note.into());
         }
         Ok(())
     }

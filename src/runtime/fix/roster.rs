@@ -1,7 +1,7 @@
 //! The settings that a gateway uses now. A reload replaces them as a whole.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::config::{Counterparty, GatewayConfig};
 use super::dialects::Dialects;
@@ -25,6 +25,14 @@ pub(super) struct Roster {
 pub(super) struct Account {
     pub(super) counters: Counters,
     pub(super) throttle: Mutex<Throttle>,
+    refusal: Mutex<String>,
+}
+
+impl Account {
+    /// Why the last Logon to a dialled counterparty has failed. It is empty if that was accepted.
+    pub(super) fn refusal(&self) -> MutexGuard<'_, String> {
+        self.refusal.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// One counterparty of a roster.

@@ -8,6 +8,7 @@ use super::reach::Reach;
 use super::report::Report;
 use super::roster::Roster;
 use quorate_machine::fix::Input;
+use quorate_machine::fix::additions::LogonHook;
 use quorate_machine::fix::window::Activity;
 
 pub(super) struct Shared {
@@ -21,6 +22,7 @@ pub(super) struct Shared {
     pub(super) detour: Detour,
     pub(super) activity: Activity,
     pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
+    pub(super) complete_logon: LogonHook,
     pub(super) describe_error: fn(&[u8]) -> Option<String>,
 }
 

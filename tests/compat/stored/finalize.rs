@@ -138,7 +138,10 @@ fn cluster_that_an_earlier_release_has_finalized_waits_for_the_operator_again() 
     for (name, level, format) in [("before", 5, 4), ("after", 7, 6)] {
         let text = succeeded(&group.run(0, "upgrade status", &[]));
         assert!(text.contains(&format!("feature level {level} of 7")), "{text}");
-        assert!(text.contains("strict order") == (level == 5) && !text.contains("FIX"), "{text}");
+        assert!(
+            text.contains("strict order") == (level == 5) && !text.contains("FIX schedules"),
+            "{text}"
+        );
         succeeded(&group.run(0, "snapshot", &[]));
         let to = group.path().join(name);
         succeeded(&group.run(0, "backup", &["--to", to.to_str().unwrap()]));

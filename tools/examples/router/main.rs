@@ -1,6 +1,8 @@
 //! An order router with position limits, which trades at a venue over FIX. The manual's page
 //! `docs/how-to/connect-to-a-venue.md` runs it against the exchange example.
 
+mod logon;
+
 use quorate::fix::{self, BusinessReject, Decimal, Message, Notice, Outgoing, tag};
 use quorate::service::{IdentityName, StreamName};
 use quorate::typed::prelude::*;
@@ -186,6 +188,10 @@ impl fix::Application for Router {
             Notice::Interrupted => self.logged_on(cx, party),
             _ => {}
         }
+    }
+
+    fn complete_logon(logon: &mut fix::Logon) -> Result<(), fix::LogonError> {
+        logon::sign(logon)
     }
 
     /// The operator's `fix cancel` and `fix kill` call this.

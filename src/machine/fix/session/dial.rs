@@ -12,7 +12,7 @@ use super::turn::{Turn, too_low};
 use super::{Application, Connection, Gap, Party, PlantedBug, is_planted, publish};
 use crate::fix::input::{Received, Request};
 use crate::fix::record::{DISCONNECTED, Instruction};
-use crate::fix::terms::DialTerms;
+use crate::fix::terms::{DialTerms, LineTerms};
 use crate::fix::value::{self, Buffer, to_buffer};
 use crate::fix::{FieldValue, Message, Outgoing, tag};
 use quorate_base::types::SessionId;
@@ -21,7 +21,7 @@ pub(super) const SUSPENDED: &str = "An operator has suspended the session";
 pub(super) const LOGGED_OUT: &str = "An operator has logged the session out";
 const TAKEN: &[u8] = b"Another connection has the session";
 /// The part of a counterparty's text that a reason repeats.
-const TEXT_BYTES_MAX: usize = 200;
+pub(super) const TEXT_BYTES_MAX: usize = 200;
 
 /// The right to dial, until the counterparty has answered the Logon.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -48,8 +48,9 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Handles a request that precedes the connection of a dialled counterparty. Returns false for
     /// all other requests.
     pub(super) fn serve_dialler(&mut self, request: &Request) -> bool {
-        if let Request::Dial(terms) = request {
-            self.claim(terms);
+        if let Request::Dial(terms) | Request::Claim(terms, _) = request {
+            let line = if let Request::Claim(_, line) = request { Some(*line) } else { None };
+            self.claim(terms, line);
             return true;
         }
         let Some(dial) = self.dial() else { return false };
@@ -74,6 +75,7 @@ impl<A: Application> Turn<'_, '_, A> {
             return false;
         }
         self.service.sessions().initiator.void(self.name, false);
+        self.service.sessions().initiator.give_up_queue(self.name);
         self.announce();
         if !self.service.sessions().initiator.remove(self.name) {
             self.instruct(Instruction::Busy(b"Messages of a dialled session are being given up"));
@@ -82,7 +84,10 @@ impl<A: Application> Turn<'_, '_, A> {
         true
     }
 
-    fn claim(&mut self, terms: &DialTerms) {
+    fn claim(&mut self, terms: &DialTerms, line: Option<LineTerms>) {
+        if line.is_some() {
+            self.report_refusal();
+        }
         self.report_given_up();
         if self.party().generation != self.cx.stream_generation() {
             self.close("A recovery of the cluster has started a new generation");
@@ -95,12 +100,18 @@ impl<A: Application> Turn<'_, '_, A> {
         if self.dial().is_none() {
             self.start_dialling();
         }
+        if let Some(line) = line {
+            self.set_line_terms(line);
+        }
         self.change_dial(|dial| dial.order_age_max_ns = terms.order_age_max_ns);
         self.service.sessions().terms.insert(self.name, terms.terms.clone());
         self.notice_recovery();
         self.service.sessions().initiator.expire_unsent(self.name, self.cx.time);
         if let Some(reason) = self.refusal_to_dial(terms) {
             return self.instruct(Instruction::Close(&reason));
+        }
+        if !self.start_attempt(line.is_some()) {
+            return;
         }
         let session = self.cx.session;
         self.change_dial(|dial| dial.grant = Some(Grant { session, logon: None }));
@@ -132,7 +143,7 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     fn refusal_to_dial(&mut self, terms: &DialTerms) -> Option<Buffer> {
-        if self.service.sessions().is_suspended(self.name) {
+        if self.service.sessions().must_stay_offline(self.name) {
             return Some(to_buffer(SUSPENDED));
         }
         self.refusal_by_schedule(Some(&terms.terms))
@@ -153,6 +164,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let reset_at = terms.policy.resets.into_iter().flatten().find(|&due| due > now);
         self.update(|party| party.reset_at = reset_at);
         self.start_period(Some(terms));
+        self.choose_logon_number();
         let (party, states_next_expected) = (self.party(), dialled.states_next_expected);
         let next_expected = states_next_expected.then_some(party.received + 1);
         self.send(
@@ -170,21 +182,24 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Handles the counterparty's first message.
     fn take_answer(&mut self, received: &Received, logon: SentLogon) {
-        let (answer, party) = (received.message(), self.party());
+        let answer = received.message();
         let number = answer.number(tag::MSG_SEQ_NUM).unwrap_or_default();
         if answer.kind() != "A" {
             return self.take_refusal(answer, number);
         }
+        let party = self.party();
         let wanted =
             answer.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM).filter(|_| logon.states_next_expected);
         if let Some(reason) = objection(received, &party, logon, wanted) {
             // It has started again or lost state. Its numbers will pass ours, and hide its new messages.
             if number <= party.received {
                 self.update(|party| party.delivery.is_lost = true);
+                self.doubt_pending();
             }
             self.send(Outgoing::new("5").field(tag::TEXT, &reason[..]));
             return self.end_grant(&reason[..]);
         }
+        self.note_logon(answer);
         let (session, now) = (self.cx.session, self.cx.time);
         let connection = Connection::dialled(session);
         self.update(|party| {
@@ -215,7 +230,7 @@ impl<A: Application> Turn<'_, '_, A> {
             // This also shows the counterparty the gap of the messages since the Logon.
             self.service.sessions().ask_for_confirmation(self.cx, self.name);
         }
-        if self.service.sessions().is_suspended(self.name) {
+        if self.service.sessions().must_stay_offline(self.name) {
             self.log_out(SUSPENDED);
         }
         self.announce();
@@ -224,9 +239,11 @@ impl<A: Application> Turn<'_, '_, A> {
 
     fn take_refusal(&mut self, answer: Message<'_>, number: u64) {
         let text = answer.get(tag::TEXT).unwrap_or_default();
-        if answer.kind() == "5" {
+        // After a reset, a venue that does not count its refusal may have a fill under this number.
+        if answer.kind() == "5" && self.line().is_none_or(|line| line.retry.opening.is_none()) {
             self.consume(number);
         }
+        let sent = self.party().sent;
         // Only after a loss is the counterparty's number more trustworthy than ours.
         if let Some(next) = expected_in(text)
             && self.dial().is_some_and(|dial| dial.may_be_behind)
@@ -236,13 +253,23 @@ impl<A: Application> Turn<'_, '_, A> {
         let text = (!text.is_empty()).then(|| (": ", &text[..text.len().min(TEXT_BYTES_MAX)]));
         let reason = to_buffer(("The counterparty refused the Logon", text));
         self.end_grant(&reason[..]);
+        if self.party().sent > sent {
+            self.change_line(|line| line.retry.is_hurried = true);
+        }
         self.notify(Notice::LogonRefused { answer });
     }
 
     /// Withdraws the right to dial, if a gateway has it.
     pub(super) fn end_grant(&mut self, reason: impl FieldValue) {
-        let Some(Grant { session, .. }) = self.dial().and_then(|dial| dial.grant) else { return };
-        publish(self.cx, self.name, &Instruction::Close(&to_buffer(reason)).encode(session));
+        let Some(Grant { session, logon }) = self.dial().and_then(|dial| dial.grant) else {
+            return;
+        };
+        let reason = to_buffer(reason);
+        if logon.is_some() && self.has_line() {
+            self.note_refusal(&reason);
+        }
+        self.start_pause();
+        publish(self.cx, self.name, &Instruction::Close(&reason).encode(session));
         self.service.sessions().owners.remove(&session);
         self.change_dial(|dial| dial.grant = None);
     }

@@ -12,12 +12,15 @@ use crate::fix::{Message, Outgoing, tag};
 const EARLY_MESSAGES_MAX: usize = 128;
 const EARLY_MESSAGE_BYTES_MAX: usize = 2048;
 /// A ResendRequest is repeated after this long without progress.
-const GAP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const GAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn receive(&mut self, received: &Received, party: &Party) {
         let (message, expected) = (received.message(), party.received + 1);
         let Some(number) = message.number(tag::MSG_SEQ_NUM) else {
+            if self.has_line() {
+                return self.notify(Notice::InboundRejected { message });
+            }
             return self.abort("MsgSeqNum is missing or invalid");
         };
         if message.kind() == "0" {
@@ -30,7 +33,11 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.reject(message, fault);
                 self.abort(fault.text());
             }
-            ("5", ..) => self.receive_logout(number, message, party),
+            ("5", ..) => {
+                self.take_refused_resend(message);
+                self.take_late_refusal(number, message);
+                self.receive_logout(number, message, party);
+            }
             ("A", ..)
                 if message.flag(tag::RESET_SEQ_NUM_FLAG) && !message.flag(tag::POSS_DUP_FLAG) =>
             {
@@ -39,7 +46,8 @@ impl<A: Application> Turn<'_, '_, A> {
             // It may have been applied under the previous numbers.
             (kind, ..)
                 if party.unconfirmed_reset.is_some_and(predates)
-                    && !is_session_message(kind.as_bytes()) =>
+                    && !is_session_message(kind.as_bytes())
+                    && !self.has_line() =>
             {
                 self.abort(
                     "A resent message is older than the last reset. Log on with ResetSeqNumFlag=Y",
@@ -48,6 +56,10 @@ impl<A: Application> Turn<'_, '_, A> {
             ("4", None, _) if !message.flag(tag::GAP_FILL_FLAG) => self.skip(message),
             (.., Ordering::Equal) => self.handle(number, received),
             (.., Ordering::Less) if !message.flag(tag::POSS_DUP_FLAG) => {
+                if self.has_line() {
+                    self.note_skip(false);
+                    self.doubt_pending();
+                }
                 self.abort(too_low(expected, number));
             }
             (.., Ordering::Less) if is_planted::<A>(PlantedBug::DeliverDuplicates) => {
@@ -65,7 +77,10 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.hold(number, None);
             }
             _ if is_planted::<A>(PlantedBug::IgnoreGaps) => self.handle(number, received),
-            _ => self.hold(number, Some(received)),
+            _ => {
+                self.take_refused_resend(message);
+                self.hold(number, Some(received));
+            }
         }
         self.release();
         self.finish_logout();
@@ -77,6 +92,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let Party { received, gap, .. } = self.party();
         if message.number(tag::MSG_SEQ_NUM) == Some(received + 1) {
             self.consume(received + 1);
+            self.service.sessions().initiator.take_cancel_answer(self.name, message);
             let text = "The service could not apply the message, so it had no effect";
             self.reject_business(message, BusinessReject::new(0, text));
             self.notify(Notice::InboundRejected { message });
@@ -92,9 +108,12 @@ impl<A: Application> Turn<'_, '_, A> {
         let message = received.message();
         self.consume(number);
         let is_dialled = self.is_dialled();
-        // Even an invalid reject shows that an order has failed.
-        if is_dialled && matches!(message.kind(), "3" | "j") {
-            return self.take_reject(message);
+        if is_dialled {
+            self.service.sessions().initiator.take_cancel_answer(self.name, message);
+            // Even an invalid reject shows that an order has failed.
+            if matches!(message.kind(), "3" | "j") {
+                return self.take_reject(message);
+            }
         }
         if let Some(fault) = received.fault {
             return self.reject(message, fault);
@@ -142,6 +161,14 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Applies a SequenceReset, which may not go back.
     fn skip(&mut self, message: Message<'_>) {
         match message.number(tag::NEW_SEQ_NO) {
+            Some(next) if next > self.party().received && self.has_line() => {
+                let is_gap_fill = message.flag(tag::GAP_FILL_FLAG);
+                // A gap fill also stands for the message whose number it has.
+                if is_gap_fill {
+                    self.note_skip(true);
+                }
+                self.pass_over(next, is_gap_fill);
+            }
             Some(next) if next > self.party().received => self.update(|party| {
                 party.received = next - 1;
                 party.gap.take_if(|gap| gap.last < next);
@@ -180,16 +207,27 @@ impl<A: Application> Turn<'_, '_, A> {
         let kind = received.map(|received| received.message().kind());
         self.note_gap(number, kind.is_some_and(|kind| !is_session_message(kind.as_bytes())));
         let keys = self.early_keys();
+        let has_line = self.has_line();
+        self.change_line(|line| line.inflow.highest = line.inflow.highest.max(number));
         let early = &mut self.service.sessions().early;
-        if early.range(keys).count() < EARLY_MESSAGES_MAX
+        if (has_line || early.range(keys.clone()).count() < EARLY_MESSAGES_MAX)
             && received.is_none_or(|received| received.fields.0.len() <= EARLY_MESSAGE_BYTES_MAX)
         {
             early.insert((self.name, number), received.cloned());
+        }
+        // A line keeps the lowest numbers, because the first of them bounds what it may give up.
+        let excess = early.range(keys).nth(EARLY_MESSAGES_MAX).map(|(&key, _)| key);
+        if let Some(key) = excess {
+            early.remove(&key);
         }
         self.request_through(number - 1);
     }
 
     fn request_through(&mut self, last: u64) {
+        // A line requests its gaps at the end of the command.
+        if self.has_line() {
+            return;
+        }
         let (party, now) = (self.party(), self.cx.time);
         if party.gap.is_none_or(|gap| gap.progress_at + GAP_TIMEOUT <= now) {
             self.update(|party| party.gap = Some(Gap { last, progress_at: now }));
@@ -201,16 +239,20 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     /// Handles the waiting messages that are now in sequence.
-    fn release(&mut self) {
+    pub(super) fn release(&mut self) {
         while let Some(number) = self.first_early() {
             let expected = self.party().received + 1;
             if number > expected {
                 return self.request_through(number - 1);
             }
-            match self.service.sessions().early.remove(&(self.name, number)).flatten() {
-                Some(received) if number == expected => self.handle(number, &received),
-                _ => self.consume(number),
-            }
+            self.handle_early(number);
+        }
+    }
+
+    pub(super) fn handle_early(&mut self, number: u64) {
+        match self.service.sessions().early.remove(&(self.name, number)).flatten() {
+            Some(received) if number == self.party().received + 1 => self.handle(number, &received),
+            _ => self.consume(number),
         }
     }
 }

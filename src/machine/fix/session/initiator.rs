@@ -8,6 +8,9 @@ use core::ops::RangeInclusive;
 use serde::{Deserialize, Serialize};
 
 use super::dial::Grant;
+use super::kill::OpenCancel;
+use super::line::Line;
+use super::queue::{Place, Queued};
 use super::unconfirmed::Bytes;
 use crate::fix::Message;
 use crate::fix::outlet::can_expire;
@@ -62,8 +65,8 @@ pub enum Notice<'a> {
         /// If this is false, no gateway has ever transmitted it. Otherwise, ask the counterparty.
         may_have_arrived: bool,
     },
-    /// The sequence numbers were reset, or the cluster has lost entries. Messages of the counterparty
-    /// that had not arrived by then may never arrive, so reconcile your orders.
+    /// The sequence numbers were reset, the counterparty has skipped messages, or the cluster has lost
+    /// entries. Messages that had not arrived by then may never arrive, so reconcile your orders.
     Interrupted,
 }
 
@@ -74,6 +77,17 @@ crate::state! {
         pending: OrderedMap<(IdentityName, u64), Kept>,
         /// The messages that wait for their notice, in the order in which they were given up.
         undelivered: OrderedMap<(IdentityName, u64), Kept>,
+        /// This and the remaining collections are empty below feature level 7.
+        pub(super) lines: Map<IdentityName, Line>,
+        pub(super) queue: OrderedMap<Place, Queued>,
+        /// The arrival numbers of the queued orders and status requests.
+        pub(super) labels: OrderedMap<(IdentityName, String), u64>,
+        /// An operator's open cancels, by the id of what they cancel.
+        pub(super) cancels: OrderedMap<(IdentityName, String), OpenCancel>,
+        /// Those ids, by the `ClOrdID` of the request.
+        pub(super) cancel_subjects: OrderedMap<(IdentityName, String), String>,
+        /// Why the last Logon has failed.
+        pub(super) refusals: Map<IdentityName, String>,
     }
 }
 
@@ -147,7 +161,13 @@ impl Initiator {
 
     /// Does nothing and returns false while the counterparty has copies.
     pub(super) fn remove(&mut self, name: IdentityName) -> bool {
-        self.backlog(name) == Some(0) && self.dials.remove(&name).is_some()
+        if self.backlog(name) != Some(0) {
+            return false;
+        }
+        self.forget_cancels(name);
+        self.lines.remove(&name);
+        self.refusals.remove(&name);
+        self.dials.remove(&name).is_some()
     }
 
     pub(super) fn update(&mut self, name: IdentityName, change: impl FnOnce(&mut Dial)) {
@@ -159,16 +179,33 @@ impl Initiator {
         self.dial(name).map(|dial| dial.count)
     }
 
-    /// Returns false if there is no room.
-    pub(super) fn add_copy(&mut self, name: IdentityName, number: u64, copy: Kept) -> bool {
+    /// Counts a copy against the limits. Returns false if there is no room.
+    pub(super) fn reserve(&mut self, name: IdentityName, copy: &Kept) -> bool {
         let fits = self.dials.update(&name, |dial| {
-            (dial.count, dial.unasked) = (dial.count + 1, dial.unasked + 1);
+            dial.count += 1;
             dial.bytes += copy.fields.0.len() as u64;
             let times = 1 + u64::from(dial.has_headroom);
             dial.count <= times * COPIES_MAX && dial.bytes <= times * COPY_BYTES_MAX
         });
-        self.pending.insert((name, number), copy);
         fits == Some(true)
+    }
+
+    pub(super) fn add_pending(&mut self, name: IdentityName, number: u64, copy: Kept) {
+        self.update(name, |dial| dial.unasked += 1);
+        self.pending.insert((name, number), copy);
+    }
+
+    /// Removes the messages from number `first` on. Their room stays reserved.
+    pub(super) fn take_pending(&mut self, name: IdentityName, first: u64) -> Vec<Kept> {
+        let numbers: Vec<_> = self.pending(name, first..=u64::MAX).map(|it| it.0).collect();
+        numbers.into_iter().filter_map(|number| self.pending.remove(&(name, number))).collect()
+    }
+
+    pub(super) fn add_undelivered(&mut self, name: IdentityName, copy: Kept) {
+        self.update(name, |dial| dial.given_up += 1);
+        if let Some(dial) = self.dial(name) {
+            self.undelivered.insert((name, dial.given_up), copy);
+        }
     }
 
     pub(super) fn pending(
@@ -194,12 +231,8 @@ impl Initiator {
     ) {
         let selected = self.pending(name, numbers).filter(|(_, copy)| selects(copy));
         for number in selected.map(|(number, _)| number).collect::<Vec<_>>() {
-            let place = self.dials.update(&name, |dial| {
-                dial.given_up += 1;
-                dial.given_up
-            });
-            if let Some((place, copy)) = place.zip(self.pending.remove(&(name, number))) {
-                self.undelivered.insert((name, place), copy);
+            if let Some(copy) = self.pending.remove(&(name, number)) {
+                self.add_undelivered(name, copy);
             }
         }
     }
@@ -229,7 +262,9 @@ impl Initiator {
         if !self.has(name) {
             return;
         }
+        self.lines.update(&name, |line| line.inflow.void());
         if has_lost_entries {
+            self.give_up_queue(name);
             for number in self.pending(name, 0..=u64::MAX).map(|it| it.0).collect::<Vec<_>>() {
                 self.set_offered(name, number, Some(0));
             }
@@ -260,7 +295,7 @@ impl Initiator {
         self.undelivered.range((name, 0)..=(name, u64::MAX)).next().map(|(&key, _)| key)
     }
 
-    fn release(&mut self, name: IdentityName, copy: Option<&Kept>) {
+    pub(super) fn release(&mut self, name: IdentityName, copy: Option<&Kept>) {
         if let Some(bytes) = copy.map(|copy| copy.fields.0.len() as u64) {
             self.update(name, |dial| {
                 (dial.count, dial.bytes) = (dial.count - 1, dial.bytes - bytes);

@@ -9,9 +9,12 @@ mod copies;
 mod delivery;
 mod dial;
 mod exposure;
+mod gaps;
 mod hours;
 mod inbound;
 mod initiator;
+mod kill;
+mod line;
 mod logon;
 mod logout;
 mod operate;
@@ -19,8 +22,11 @@ mod orders;
 mod outage;
 mod probe;
 mod purge;
+mod queue;
 mod recovery;
 mod renumber;
+mod retry;
+mod seldom;
 #[cfg(test)]
 mod tests;
 mod turn;
@@ -37,6 +43,7 @@ use self::logout::Phase;
 use self::operate::Control;
 use self::probe::Probe;
 use self::recovery::Recovery;
+use self::seldom::Seldom;
 use self::turn::Turn;
 use self::unconfirmed::Unconfirmed;
 use super::input::{Input, Received, Request, is_session_message};
@@ -44,7 +51,7 @@ use super::record::{Instruction, Stored};
 use super::terms::Terms;
 use super::throttle::FLOOD;
 use super::value::Buffer;
-use super::{FieldValue, Message, Outgoing, Version, tag};
+use super::{FieldValue, Logon, LogonError, Message, Outgoing, Version, tag};
 use crate::service::{Context, IdentityName, StreamName};
 use crate::typed::{Cell, Cx, Machine, Map, OrderedMap};
 use quorate_base::types::{SessionId, Timestamp};
@@ -89,6 +96,20 @@ pub trait Application: Machine {
     fn cancel_orders(&mut self, _cx: &mut Cx<'_, Self>, party: IdentityName) {
         self.sessions().cannot_cancel(party);
     }
+
+    /// Adds computed fields, such as a signature, to each Logon for a counterparty that is dialled.
+    ///
+    /// It runs in the gateway, so it may use clocks and random numbers, and its fields never enter the
+    /// log. The gateway's other connections wait meanwhile.
+    ///
+    /// # Errors
+    /// The Logon is not sent. The gateway reports the error, and tries again later.
+    fn complete_logon(logon: &mut Logon) -> Result<(), LogonError> {
+        match logon.secret() {
+            Some(_) => Err("logon_secret is set, but the program has no `complete_logon`".into()),
+            None => Ok(()),
+        }
+    }
 }
 
 /// A rule that a test disables, to show that its checks notice. It needs the feature `sim`.
@@ -107,6 +128,7 @@ pub enum PlantedBug {
     RepeatReports,
     KeepVoidNumbers,
     GrantTwice,
+    HideSkips,
 }
 
 fn is_planted<A: Application>(bug: PlantedBug) -> bool {
@@ -149,7 +171,7 @@ crate::state! {
         backlogs: Map<IdentityName, Backlog>,
         /// About when a gateway's last command was applied. It is 0 below feature level 6.
         heard_at_ns: Cell<u64>,
-        initiator: Initiator,
+        initiator: Seldom<Initiator>,
     }
 }
 
@@ -323,7 +345,7 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
     outage::hear(service, cx);
     let mut turn = Turn { service, cx, name };
     if turn.serve_dialler(&input.request) {
-        return turn.announce();
+        return turn.attend();
     }
     let mut party = turn.party();
     let is_current = party.connection.is_some_and(|current| current.session == turn.cx.session);
@@ -366,7 +388,7 @@ pub fn apply<A: Application>(service: &mut A, cx: &mut Cx<'_, A>, input: &Input)
     {
         turn.update(|party| party.delivery.trust_answers());
     }
-    turn.announce();
+    turn.attend();
 }
 
 /// Handles a request of the current connection.
@@ -383,6 +405,7 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
             if turn.phase().is_some_and(Phase::has_sent_logout) => {}
         Request::Heartbeat => turn.send(&Outgoing::new("0")),
         Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),
+        Request::CheckSchedule if turn.has_line() => turn.change_line(|line| line.wake_at = None),
         Request::CheckSchedule => turn.finish_logout_without_evidence(),
         Request::Logout(text) => turn.log_out(text),
         Request::Disconnect => turn.disconnect("The connection has ended"),
@@ -397,7 +420,7 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
             turn.abort(FLOOD);
         }
         Request::Purged(purge) => turn.restore(purge),
-        Request::Dial(_) | Request::Connected(_) => {}
+        Request::Dial(_) | Request::Claim(..) | Request::Connected(_) => {}
         Request::Withheld { record, number } => turn.take_withheld(*record, *number),
     }
 }

@@ -13,7 +13,7 @@ use crate::fix::input::{Input, Request};
 use crate::fix::tag;
 use crate::fix::throttle::Class;
 use crate::fix::value::{Buffer, to_buffer};
-use crate::service::fix_acceptor::{Action, Ending, FixAcceptor, Operation, Row, Who};
+use crate::service::fix_acceptor::{Action, Ending, FixAcceptor, OpenCancels, Operation, Row, Who};
 use crate::service::{Context, IdentityName};
 use crate::typed::{Cx, Message};
 use quorate_base::types::Timestamp;
@@ -26,7 +26,7 @@ const LOGGED_OUT: &str = "The venue has logged the session out";
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Control {
     /// The number of operations so far.
-    revision: u64,
+    pub(super) revision: u64,
     /// The ticket and the ending of the last one.
     id: u64,
     ending: Ending,
@@ -65,6 +65,7 @@ impl<A: Application> FixAcceptor for A {
             let mut turn = Turn { service, cx, name };
             turn.record(operation);
             turn.change_control(|control| control.ending = Ending::Failed(rejection.0));
+            turn.service.sessions().expire_queued(name, turn.cx.time);
             if turn.is_suspended() && turn.party().connection.is_some() {
                 turn.send_logout(Some(SUSPENDED));
                 turn.detach(SUSPENDED);
@@ -95,6 +96,10 @@ impl<A: Application> FixAcceptor for A {
         self.sessions().parties.unordered().for_each(|(&name, _)| add(name));
     }
 
+    fn open_cancels(&mut self, party: IdentityName) -> Option<OpenCancels> {
+        self.sessions().initiator.open_cancels(party)
+    }
+
     fn session_of(&mut self, party: IdentityName) -> Option<Row> {
         let sessions = &*self.sessions();
         Some(sessions.row(party, sessions.parties.get(&party)?))
@@ -107,6 +112,9 @@ impl Sessions {
         // The earlier rules know only whether there is a backlog.
         let estimate = party.delivery.is_in_doubt().into();
         let backlog = self.initiator.backlog(name).or_else(|| self.unconfirmed.backlog(name));
+        // A program that knows nothing of open cancels must not report success either.
+        let is_unfinished =
+            control.ending == Ending::Done && self.initiator.is_unfinished(name, control.revision);
         Row {
             party: name,
             is_logged_on: party.connection.is_some(),
@@ -116,7 +124,7 @@ impl Sessions {
             backlog: backlog.unwrap_or(estimate),
             suspension: control.suspension.map(|(since, by)| (since, Who::of_words(by))),
             revision: control.revision,
-            last: (control.id, control.ending),
+            last: (control.id, if is_unfinished { Ending::NotLoggedOn } else { control.ending }),
         }
     }
 
@@ -200,13 +208,18 @@ impl<A: Application> Turn<'_, '_, A> {
         let ending = match operation.action {
             Action::LogOut if self.party().connection.is_none() => Ending::NotLoggedOn,
             Action::LogOut | Action::Suspend | Action::Resume => Ending::Done,
+            Action::Cancel | Action::Kill if self.has_line() => self.cancel_on_line(),
             Action::Cancel | Action::Kill => self.cancel(),
             Action::SetNumbers { inbound, outbound } => {
                 self.set_numbers(operation.ticket.next_inbound, inbound, outbound)
             }
         };
+        if self.has_line() {
+            self.operate_line(operation.action);
+        }
         if self.party().connection.is_some() {
             match operation.action {
+                Action::Suspend | Action::Kill if self.has_line() => {}
                 Action::LogOut if is_dialled => self.log_out(dial::LOGGED_OUT),
                 Action::Suspend | Action::Kill if is_dialled => self.log_out(dial::SUSPENDED),
                 Action::LogOut => self.log_out(LOGGED_OUT),
@@ -217,14 +230,14 @@ impl<A: Application> Turn<'_, '_, A> {
         ending
     }
 
-    fn cancel(&mut self) -> Ending {
+    pub(super) fn cancel(&mut self) -> Ending {
         self.change_control(|control| control.is_cancelling = true);
         self.service.cancel_orders(self.cx, self.name);
         let is_implemented = self.service.sessions().control(self.name).is_cancelling;
         self.change_control(|control| control.is_cancelling = false);
         if !is_implemented {
             Ending::CannotCancel
-        } else if self.is_dialled() && self.party().connection.is_none() {
+        } else if self.is_dialled() && !self.has_line() && self.party().connection.is_none() {
             Ending::NotLoggedOn
         } else {
             Ending::Done

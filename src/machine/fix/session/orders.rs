@@ -6,6 +6,7 @@
 
 use super::initiator::{Dial, Kept, Notice};
 use super::logout::Phase;
+use super::queue::label;
 use super::turn::Turn;
 use super::unconfirmed::Bytes;
 use super::{Application, PlantedBug, Sessions, is_planted, publish, store};
@@ -22,13 +23,13 @@ use crate::typed::{Cx, Machine};
 /// A `TestReqID` that asks for confirmation continues with the stream's base, a hyphen and its number.
 const REQUEST_PREFIX: &str = "ORDERS-";
 /// A TestRequest follows this many messages at the latest.
-const UNASKED_MAX: u64 = 2048;
+pub(super) const UNASKED_MAX: u64 = 2048;
 /// What one resend may take of a command's output. Older messages are given up.
 const RESEND_BYTES_MAX: usize = 1 << 20;
 /// What a resent message and the gap fill before it take of that besides the copy, at most.
 const RESEND_OVERHEAD_BYTES: usize = 192;
 /// The notices of undelivered messages in one transaction.
-const NOTICES_MAX: u64 = if cfg!(test) { 4 } else { 256 };
+pub(super) const NOTICES_MAX: u64 = if cfg!(test) { 4 } else { 256 };
 const LOST: &[u8] = b"Orders or reports may have been lost. Reconcile your orders";
 
 impl Sessions {
@@ -57,6 +58,25 @@ impl Sessions {
         let copy =
             |time, offered_at| Kept { time, offered_at, fields: Bytes(message.as_bytes().into()) };
         let is_application = !is_session_message(kind) && kind != b"j";
+        if self.initiator.line(to).is_some() {
+            if is_application {
+                return self.submit(cx, to, message, !keeps_copy);
+            }
+            // Such a message concerns one connection, and must not use a number without one.
+            if !self.is_logged_on(to) && !matches!(kind, b"A" | b"5") {
+                return;
+            }
+            // Otherwise a venue's own messages could use up the rate.
+            if matches!(kind, b"3" | b"j") && self.initiator.is_congested(to, cx.time) {
+                return;
+            }
+            // An answer that repeats a very long value would roll back the venue's message for ever.
+            if message.as_bytes().len() > BODY_BYTES_MAX {
+                return;
+            }
+            self.initiator.use_rate(to, 1, cx.time);
+        }
+        // Only below feature level 7 does an application message come this far.
         if is_application && can_expire(kind) && self.refuses_orders(to) {
             if keeps_copy {
                 // No message has the number 0.
@@ -97,9 +117,10 @@ impl Sessions {
         number: u64,
         copy: Kept,
     ) {
-        if !self.initiator.add_copy(to, number, copy) {
+        if !self.initiator.reserve(to, &copy) {
             cx.record(Err::<(), _>(Rejection::OUTPUT_FULL));
         }
+        self.initiator.add_pending(to, number, copy);
     }
 
     /// Sends a TestRequest, whose echo confirms all earlier messages.
@@ -172,6 +193,7 @@ impl<A: Application> Turn<'_, '_, A> {
         if first < dial.echoed {
             self.update(|party| party.delivery.is_lost = true);
             self.change_dial(|dial| dial.echoed = first);
+            self.doubt_pending();
         }
         let (name, (logouts, last_logout)) = (self.name, dial.logouts);
         let record = self.cx.last_published(StreamName::private(name)) + 1;
@@ -188,6 +210,13 @@ impl<A: Application> Turn<'_, '_, A> {
             .update(name, |dial| (dial.logouts, dial.request) = (uncounted, Some((record, first))));
         self.replay(first, last, dial.order_age_max_ns);
         self.service.sessions().ask_dialled(self.cx, name, false);
+    }
+
+    /// A venue that has lost its numbers would take a resent order for a new one.
+    pub(super) fn doubt_pending(&mut self) {
+        if self.has_line() {
+            self.service.sessions().initiator.give_up(self.name, 0..=u64::MAX, |_| true);
+        }
     }
 
     /// The gateway has found order `number` stale, and has transmitted nothing from its `record` on.
@@ -208,6 +237,12 @@ impl<A: Application> Turn<'_, '_, A> {
         // Under a steady flow, an order is always about to expire. Without this margin, the gateway
         // would withhold the next one for ever.
         let age_max_ns = dial.order_age_max_ns / 2;
+        let are_all_new = self.line().is_some_and(|line| line.outflow.resent_through < record);
+        if are_all_new && (1..=party.sent).contains(&number) {
+            self.take_back_numbers(number, age_max_ns);
+            // Our own ResendRequest may be among the withheld messages.
+            return self.update(|party| party.gap = None);
+        }
         // The counterparty expects one of two numbers, and ignores a gap fill that starts earlier.
         if let Some((_, first)) = dial.request.filter(|&(start, _)| start > record) {
             self.replay(first, number.saturating_sub(1).min(party.sent), age_max_ns);
@@ -237,6 +272,7 @@ impl<A: Application> Turn<'_, '_, A> {
         if let Some(newest) = beyond.map(|(number, _)| number) {
             initiator.give_up(name, first..=newest, |_| true);
         }
+        let start = self.cx.last_published(StreamName::private(name));
         let mut next = first;
         loop {
             let found = initiator.pending(name, next..=last).next();
@@ -246,7 +282,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 fill.field(tag::NEW_SEQ_NO, end);
                 store(self.cx, name, fill.field(tag::GAP_FILL_FLAG, "Y"), next);
             }
-            let Some((number, copy)) = found else { return };
+            let Some((number, copy)) = found else { break };
             let (kind, fields) = split_once(&copy.fields.0, SOH).unwrap_or_default();
             let message = Outgoing { bytes: to_buffer(((kind, "\x01"), (RESTORED, fields))) };
             publish(self.cx, name, &to_buffer(Stored::encode(&message, number, copy.time)));
@@ -255,6 +291,9 @@ impl<A: Application> Turn<'_, '_, A> {
             initiator.set_offered(name, number, offered_at);
             next = number + 1;
         }
+        let end = self.cx.last_published(StreamName::private(name));
+        initiator.use_rate(name, end - start, now);
+        self.change_line(|line| line.outflow.resent_through = end);
     }
 
     /// Has the gateway report what the service has learned of. A gateway reads nothing after `Close`,
@@ -282,6 +321,7 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         if is_lost || dial.is_interrupted {
             self.change_dial(|dial| dial.is_interrupted = false);
+            self.repeat_kill();
             self.notify(Notice::Interrupted);
         }
         // The entries that a recovery has lost may have transmitted any message.
@@ -294,7 +334,18 @@ impl<A: Application> Turn<'_, '_, A> {
             if !is_planted::<A>(PlantedBug::HideLoss) {
                 let (fields, may_have_arrived) =
                     (fields_of(&copy), copy.offered_at.is_some() || is_recovered);
-                self.notify(Notice::Undelivered { message: fields.message(), may_have_arrived });
+                let message = fields.message();
+                self.notify(Notice::Undelivered { message, may_have_arrived });
+                // A cancel may have named this replacement, which the venue does not know.
+                if message.kind() == "G" {
+                    self.repeat_kill();
+                }
+                if !may_have_arrived
+                    && message.kind() == "D"
+                    && let Some(id) = message.get(tag::CL_ORD_ID)
+                {
+                    self.service.sessions().initiator.close_cancel(self.name, &label(id));
+                }
             }
         }
         if count > 0 {

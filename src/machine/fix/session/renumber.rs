@@ -45,6 +45,8 @@ impl<A: Application> Turn<'_, '_, A> {
             self.service.sessions().backlogs.remove(&self.name);
             self.change_control(Control::allow_replay);
         }
+        // The next Logon must use the numbers as they are set.
+        self.change_line(|line| line.retry.opening = None);
         if inbound > 0 {
             self.update(|party| {
                 // A gap that was filled must not look open under a lower number.

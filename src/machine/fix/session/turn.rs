@@ -125,6 +125,7 @@ impl<A: Application> Turn<'_, '_, A> {
         });
         self.service.sessions().unconfirmed.update(self.name, Ledger::end_connection);
         self.forget_gap();
+        self.start_pause();
         self.notify(Notice::LoggedOut { reason: &String::from_utf8_lossy(&reason) });
         connection.cancels_orders
     }

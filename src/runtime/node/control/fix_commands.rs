@@ -79,8 +79,12 @@ impl ControlThread {
 
     fn fix_page(&self, rows: &[Row], more: usize, now: Nanos) -> Answer {
         let handler = self.fix_handler()?;
+        let session = |row: &Row| FixSession {
+            open_cancels: handler.cancels.iter().find(|it| it.party == row.party).map(Into::into),
+            ..FixSession::from(&row.at(wall_time()))
+        };
         Ok(Response::FixSessions(FixPage {
-            sessions: rows.iter().map(|row| FixSession::from(&row.at(wall_time()))).collect(),
+            sessions: rows.iter().map(session).collect(),
             more: more as u64,
             omitted: handler.omitted,
             entry: handler.entry.0,

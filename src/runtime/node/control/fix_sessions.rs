@@ -4,7 +4,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 use quorate_base::types::Sequence;
 use quorate_machine::service::Service;
-use quorate_machine::service::fix_acceptor::{Operation, Row, Table};
+use quorate_machine::service::fix_acceptor::{OpenCancels, Operation, Row, Table};
 use quorate_machine::session::State;
 use quorate_replica::cluster::fix_sessions::FixLink;
 
@@ -16,6 +16,7 @@ const OPERATIONS_MAX: usize = 64;
 pub(crate) struct FixHandler {
     /// In the order of their names.
     pub(super) rows: Vec<Row>,
+    pub(super) cancels: Vec<OpenCancels>,
     pub(super) omitted: u64,
     pub(super) entry: Sequence,
     pub(super) accepts_fix: bool,
@@ -31,6 +32,7 @@ impl FixHandler {
         let (operations, spare, copies) = (bounded(OPERATIONS_MAX), bounded(1), bounded(1));
         let mut handler = Self {
             rows: Vec::new(),
+            cancels: Vec::new(),
             omitted: 0,
             entry: Sequence(0),
             accepts_fix: false,
@@ -54,6 +56,7 @@ impl FixHandler {
     fn adopt(&mut self, mut table: Table) {
         table.rows.sort_unstable_by_key(|row| row.party);
         self.rows.clone_from(&table.rows);
+        self.cancels.clone_from(&table.cancels);
         (self.omitted, self.entry) = (table.omitted, table.entry);
         self.accepts_fix = table.accepts_fix;
         // The channel has room for the only table.

@@ -4,20 +4,22 @@
 use core::ops::Range;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
 use super::lossy::Lossy;
 use super::peer::Text;
-use super::venue::Venue;
-use crate::fix::input::{Input, Policy, Received, Request};
-use crate::fix::message::Fields;
-use crate::fix::outlet::{Additions, Outlet, Passage};
+use super::venue::{Habits, Venue};
+use crate::fix::additions::Additions;
+use crate::fix::dialect::{Dialect, Validation};
+use crate::fix::input::{Input, Policy, Request};
+use crate::fix::outlet::{Outlet, Passage};
 use crate::fix::record::{Instruction, Route, Stored};
-use crate::fix::terms::{DialTerms, Terms};
+use crate::fix::terms::{DialTerms, LineTerms, Terms};
 use crate::fix::{
-    self, Application, BusinessReject, Frame, Message, Notice, Outgoing, PlantedBug, Sessions,
-    Version, tag,
+    self, Application, BusinessReject, Dictionary, Frame, Message, Notice, Outgoing, PlantedBug,
+    Sessions, Version, tag,
 };
 use crate::service::fix_acceptor::{Action, Operation, Ticket, Who};
 use crate::service::{CloseReason, IdentityName};
@@ -25,11 +27,24 @@ use crate::testing::Rng;
 use crate::typed::{Cell, Cx, Machine, OrderedMap};
 use quorate_base::types::{Nanos, SessionId, Timestamp};
 
-const SEEDS: u64 = 120;
+/// The seeds for the rules of feature level 6, and for those of level 7, whose venues have habits.
+const LEVEL_6: Range<u64> = 0..120;
+const LEVEL_7: Range<u64> = 120..240;
 const STEPS: u32 = 400;
+const RECORDS_MAX: usize = 3000;
 const AGE_MAX_NS: u64 = 2 * Nanos::SECOND;
 const PASSWORD: &str = "hunter2";
 const ROUTE: Route<'_> = Route { version: Version::Fix44, sender: "FIRM", target: "VENUE" };
+
+static DIALECT: LazyLock<Dialect> = LazyLock::new(|| {
+    let xml = include_str!("../../../../../tools/examples/router/fix.xml");
+    Dialect {
+        version: Version::Fix44,
+        dictionary: Dictionary::parse(xml).unwrap().into(),
+        validation: Validation::Off,
+        is_dialled: true,
+    }
+});
 
 fn venue() -> IdentityName {
     "venue".parse().unwrap()
@@ -58,10 +73,11 @@ trait Books: Application<Command = Command> + Clone + Default + 'static {
     fn known(&self, id: u64) -> Option<Known>;
     /// The Logons, the Logouts and the interruptions of which it has learned.
     fn counts(&self) -> [u64; 3];
+    fn session_layer(&self) -> &Sessions;
 }
 
 macro_rules! simulate {
-    ($bug:expr) => {{
+    ($seeds:expr, $bug:expr) => {{
         crate::state! {
             struct Firm {
                 sessions: Sessions,
@@ -77,6 +93,10 @@ macro_rules! simulate {
         }
 
         impl Books for Firm {
+            fn session_layer(&self) -> &Sessions {
+                &self.sessions
+            }
+
             fn known(&self, id: u64) -> Option<Known> {
                 self.orders.get(&id).copied()
             }
@@ -146,6 +166,10 @@ macro_rules! simulate {
                             known.notices += 1;
                         });
                     }
+                    Notice::InboundRejected { message } if message.kind() == "8" => {
+                        self.change(message, |known| known.is_rejected = true);
+                    }
+                    Notice::Rejected { reject, .. } if reject.kind() == "3" => {}
                     Notice::Rejected { reject, original } => {
                         let id = reject.number(tag::BUSINESS_REJECT_REF_ID);
                         assert!(original.is_none_or(|it| it.number(tag::CL_ORD_ID) == id));
@@ -161,7 +185,7 @@ macro_rules! simulate {
         }
 
         let mut totals = Totals::default();
-        let mut results = (0..SEEDS).map(|seed| {
+        let mut results = $seeds.map(|seed| {
             World::<Firm>::new(seed, &mut totals).run().map_err(|why| format!("seed {seed}: {why}"))
         });
         results.find(Result::is_err).unwrap_or(Ok(())).map(|()| totals)
@@ -181,6 +205,10 @@ struct Totals {
     late_cancels: u64,
     /// The venue has an order that a take-over has lost.
     orphans: u64,
+    /// The service has sent an order while an inbound gap was open.
+    behind_gap: u64,
+    /// Only a notice stands for the answer to an order.
+    announced: u64,
 }
 
 /// One attempt of a gateway, from its request for the right to dial.
@@ -201,6 +229,11 @@ struct Gateway {
     is_expired: bool,
     /// It logs out right after the venue's Logon, while the venue may still have a gap.
     is_leaving: bool,
+    /// What the cluster has told it to send at a later time.
+    alarm: Option<(Timestamp, Request)>,
+    written_at: Vec<Timestamp>,
+    /// The highest inbound number that it has passed to the cluster.
+    highest: u64,
 }
 
 struct World<'a, F> {
@@ -212,6 +245,8 @@ struct World<'a, F> {
     /// The gateway whose socket has the venue's session.
     socket: Option<usize>,
     terms: DialTerms,
+    /// The request for the right to dial.
+    claim: Request,
     /// The type and the time of each message of the firm. The index is its `ClOrdID`.
     sent: Vec<(&'static str, Timestamp)>,
     written: BTreeSet<u64>,
@@ -225,8 +260,18 @@ struct World<'a, F> {
 
 impl<'a, F: Books> World<'a, F> {
     fn new(seed: u64, totals: &'a mut Totals) -> Self {
-        let (mut rng, mut cluster) = (Rng::new(seed), Lossy::new());
-        let policy = Policy { reset_on_logon: rng.one_in(6), ..Policy::default() };
+        let (mut rng, mut cluster) = (Rng::new(seed), Lossy::<F>::new());
+        let has_line = LEVEL_7.contains(&seed);
+        let habits = if has_line { Habits::draw(&mut rng) } else { Habits::default() };
+        let line = LineTerms {
+            rate: habits.rate,
+            burst: 2,
+            resend_request_max: 4,
+            reconnect_max_s: Some(1),
+            ..LineTerms::default()
+        };
+        let mut policy = Policy { reset_on_logon: rng.one_in(6), ..Policy::default() };
+        policy.resets[0] = habits.resets_early.then(|| cluster.now() + Duration::from_secs(20));
         let terms = DialTerms {
             terms: Terms { policy, ..Terms::default() },
             heartbeat_s: 30,
@@ -237,8 +282,13 @@ impl<'a, F: Books> World<'a, F> {
             trader: cluster.apply(|it| it.open(Some("trader"))),
             cluster,
             gateways: Vec::new(),
-            venue: Venue::new(seed.is_multiple_of(2)),
+            venue: Venue::new(seed.is_multiple_of(2), habits),
             socket: None,
+            claim: if has_line {
+                Request::Claim(terms.clone(), line)
+            } else {
+                Request::Dial(terms.clone())
+            },
             terms,
             sent: Vec::new(),
             written: BTreeSet::new(),
@@ -309,10 +359,69 @@ impl<'a, F: Books> World<'a, F> {
     fn wait(&mut self, ms: Range<u64>) {
         let time = self.cluster.now() + Duration::from_millis(self.rng.range(ms));
         self.cluster.apply(move |it| it.advance_to(time).unwrap());
+        let is_near = |reset| time + Duration::from_secs(2) >= reset;
+        if self.terms.terms.policy.resets[0].is_some_and(is_near) && !self.venue.has_reset {
+            (0..self.gateways.len()).for_each(|at| self.cut(at));
+            self.venue.reset();
+        }
+    }
+
+    fn newest_records(&self) -> String {
+        let all = self.cluster.messages();
+        let texts = all[all.len().saturating_sub(20)..]
+            .iter()
+            .filter_map(|it| fix::message_text(&it.bytes));
+        format!("{:?}\n{}", self.venue.habits, texts.collect::<Vec<_>>().join("\n"))
+    }
+
+    fn has_line(&self) -> bool {
+        matches!(self.claim, Request::Claim(..))
+    }
+
+    /// Whether the connected gateway has passed on a message that the cluster cannot apply yet.
+    fn has_gap(&self) -> bool {
+        let mut instructions =
+            self.cluster.messages().iter().filter_map(|it| Instruction::read(&it.bytes));
+        let current = instructions.rfind(|it| it.1 == Instruction::Transmit).map(|it| it.0);
+        let gateway = self.gateways.iter().rfind(|it| Some(it.session) == current);
+        let sessions = self.cluster.state().session_layer();
+        sessions.is_logged_on(venue())
+            && gateway
+                .is_some_and(|it| !it.is_expired && it.highest >= sessions.next_inbound(venue()))
+    }
+
+    /// Runs until no gateway waits for a time.
+    fn settle(&mut self) {
+        for _ in 0..1000 {
+            self.drain();
+            let end = self.cluster.messages().len();
+            if !self
+                .gateways
+                .iter()
+                .any(|it| it.is_alive && (it.alarm.is_some() || it.cursor < end))
+            {
+                return;
+            }
+            self.wait(500..600);
+        }
     }
 
     fn execute(&mut self, session: SessionId, command: Command) {
+        let before = self.cluster.messages().len();
+        assert!(
+            before < RECORDS_MAX,
+            "the session does not come to rest: {}",
+            self.newest_records()
+        );
         assert!(self.cluster.apply(move |it| it.execute(session, &command).is_ok()));
+        if self.has_line() && self.has_gap() {
+            self.totals.behind_gap += u64::from(session == self.trader);
+            let mut new =
+                self.cluster.messages()[before..].iter().filter_map(|it| Stored::read(&it.bytes));
+            if new.any(|it| it.kind == b"D" && !it.fields.starts_with(b"43=")) {
+                self.faults.push("a new order has left behind a gap".to_owned());
+            }
+        }
     }
 
     fn start_any(&mut self) {
@@ -353,20 +462,23 @@ impl<'a, F: Books> World<'a, F> {
                 self.expire(at);
             }
             self.start();
-            self.drain();
+            self.settle();
             for request in [Request::Heartbeat, Request::TestRequest, Request::Confirm] {
                 self.gateways.last_mut().unwrap().commands.push_back(request);
-                self.drain();
+                self.settle();
             }
             let row = self.cluster.apply(|it| it.fix_session(venue()).unwrap());
             if row.is_logged_on {
                 let (sent, received) = self.venue.numbers();
                 let is_level = (row.next_inbound, row.next_outbound) == (sent + 1, received + 1);
-                let stuck = format!("the session is stuck: {row:?}; {sent}, {received}");
+                let stuck = format!(
+                    "the session is stuck: {row:?}; {sent}, {received}; {}",
+                    self.newest_records()
+                );
                 return if is_level && row.backlog == 0 { Ok(()) } else { Err(stuck) };
             }
         }
-        Err("the firm cannot log on".to_owned())
+        Err(format!("the firm cannot log on: {}", self.newest_records()))
     }
 
     fn drain(&mut self) {
@@ -385,7 +497,7 @@ impl<'a, F: Books> World<'a, F> {
             session: self.cluster.apply(|it| it.open(Some("venue"))),
             cursor: self.cluster.messages().len(),
             outlet: None,
-            commands: [Request::Dial(self.terms.clone())].into(),
+            commands: [self.claim.clone()].into(),
             to_venue: VecDeque::new(),
             from_venue: VecDeque::new(),
             is_alive: true,
@@ -393,6 +505,9 @@ impl<'a, F: Books> World<'a, F> {
             is_cut: false,
             is_expired: false,
             is_leaving: false,
+            alarm: None,
+            written_at: Vec::new(),
+            highest: 0,
         });
     }
 
@@ -428,7 +543,12 @@ impl<'a, F: Books> World<'a, F> {
         if gateway.is_paused || gateway.is_expired {
             return false;
         }
+        let due = gateway.alarm.take_if(|alarm| gateway.is_alive && alarm.0 <= self.cluster.now());
+        gateway.commands.extend(due.map(|(_, request)| request));
         let Some(request) = gateway.commands.pop_front() else { return false };
+        if let Request::Message(received) = &request {
+            gateway.highest = gateway.highest.max(received.message().number(34).unwrap());
+        }
         let command = Command::Fix(Input { request, transmitted: 0 });
         let session = gateway.session;
         self.execute(session, command);
@@ -442,12 +562,16 @@ impl<'a, F: Books> World<'a, F> {
         let Some(record) = record.filter(|_| gateway.is_alive && !gateway.is_paused) else {
             return false;
         };
+        if !gateway.is_cut && gateway.outlet.as_mut().is_some_and(|outlet| outlet.is_at_rate(now)) {
+            return false;
+        }
         gateway.cursor += 1;
         if let (Some(message), Some(outlet)) = (Stored::read(&record.bytes), &mut gateway.outlet) {
             let mut out = Vec::new();
             match outlet.take(gateway.cursor as u64, message, ROUTE, now, &mut out) {
                 Passage::Written(_) => self.write(at, &out),
                 Passage::Skipped => {}
+                Passage::Failed(error) => panic!("{error}"),
                 Passage::Withheld(request) => {
                     self.totals.withheld += 1;
                     gateway.commands.push_back(*request);
@@ -459,8 +583,15 @@ impl<'a, F: Books> World<'a, F> {
             Some((_, Instruction::Dial)) => {
                 let logon = [(tag::PASSWORD, PASSWORD.to_owned())].into();
                 let additions = Additions { logon, ..Additions::default() };
-                gateway.outlet = Some(Outlet::new(additions, AGE_MAX_NS));
+                gateway.outlet = Some(Outlet::new(additions, AGE_MAX_NS, self.venue.habits.rate));
                 gateway.commands.push_back(Request::Connected(self.terms.clone()));
+            }
+            Some((_, Instruction::Wake { after_ms })) => {
+                gateway.alarm =
+                    Some((now + Duration::from_millis(after_ms), Request::CheckSchedule));
+            }
+            Some((_, Instruction::Retry { after_ms })) => {
+                gateway.alarm = Some((now + Duration::from_millis(after_ms), self.claim.clone()));
             }
             Some((_, Instruction::Transmit)) => gateway.outlet.as_mut().unwrap().transmit(),
             Some((_, Instruction::Continue)) => gateway.commands.push_back(Request::CheckSchedule),
@@ -476,6 +607,14 @@ impl<'a, F: Books> World<'a, F> {
     fn write(&mut self, at: usize, bytes: &[u8]) {
         let Frame::Message { body, .. } = Frame::read(bytes) else { panic!("it is garbled") };
         let message = Text(String::from_utf8_lossy(body).replace('\x01', "|"));
+        let now = self.cluster.now();
+        let is_connected = !self.gateways[at].is_cut;
+        let recent = &mut self.gateways[at].written_at;
+        recent.retain(|time| time.0 + Nanos::SECOND >= now.0);
+        recent.extend(is_connected.then_some(now));
+        if self.venue.habits.rate.is_some_and(|rate| recent.len() > rate as usize) {
+            self.faults.push("the venue's rate limit is exceeded".to_owned());
+        }
         if let kind @ ("D" | "F") = message.kind() {
             let id = message.number("11");
             let is_late = self.cluster.now().0 - self.sent[id as usize].1.0 > AGE_MAX_NS;
@@ -503,7 +642,9 @@ impl<'a, F: Books> World<'a, F> {
             }
             return is_closed;
         };
-        if *self.socket.get_or_insert(at) != at {
+        let is_closed =
+            self.venue.has_reset && self.terms.terms.policy.resets[0] > Some(self.cluster.now());
+        if is_closed || *self.socket.get_or_insert(at) != at {
             self.close_socket(at);
             return true;
         }
@@ -530,11 +671,10 @@ impl<'a, F: Books> World<'a, F> {
             return false;
         }
         if let Some(message) = gateway.from_venue.pop_front() {
-            let mut fields = Fields::default();
-            for (tag, value) in message.0.split('|').filter_map(|field| field.split_once('=')) {
-                fields.push(tag.parse().unwrap(), value.as_bytes(), 0, 0);
-            }
-            gateway.commands.push_back(Request::Message(Received { fields, fault: None }));
+            let body = message.0.trim_end_matches('|').replace('|', "\x01") + "\x01";
+            gateway
+                .commands
+                .push_back(Request::Message(DIALECT.validate(body.as_bytes()).unwrap().0));
             if gateway.is_leaving && message.kind() == "A" {
                 gateway.commands.push_back(Request::Logout("Stop".to_owned()));
             }
@@ -579,12 +719,13 @@ impl<'a, F: Books> World<'a, F> {
             } else if effects == 1 && !is_answered && self.interruptions[&id] == interruptions {
                 "has an answer that was lost in silence"
             } else {
+                self.totals.announced += u64::from(effects == 1 && !is_answered);
                 self.totals.filled += u64::from(known.fills);
                 self.totals.never_sent += u64::from(known.undelivered == Some(false));
                 self.totals.in_doubt += u64::from(known.undelivered == Some(true));
                 continue;
             };
-            return Err(format!("order {id} {fault}: {known:?}"));
+            return Err(format!("order {id} {fault}: {known:?}, {:?}", self.venue.habits));
         }
         self.faults.pop().map_or(Ok(()), Err)
     }
@@ -598,7 +739,7 @@ impl Gateway {
 
 #[test]
 fn each_order_and_fill_takes_effect_once_or_is_announced() {
-    let totals = simulate!(None).unwrap();
+    let totals = simulate!(LEVEL_6, None).unwrap();
     let Totals {
         filled,
         resent,
@@ -608,6 +749,7 @@ fn each_order_and_fill_takes_effect_once_or_is_announced() {
         late_writes,
         late_cancels,
         orphans,
+        ..
     } = totals;
     let counts =
         [filled, resent, withheld, never_sent, in_doubt, late_writes, late_cancels, orphans];
@@ -617,12 +759,21 @@ fn each_order_and_fill_takes_effect_once_or_is_announced() {
 #[test]
 fn checker_finds_planted_bugs_of_the_initiator() {
     for (result, expected) in [
-        (simulate!(Some(PlantedBug::GrantTwice)), "two gateways"),
-        (simulate!(Some(PlantedBug::HideLoss)), "lost in silence"),
-        (simulate!(Some(PlantedBug::IgnoreGaps)), "lost in silence"),
-        (simulate!(Some(PlantedBug::ForgetLogout)), "lost in silence"),
+        (simulate!(LEVEL_6, Some(PlantedBug::GrantTwice)), "two gateways"),
+        (simulate!(LEVEL_7, Some(PlantedBug::HideSkips)), "lost in silence"),
+        (simulate!(LEVEL_6, Some(PlantedBug::HideLoss)), "lost in silence"),
+        (simulate!(LEVEL_6, Some(PlantedBug::IgnoreGaps)), "lost in silence"),
+        (simulate!(LEVEL_6, Some(PlantedBug::ForgetLogout)), "lost in silence"),
     ] {
         let found = result.unwrap_err();
         assert!(found.contains(expected), "{found}");
     }
+}
+
+#[test]
+fn venue_with_habits_agrees_with_the_firm_or_the_service_gets_a_notice() {
+    let totals = simulate!(LEVEL_7, None).unwrap();
+    let Totals { filled, resent, withheld, never_sent, behind_gap, announced, .. } = totals;
+    let counts = [filled, resent, withheld, never_sent, behind_gap, announced];
+    assert!(counts.iter().all(|&count| count >= 5), "{totals:?}");
 }

@@ -1,5 +1,7 @@
 //! Cases of a dialled session that the simulation does not reach.
 
+mod level_7;
+
 use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -7,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::super::initiator::COPIES_MAX;
 use crate::fix::input::{Input, Received, Request};
 use crate::fix::message::Fields;
-use crate::fix::terms::{DialTerms, Options, Terms};
+use crate::fix::terms::{DialTerms, LineTerms, Options, Terms};
 use crate::fix::{self, Application, BusinessReject, Message, Notice, Outgoing, Sessions};
 use crate::service::IdentityName;
 use crate::testing::Harness;
@@ -23,6 +25,8 @@ fn venue() -> IdentityName {
 enum Command {
     Fix(Input),
     Order,
+    /// Sends a message with these fields.
+    Send(String),
 }
 
 crate::state! {
@@ -46,6 +50,7 @@ impl Machine for Firm {
     fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<(), ()> {
         match command {
             Command::Fix(input) => fix::apply(self, cx, &input),
+            Command::Send(text) => self.sessions.send(cx, venue(), &outgoing(&text)),
             Command::Order => self.sessions.send(cx, venue(), &Outgoing::new("D")),
         }
         Ok(())
@@ -73,6 +78,12 @@ impl Application for Firm {
         Ok(())
     }
 
+    fn cancel_orders(&mut self, cx: &mut Cx<'_, Self>, party: IdentityName) {
+        for text in ["35=F|11=x|41=a", "35=F|11=y|41=b"] {
+            self.sessions.send(cx, party, &outgoing(text));
+        }
+    }
+
     fn logged_on(&mut self, cx: &mut Cx<'_, Self>, party: IdentityName) {
         self.sessions.send(cx, party, &Outgoing::new("H"));
     }
@@ -90,6 +101,11 @@ struct Line {
     cluster: Harness<Firm>,
     gateway: SessionId,
     terms: DialTerms,
+    level_7: Option<LineTerms>,
+}
+
+fn outgoing(text: &str) -> Outgoing {
+    Outgoing { bytes: fix::value::to_buffer((text.replace('|', "\x01"), "\x01")) }
 }
 
 fn message(text: &str) -> Received {
@@ -103,6 +119,10 @@ fn message(text: &str) -> Received {
 impl Line {
     /// The numbers are reset once, after an hour. The venue has answered the Logon.
     fn logged_on() -> Self {
+        Self::logged_on_with(None)
+    }
+
+    fn logged_on_with(level_7: Option<LineTerms>) -> Self {
         let (cluster, mut terms) = (Harness::new(Firm::default()), Terms::default());
         terms.policy.resets[0] = Some(cluster.now() + Duration::from_secs(3600));
         let terms = DialTerms {
@@ -111,7 +131,7 @@ impl Line {
             order_age_max_ns: u64::MAX,
             states_next_expected: false,
         };
-        let mut line = Self { cluster, gateway: SessionId(0), terms };
+        let mut line = Self { cluster, gateway: SessionId(0), terms, level_7 };
         line.dial();
         line.receive("35=A|34=1");
         line
@@ -132,8 +152,11 @@ impl Line {
 
     fn dial(&mut self) -> String {
         self.gateway = self.cluster.open(Some("venue"));
-        self.request(Request::Dial(self.terms.clone()));
-        self.request(Request::Connected(self.terms.clone()))
+        let claim = match self.level_7 {
+            Some(line) => Request::Claim(self.terms.clone(), line),
+            None => Request::Dial(self.terms.clone()),
+        };
+        self.request(claim) + &self.request(Request::Connected(self.terms.clone()))
     }
 
     fn order(&mut self) -> bool {

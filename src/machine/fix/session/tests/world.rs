@@ -422,6 +422,8 @@ impl<'a, D: Machine<Command = Command> + Clone + Default> World<'a, D> {
                 | Instruction::Transmit
                 | Instruction::Continue
                 | Instruction::GivenUp { .. }
+                | Instruction::Attempt { .. }
+                | Instruction::Refused(_)
                 | Instruction::Wake { .. } => {}
             },
             _ => {}

@@ -25,7 +25,8 @@ const ENABLES: &[&str] = &[
 const ENABLES_AT_LEVEL_6: &str = "strict order for the commands that are in flight when the engine rejects one, and calls with recorded results";
 const ENABLES_AT_LEVEL_7: &str = "faster digests, large datagrams for clients, a quorum without the \
     always-slave nodes, reports of discarded entries to the leader, held calls after a recovery, \
-    a service's own keys for calls, timers that keep their order, and names that keep their numbers";
+    a service's own keys for calls, timers that keep their order, a queue for dialled FIX \
+    sessions, and names that keep their numbers";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =

@@ -8,16 +8,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use base64::prelude::{BASE64_STANDARD, Engine};
+use ring::hmac;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, StreamOwned};
 
-use super::firm::Firm;
+use super::firm::{Firm, ROUTER};
 use super::peer::Peer;
 use super::transport::{authority, issue};
 use super::venue::wait_until;
 use super::{assert_has, value};
-use crate::group::{PATIENCE, send_signal};
+use crate::group::{PATIENCE, err, send_signal};
 
 const ANSWER: &str = "98=0|108=30";
 const PASSWORD: &str = "hunter2-is-secret";
@@ -98,8 +100,8 @@ fn router_logs_on_at_a_fallback_address_and_learns_of_fills_and_rejects() {
     venue.send("5", &format!("58=Wrong password {PASSWORD}"));
     firm.wait_for_event("first", "Q-1571", "refused the Logon: Wrong password ***");
 
-    let (mut venue, logon) = port.accept(2);
-    assert_has(&logon, "35=A|34=2");
+    let (mut venue, logon) = port.accept(1);
+    assert_has(&logon, "35=A|34=1");
     venue.send("A", ANSWER);
     firm.wait_for_event("first", "Q-1540", "BROKER");
     let filled = firm.order("Buy", 600).unwrap();
@@ -133,7 +135,7 @@ fn router_logs_on_at_a_fallback_address_and_learns_of_fills_and_rejects() {
 }
 
 #[test]
-fn stale_order_is_gap_filled_both_at_a_stalled_gateway_and_in_a_resend() {
+fn stale_order_leaves_no_gap_at_a_stalled_gateway_or_in_the_queue() {
     let port = Port::new();
     let firm =
         Firm::open(1, &[], &format!("connect = '{}'\norder_age_max_ms = 500", port.address()));
@@ -147,28 +149,24 @@ fn stale_order_is_gap_filled_both_at_a_stalled_gateway_and_in_a_resend() {
     firm.run(&["send"], &format!("{{\"Cancel\": {id}}}")).unwrap();
     std::thread::sleep(Duration::from_millis(600));
     send_signal(gateway.0.id(), "CONT");
-    assert_has(&next(&mut venue), "35=4|34=2|43=Y|123=Y|36=3");
-    assert_has(&next(&mut venue), &format!("35=F|34=3|43=Y|41={id}"));
+
+    assert_has(&next(&mut venue), &format!("35=F|34=2|41={id}"));
     firm.wait_for_event("first", "Q-1573", "message 2");
     firm.wait_for_book([0, 0, 0]);
 
-    // This order waits for the Logon's answer, and the venue requests it too late.
+    // This order waits for the Logon's answer, which comes too late.
     let inbound = venue.next;
     drop(venue);
     let (mut venue, logon) = port.accept(inbound);
     firm.order("Sell", 100).unwrap();
     std::thread::sleep(Duration::from_millis(600));
     venue.send("A", ANSWER);
-    venue.send("2", &format!("7={}|16=0", number(&logon) + 1));
-    let fill =
-        core::iter::repeat_with(|| next(&mut venue)).find(|it| !it.starts_with("35=H|")).unwrap();
-    assert_has(&fill, "35=4|123=Y");
-    assert!(value(&fill, "36").unwrap().parse::<u64>().unwrap() > number(&logon) + 1);
+    assert_has(&venue.receive().unwrap(), &format!("35=1|34={}", number(&logon) + 1));
     firm.wait_for_book([0, 0, 0]);
 }
 
 #[test]
-fn kill_stops_later_orders_and_fails_while_the_session_is_down() {
+fn kill_stops_later_orders_and_succeeds_only_with_the_venues_answer() {
     let port = Port::new();
     let keys = format!("connect = '{}'\norder_age_max_ms = 600000", port.address());
     let firm = Firm::open(1, &[], &keys);
@@ -179,7 +177,8 @@ fn kill_stops_later_orders_and_fails_while_the_session_is_down() {
     let id = firm.order("Buy", 100).unwrap();
     assert_has(&next(&mut venue), "35=D");
 
-    assert!(firm.run(&["fix", "kill", "venue"], "").is_some());
+    let killed = ROUTER.run(&firm.group, 0, &["fix", "kill", "venue", "--wait", "3"], "");
+    assert!(!killed.status.success() && err(&killed).contains(&id), "{killed:?}");
     firm.order("Sell", 70).unwrap();
     assert_has(&next(&mut venue), &format!("35=F|41={id}"));
     venue.send("5", "");
@@ -188,7 +187,68 @@ fn kill_stops_later_orders_and_fails_while_the_session_is_down() {
     firm.wait_for_event("first", "Q-1574", "returned to the service: 1");
     firm.wait_for_book([0, 100, 0]);
     firm.wait_for_event("first", "Q-1541", "BROKER");
-    assert_eq!(firm.run(&["fix", "kill", "venue"], ""), None);
+    let (mut venue, _) = port.accept(venue.next);
+    venue.send("A", ANSWER);
+    let mut kill = firm.in_background(&["fix", "kill", "venue", "--wait", "60"]);
+    while !next(&mut venue).starts_with("35=F|") {}
+    venue.send("8", &fill(&id, 0).replace("39=2", "39=4"));
+    assert!(kill.0.wait().unwrap().success());
+    while !next(&mut venue).starts_with("35=5|") {}
+}
+
+#[test]
+fn long_or_invalid_message_is_delivered_or_reported_and_blocks_nothing() {
+    let port = Port::new();
+    let firm = Firm::open(
+        1,
+        &["group.command_bytes_max=65536"],
+        &format!("connect = '{}'", port.address()),
+    );
+    let _gateway = firm.gateway("first");
+    let (mut venue, _) = port.accept(1);
+    venue.send("A", ANSWER);
+    for (id, count) in [("1", 4), ("2", 10), ("3", 100)] {
+        let padding = format!("|9000={}", "x".repeat(10_000)).repeat(count);
+        venue.send("8", &(fill(id, 100) + &padding));
+    }
+    venue.send("8", "11=4");
+    venue.send("8", &fill("5", 1));
+    firm.wait_for_book([101, 0, 0]);
+    for text in ["an inbound message is rejected", "It is too long", "field is missing"] {
+        firm.wait_for_event("first", "Q-1543", text);
+    }
+}
+
+#[test]
+fn logon_is_signed_and_another_gateway_uses_the_changed_password() {
+    let port = Port::new();
+    let keys = format!(
+        "connect = '{}'\ntarget_comp_id = 'COIN'\nlogon_secret = 'the-key'\npassword = 'old'\n\
+         logon_fields = {{ 925 = '{PASSWORD}', 9407 = 'access' }}",
+        port.address()
+    );
+    let mut firm = Firm::open(1, &[], &keys);
+    for (name, number, password, new) in
+        [("first", 1, "old", Some(PASSWORD)), ("second", 3, PASSWORD, None)]
+    {
+        let mut gateway = firm.gateway(name);
+        let mut venue = Peer::new(port.socket(), "COIN", number);
+        let logon = venue.receive().unwrap();
+        assert_eq!([value(&logon, "554"), value(&logon, "925")], [Some(password), new]);
+        let text = format!("{}A{number}accessCOIN{password}", value(&logon, "52").unwrap());
+        let signature = BASE64_STANDARD.decode(value(&logon, "96").unwrap()).unwrap();
+        hmac::verify(&hmac::Key::new(hmac::HMAC_SHA256, b"the-key"), text.as_bytes(), &signature)
+            .unwrap();
+        venue.send("A", ANSWER);
+        firm.wait_for_event(name, "Q-1540", "BROKER");
+        send_signal(gateway.0.id(), "TERM");
+        assert_has(&next(&mut venue), "35=5");
+        venue.send("5", "");
+        drop(venue);
+        assert!(gateway.0.wait().unwrap().success());
+    }
+    firm.group.stop(0);
+    assert!(!holds(firm.group.data(0), &format!("{PASSWORD}|the-key")));
 }
 
 #[test]
@@ -291,7 +351,7 @@ fn gateway_checks_the_venues_certificate_and_presents_its_own() {
         ("server_authority = 'pinned.pem'", None),
     ] {
         while port.0.accept().is_ok() {}
-        firm.configure(&format!("{connect}{keys}"));
+        firm.configure(&format!("{connect}reconnect_max_s = 1\n{keys}"));
         let gateway = firm.gateway("first");
         let logon = first_message();
         assert_eq!(logon.is_some_and(|it| it.starts_with("35=A|")), problem.is_none(), "{keys}");

@@ -66,7 +66,7 @@ fn check_shows_defaults_warnings_and_mistakes_without_a_cluster() {
         ("connect = 'venue.example'", "expected a host and a port"),
         ("connect = []", "connect is empty"),
         ("heartbeat_s = 5", "heartbeat_s needs connect"),
-        ("connect = 'a:1'\nthrottle_rate = 5", "throttle_rate is for a counterparty that connects"),
+        ("connect = 'a:1'\nno_password = true", "no_password is for a counterparty that connects"),
         ("connect = 'a:1'\nserver_name = 'a'", "needs tls = true"),
         ("connect = 'a:1'\ntls = true\nserver_authority = 'none.pem'", "none.pem"),
         ("connect = 'a:1'\norder_age_max_ms = 0", "order_age_max_ms is 0"),
@@ -133,5 +133,26 @@ fn conversion_takes_acceptors_and_names_what_it_cannot_convert() {
         let converted = convert(&settings);
         assert_eq!((converted.status.code(), out(&converted)), (Some(1), String::new()));
         assert_contains(&err(&converted), &[problem]);
+    }
+}
+
+#[test]
+fn conversion_keeps_or_refuses_each_security_setting() {
+    let start = "[DEFAULT] # ours\nConnectionType=initiator\nSenderCompID=US\nBeginString=FIX.4.4\n\
+                 [SESSION]\nTargetCompID=A\nSocketConnectHost=a\nSocketConnectPort=1\n";
+    for (keys, expected) in [
+        ("SocketPrivateKeyFile=k\nSocketCertificateFile=c", "tls = true"),
+        ("SocketUseSSL=Y\nSocketCAFile=ca.pem", "server_authority = \"ca.pem\""),
+        ("ConnectionType=acceptor\nSocketUseSSL=Y", "\ncertificate = "),
+        ("UseDataDictionary=N", "validate = false"),
+        ("ReconnectInterval=3x5;60", "reconnect_min_s = 5\nreconnect_max_s = 60"),
+        ("ResendRequestChunkSize=2500", "resend_request_max = 2500"),
+    ] {
+        assert_contains(&out(&convert(&format!("{start}{keys}"))), &[expected]);
+    }
+    for key in ["SocketUseSSL", "SocketCAFile", "SocketKeyStore", "SSLEnable", "ProxyHost"] {
+        let converted = convert(&format!("{start}{key}=yes"));
+        assert_eq!((converted.status.code(), out(&converted)), (Some(1), String::new()));
+        assert_contains(&err(&converted), &[key]);
     }
 }

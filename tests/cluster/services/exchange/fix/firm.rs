@@ -89,6 +89,12 @@ impl Firm {
         output.status.success().then(|| out(&output))
     }
 
+    pub(super) fn in_background(&self, arguments: &[&str]) -> Process {
+        let mut command = ROUTER.command();
+        command.args(arguments).arg("--config").arg(&self.group.nodes[0].file);
+        Process(command.stdout(Stdio::null()).spawn().unwrap())
+    }
+
     /// Returns the order's id, unless it is refused.
     pub(super) fn order(&self, side: &str, shares: u32) -> Option<String> {
         self.run(&["send"], &order(side, shares)).map(|id| id.trim().to_owned())

@@ -23,6 +23,7 @@ mod rollback;
 mod safety;
 mod session;
 mod settings;
+mod signatures;
 #[cfg(feature = "sim")]
 mod simulation;
 mod steps;

@@ -1,0 +1,156 @@
+//! Recovers the inbound gaps of a line in chunks, and announces what the venue does not resend.
+
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::inbound::GAP_TIMEOUT;
+use super::logout::Phase;
+use super::turn::Turn;
+use super::{Application, Gap, PlantedBug, Sessions, is_planted};
+use crate::fix::{Message, Outgoing, tag};
+use crate::service::IdentityName;
+use quorate_base::types::Timestamp;
+
+/// A gap is given up after this many requests that a live venue has ignored.
+const FAILURES_MAX: u32 = 3;
+/// A venue that refuses a request may only be busy.
+const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Inflow {
+    /// The highest number that has arrived out of sequence on this connection.
+    pub(super) highest: u64,
+    /// What that was at the last ResendRequest.
+    highest_at_request: u64,
+    /// The `MsgSeqNum` of that request, and the first number that it wanted.
+    request: (u64, u64),
+    /// The requests for that number that have failed.
+    failures: u32,
+    paused_until: Option<Timestamp>,
+    /// The size of a request, after the venue has refused a larger one for this gap.
+    reduced_chunk: Option<u64>,
+    /// A gap fill has skipped messages. The service learns of it when the whole gap is closed.
+    has_skipped: bool,
+}
+
+impl Inflow {
+    /// The sequence numbers have lost their meaning.
+    pub(super) fn void(&mut self) {
+        *self = Self { has_skipped: self.has_skipped, ..Self::default() };
+    }
+}
+
+impl Sessions {
+    pub(super) fn has_gap(&self, name: IdentityName) -> bool {
+        self.initiator.line(name).is_some_and(|line| line.inflow.highest >= self.next_inbound(name))
+    }
+}
+
+impl<A: Application> Turn<'_, '_, A> {
+    /// Requests the next chunk, repeats a request, or gives the gap up.
+    pub(super) fn recover_gap(&mut self) {
+        while self.party().connection.is_some() && self.service.sessions().has_gap(self.name) {
+            let Some(line) = self.line() else { return };
+            let party = self.party();
+            let first = party.received + 1;
+            let mut inflow = line.inflow;
+            if let Some(time) = inflow.paused_until.filter(|&time| self.cx.time < time) {
+                return self.service.sessions().wake(self.cx, self.name, time);
+            }
+            if inflow.request.1 != first {
+                inflow.failures = 0;
+            }
+            if let Some(due) = party.gap.map(|gap| gap.progress_at + GAP_TIMEOUT) {
+                if self.cx.time < due {
+                    return self.service.sessions().wake(self.cx, self.name, due);
+                }
+                // A dead connection must not cost messages that the next one can recover.
+                inflow.failures += u32::from(inflow.highest > inflow.highest_at_request);
+                self.service.sessions().ask_dialled(self.cx, self.name, true);
+            }
+            let end = self.first_early().unwrap_or(inflow.highest + 1).max(first + 1);
+            if inflow.failures >= FAILURES_MAX {
+                self.update(|party| party.gap = None);
+                // Each later hole would take as long, while new messages overflow into further ones.
+                self.pass_over(inflow.highest + 1, false);
+                self.release();
+                continue;
+            }
+            let chunk = inflow.reduced_chunk.unwrap_or(line.terms.resend_request_max.into());
+            let last = (end - 1).min(party.received + chunk.max(1));
+            inflow.request = (self.party().sent + 1, first);
+            inflow.highest_at_request = inflow.highest;
+            self.change_line(|line| line.inflow = inflow);
+            let gap = Gap { last, progress_at: self.cx.time };
+            self.update(|party| party.gap = Some(gap));
+            self.send(
+                Outgoing::new("2").field(tag::BEGIN_SEQ_NO, first).field(tag::END_SEQ_NO, last),
+            );
+        }
+        let Some(inflow) = self.line().map(|line| line.inflow) else { return };
+        if inflow.has_skipped {
+            self.change_line(|line| line.inflow.has_skipped = false);
+            self.change_dial(|dial| dial.is_interrupted = true);
+        }
+        if inflow.reduced_chunk.is_some() && self.party().connection.is_some() {
+            self.change_line(|line| line.inflow.reduced_chunk = None);
+        }
+    }
+
+    /// Looks for the refusal of our ResendRequest in a message that is itself behind the gap.
+    pub(super) fn take_refused_resend(&mut self, message: Message<'_>) {
+        let party = self.party();
+        let Some((line, gap)) = self.line().zip(party.gap) else { return };
+        let (number, first) = line.inflow.request;
+        let is_logout = message.kind() == "5";
+        let is_reject = matches!(message.kind(), "3" | "j")
+            && message
+                .number(tag::REF_SEQ_NUM)
+                .map_or(message.text(tag::REF_MSG_TYPE) == Some("2"), |it| it == number);
+        // The answer to our own Logout refuses nothing.
+        let is_unasked = is_logout && !self.phase().is_some_and(Phase::has_sent_logout);
+        if first != party.received + 1 || !(is_reject || is_unasked) {
+            return;
+        }
+        // The range may have been too long, so only the refusal of a single message counts.
+        let size = gap.last.saturating_sub(party.received);
+        let paused_until = Some(self.cx.time + REFUSAL_PAUSE);
+        self.change_line(|line| {
+            line.inflow.reduced_chunk = Some(size / 4);
+            line.inflow.paused_until = paused_until;
+            line.inflow.failures += u32::from(size <= 1);
+        });
+        if is_reject {
+            self.update(|party| party.gap = None);
+        }
+    }
+
+    /// Goes on to the inbound number `next`. The messages before it that have arrived are still handled.
+    pub(super) fn pass_over(&mut self, next: u64, is_gap_fill: bool) {
+        while self.party().received + 1 < next && self.party().connection.is_some() {
+            let held = self.first_early().filter(|&number| number < next);
+            let end = held.unwrap_or(next);
+            if self.party().received + 1 < end {
+                self.note_skip(is_gap_fill);
+                self.update(|party| party.received = end - 2);
+                self.consume(end - 1);
+            }
+            if let Some(number) = held {
+                self.handle_early(number);
+            }
+        }
+    }
+
+    /// A gap fill usually stands for heartbeats, so it raises no alert. But some venues never resend.
+    pub(super) fn note_skip(&mut self, is_gap_fill: bool) {
+        if is_planted::<A>(PlantedBug::HideSkips) {
+            return;
+        }
+        if is_gap_fill {
+            self.change_line(|line| line.inflow.has_skipped = true);
+        } else {
+            self.update(|party| party.delivery.is_lost = true);
+        }
+    }
+}

@@ -1,0 +1,279 @@
+//! Follows the cancels of an operator's `fix cancel` or `fix kill` on a line, until the venue has
+//! ended their orders. A killed session stays connected for that long.
+
+use serde::{Deserialize, Serialize};
+
+use super::dial::SUSPENDED;
+use super::initiator::{COPIES_MAX, Initiator};
+use super::orders::NOTICES_MAX;
+use super::queue::{OUTPUT_BYTES_MAX, Priority, label};
+use super::turn::Turn;
+use super::{Application, Sessions};
+use crate::fix::wire::{SOH, find_field};
+use crate::fix::{Message, tag};
+use crate::service::IdentityName;
+use crate::service::fix_acceptor::{Action, Ending, OpenCancels};
+use crate::typed::OrderedMap;
+
+/// What names the subject of a cancel, from the most specific. The numbers are `OrigCrossID`, `ListID`
+/// and `QuoteID`.
+const ID_TAGS: [u32; 6] = [tag::ORIG_CL_ORD_ID, tag::ORDER_ID, tag::CL_ORD_ID, 551, 66, 117];
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Kill {
+    /// The service's cancels are being added to the open ones: during `fix cancel`, and from `fix kill` on.
+    is_watching: bool,
+    /// Cancels may be lost, or orders may be unknown so far, so the service must cancel once more.
+    must_repeat: bool,
+    /// The session's revision after the last of those commands.
+    revision: u64,
+    open: u64,
+    refused: u64,
+}
+
+impl Kill {
+    fn is_unfinished(self) -> bool {
+        self.open > 0 || self.is_watching && self.must_repeat
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct OpenCancel {
+    /// The `ClOrdID` of the newest request, which is all that some answers have.
+    request: Option<String>,
+    is_refused: bool,
+    /// It cancels a list, quotes or all orders.
+    is_for_many: bool,
+}
+
+fn subject(cancel: &[u8]) -> String {
+    // A repeated mass cancel has another id, but the same scope.
+    if cancel.starts_with(b"35=q\x01") {
+        let is_scope =
+            |field: &&[u8]| ![b"11=", b"58=", b"60="].iter().any(|it| field.starts_with(*it));
+        return cancel
+            .split(|&byte| byte == SOH)
+            .filter(is_scope)
+            .map(label)
+            .collect::<Vec<_>>()
+            .join("|");
+    }
+    let mut tags = ID_TAGS.into_iter().chain([tag::MSG_TYPE]);
+    label(tags.find_map(|tag| find_field(cancel, tag)).unwrap_or_default())
+}
+
+/// Returns whether a message of the venue ends its subject or refuses to, if it does either.
+fn ends_order(answer: Message<'_>) -> Option<bool> {
+    let status = answer.text(tag::ORD_STATUS);
+    let reason = answer.number(tag::CXL_REJ_REASON);
+    // Filled, done for the day, canceled, rejected or expired.
+    let is_final = matches!(status, Some("2" | "3" | "4" | "8" | "C"));
+    match answer.kind() {
+        "8" => is_final.then_some(true),
+        // Another cancel is pending, or this is the answer to a replace request.
+        "9" if status == Some("6") || answer.number(tag::CXL_REJ_RESPONSE_TO) == Some(2) => None,
+        // Some venues state "rejected" for the request itself, so the order must be too late or unknown.
+        "9" if matches!(status, None | Some("8")) => Some(matches!(reason, Some(0 | 1))),
+        "9" => Some(is_final),
+        "r" => Some(answer.text(tag::MASS_CANCEL_RESPONSE) != Some("0")),
+        // `ListOrderStatus` is "all done".
+        "N" => (answer.number(431) == Some(6)).then_some(true),
+        // `QuoteStatus` is not "rejected".
+        "b" | "AI" => Some(answer.number(297) != Some(5)),
+        "3" | "j" => Some(false),
+        _ => None,
+    }
+}
+
+fn ids_of(
+    all: &OrderedMap<(IdentityName, String), OpenCancel>,
+    name: IdentityName,
+) -> impl Iterator<Item = &String> {
+    let keys = all.range((name, String::new())..).map(|(key, _)| key);
+    keys.take_while(move |key| key.0 == name).map(|key| &key.1)
+}
+
+impl Initiator {
+    pub(super) fn watch_cancel(&mut self, name: IdentityName, fields: &[u8]) {
+        let Some(kill) = self.line(name).map(|line| line.kill) else { return };
+        if !kill.is_watching && kill.open == 0 {
+            return;
+        }
+        let id = subject(fields);
+        if self.close_cancel(name, &id).is_some() || kill.is_watching && kill.open < 2 * COPIES_MAX
+        {
+            let request = find_field(fields, tag::CL_ORD_ID).map(label);
+            let is_for_many = !matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"));
+            self.open_cancel(name, id, OpenCancel { request, is_refused: false, is_for_many });
+        }
+    }
+
+    fn open_cancel(&mut self, name: IdentityName, id: String, cancel: OpenCancel) {
+        self.lines.update(&name, |line| {
+            line.kill.open += 1;
+            line.kill.refused += u64::from(cancel.is_refused);
+        });
+        if let Some(request) = cancel.request.clone() {
+            self.cancel_subjects.insert((name, request), id.clone());
+        }
+        self.cancels.insert((name, id), cancel);
+    }
+
+    pub(super) fn close_cancel(&mut self, name: IdentityName, id: &str) -> Option<OpenCancel> {
+        let cancel = self.cancels.remove(&(name, id.to_owned()))?;
+        self.lines.update(&name, |line| {
+            line.kill.open -= 1;
+            line.kill.refused -= u64::from(cancel.is_refused);
+        });
+        if let Some(request) = cancel.request.clone() {
+            self.cancel_subjects.remove(&(name, request));
+        }
+        Some(cancel)
+    }
+
+    pub(super) fn forget_cancels(&mut self, name: IdentityName) {
+        for id in ids_of(&self.cancels, name).cloned().collect::<Vec<_>>() {
+            self.close_cancel(name, &id);
+        }
+    }
+
+    /// Looks for the answer to an open cancel in a message of the venue.
+    pub(super) fn take_cancel_answer(&mut self, name: IdentityName, answer: Message<'_>) {
+        if self.line(name).is_none_or(|line| line.kill.open == 0) {
+            return;
+        }
+        let Some(is_ended) = ends_order(answer) else { return };
+        // One order's report does not answer the mass cancel whose `ClOrdID` it has.
+        let is_report = answer.kind() == "8";
+        let named = |tag| answer.get(tag).map(label);
+        let own_id = named(tag::CL_ORD_ID).or_else(|| named(tag::BUSINESS_REJECT_REF_ID));
+        let by_request = own_id.and_then(|id| self.cancel_subjects.get(&(name, id)).cloned());
+        let number = answer.number(tag::REF_SEQ_NUM).unwrap_or_default();
+        let rejected = self.pending(name, number..=number).next().map(|(_, copy)| &copy.fields.0);
+        let by_number =
+            rejected.filter(|it| Priority::of(it) == Priority::Cancel).map(|it| subject(it));
+        // The venue's `OrderID` could equal the `ClOrdID` of another order, so it is not compared.
+        let by_name = ID_TAGS.into_iter().filter(|&tag| tag != tag::ORDER_ID).find_map(named);
+        // Some venues reject a cancel or a replace request by a report. Reason 5 is "unknown order".
+        let rejects_request = answer.text(tag::EXEC_TYPE) == Some("8")
+            && answer.number(tag::ORD_REJ_REASON) != Some(5)
+            && (by_request.is_some() || by_name != named(tag::CL_ORD_ID));
+        let found = [by_request, by_number, by_name].into_iter().flatten().find(|id| {
+            let cancel = self.cancels.get(&(name, id.clone()));
+            cancel.is_some_and(|it| !(is_report && it.is_for_many))
+        });
+        if let Some(id) = found
+            && let Some(cancel) = self.close_cancel(name, &id)
+            && (!is_ended || rejects_request)
+        {
+            self.open_cancel(name, id, OpenCancel { is_refused: true, ..cancel });
+        }
+    }
+
+    /// Whether the operation with this revision still waits for the venue.
+    pub(super) fn is_unfinished(&self, name: IdentityName, revision: u64) -> bool {
+        self.line(name)
+            .is_some_and(|line| line.kill.revision == revision && line.kill.is_unfinished())
+    }
+
+    pub(super) fn open_cancels(&self, name: IdentityName) -> Option<OpenCancels> {
+        let kill = self.line(name)?.kill;
+        let ids = ids_of(&self.cancels, name).map(String::as_str);
+        Some(OpenCancels::new(name, kill.open, kill.refused, ids))
+    }
+}
+
+impl Sessions {
+    /// Whether a kill still needs the connection.
+    pub(super) fn is_killing(&self, name: IdentityName) -> bool {
+        self.initiator.line(name).is_some_and(|line| {
+            line.kill.is_watching
+                && (line.kill.is_unfinished()
+                    || self.initiator.head(name, Priority::Cancel).is_some())
+        })
+    }
+
+    pub(super) fn must_stay_offline(&self, name: IdentityName) -> bool {
+        self.is_suspended(name) && !self.is_killing(name)
+    }
+}
+
+impl<A: Application> Turn<'_, '_, A> {
+    /// Has the service cancel its orders, and follows those cancels.
+    pub(super) fn cancel_on_line(&mut self) -> Ending {
+        let name = self.name;
+        // The service must know which orders and replacements the venue will never get.
+        self.service.sessions().expire_queued(name, self.cx.time);
+        for _ in 0..=self.service.sessions().unconfirmed(name) / NOTICES_MAX {
+            if self.cx.published_bytes() <= OUTPUT_BYTES_MAX {
+                self.announce();
+            }
+        }
+        let must_repeat = self.may_lack_reports();
+        let revision = self.service.sessions().control(name).revision;
+        self.change_line(|line| {
+            line.kill = Kill { is_watching: true, must_repeat, revision, ..line.kill };
+        });
+        // A service need not repeat a cancel that is still in the queue.
+        let initiator = &mut self.service.sessions().initiator;
+        let waiting = initiator.queued(name).map(|(_, queued)| &queued.copy.fields);
+        let waiting: Vec<_> =
+            waiting.filter(|it| Priority::of(&it.0) == Priority::Cancel).cloned().collect();
+        for cancel in waiting {
+            initiator.watch_cancel(name, &cancel.0);
+        }
+        let mut ending = Ending::Done;
+        self.with_headroom(|turn| ending = turn.cancel());
+        let is_suspended = self.service.sessions().is_suspended(name);
+        self.change_line(|line| line.kill.is_watching = is_suspended);
+        ending
+    }
+
+    fn may_lack_reports(&mut self) -> bool {
+        self.service.sessions().has_gap(self.name)
+            || self.party().generation != self.cx.stream_generation()
+            || self.dial().is_some_and(|dial| dial.may_be_behind)
+    }
+
+    /// Has a kill that is under way ask the service for its cancels again.
+    pub(super) fn repeat_kill(&mut self) {
+        if self.service.sessions().is_killing(self.name) {
+            self.change_line(|line| line.kill.must_repeat = true);
+        }
+    }
+
+    /// Completes an operator's command.
+    pub(super) fn operate_line(&mut self, action: Action) {
+        if matches!(action, Action::Resume | Action::LogOut) {
+            self.change_line(|line| line.kill.is_watching = false);
+        }
+        if action == Action::Resume {
+            self.service.sessions().initiator.forget_cancels(self.name);
+        }
+        if !matches!(action, Action::LogOut | Action::Suspend) {
+            self.change_line(|line| line.retry.is_hurried = true);
+        }
+        self.service.sessions().release_queued(self.cx, self.name);
+        self.continue_kill();
+    }
+
+    /// Logs a suspended session out once its cancels are answered.
+    pub(super) fn continue_kill(&mut self) {
+        let name = self.name;
+        let sessions = self.service.sessions();
+        if !sessions.is_suspended(name) || !sessions.is_logged_on(name) {
+            return;
+        }
+        // The answers that are on their way make most of the repeats needless.
+        let is_quiet = sessions.unconfirmed(name) == 0;
+        let is_due =
+            |kill: Kill| kill.is_watching && kill.must_repeat && (is_quiet || kill.open == 0);
+        if self.line().is_some_and(|line| is_due(line.kill)) && !self.may_lack_reports() {
+            self.change_line(|line| line.kill.must_repeat = false);
+            self.with_headroom(|turn| turn.service.cancel_orders(turn.cx, name));
+        }
+        if !self.service.sessions().is_killing(name) {
+            self.log_out(SUSPENDED);
+        }
+    }
+}

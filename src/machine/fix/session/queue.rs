@@ -1,0 +1,311 @@
+//! The outbound queue of a line. A message gets its number when it leaves the queue.
+
+use serde::{Deserialize, Serialize};
+
+use super::initiator::{Initiator, Kept};
+use super::logout::Phase;
+use super::orders::UNASKED_MAX;
+use super::turn::Turn;
+use super::unconfirmed::Bytes;
+use super::{Application, Sessions, publish};
+use crate::fix::outlet::can_expire;
+use crate::fix::record::Stored;
+use crate::fix::value::to_buffer;
+use crate::fix::wire::{SOH, find_field};
+use crate::fix::{BODY_BYTES_MAX, Outgoing, tag};
+use crate::service::{Context, IdentityName, Rejection, StreamName};
+use crate::typed::{Cx, Machine};
+use quorate_base::types::Timestamp;
+
+/// A transaction that has published this much leaves the rest of the queue to the next one.
+pub(super) const OUTPUT_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Outflow {
+    /// The time until which the messages so far have used the rate.
+    pub(super) used_until_ns: u64,
+    /// How many messages have ever entered the queue.
+    arrivals: u64,
+    /// The last message to leave was a status request, so it is an order's turn.
+    follows_status: bool,
+    /// The last stream record of a resend.
+    pub(super) resent_through: u64,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum Priority {
+    Cancel,
+    Order,
+    Status,
+}
+
+impl Priority {
+    pub(super) fn of(fields: &[u8]) -> Self {
+        match find_field(fields, tag::MSG_TYPE).unwrap_or_default() {
+            b"H" | b"AF" => Self::Status,
+            kind if can_expire(kind) => Self::Order,
+            _ => Self::Cancel,
+        }
+    }
+}
+
+/// The two numbers count arrivals. The second is the message's own. The first is the same, except that
+/// a cancel which waits for its order has that order's priority and number.
+pub(super) type Place = (IdentityName, Priority, u64, u64);
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Queued {
+    pub(super) copy: Kept,
+    is_transient: bool,
+}
+
+/// The texts by which a later message finds this one: each `ClOrdID` of an order, or a whole status request.
+fn labels(fields: &[u8]) -> Vec<String> {
+    match Priority::of(fields) {
+        Priority::Cancel => Vec::new(),
+        Priority::Order => {
+            let ids = fields.split(|&byte| byte == SOH).filter_map(|it| it.strip_prefix(b"11="));
+            ids.map(label).collect()
+        }
+        Priority::Status => vec![label(fields)],
+    }
+}
+
+pub(super) fn label(bytes: &[u8]) -> String {
+    bytes.escape_ascii().to_string()
+}
+
+impl Initiator {
+    pub(super) fn queued(&self, name: IdentityName) -> impl Iterator<Item = (&Place, &Queued)> {
+        self.queue.range((name, Priority::Cancel, 0, 0)..=(name, Priority::Status, u64::MAX, 0))
+    }
+
+    pub(super) fn head(&self, name: IdentityName, priority: Priority) -> Option<(Place, &Kept)> {
+        let mut all = self.queue.range((name, priority, 0, 0)..=(name, priority, u64::MAX, 0));
+        all.next().map(|(&place, queued)| (place, &queued.copy))
+    }
+
+    /// Returns false if there is no room.
+    fn enqueue(&mut self, name: IdentityName, queued: Queued) -> bool {
+        let fields = &queued.copy.fields.0;
+        let own = self.line(name).map_or(0, |line| line.outflow.arrivals);
+        let find = |text: &[u8]| self.labels.get(&(name, label(text))).copied();
+        let place = match Priority::of(fields) {
+            // One answer serves both requests.
+            Priority::Status if find(fields).is_some() => return true,
+            // A mass cancel may be meant for any earlier order.
+            Priority::Cancel if !fields.starts_with(b"35=F\x01") => {
+                (name, Priority::Order, own, own)
+            }
+            Priority::Cancel => match find_field(fields, tag::ORIG_CL_ORD_ID).and_then(find) {
+                Some(order) => (name, Priority::Order, order, own),
+                None => (name, Priority::Cancel, own, own),
+            },
+            priority => (name, priority, own, own),
+        };
+        for label in labels(fields) {
+            self.labels.insert((name, label), own);
+        }
+        self.lines.update(&name, |line| line.outflow.arrivals += 1);
+        // A larger message might not fit into a record, and would then block the queue.
+        let fits = fields.len() <= BODY_BYTES_MAX && self.reserve(name, &queued.copy);
+        self.queue.insert(place, queued);
+        fits
+    }
+
+    fn dequeue(&mut self, place: Place) -> Queued {
+        let queued = self.queue.remove(&place).expect("the caller has found the place");
+        for key in labels(&queued.copy.fields.0).into_iter().map(|label| (place.0, label)) {
+            if self.labels.get(&key) == Some(&place.3) {
+                self.labels.remove(&key);
+            }
+        }
+        queued
+    }
+
+    fn give_up_queued(&mut self, place: Place) {
+        let Queued { copy, is_transient } = self.dequeue(place);
+        if is_transient {
+            self.release(place.0, Some(&copy));
+        } else {
+            self.add_undelivered(place.0, copy);
+        }
+    }
+
+    pub(super) fn give_up_queue(&mut self, name: IdentityName) {
+        for place in self.queued(name).map(|(&place, _)| place).collect::<Vec<_>>() {
+            self.give_up_queued(place);
+        }
+    }
+
+    /// Counts messages against the rate. Session messages and resends count too, but do not wait.
+    pub(super) fn use_rate(&mut self, name: IdentityName, count: u64, now: Timestamp) {
+        if let Some(interval_ns) = self.line(name).and_then(|line| line.terms.interval_ns()) {
+            self.lines.update(&name, |line| {
+                let start = line.outflow.used_until_ns.max(now.0);
+                line.outflow.used_until_ns = start.saturating_add(count * interval_ns);
+            });
+        }
+    }
+
+    /// Whether one more message would delay a cancel, or would have to wait itself.
+    pub(super) fn is_congested(&self, name: IdentityName, now: Timestamp) -> bool {
+        self.free_at(name) > now || self.head(name, Priority::Cancel).is_some()
+    }
+
+    /// When the rate allows the next message.
+    fn free_at(&self, name: IdentityName) -> Timestamp {
+        let time = self.line(name).and_then(|line| {
+            let credit_ns =
+                line.terms.interval_ns()? * u64::from(line.terms.burst.saturating_sub(1));
+            Some(line.outflow.used_until_ns.saturating_sub(credit_ns))
+        });
+        Timestamp(time.unwrap_or(0))
+    }
+
+    /// An order keeps a tenth of its time for the way to the gateway.
+    fn expires_at(&self, name: IdentityName, order: &Kept) -> Timestamp {
+        let age_max_ns = self.dial(name).map_or(0, |dial| dial.order_age_max_ns);
+        Timestamp(order.time.0.saturating_add(age_max_ns / 10 * 9))
+    }
+}
+
+impl Sessions {
+    /// Takes an application message of the service.
+    pub(super) fn submit<M: Machine>(
+        &mut self,
+        cx: &mut Cx<'_, M>,
+        to: IdentityName,
+        message: &Outgoing,
+        is_transient: bool,
+    ) {
+        let fields = message.as_bytes();
+        let priority = Priority::of(fields);
+        if priority == Priority::Cancel {
+            self.initiator.watch_cancel(to, fields);
+        }
+        let copy = Kept { time: cx.time, offered_at: None, fields: Bytes(fields.into()) };
+        let must_wait = self.initiator.queued(to).next().is_some()
+            || !self.may_leave(cx, to, priority)
+            || self.initiator.free_at(to) > cx.time
+            || cx.published_bytes() > OUTPUT_BYTES_MAX;
+        let fits;
+        if must_wait {
+            fits = self.initiator.enqueue(to, Queued { copy, is_transient });
+            self.release_queued(cx, to);
+        } else {
+            fits = self.initiator.reserve(to, &copy) || is_transient;
+            self.transmit(cx, to, Queued { copy, is_transient });
+        }
+        if !fits {
+            cx.record(Err::<(), _>(Rejection::OUTPUT_FULL));
+        }
+    }
+
+    fn may_leave(&self, cx: &Context<'_>, to: IdentityName, priority: Priority) -> bool {
+        let is_open = self.unconfirmed.ledger(to).is_some_and(|it| it.phase == Phase::Open)
+            && self.parties.get(&to).is_some_and(|it| it.generation == cx.stream_generation());
+        is_open
+            && match priority {
+                Priority::Cancel => true,
+                Priority::Order => !self.has_gap(to) && !self.is_suspended(to),
+                Priority::Status => !self.has_gap(to),
+            }
+    }
+
+    /// Gives up the orders that are stale or suspended, and lets the cancels behind them advance.
+    pub(super) fn expire_queued(&mut self, name: IdentityName, now: Timestamp) {
+        let is_withdrawn = self.is_suspended(name);
+        let mut never_sent = None;
+        while let Some((place, copy)) = self.initiator.head(name, Priority::Order) {
+            if never_sent == Some(place.2) {
+                // This cancel has nothing left to cancel.
+                self.initiator.give_up_queued(place);
+            } else if Priority::of(&copy.fields.0) == Priority::Cancel {
+                let cancel = self.initiator.dequeue(place);
+                self.initiator.queue.insert((name, Priority::Cancel, place.3, place.3), cancel);
+            } else if is_withdrawn || self.initiator.expires_at(name, copy) <= now {
+                never_sent = copy.fields.0.starts_with(b"35=D\x01").then_some(place.2);
+                self.initiator.give_up_queued(place);
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Orders and status requests take turns, so that neither starves. But no status request passes
+    /// an earlier order, which the venue would report as unknown.
+    fn next_to_leave(&self, cx: &Context<'_>, to: IdentityName) -> Option<Place> {
+        let head = |priority| self.initiator.head(to, priority).map(|(place, _)| place);
+        let follows_status = self.initiator.line(to)?.outflow.follows_status;
+        let order = head(Priority::Order);
+        let status = head(Priority::Status)
+            .filter(|status| order.is_none_or(|order| status.2 < order.2 && !follows_status));
+        head(Priority::Cancel).or(status).or(order).filter(|place| self.may_leave(cx, to, place.1))
+    }
+
+    /// Sends what may leave now, and arranges to be called again for the rest.
+    pub(super) fn release_queued<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName) {
+        let now = cx.time;
+        let resumes_at = loop {
+            self.expire_queued(to, now);
+            let Some(place) = self.next_to_leave(cx, to) else { break None };
+            let free_at = self.initiator.free_at(to);
+            if free_at > now || cx.published_bytes() > OUTPUT_BYTES_MAX {
+                break Some(free_at.max(now));
+            }
+            let queued = self.initiator.dequeue(place);
+            let is_status = place.1 == Priority::Status;
+            self.initiator.lines.update(&to, |line| line.outflow.follows_status = is_status);
+            self.transmit(cx, to, queued);
+        };
+        let oldest = self.initiator.head(to, Priority::Order);
+        let expires_at = oldest.map(|(_, order)| self.initiator.expires_at(to, order));
+        let notice_at = self.initiator.first_undelivered(to).map(|_| now);
+        if let Some(time) = [resumes_at, expires_at, notice_at].into_iter().flatten().min() {
+            self.wake(cx, to, time);
+        }
+    }
+
+    /// Numbers and publishes a message for which room is reserved.
+    fn transmit<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, queued: Queued) {
+        let Queued { mut copy, is_transient } = queued;
+        // Only an order ages while it waits.
+        if Priority::of(&copy.fields.0) != Priority::Order {
+            copy.time = cx.time;
+        }
+        let number = self.next_outbound(to);
+        self.parties.update(&to, |party| party.sent = number);
+        let message = Outgoing { bytes: to_buffer(&copy.fields.0[..]) };
+        publish(cx, to, &to_buffer(Stored::encode(&message, number, copy.time)));
+        self.initiator.use_rate(to, 1, cx.time);
+        if is_transient {
+            return self.initiator.release(to, Some(&copy));
+        }
+        copy.offered_at = Some(cx.last_published(StreamName::private(to)));
+        self.initiator.add_pending(to, number, copy);
+        if self.initiator.dial(to).is_some_and(|dial| dial.unasked >= UNASKED_MAX) {
+            self.ask_dialled(cx, to, false);
+        }
+    }
+}
+
+impl<A: Application> Turn<'_, '_, A> {
+    /// Takes back the numbers from `first` on, which a stalled gateway has not transmitted, so that the
+    /// venue sees no gap. The messages that may still leave get the next numbers.
+    pub(super) fn take_back_numbers(&mut self, first: u64, age_max_ns: u64) {
+        let name = self.name;
+        let now = self.cx.time;
+        self.update(|party| party.sent = first - 1);
+        let sessions = self.service.sessions();
+        for copy in sessions.initiator.take_pending(name, first) {
+            let is_blocked = !sessions.may_leave(self.cx, name, Priority::of(&copy.fields.0));
+            let has_room = self.cx.published_bytes() <= OUTPUT_BYTES_MAX;
+            if is_blocked || !has_room || copy.is_stale(age_max_ns, now) {
+                sessions.initiator.add_undelivered(name, copy);
+            } else {
+                sessions.transmit(self.cx, name, Queued { copy, is_transient: false });
+            }
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! The retry clock of a line. It decides for all gateways when the next attempt starts, and with
+//! which address, password and number.
+
+use core::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::dial::TEXT_BYTES_MAX;
+use super::line::Line;
+use super::logout::Phase;
+use super::turn::Turn;
+use super::{Application, Party};
+use crate::fix::record::{DISCONNECTED, Instruction};
+use crate::fix::terms::LineTerms;
+use crate::fix::{Message, tag};
+use quorate_base::types::{Nanos, Timestamp};
+
+/// A connection that ends sooner counts as a failed attempt, so that the pauses keep growing.
+const STABLE: Duration = Duration::from_secs(10);
+/// The first and the longest pause after failures, in seconds.
+const FAILURE_PAUSES_S: (u64, u64) = (1, 30);
+/// The same after refusals. Venues lock an account after about five in a minute.
+const REFUSAL_PAUSES_S: (u64, u64) = (5, 300);
+/// A waiting gateway asks this often, because each request gives up stale orders.
+const POLL_MS: u64 = 1000;
+const SESSION_STATUS: u32 = 1409;
+/// The `SessionStatus` for a new password that does not comply with the venue's policy.
+const PASSWORD_NOT_CHANGED: u64 = 3;
+
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Retry {
+    /// When the last attempt or connection ended.
+    ended_at: Option<Timestamp>,
+    logged_on_at: Option<Timestamp>,
+    /// The attempts since the last stable connection. It also selects the address.
+    failures: u64,
+    /// The Logons since the last accepted one.
+    refusals: u64,
+    /// The number of the last accepted Logon, and the refusals before it.
+    accepted: (u64, u64),
+    /// The cause may have been removed, so the next attempt waits only for the minimum.
+    pub(super) is_hurried: bool,
+    /// The highest number that a Logon has used, while none has been accepted since a reset.
+    pub(super) opening: Option<u64>,
+    /// The last refusal has said that the number is too low.
+    was_too_low: bool,
+    /// The digest of the new password that the venue has accepted.
+    changed_password: Option<u64>,
+}
+
+impl Line {
+    fn pause(&self, is_killing: bool) -> Duration {
+        let Self { terms, retry, .. } = self;
+        let minimum = u64::from(terms.reconnect_min_s.unwrap_or(0));
+        let grown = |(first, longest): (u64, u64), doublings: u64| {
+            (first.max(minimum) << doublings.min(12))
+                .min(terms.reconnect_max_s.map_or(longest, u64::from))
+        };
+        let seconds = if retry.failures == 0 {
+            // The last connection's messages may still count against the venue's limit.
+            u64::from(terms.rate.is_some())
+        } else if retry.is_hurried || is_killing && retry.refusals == 0 {
+            1
+        } else if retry.refusals > 0 {
+            // A short `reconnect_max_s` must not lock the account.
+            let least = (REFUSAL_PAUSES_S.0 << (retry.refusals - 1).min(3)).min(FAILURE_PAUSES_S.1);
+            grown(REFUSAL_PAUSES_S, retry.refusals - 1).max(least)
+        } else {
+            grown(FAILURE_PAUSES_S, (retry.failures - 1) / u64::from(terms.addresses.max(1)))
+        };
+        Duration::from_secs(seconds.max(minimum))
+    }
+
+    /// What takes turns changes once for each round, so that every address gets each variant.
+    fn refused_rounds(&self) -> u64 {
+        self.retry.refusals / u64::from(self.terms.addresses.max(1))
+    }
+
+    /// The answer to a change may have been lost, so until one arrives the two passwords take turns.
+    fn uses_new_password(&self) -> bool {
+        let is_changed = self.terms.new_password == self.retry.changed_password;
+        self.terms.new_password.is_some() && (is_changed || self.refused_rounds() % 2 == 1)
+    }
+}
+
+impl<A: Application> Turn<'_, '_, A> {
+    /// Starts the rules of feature level 7, or takes a gateway's current settings.
+    pub(super) fn set_line_terms(&mut self, terms: LineTerms) {
+        let mut line = Line { terms, ..self.line().unwrap_or_default() };
+        line.retry.is_hurried |= terms.is_changed;
+        self.service.sessions().initiator.lines.insert(self.name, line);
+    }
+
+    /// Tells the gateway why the last Logon has failed, or that it has not.
+    pub(super) fn report_refusal(&mut self) {
+        let text = self.service.sessions().initiator.refusals.get(&self.name).cloned();
+        self.instruct(Instruction::Refused(text.unwrap_or_default().as_bytes()));
+    }
+
+    /// Returns whether an attempt may start now, and instructs the gateway in either case. One of
+    /// release 0.1.4 cannot wait, and asks again by itself.
+    pub(super) fn start_attempt(&mut self, can_wait: bool) -> bool {
+        let Some(line) = self.line() else { return true };
+        let pause = line.pause(self.service.sessions().is_killing(self.name));
+        let left_ns =
+            line.retry.ended_at.map_or(0, |at| (at + pause).0.saturating_sub(self.cx.time.0));
+        self.instruct(if left_ns == 0 {
+            Instruction::Attempt {
+                failures: line.retry.failures,
+                uses_new_password: line.uses_new_password(),
+            }
+        } else if can_wait {
+            Instruction::Retry { after_ms: left_ns.div_ceil(Nanos::MILLISECOND).min(POLL_MS) }
+        } else {
+            Instruction::Close(b"The next attempt is not due yet")
+        });
+        left_ns == 0
+    }
+
+    /// Some venues accept only the number 1 after a reset, and others count a Logon that has failed.
+    /// So 1 is repeated, and takes turns with the next unused number if that does not help.
+    pub(super) fn choose_logon_number(&mut self) {
+        let Some(line @ Line { retry, .. }) = self.line() else { return };
+        let Party { sent, received, .. } = self.party();
+        let opening =
+            if sent == 0 && received == 0 { Some(0) } else { retry.opening.map(|it| it.max(sent)) };
+        self.change_line(|line| line.retry.opening = opening);
+        if let Some(highest) = opening {
+            // The passwords take turns with a period of two, so this period must differ.
+            let goes_on = retry.was_too_low || line.refused_rounds() % 3 == 2;
+            self.update(|party| party.sent = if goes_on { highest } else { 0 });
+        }
+    }
+
+    pub(super) fn note_logon(&mut self, answer: Message<'_>) {
+        let now = self.cx.time;
+        self.service.sessions().initiator.refusals.remove(&self.name);
+        self.change_line(|line| {
+            let is_changed = answer.number(SESSION_STATUS) != Some(PASSWORD_NOT_CHANGED);
+            let new_password = line.terms.new_password.filter(|_| is_changed);
+            line.retry = Retry {
+                logged_on_at: Some(now),
+                accepted: (
+                    answer.number(tag::MSG_SEQ_NUM).unwrap_or_default(),
+                    line.retry.refusals,
+                ),
+                failures: line.retry.failures,
+                changed_password: new_password.or(line.retry.changed_password),
+                ..Retry::default()
+            };
+            line.inflow.highest = 0;
+            line.outflow.used_until_ns = 0;
+            line.wake_at = None;
+        });
+    }
+
+    /// A Logon has failed. Some venues refuse one by closing the connection.
+    pub(super) fn note_refusal(&mut self, reason: &[u8]) {
+        let text = match String::from_utf8_lossy(reason) {
+            text if text == DISCONNECTED => {
+                "The counterparty has not answered the Logon".to_owned()
+            }
+            text => text.into_owned(),
+        };
+        self.change_line(|line| {
+            line.retry.refusals += 1;
+            line.retry.was_too_low = text.contains("too low");
+        });
+        self.service.sessions().initiator.refusals.insert(self.name, text);
+    }
+
+    /// Some venues answer a Logon first, and refuse it with their next message.
+    pub(super) fn take_late_refusal(&mut self, number: u64, logout: Message<'_>) {
+        let Some((line, text)) = self.line().zip(logout.get(tag::TEXT)) else { return };
+        let (logon, refusals) = line.retry.accepted;
+        let is_prompt = line.retry.logged_on_at.is_some_and(|at| self.cx.time < at + STABLE);
+        if is_prompt && number == logon + 1 && self.phase() == Some(Phase::Open) {
+            self.change_line(|line| line.retry.refusals = refusals);
+            self.note_refusal(&text[..text.len().min(TEXT_BYTES_MAX)]);
+        }
+    }
+
+    /// An attempt or a connection has ended.
+    pub(super) fn start_pause(&mut self) {
+        let now = self.cx.time;
+        self.change_line(|Line { retry, .. }| {
+            let was_stable = retry.logged_on_at.take().is_some_and(|at| at + STABLE <= now);
+            retry.failures = if was_stable { 0 } else { retry.failures + 1 };
+            retry.ended_at = Some(now);
+            retry.is_hurried = false;
+        });
+    }
+}
