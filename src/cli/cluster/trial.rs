@@ -92,7 +92,7 @@ pub(super) fn watch(
 
 /// Executes the last build that served. Returns only if that is impossible.
 pub(super) fn go_back(builds: &Builds, why: &str) {
-    // Without this record, the two builds would execute each other for ever.
+    // Without this record, the two builds would execute each other forever.
     match builds.reject_installed(why) {
         Ok(()) => complain(&execute(&builds.serving)),
         Err(error) => complain(&format_args!("cannot record that this build has failed: {error}")),

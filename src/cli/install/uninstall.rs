@@ -1,6 +1,6 @@
 //! `quorate uninstall`: undoes `install`.
 //!
-//! A node counts as installed until its configuration file has left, so an interrupted run is
+//! A node counts as installed until its configuration file is moved, so an interrupted run is
 //! completed by the next one.
 
 use std::fs;

@@ -70,7 +70,7 @@ impl Sessions {
             if matches!(kind, b"3" | b"j") && self.initiator.is_congested(to, cx.time) {
                 return;
             }
-            // An answer that repeats a very long value would roll back the venue's message for ever.
+            // An answer that repeats a very long value would roll back the venue's message forever.
             if message.as_bytes().len() > BODY_BYTES_MAX {
                 return;
             }
