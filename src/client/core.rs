@@ -194,11 +194,11 @@ impl<N: Network> Client<N> {
     pub fn node(&self) -> Option<SocketAddr> {
         self.session.is_open().then(|| self.session.end.peer())
     }
-    /// The number of the open channel, and the term of its leader.
+    /// The number of the current connection, and the term of its leader.
     #[doc(hidden)]
     pub fn channel(&self) -> Option<(u64, quorate_base::types::Leadership)> {
         let session = &self.session;
-        session.is_open().then(|| (session.counters.lanes, session.scout.leadership()))
+        Some((session.connection()?, session.scout.leadership()))
     }
     /// Returns since when the reachable nodes have reported no quorum, on the clock passed to
     /// [`Client::poll`].

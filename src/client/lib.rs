@@ -14,6 +14,7 @@ mod name;
 mod obstacle;
 mod outbox;
 mod protocol;
+mod query_room;
 mod reader;
 mod scout;
 mod session;

@@ -7,6 +7,7 @@ use zerocopy::{FromBytes, IntoBytes};
 
 use super::Request;
 use super::gather::Gathered;
+use super::query_room::QUERY_ROOM_BYTES;
 use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::limits::LANE_MESSAGE_ALIGNMENT as ALIGNMENT;
 use quorate_base::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
@@ -61,6 +62,8 @@ pub(crate) struct Outbox {
     /// Where the next channel byte is: the end of the last record, also when there is none.
     tail: Position,
     run: OpenRun,
+    /// A request was answered before an earlier one, and may still be in the ring.
+    has_overtaken: bool,
 }
 
 /// The commands that join the last message, which has not been transmitted yet.
@@ -92,6 +95,7 @@ impl Outbox {
             unanswered: 0,
             tail: Position(0),
             run: OpenRun::default(),
+            has_overtaken: false,
         }
     }
     /// Room for a message of `length` bytes, header included, in one piece.
@@ -120,6 +124,52 @@ impl Outbox {
         self.memory.part(offset..offset + span); // from now on it can be read
         Ok(Place { start: offset + HEADER_BYTES, end: offset + length as usize })
     }
+    /// As [`Outbox::find_room`], but leaves room for a query after the message.
+    #[inline(always)]
+    pub(crate) fn find_command_room(&mut self, length: u32) -> Result<Place, OutboxFull> {
+        let place = self.find_room(length + QUERY_ROOM_BYTES as u32)?;
+        Ok(Place { end: place.end - QUERY_ROOM_BYTES, ..place })
+    }
+
+    /// As [`Outbox::find_room`], but takes the room of answered queries if there is no other.
+    pub(crate) fn find_query_room(
+        &mut self,
+        length: u32,
+        acknowledged: Position,
+    ) -> Result<Place, OutboxFull> {
+        self.find_room(length).or_else(|_| {
+            self.remove_answered_queries(acknowledged);
+            self.find_room(length)
+        })
+    }
+
+    /// Frees the queries that were answered before an earlier command, and end at or before `acknowledged`.
+    #[cold]
+    fn remove_answered_queries(&mut self, acknowledged: Position) {
+        if !core::mem::take(&mut self.has_overtaken) {
+            return;
+        }
+        let mut next_offset = usize::MAX;
+        self.records.retain_mut(|record| {
+            // The first record stays where it is, and so does the first after the ring wraps.
+            next_offset = next_offset.min(record.offset);
+            if record.waiting == 0 && matches!(record.request, Some(Request::Query(_))) {
+                if record.end() <= acknowledged {
+                    return false;
+                }
+                self.has_overtaken = true;
+            }
+            // Consecutive messages are sent as one slice, so no hole may remain.
+            if next_offset < record.offset {
+                let end = record.offset + record.span;
+                self.memory.part(0..end).copy_within(record.offset..end, next_offset);
+                record.offset = next_offset;
+            }
+            next_offset += record.span;
+            true
+        });
+    }
+
     /// Undoes an early wrap, which must not cost capacity when the answers stop: moves the messages below `end` after
     /// those from `first` on. Returns the offset for `span` more bytes.
     #[cold]
@@ -148,7 +198,8 @@ impl Outbox {
         } else {
             self.memory.size() / ALIGNMENT * ALIGNMENT
         };
-        self.run.limit = free_end.min(last.offset + HEADER_BYTES + REQUEST_BYTES_MAX);
+        self.run.limit =
+            (free_end - QUERY_ROOM_BYTES).min(last.offset + HEADER_BYTES + REQUEST_BYTES_MAX);
         self.run.room = in_flight_max.saturating_sub(self.unanswered).min(RUN_COMMANDS_MAX - 1);
         self.memory.part(0..self.run.limit.next_multiple_of(ALIGNMENT));
     }
@@ -257,7 +308,10 @@ impl Outbox {
         // Answers come in order, except those to queries.
         let record = match self.records.front_mut() {
             Some(first) if first.awaits(request) => Some(first),
-            _ => self.records.iter_mut().find(|record| record.awaits(request)),
+            _ => {
+                self.has_overtaken = true;
+                self.records.iter_mut().find(|record| record.awaits(request))
+            }
         };
         let Some(record) = record else { return false };
         let count = take(record.waiting);
@@ -290,6 +344,7 @@ impl Outbox {
     /// Renumbers the unanswered messages from position 0, to resend them on a new channel.
     pub(crate) fn rewind(&mut self) {
         self.release(Position(u64::MAX));
+        self.remove_answered_queries(Position(u64::MAX));
         let mut at = Position(0);
         for record in &mut self.records {
             record.start = at;
@@ -424,6 +479,36 @@ mod tests {
             let all = read(&mut outbox, Position((last - 2) * SPAN as u64));
             for (number, message) in (last - 1..).zip(all.chunks(SPAN)) {
                 assert_eq!(message[HEADER_BYTES..], payload(number));
+            }
+        }
+    }
+
+    #[test]
+    fn answered_queries_leave_a_ring_that_waiting_commands_fill() {
+        let ask = |outbox: &mut Outbox, number| {
+            let place = outbox.find_query_room(600, outbox.tail()).expect("a query has room");
+            let header =
+                RequestHeader::new(RequestKind::Query, ClientSequence(number), ClientSequence(0));
+            outbox.push(place, header, Some(Request::Query(number)));
+            assert!(outbox.answer(Request::Query(number)));
+        };
+        // The ring wraps at another command in each round.
+        for answered in 0..40 {
+            let mut outbox = Outbox::new(16 * 1024, 64);
+            let mut number = 0;
+            while outbox.find_command_room(512).is_ok() {
+                number += 1;
+                assert!(put(&mut outbox, number, &[number as u8; 512 - HEADER_BYTES]));
+                ask(&mut outbox, number);
+                outbox.answer(Request::Command(ClientSequence(answered.min(number - 1))));
+                outbox.release(outbox.tail());
+            }
+            (1000..1100).for_each(|query| ask(&mut outbox, query));
+            outbox.rewind();
+            let resent = read(&mut outbox, Position(0));
+            assert_eq!(resent.len() as u64, 512 * (number - answered));
+            for (number, message) in (answered + 1..).zip(resent.chunks(512)) {
+                assert_eq!(message[HEADER_BYTES..], [number as u8; 512 - HEADER_BYTES]);
             }
         }
     }

@@ -137,6 +137,10 @@ impl Protocol {
         ClientSequence(self.answered_through.0 + 1)
     }
 
+    pub(super) fn has_unanswered_command(&self) -> bool {
+        self.first_unanswered() < self.next_command
+    }
+
     /// What another client needs to continue the session. After a mismatch, it does not confirm the
     /// commands that were rejected without using their numbers.
     pub(super) fn ticket(&self) -> Option<SessionTicket> {

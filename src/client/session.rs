@@ -15,6 +15,7 @@ use super::history::SeenHistory;
 use super::obstacle::Obstacle;
 use super::outbox::{Outbox, Place};
 use super::protocol::{Protocol, Refused, Welcome};
+use super::query_room::query_limit;
 use super::scout::Scout;
 use super::settings::ClientSettings;
 use super::takeover::Hold;
@@ -69,6 +70,11 @@ pub(super) struct Session {
     pub(super) no_quorum: Option<Nanos>,
     /// Since when the leader has reported that it has no space.
     pub(super) no_space: Option<Nanos>,
+    /// The leader has asked for the unanswered requests on a new channel. Until this time, the program does not
+    /// see that as a lost connection.
+    resends_until: Option<Nanos>,
+    /// Counts the channels, except those that such a resend has opened.
+    connections: u64,
     /// When the program asked to close the session.
     pub(super) closing: Option<Nanos>,
     close_sent: bool,
@@ -106,6 +112,11 @@ impl Session {
     pub(super) fn is_open(&self) -> bool {
         matches!(self.phase, Phase::Open)
     }
+    /// The number of the current connection.
+    pub(super) fn connection(&self) -> Option<u64> {
+        (self.is_open() || self.state() == ClientState::Open).then_some(self.connections)
+    }
+
     pub(super) fn new(settings: ClientSettings) -> Self {
         let mut random = Prng::new(settings.seed);
         let protocol = Protocol::new(settings.resume, &mut random);
@@ -118,6 +129,8 @@ impl Session {
             forwarded: false,
             no_quorum: None,
             no_space: None,
+            resends_until: None,
+            connections: 0,
             closing: None,
             close_sent: false,
             wants_confirmation: false,
@@ -169,6 +182,7 @@ impl Session {
             Phase::Open if self.protocol.hold.recalls() => ClientState::Connecting,
             Phase::Open => ClientState::Open,
             Phase::Searching(_) if self.no_quorum.is_some() => ClientState::NoQuorum,
+            Phase::Searching(_) if self.resends_until.is_some() => ClientState::Open,
             Phase::Searching(_) => ClientState::Connecting,
         }
     }
@@ -184,12 +198,25 @@ impl Session {
         let bytes_max = self.command_bytes_max;
         let length = message_length(bytes).filter(|_| bytes <= bytes_max);
         let length = length.ok_or(Refusal::TooLong { bytes, bytes_max })?;
+        if kind == RequestKind::Query {
+            return self.claim_query(length);
+        }
         if self.outbox.unanswered() >= self.in_flight_max {
             return Err(Refusal::BackPressured);
         }
-        let place = self.outbox.find_room(length).map_err(|_| Refusal::BackPressured)?;
+        let place = self.outbox.find_command_room(length).map_err(|_| Refusal::BackPressured)?;
         Ok(Claim::new(self, place, Some(kind)))
     }
+    fn claim_query(&mut self, length: u32) -> Result<Claim<'_>, Refusal> {
+        let has_command = self.protocol.has_unanswered_command();
+        if self.outbox.unanswered() >= query_limit(self.in_flight_max, has_command) {
+            return Err(Refusal::BackPressured);
+        }
+        let place = self.outbox.find_query_room(length, self.end.acknowledged());
+        let place = place.map_err(|_| Refusal::BackPressured)?;
+        Ok(Claim::new(self, place, Some(RequestKind::Query)))
+    }
+
     /// Room in the open run. Whatever changes the client's state seals the run first.
     #[inline(always)]
     pub(super) fn room_in_run(&self, bytes: usize) -> Option<Place> {
@@ -444,6 +471,10 @@ impl Session {
 
     /// Opens a channel to the node that has welcomed the client, and resends everything unanswered.
     fn begin_lane(&mut self, now: Nanos, from: SocketAddr, welcome: &WelcomeBody) {
+        // The program may have queued commands during a resend.
+        self.seal();
+        self.connections += u64::from(self.resends_until.take().is_none());
+
         let command_bytes_max = welcome.command_bytes_max.get() as usize;
         self.command_bytes_max = command_bytes_max.min(COMMAND_BYTES_MAX);
         let in_flight_max = welcome.in_flight_max.get() as usize;
@@ -484,6 +515,7 @@ impl Session {
     /// Looks for the leader, from `begin` on.
     fn search(&mut self, begin: Nanos, preferred: Option<SocketAddr>) {
         self.seal();
+        self.resends_until = None;
         self.protocol.epoch += 1;
         // A client that could not reach the last leader directly tries forwarding at once.
         let settings = &self.settings;
@@ -534,6 +566,7 @@ impl Session {
         }
         let mut ask = None;
         if let Phase::Searching(search) = &mut self.phase {
+            self.resends_until.take_if(|until| *until <= now);
             let random = self.random.next_u64();
             ask = search.poll(now, random);
             self.protocol.epoch = search.epoch;

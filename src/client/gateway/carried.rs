@@ -7,6 +7,7 @@ use super::queue::Queue;
 use super::{SessionEvent, SessionKey, SessionOptions};
 use crate::answers::{RunAnswers, Verdict, judge};
 use crate::protocol::{Protocol, Refused, Welcome};
+use crate::query_room::{QUERY_ROOM_BYTES, query_limit};
 use crate::session::Session;
 use crate::takeover::Hold;
 use crate::{Answer, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request, SessionTicket};
@@ -57,6 +58,8 @@ pub(super) struct Carried {
     /// Draws the epoch for a repeated claim.
     random: Prng,
     pub(super) link: Link,
+    /// The leader has asked for the unanswered requests again, which the program does not see as a lost connection.
+    is_resending: bool,
     refusals: u32,
     pub(super) queue: Queue,
     in_flight_max: usize,
@@ -103,6 +106,7 @@ impl Carried {
             recall_due: false,
             random: Prng::new(seed),
             link: Link::Detached(Nanos(0)),
+            is_resending: false,
             refusals: 0,
             queue: Queue::default(),
             in_flight_max: 1,
@@ -127,6 +131,7 @@ impl Carried {
             _ if self.closing => ClientState::Closing,
             (ClientState::Open, Some(Obstacle::NoSpace)) => ClientState::NoSpace,
             (ClientState::Open, Some(Obstacle::NoQuorum { .. })) => ClientState::NoQuorum,
+            _ if self.is_resending => channel,
             (ClientState::Open, _) if !self.is_attached() || self.protocol.hold.recalls() => {
                 ClientState::Connecting
             }
@@ -146,9 +151,14 @@ impl Carried {
         if bytes > channel.command_bytes_max {
             return Err(Refusal::TooLong { bytes, bytes_max: channel.command_bytes_max });
         }
-        if self.queue.unanswered() >= self.in_flight_max.min(channel.settings.in_flight_max)
-            || !self.queue.has_room(bytes)
-        {
+        let limit = self.in_flight_max.min(channel.settings.in_flight_max);
+        let has_room = if kind == RequestKind::Query {
+            self.queue.unanswered() < query_limit(limit, self.protocol.has_unanswered_command())
+                && self.queue.has_room(bytes)
+        } else {
+            self.queue.unanswered() < limit && self.queue.has_room(bytes + QUERY_ROOM_BYTES)
+        };
+        if !has_room {
             return Err(Refusal::BackPressured);
         }
         let (number, request) = self.protocol.number(kind);
@@ -158,6 +168,7 @@ impl Carried {
 
     /// Starts a new handshake at `at`. Everything unanswered is sent again after it.
     pub(super) fn detach(&mut self, at: Nanos) {
+        self.is_resending = false;
         self.protocol.epoch = self.protocol.epoch.saturating_add(1);
         (self.link, self.protocol.invitation) = (Link::Detached(at), 0);
     }
@@ -368,6 +379,7 @@ impl Carried {
             Verdict::TryAgain { why } => {
                 self.protocol.obstacle = (why == AnswerKind::NoSpace).then_some(Obstacle::NoSpace);
                 self.retry(now);
+                self.is_resending = why == AnswerKind::BackPressure;
             }
             Verdict::AskForSession | Verdict::Nonsense => self.retry(now),
         }

@@ -22,7 +22,6 @@ struct Queued {
     /// The range of its payload in `Queue::bytes`.
     start: usize,
     end: usize,
-    answered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -32,12 +31,11 @@ pub(super) struct Queue {
     bytes: Vec<u8>,
     /// How many of `requests` were sent since the last welcome.
     sent: usize,
-    unanswered: usize,
 }
 
 impl Queue {
     pub(super) fn unanswered(&self) -> usize {
-        self.unanswered
+        self.requests.len()
     }
 
     /// Whether a request was sent since the last welcome, and is unanswered.
@@ -72,14 +70,7 @@ impl Queue {
             }
             self.bytes.extend_from_slice(part);
         }
-        self.requests.push_back(Queued {
-            request,
-            kind,
-            start,
-            end: start + length,
-            answered: false,
-        });
-        self.unanswered += 1;
+        self.requests.push_back(Queued { request, kind, start, end: start + length });
     }
 
     /// Makes all requests unsent.
@@ -116,23 +107,29 @@ impl Queue {
         self.requests.front().map(|first| first.request)
     }
 
-    /// Marks a request as answered. Returns false if it was not waiting.
+    /// Removes a request that was answered. Returns false if it was not waiting.
     pub(super) fn answer(&mut self, request: Request) -> bool {
         // The usual case, with one request in flight, needs no search and moves nothing.
         if self.requests.len() == 1 && self.oldest() == Some(request) {
             self.requests.clear();
             self.bytes.clear();
             self.bytes.shrink_to(2 * WINDOW_BYTES);
-            (self.sent, self.unanswered) = (0, 0);
+            self.sent = 0;
             return true;
         }
-        let awaits = |queued: &&mut Queued| queued.request == request && !queued.answered;
-        let Some(queued) = self.requests.iter_mut().find(awaits) else { return false };
-        queued.answered = true;
-        self.unanswered -= 1;
-        while self.requests.front().is_some_and(|first| first.answered) {
-            self.requests.pop_front();
-            self.sent = self.sent.saturating_sub(1);
+        let Some(index) = self.requests.iter().position(|queued| queued.request == request) else {
+            return false;
+        };
+        let Queued { start, end, .. } = self.requests[index];
+        self.requests.remove(index);
+        self.sent -= usize::from(index < self.sent);
+        // The requests before it may wait long, and its neighbours may now form a run.
+        if index > 0 {
+            let removed = self.bytes.drain(start - LENGTH_BYTES..end).len();
+            for later in self.requests.range_mut(index..) {
+                later.start -= removed;
+                later.end -= removed;
+            }
         }
         let unused =
             self.requests.front().map_or(self.bytes.len(), |first| first.start - LENGTH_BYTES);

@@ -25,7 +25,11 @@ impl Session {
                 Some(Verdict::TryAgain { why }) => {
                     self.hear_of_quorum(now, why == AnswerKind::NoQuorum);
                     self.hear_of_space(now, why == AnswerKind::NoSpace);
-                    self.search(now.plus(self.scout.retry_ns()), None);
+                    let begin = now.plus(self.scout.retry_ns());
+                    self.search(begin, None);
+                    if why == AnswerKind::BackPressure {
+                        self.resends_until = Some(begin.plus(self.answer_timeout_ns()));
+                    }
                 }
                 Some(Verdict::AskForSession) => self.search(now, Some(self.end.peer())),
                 Some(Verdict::Nonsense) => self.counters.dropped += 1,

@@ -51,6 +51,7 @@ use self::resent::Comparison;
 use self::text::Text;
 use super::core::{Core, HelloBytes, Now, Work};
 use super::counters::Counters;
+use super::leader::held_commands::HeldCommands;
 use super::leader::quorum;
 use super::leader::unapplied;
 use super::settings::CoreSettings;
@@ -185,6 +186,7 @@ pub(super) struct Ingress {
     pub(super) packs: bool,
     /// The session was seen to have unfinished service events.
     pub(super) has_emitted: bool,
+    pub(super) held: HeldCommands,
 }
 
 #[derive(Clone, Copy, Debug)]

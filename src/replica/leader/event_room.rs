@@ -5,10 +5,13 @@
 use std::collections::VecDeque;
 
 use super::event_shares::{Queue, Sender, Shares};
+use super::held_commands::HeldCommands;
 use crate::core::{Core, Now, Work};
-use quorate_base::types::{Nanos, SessionId};
+use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
+use quorate_base::types::{ClientSequence, Nanos, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_stream::channel::message::{AnswerKind, RequestKind};
 use quorate_stream::channel::table::ChannelIndex;
 use quorate_stream::transport::network::Network;
 
@@ -102,11 +105,47 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     #[cold]
-    pub(super) fn await_event_room(&mut self, channel: ChannelIndex) {
+    fn await_event_room(&mut self, channel: ChannelIndex) {
         let room = &mut self.as_leader.event_room;
         if !core::mem::replace(&mut room.is_waiting[channel.0 as usize], true) {
             room.waiting.push_back(channel);
         }
+    }
+
+    /// Makes a channel wait for room. Returns false if its commands are dropped meanwhile.
+    #[cold]
+    pub(super) fn keeps_waiting_command(&mut self, now: Now, channel: ChannelIndex) -> bool {
+        self.await_event_room(channel);
+        let end = self.clients.channels.end(channel);
+        let consumed = end.consumed();
+        let received = end.receiver().received().0;
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
+        if !ingress.held.note_wait(now.at, consumed, received) {
+            return true;
+        }
+        let events = self.state.effects().outbox.waiting_from(ingress.session);
+        if !self.as_leader.event_room.shares.awaits_handler(events) {
+            return true;
+        }
+        // A full window may keep a query from being sent at all.
+        let may_hide_query = received.since(consumed) >= LANE_WINDOW_BYTES_DEFAULT / 2;
+        let mut messages = self.clients.channels.messages(channel, &self.network.lent());
+        let drops = may_hide_query
+            || messages.any(|message| message.request().kind() == Some(RequestKind::Query));
+        if drops {
+            ingress.held = HeldCommands::Dropped { since: now.at, events };
+        }
+        !drops
+    }
+
+    /// Asks a client that has room for its dropped commands, if that is due. Returns whether it did.
+    fn ask_for_dropped(&mut self, now: Now, channel: ChannelIndex) -> bool {
+        let ingress = &self.clients.ingress[channel.0 as usize];
+        let events = self.state.effects().outbox.waiting_from(ingress.session);
+        let next = ClientSequence(ingress.appended.0 + 1);
+        // After this refusal, the client sends everything unanswered on a new channel.
+        ingress.held.is_resend_due(now.at, events)
+            && self.notify_client(channel, AnswerKind::BackPressure, next)
     }
 
     /// Looks at the queue after entries were applied. Returns how many channels may go on.
@@ -130,11 +169,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let room = &mut self.as_leader.event_room;
         room.shares.look(now.at, queue);
         room.open_end = applied.saturating_add(room.shares.open_entries());
-        if room.waiting.is_empty() { 0 } else { self.wake_senders() }
+        if room.waiting.is_empty() { 0 } else { self.wake_senders(now) }
     }
 
     #[cold]
-    fn wake_senders(&mut self) -> usize {
+    fn wake_senders(&mut self, now: Now) -> usize {
         let mut woken = [ChannelIndex(0); LOOKS];
         let mut count = 0;
         for _ in 0..LOOKS.min(self.as_leader.event_room.waiting.len()) {
@@ -144,11 +183,17 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             if self.clients.channels.find(session) != Some(channel) {
                 continue;
             }
-            if self.event_room(channel) == 0 {
-                self.await_event_room(channel);
-            } else {
+            let held = self.clients.ingress[channel.0 as usize].held;
+            let has_room = self.event_room(channel) > 0;
+            if held.are_dropped() {
+                if !(has_room && self.ask_for_dropped(now, channel)) {
+                    self.await_event_room(channel);
+                }
+            } else if has_room || held.is_review_due(now.at) {
                 woken[count] = channel;
                 count += 1;
+            } else {
+                self.await_event_room(channel);
             }
         }
         // Each goes to the front, and the one that has waited longest must end up first.

@@ -125,13 +125,24 @@ impl Shares {
         // A burst near half of the queue does not count: one sender would then make all others wait.
         let is_short = free < capacity / 8 || self.entries_in(capacity / 8 * 3) > 0;
         let is_full = self.entries_in(free) == 0 && is_short && !self.is_stalled;
-        let share = (free.saturating_sub(capacity / 4) / LARGE_SHARES).max(free / SHARES);
-        let share = if is_full && !sender.is_quiet { 0 } else { share.max(1) };
+
+        let share = if is_full && !sender.is_quiet { 0 } else { self.share().max(1) };
         if sender.events >= share {
             return 0;
         }
         let own = self.entries_in(share - sender.events).max(1).saturating_sub(sender.unapplied);
         own.min(self.entries_in(free / 2).max(1).saturating_sub(in_flight))
+    }
+
+    fn share(&self) -> u64 {
+        let Queue { capacity, waiting, .. } = self.queue;
+        let free = capacity - waiting;
+        (free.saturating_sub(capacity / 4) / LARGE_SHARES).max(free / SHARES)
+    }
+
+    /// Whether a waiting sender lacks room mainly because of its unfinished `events`, or of a full queue.
+    pub(super) fn awaits_handler(&self, events: u64) -> bool {
+        self.is_crowded() && 2 * events >= self.share()
     }
 
     /// Whether a sender that waits now does so for the handler, and not only for a commit.

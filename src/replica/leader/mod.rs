@@ -17,6 +17,7 @@ mod effects;
 mod event_room;
 mod event_shares;
 mod held_calls;
+pub(crate) mod held_commands;
 mod intake;
 mod mixed;
 mod packed;

@@ -147,10 +147,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> Option<usize> {
         match why {
             NotAppended::Duplicate => self.counters.duplicates += 1,
-            NotAppended::Closing => {}
+            NotAppended::Closing | NotAppended::Dropped => {}
             NotAppended::AwaitsEvents => {
-                self.await_event_room(channel);
-                return Some(1);
+                if self.keeps_waiting_command(now, channel) {
+                    return Some(1);
+                }
             }
             NotAppended::Refused(why) => {
                 self.notify_client(channel, why, request.client_sequence()).then_some(())?;
@@ -187,6 +188,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return Err(NotAppended::Closing);
         }
         if !is_resent && command.0 != appended.0 + 1 {
+            if ingress.held.are_dropped() {
+                return Err(NotAppended::Dropped);
+            }
             self.counters.gaps_refused += 1;
             return Err(NotAppended::Refused(AnswerKind::Gap));
         }
@@ -290,6 +294,8 @@ pub(super) enum NotAppended {
     Closing,
     /// It stays in its channel until the queue of service events has room for its sender.
     AwaitsEvents,
+    /// It follows a command that was [dropped](super::held_commands).
+    Dropped,
     /// The answer for the client.
     Refused(AnswerKind),
 }

@@ -215,6 +215,12 @@ impl ChannelEnd {
     pub fn protect(&mut self, mac: ChannelMac) {
         self.mac = Some(mac);
     }
+    /// The end of the messages that were taken from the channel.
+    #[must_use]
+    pub fn consumed(&self) -> Position {
+        self.input().consumed()
+    }
+
     #[must_use]
     pub fn mac(&self) -> Option<&ChannelMac> {
         self.mac.as_ref()

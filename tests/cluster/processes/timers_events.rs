@@ -12,7 +12,7 @@ use crate::group::STEADY;
 use crate::group::ports::Ports;
 use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
-use quorate::client::Outcome;
+use quorate::client::{ClientConfig, Outcome, SharedGateway};
 use quorate::events::{Call, Calls};
 use quorate::link::EventReceiver;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
@@ -220,6 +220,45 @@ fn backlog_delays_only_its_sender_and_rejects_nothing() {
         events.taken_through(next(&events).0);
     }
     flood.join().unwrap();
+}
+
+#[test]
+fn queries_pass_the_waiting_commands_of_their_session() {
+    const BACKLOG: usize = 40 * 1024;
+    let folder = Folder::new();
+    let engine = folder.open();
+    let events = engine.service_events();
+    assert_eq!(events.try_next(), None);
+    let mut config = ClientConfig::of(engine.settings());
+    config.timeout = PATIENCE;
+    let gateway = SharedGateway::new(&config).unwrap();
+    // The commands are few, or fill the client's places, or fill the leader's window.
+    for (is_carried, count, width) in
+        [(false, 3, 4), (false, 1000, 4), (false, 1000, 250), (true, 1000, 250)]
+    {
+        let connecting = if is_carried {
+            gateway.connect(config.clone())
+        } else {
+            quorate::Client::connect_with(config.clone())
+        };
+        let client: quorate::Client = connecting.wait().unwrap();
+        let batch = quorate::client::Operation::Batch(vec![say("x"); 1024]);
+        let batches: Vec<_> = (0..BACKLOG / 1024).map(|_| client.request(batch.clone())).collect();
+        let texts: Vec<_> = (0..count).map(|number| format!("{number:width$}")).collect();
+        let mut commands: Vec<_> = texts.iter().map(|text| client.execute(&say(text))).collect();
+        for _ in 0..300 {
+            client.query(b"").wait().unwrap();
+        }
+        assert!(commands[0].wait_for(Duration::ZERO).is_none());
+
+        for expected in std::iter::repeat_n("x", BACKLOG).chain(texts.iter().map(String::as_str)) {
+            let (number, text) = next(&events);
+            assert_eq!(text, expected);
+            events.taken_through(number);
+        }
+        assert!(batches.into_iter().all(|batch| batch.wait().is_ok()));
+        assert!(commands.into_iter().all(|command| command.wait().is_ok()));
+    }
 }
 
 /// The other half of the next test; on its own it does nothing.

@@ -103,6 +103,8 @@ pub(super) struct Line {
     backlog: Arc<Backlog>,
     events: EventSender,
     queue: VecDeque<Job>,
+    /// Spares most searches of `queue` for a query.
+    may_hold_query: bool,
     /// The senders that wait for room.
     waiters: VecDeque<Job>,
     /// Why jobs that were on their way to the thread are refused. A stop that a handle has caused is
@@ -134,6 +136,7 @@ impl Line {
             backlog,
             events,
             queue: VecDeque::new(),
+            may_hold_query: false,
             waiters: VecDeque::new(),
             stop: None,
             session: Session::default(),
@@ -145,6 +148,7 @@ impl Line {
 
     pub(super) fn push(&mut self, job: Job) {
         self.next_deadline = self.next_deadline.min(job.deadline);
+        self.may_hold_query |= matches!(job.operation, Operation::Query(_));
         if let Operation::TakeOver(ticket) = job.operation {
             (self.config.take_over, self.config.stop_on_expiry) = (Some(ticket), true);
             self.config.strict_order = true;
@@ -218,7 +222,7 @@ impl Line {
         if self.pace.advance(now) {
             self.backlog.pace_bytes.store(self.pace.bytes(), Relaxed);
         }
-        while let Poll::Ready(step) = self.start_first(carrier, now) {
+        while let Poll::Ready(step) = self.start_next(carrier, now) {
             let job = self.queue.pop_front().expect("a job has started");
             let Job { operation, deadline, mut responder, .. } = job;
             if let Ok(Step::Sent(Request::Command(number), _)) = step {
@@ -269,6 +273,32 @@ impl Line {
             return Some(StopCause::TakeoverFailed);
         }
         (operation.is_command() && self.backlog.note_unsent()).then_some(StopCause::CommandNotSent)
+    }
+
+    /// Starts the first job, or else a query behind commands that have no room. That job is then the first.
+    fn start_next(
+        &mut self,
+        carrier: &mut dyn Carrier,
+        now: Nanos,
+    ) -> Poll<Result<Step, ClientError>> {
+        let started = self.start_first(carrier, now);
+        // Only one query passes at a time, so that queries cannot starve the commands.
+        let may_pass = self.may_hold_query
+            && self.session.queries.is_empty()
+            && !self.session.unanswered.is_empty()
+            && self.config.in_flight_max > 1;
+        if started.is_ready() || !may_pass {
+            return started;
+        }
+        let index = self.queue.iter().position(|job| !job.operation.is_command());
+        let index =
+            index.filter(|index| matches!(self.queue[*index].operation, Operation::Query(_)));
+        let Some(query) = index.and_then(|index| self.queue.remove(index)) else {
+            self.may_hold_query = false;
+            return Poll::Pending;
+        };
+        self.queue.push_front(query);
+        self.start_first(carrier, now)
     }
 
     fn start_first(

@@ -323,7 +323,7 @@ impl Client {
         async move { Pending::new(queued.await, |ended| Ok(ended?.bytes)) }
     }
 
-    /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.
+    /// Sends a read-only query to the leader. It is not ordered with unanswered commands.
     pub fn query(&self, query: &[u8]) -> Pending<Vec<u8>> {
         Pending::new(self.start(Operation::Query(query.to_vec())), |ended| Ok(ended?.bytes))
     }

@@ -60,7 +60,7 @@ impl<M: Machine> Client<M> {
         })
     }
 
-    /// Sends a read-only query to the leader. It is not ordered with commands that are in flight.
+    /// Sends a read-only query to the leader. It is not ordered with unanswered commands.
     pub fn query(&self, query: &M::Query) -> Pending<M::Answer> {
         pending(self.ask(Operation::Query, query), |_| None, |_, bytes| M::Answer::decode(bytes))
     }
