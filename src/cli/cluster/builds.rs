@@ -38,12 +38,15 @@ pub(super) struct Builds {
     previous: PathBuf,
     /// The process before this one crashed while it served.
     follows_crash: bool,
+    /// `install` has staged a build since the host booted.
+    is_staged_since_boot: bool,
 }
 
 impl Builds {
     /// `None` unless this process is the installed node of the configuration file `config`.
     pub(super) fn find(config: &Path) -> Option<Self> {
-        let (installed, directory) = install::places_of_builds(config)?;
+        let install::BuildPlaces { installed, directory, staged_mark } =
+            install::places_of_builds(config)?;
         let serving = directory.join(SERVING).join(installed.file_name()?);
         let previous = directory.join(PREVIOUS).join(installed.file_name()?);
         let is_owner = directory.parent()?.metadata().ok()?.uid() == Peer::own().user;
@@ -56,15 +59,20 @@ impl Builds {
             serving,
             previous,
             follows_crash,
+            is_staged_since_boot: staged_mark.exists(),
         })
     }
 
     /// Lets the next start in this boot try the installed build. Returns whether this one may.
     pub(super) fn allow_trial(&self) -> bool {
         let boot = boot_id();
-        let is_repeated = self.read(BOOT).as_ref() == Some(&boot);
+        let is_allowed = match self.read(BOOT).filter(|noted| noted.starts_with(&boot)) {
+            Some(noted) => noted == boot,
+            // If an installation precedes the first start of a boot, an operator is starting the node.
+            None => self.is_staged_since_boot,
+        };
         let _ = self.write(BOOT, &boot); // without it, only `restart` changes the build
-        is_repeated
+        is_allowed
     }
 
     /// Keeps a crash from changing the build. A second one in a row may, because the installed build may be the fix.
@@ -104,11 +112,18 @@ impl Builds {
             // A release before 0.1.5 would never replace the copy, so the unit must start that release itself.
             return self.retire();
         }
-        if self.serving.exists() && !is_same_build(next, &self.serving) {
+        if self.is_new(next) {
             // Written first, because a build that crashes says nothing.
-            self.record_failure("it ended without a message; see the journal of its unit")?;
+            self.record_failure(
+                "it ended without a message, or hung at its start; see the journal of its unit",
+            )?;
         }
         Ok(())
+    }
+
+    /// Whether `next` would replace another build that has served.
+    pub(super) fn is_new(&self, next: &Path) -> bool {
+        self.serving.exists() && !is_same_build(next, &self.serving)
     }
 
     /// Keeps later starts from trying the installed build again.

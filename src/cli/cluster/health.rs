@@ -68,6 +68,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
         format!("not {word}: {}", escape::text(&health.problems.join("; ")))
     };
     let printed = with_stdout(|out| writeln!(out, "{line}").map(|()| EXIT_DONE));
+    if !passed && health.alive && !args.json && target.admin().status().is_ok_and(|it| !it.quorum) {
+        complain(
+            &"`quorate doctor` on its host shows whether the members answer and accept its keys",
+        );
+    }
     // A closed pipe must not turn a failed check into success.
     Ok(if passed { printed } else { EXIT_FINDINGS })
 }

@@ -19,6 +19,7 @@ use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
 use quorate_base::frame::levels::{LEVEL_5, NEWEST_LEVEL};
 use quorate_base::text::escape;
 use quorate_host::config::{Settings, Value};
+use quorate_io::process::set_alarm;
 use quorate_machine::service::Service;
 use quorate_runtime::UpgradeState;
 use quorate_runtime::admin::protocol::response::RestartCheck;
@@ -28,13 +29,15 @@ use serde::{Deserialize, Serialize};
 
 use super::builds::{Builds, edition, is_running};
 use super::node::OWN_PROGRAM;
+use super::start_deadline;
 use crate::failure::Failure;
 use crate::flags::ConfigFlags;
+use crate::install;
 
 /// How long one run of the program may take.
 const RUN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long its replay may take.
-const REPLAY_TIMEOUT: Duration = Duration::from_secs(3600);
+pub(crate) const REPLAY_TIMEOUT: Duration = Duration::from_secs(3600);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const OUTPUT_BYTES_MAX: usize = 256 * 1024;
 /// The most of the program's output that a refusal quotes.
@@ -153,8 +156,27 @@ pub(super) struct NextProgram {
     /// The [`fixed_keys`] with which this process was started.
     keys: BTreeMap<String, String>,
     builds: Option<Builds>,
-    /// The program that has passed the last check, and whether it keeps builds.
-    checked: Mutex<Option<(PathBuf, bool)>>,
+    /// The program that has passed the last check.
+    checked: Mutex<Option<Checked>>,
+}
+
+/// A program that has passed its check.
+pub(super) struct Checked {
+    pub(super) path: PathBuf,
+    /// See [`Description::keeps_builds`].
+    pub(super) keeps_builds: bool,
+    pub(super) replay_time: Duration,
+}
+
+impl Checked {
+    /// Replaces this process. Returns only after a failure.
+    pub(super) fn execute(&self, builds: Option<&Builds>) -> Failure {
+        // An earlier release would never cancel the alarm.
+        if self.keeps_builds && builds.is_some_and(|builds| builds.is_new(&self.path)) {
+            return execute(&self.path, start_deadline::patience(self.replay_time));
+        }
+        execute(&self.path, Duration::ZERO)
+    }
 }
 
 impl NextProgram {
@@ -191,10 +213,17 @@ impl NextProgram {
             Some(builds) => builds.next(running.rolls_back),
             None => (!running.rolls_back).then_some(&*self.path),
         };
-        let path = path.ok_or(
-            "it has kept no earlier build; install that build, and restart without --roll-back",
-        )?;
+        let path = path.ok_or_else(|| self.how_to_go_back())?;
         self.find_obstacle(path, running).map_err(|why| format!("{}: {why}", escape::path(path)))
+    }
+
+    fn how_to_go_back(&self) -> String {
+        let copy = self.builds.as_ref().map(|it| install::earlier_release(&it.installed));
+        let advice = match copy.filter(|copy| copy.exists()) {
+            Some(copy) => format!("put {} in place of the installed program", escape::path(&copy)),
+            None => "install that build".to_owned(),
+        };
+        format!("it has kept no earlier build; {advice}, and restart without --roll-back")
     }
 
     fn find_obstacle(&self, path: &Path, running: &Running) -> Result<RestartCheck, Failure> {
@@ -207,31 +236,34 @@ impl NextProgram {
         fits.map_err(Failure::refused)?;
         let keeps_builds = description.as_ref().is_some_and(|it| it.keeps_builds);
         let same_build = is_running(path);
-        if !same_build {
-            candidate.replay(keeps_builds)?;
-        }
+        let replay_time =
+            if same_build { Duration::ZERO } else { candidate.replay(keeps_builds)? };
         *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
-            Some((path.to_owned(), keeps_builds));
+            Some(Checked { path: path.to_owned(), keeps_builds, replay_time });
         Ok(RestartCheck { passed: true, forwards: description.is_some(), same_build })
     }
 
     /// Executes the program that has passed its check. Returns only after a failure.
     pub(super) fn execute(&self) -> Failure {
         let checked = self.checked.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let (path, keeps_builds) = checked.unwrap_or_else(|| (self.path.clone(), true));
+        let next = checked.unwrap_or_else(|| Checked {
+            path: self.path.clone(),
+            keeps_builds: true,
+            replay_time: Duration::ZERO,
+        });
         if let Some(builds) = &self.builds
-            && let Err(error) = builds.leave_for(&path, keeps_builds)
+            && let Err(error) = builds.leave_for(&next.path, next.keeps_builds)
         {
             complain(&format_args!("warning: cannot record the change of build: {error}"));
         }
-        execute(&path)
+        next.execute(self.builds.as_ref())
     }
 }
 
 /// A program that may take this one's place.
-pub(super) struct Candidate<'a> {
-    pub(super) path: &'a Path,
-    pub(super) config_flags: &'a [OsString],
+pub(crate) struct Candidate<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) config_flags: &'a [OsString],
 }
 
 impl Candidate<'_> {
@@ -249,10 +281,13 @@ impl Candidate<'_> {
         })
     }
 
-    /// Has it replay the node's recent log, and compare the results with the recorded ones.
-    pub(super) fn replay(&self, can_verify: bool) -> Result<(), Failure> {
+    /// Has it replay the node's recent log, and compare the results with the recorded ones. Returns
+    /// the time that it took.
+    pub(super) fn replay(&self, can_verify: bool) -> Result<Duration, Failure> {
+        let begin = Instant::now();
         let subcommand: &[_] = if can_verify { &["node", "--verify"] } else { &["replay"] };
-        self.require(subcommand, "its replay of the recent log", REPLAY_TIMEOUT)
+        self.require(subcommand, "its replay of the recent log", REPLAY_TIMEOUT)?;
+        Ok(begin.elapsed())
     }
 
     fn require(&self, subcommand: &[&str], what: &str, timeout: Duration) -> Result<(), Failure> {
@@ -264,7 +299,11 @@ impl Candidate<'_> {
     }
 
     /// Runs a subcommand with the node's configuration. Returns the end of its stdout and stderr as one text.
-    fn run(&self, subcommand: &[&str], timeout: Duration) -> Result<(ExitStatus, String), Failure> {
+    pub(crate) fn run(
+        &self,
+        subcommand: &[&str],
+        timeout: Duration,
+    ) -> Result<(ExitStatus, String), Failure> {
         let started = edition(self.path);
         let run = || {
             let (reader, writer) = io::pipe()?;
@@ -304,13 +343,16 @@ impl Candidate<'_> {
 }
 
 /// Replaces this process, which keeps its id and its arguments. Returns only after a failure.
-pub(super) fn execute(path: &Path) -> Failure {
+/// The program is ended if its start stands still for `patience`, unless that is zero.
+pub(super) fn execute(path: &Path, patience: Duration) -> Failure {
+    set_alarm(patience);
     let error = Command::new(path).args(env::args_os().skip(1)).exec();
+    set_alarm(Duration::ZERO);
     Failure::during("restarting", error).at(path)
 }
 
 /// The end of the output, which has the error.
-fn quoted(output: &str) -> String {
+pub(crate) fn quoted(output: &str) -> String {
     let line = output.trim().replace('\n', "; ");
     line.chars().skip(line.chars().count().saturating_sub(QUOTED_CHARS_MAX)).collect()
 }

@@ -23,7 +23,7 @@ use super::builds::Builds;
 use super::next_program::{Description, NextProgram};
 use super::stop::is_locked;
 use super::systemd::Notifier;
-use super::{delta_control, last_failure, service_events, trial};
+use super::{delta_control, last_failure, service_events, start_deadline, trial};
 use crate::data::build_check::{self, Unproven};
 use crate::drill;
 use crate::failure::{Failure, Outcome, print_line};
@@ -189,7 +189,9 @@ fn serve(
     launcher.handles.forced.lock().modes.always_follower = modes.always_follower;
     launcher.handles.forced.lock().overwrite_requested = modes.overwrite;
     launcher.handles.process = Some(Arc::clone(&process));
-    let node = launcher.start(&Host).map_err(Failure::failed)?;
+    let node = start_deadline::during(|| launcher.start(&Host))
+        .map_err(Failure::host("starting the thread that watches the start"))?
+        .map_err(Failure::failed)?;
     if let Some(run) = messages.filter(|_| drill.is_none()) {
         let _background = Placement::enter(&settings.threads);
         let id = settings.node.id;

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_host::config::{KEYS, units};
@@ -90,8 +91,18 @@ fn restart(args: &Args) -> Outcome {
             "this command acts on one node; give --remote only its address",
         ));
     }
-    let members = table.members.iter().map(|row| row.node);
-    let mut left: Vec<_> = members.filter(|node| args.cluster || *node == table.node).collect();
+    let is_involved = |row: &&MemberRow| args.cluster || row.node == table.node;
+    let is_earlier = |row: &&MemberRow| row.feature_level.is_some_and(|level| level < LEVEL_7);
+    if args.roll_back
+        && let Some(row) = table.members.iter().filter(is_involved).find(is_earlier)
+    {
+        return Err(Failure::refused(format!(
+            "node {} runs a release before 0.1.5, which keeps no builds; on each host, put the old \
+             program back, and restart without --roll-back",
+            row.node
+        )));
+    }
+    let mut left: Vec<_> = table.members.iter().filter(is_involved).map(|row| row.node).collect();
     let mut done = Vec::new();
     if let Err(failure) = restart.all(&mut left, &mut done) {
         return Err(failure.hint(format_args!(

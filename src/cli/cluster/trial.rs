@@ -12,7 +12,7 @@ use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::terminal::complain;
 
 use super::builds::{Builds, is_running};
-use super::next_program::{Candidate, execute};
+use super::next_program::{Candidate, Checked, execute};
 use crate::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::ConfigFlags;
@@ -33,12 +33,13 @@ pub(super) fn begin(builds: &Builds, config: &ConfigFlags) -> Option<String> {
         let candidate = Candidate { path: &builds.installed, config_flags: &config.arguments() };
         let passed = candidate.describe().and_then(|description| {
             let keeps_builds = description.is_some_and(|it| it.keeps_builds);
-            candidate.replay(keeps_builds)?;
+            let replay_time = candidate.replay(keeps_builds)?;
             builds
                 .leave_for(candidate.path, keeps_builds)
-                .map_err(Failure::host("recording the trial"))
+                .map_err(Failure::host("recording the trial"))?;
+            Ok(Checked { path: candidate.path.to_owned(), keeps_builds, replay_time })
         });
-        let failure = passed.map_or_else(|failure| failure, |()| execute(candidate.path));
+        let failure = passed.map_or_else(|failure| failure, |next| next.execute(Some(builds)));
         if builds.reject_installed(&failure.to_string()).is_err() {
             return Some(report(&failure.to_string()));
         }
@@ -94,7 +95,7 @@ pub(super) fn watch(
 pub(super) fn go_back(builds: &Builds, why: &str) {
     // Without this record, the two builds would execute each other forever.
     match builds.reject_installed(why) {
-        Ok(()) => complain(&execute(&builds.serving)),
+        Ok(()) => complain(&execute(&builds.serving, Duration::ZERO)),
         Err(error) => complain(&format_args!("cannot record that this build has failed: {error}")),
     }
 }

@@ -1,6 +1,6 @@
 //! Replays a node's recent log with this build, before the build takes the place of another.
 
-use std::io;
+use std::{io, panic};
 
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::types::Position;
@@ -9,11 +9,13 @@ use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::process::background;
 use quorate_journal::snapshot::{SnapshotError, SnapshotReader, snapshots};
 use quorate_machine::session::{Checkpoint, State};
+use quorate_replica::apply::current_entry;
 use quorate_replica::maintenance::recorder::Records;
 use quorate_replica::{Place, ReplayLog, stop_in};
 use quorate_runtime::erased::AnyService;
 use quorate_runtime::node::has_diverged;
 use quorate_runtime::state_limits;
+use quorate_runtime::terminal::complain;
 
 use super::replay::end_position;
 use crate::failure::Failure;
@@ -22,7 +24,7 @@ use crate::program::Program;
 /// Why a build has not passed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Unproven {
-    #[error(transparent)]
+    #[error("{}", describe(.0))]
     Stops(ApplyStop),
     #[error("this build cannot restore the intact snapshot at position {0}: {1}")]
     Snapshot(Position, Box<SnapshotError>),
@@ -33,11 +35,32 @@ pub(crate) enum Unproven {
     Unreadable(Failure),
 }
 
+/// A mismatch's own text advises starting the previous build, which nothing has replaced yet.
+fn describe(stop: &ApplyStop) -> String {
+    let ApplyStop::Mismatch { first, last, version, .. } = stop else { return stop.to_string() };
+    format!(
+        "replaying entries {first} to {last} gave other results than the node has recorded. If this build \
+         changes the rules of service version {version}, put them behind a higher `Service::version`. \
+         Otherwise the service is not deterministic"
+    )
+}
+
+/// A hook does this, because the process may abort after a panic.
+fn name_entry_on_panic() {
+    let previous = panic::take_hook();
+    panic::set_hook(Box::new(move |info| {
+        previous(info);
+        if let Some(entry) = current_entry::get() {
+            complain(&format_args!("this build panicked while applying entry {entry}"));
+        }
+    }));
+}
+
 /// Checks that this build gives the recorded results. The node may be running, and no file is changed.
 pub(crate) fn run(settings: &Settings, program: &dyn Program) -> Result<(), Unproven> {
     let directory = &settings.node.data_dir;
     // The records of a diverged node are wrong, and a new build is the remedy.
-    if !directory.exists() || has_diverged(settings) {
+    if matches!(directory.try_exists(), Ok(false)) || has_diverged(settings) {
         return Ok(());
     }
     let disk = BesideDisk::new(directory);
@@ -53,6 +76,7 @@ pub(crate) fn run(settings: &Settings, program: &dyn Program) -> Result<(), Unpr
         group: settings.group.id,
         segment_bytes: settings.group.segment_bytes,
     };
+    name_entry_on_panic();
     let check = Check { settings, program, log, checkpoints, end };
     check.restore_own(check.replay(end, recorded)?).map_err(Unproven::OwnSnapshot)?;
     // Few entries follow a fresh snapshot, so the interval before it is replayed too. No start needs

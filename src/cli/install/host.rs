@@ -149,6 +149,13 @@ impl Host {
         touched.map_err(|error| Failure::file(&path, error))
     }
 
+    /// Creates an empty file.
+    pub(super) fn mark(&self, path: &Path) -> Result<(), Failure> {
+        let path = self.path(path);
+        let made = create_parents(&path).and_then(|()| fs::write(&path, ""));
+        made.map_err(|error| Failure::file(&path, error))
+    }
+
     /// Gives `program` a second name, unless another program has it.
     pub(super) fn link(&self, name: &Path, program: &Path) -> Result<(), Failure> {
         let link = self.path(name);

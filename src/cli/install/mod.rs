@@ -12,6 +12,7 @@ mod node;
 mod old_data;
 pub(crate) mod uninstall;
 mod units;
+mod verify;
 
 use std::ffi::OsString;
 use std::fs;
@@ -64,6 +65,9 @@ pub(crate) struct Args {
     #[arg(long, value_name = "ARGUMENT", num_args = 1.., allow_hyphen_values = true)]
     #[arg(conflicts_with_all = ["file", "fix_dir", "moves"])]
     edge: Vec<OsString>,
+    /// Only replay the node's recent log, as the owner of its data
+    #[arg(long, hide = true, requires = "file")]
+    verify: bool,
 }
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
@@ -75,12 +79,15 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         Some(file) => vec![Node::load(&host, file, program)?],
         None => installed(&host, program)?,
     };
+    if args.verify {
+        return verify::replay(&nodes[0], program);
+    }
     directories::check_apart(&host, &nodes)?;
     let gateway = GatewayFiles::read(&nodes, args.fix_dir.as_deref())?;
     let path = program_path(&host, &nodes, program)?;
     nodes.iter().try_for_each(|node| units::check_command(&host, node, &path))?;
     if !builds::is_running(&host.path(&path)) {
-        nodes.iter().try_for_each(|node| node.check_build(program))?;
+        nodes.iter().try_for_each(|node| verify::check(node, args.root.as_deref()))?;
     }
     let build = fs::read(OWN_PROGRAM).map_err(Failure::host("reading this program"))?;
 
@@ -95,10 +102,16 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     }
     gateway.copy(&host)?;
     let had_program = host.path(&path).exists();
+    if had_program {
+        keep_earlier_release(&host, &nodes, &path)?;
+    }
     let is_replaced = host.write(&path, &build, Access::PROGRAM)? && had_program;
     if !node::is_same_file(Path::new(OWN_PROGRAM), &host.path(&path)) {
         // A new time stages the same build again after a roll-back. The installed program itself only updates the units.
         host.touch(&path)?;
+        if had_program {
+            nodes.iter().try_for_each(|node| host.mark(&staged_mark(&node.name)))?;
+        }
     }
     if program::is_custom() && path != Path::new(COMMON_NAME) {
         host.link(Path::new(COMMON_NAME), &path)?;
@@ -162,15 +175,50 @@ pub(crate) fn is_always_follower(file: &Path) -> bool {
         && node::name_of(file).is_ok_and(|name| units::is_always_follower(&units::drop_in(&name)))
 }
 
-/// The installed program and the directory of the kept builds, if `file` configures an installed node.
-/// Like that file, they may be below another root.
-pub(crate) fn places_of_builds(file: &Path) -> Option<(PathBuf, PathBuf)> {
+/// Where `install` keeps the program of a release that keeps no builds itself.
+pub(crate) fn earlier_release(program: &Path) -> PathBuf {
+    let mut path = program.as_os_str().to_owned();
+    path.push(".before-0.1.5");
+    path.into()
+}
+
+/// Such a release restarts from the path at which it was started, so it cannot be one of a node's kept builds.
+fn keep_earlier_release(host: &Host, nodes: &[Node], program: &Path) -> Result<(), Failure> {
+    let path = host.path(program);
+    if nodes.iter().any(|node| units::predates_builds(host, &node.name))
+        && !builds::is_running(&path)
+    {
+        let build = fs::read(&path).map_err(|error| Failure::file(&path, error))?;
+        host.write(&earlier_release(program), &build, Access::PROGRAM)?;
+    }
+    Ok(())
+}
+
+fn staged_mark(name: &str) -> PathBuf {
+    format!("/run/quorate-staged-{name}").into()
+}
+
+pub(crate) struct BuildPlaces {
+    /// The installed program.
+    pub(crate) installed: PathBuf,
+    /// Has the kept builds.
+    pub(crate) directory: PathBuf,
+    /// Exists from the staging of a build until the next boot.
+    pub(crate) staged_mark: PathBuf,
+}
+
+/// `None` unless `file` configures an installed node. Like that file, the places may be below another root.
+pub(crate) fn places_of_builds(file: &Path) -> Option<BuildPlaces> {
     let file = std::path::absolute(file).ok()?;
     let host = Host::new(Some(file.ancestors().nth(3)?)).ok()?;
     let name =
         node::name_of(&file).ok().filter(|_| file.parent() == Some(&host.path(CONFIG_DIR)))?;
     let program = units::recorded_program(&host, &name)?;
-    Some((host.path(program), host.path(directories::of_builds(&name))))
+    Some(BuildPlaces {
+        installed: host.path(program),
+        directory: host.path(directories::of_builds(&name)),
+        staged_mark: host.path(staged_mark(&name)),
+    })
 }
 
 fn installed(host: &Host, program: &dyn Program) -> Result<Vec<Node>, Failure> {

@@ -19,7 +19,6 @@ use quorate_runtime::terminal::complain;
 use super::host::{Access, Host};
 use super::{CONFIG_DIR, directories, old_data, units};
 use crate::cluster::{config_files, delta_control};
-use crate::data::build_check::{self, Unproven};
 use crate::failure::Failure;
 use crate::program::Program;
 
@@ -39,6 +38,8 @@ pub(super) struct Node {
     pub(super) name: String,
     /// The installed configuration file.
     pub(super) file: PathBuf,
+    /// The file from which this process has read the configuration.
+    pub(super) given: PathBuf,
     /// As the installed node reads them.
     pub(super) settings: Settings,
     /// With each file and the data directory where this process finds them.
@@ -143,6 +144,7 @@ impl Node {
         let mut node = Self {
             name,
             file,
+            given,
             settings,
             local,
             systemd,
@@ -155,26 +157,6 @@ impl Node {
         node.check(host, program).map_err(|failure| failure.hint("nothing was changed"))?;
         node.copies.retain(|copy| !is_same_file(&copy.from, &host.path(&copy.to)));
         Ok(node)
-    }
-
-    /// Refuses a build that gives other results than the node has recorded.
-    pub(super) fn check_build(&self, program: &dyn Program) -> Result<(), Failure> {
-        if old_data::is_of_another_cluster(&self.local) {
-            return Ok(());
-        }
-        match build_check::run(&self.local, program) {
-            Ok(()) => {}
-            // The new build may be needed to repair the node.
-            Err(why @ Unproven::Unreadable(_)) => {
-                complain(&format_args!("warning: {}: this build is unchecked: {why}", self.name));
-            }
-            Err(why) => {
-                return Err(
-                    Failure::refused(format!("{}: {why}", self.name)).hint("nothing was changed")
-                );
-            }
-        }
-        Ok(())
     }
 
     fn check_data(&self, program: &dyn Program) -> Result<(), Failure> {
@@ -207,7 +189,7 @@ impl Node {
         units::check_schedule(self)?;
         check_addresses(&self.settings)?;
         if host.is_live() && !host.path(&self.file).exists() {
-            check_is_own(self.settings.bound(self.settings.own().data).ip())?;
+            check_is_own(&self.settings)?;
         }
         for copy in &self.copies {
             let path = host.path(&copy.to);
@@ -343,7 +325,8 @@ fn check_addresses(settings: &Settings) -> Result<(), Failure> {
 }
 
 /// Refuses the file of another host's node.
-fn check_is_own(address: IpAddr) -> Result<(), Failure> {
+fn check_is_own(settings: &Settings) -> Result<(), Failure> {
+    let address = settings.bound(settings.own().data).ip();
     match UdpSocket::bind((address, 0)) {
         Err(error) if error.kind() == ErrorKind::AddrNotAvailable => {
             let failure =
@@ -356,12 +339,21 @@ fn check_is_own(address: IpAddr) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::check_is_own;
+    use super::*;
 
     #[test]
-    fn address_of_another_host_is_refused() {
-        assert!(check_is_own([127, 0, 0, 1].into()).is_ok());
-        assert!(check_is_own([0, 0, 0, 0].into()).is_ok(), "a name that is not resolved yet");
-        assert!(check_is_own([203, 0, 113, 77].into()).is_err());
+    fn address_of_another_host_is_refused_until_node_bind_is_set() {
+        let node = |host: &str| {
+            let text = format!(
+                "group.id = '3fbba3e328182547'\nnode = {{ id = 0, data_dir = '/data' }}\n\
+                 [[members]]\nid = 0\ndata = '{host}:7000'\ncontrol = '{host}:7001'"
+            );
+            ConfigBuilder::new().text(Path::new("node.toml"), &text)
+        };
+        let check = |layers: ConfigBuilder| check_is_own(&layers.check().unwrap());
+        assert!(check(node("127.0.0.1")).is_ok());
+        assert!(check(node("db.example.test")).is_ok(), "a name that is not resolved yet");
+        assert!(check(node("203.0.113.77")).unwrap_err().to_string().contains("set node.bind"));
+        assert!(check(node("203.0.113.77").set("node.bind", "0.0.0.0")).is_ok());
     }
 }

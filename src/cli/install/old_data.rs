@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
+use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::set_aside::{Successor, folders, next_folder};
-use quorate_io::memory::hot_tier::{Cleanup, free_default_tier};
+use quorate_io::memory::hot_tier::{Cleanup, HOT_ID_FILE, free_default_tier, told_tier};
 use quorate_journal::backup::SET_ASIDE_MARK;
 use quorate_runtime::node::recovery::restored_point;
 
@@ -53,6 +54,18 @@ pub(super) fn delete(settings: &Settings) -> Result<(), Failure> {
         fs::remove_dir_all(&folder).map_err(|error| Failure::file(&folder, error))?;
     }
     Ok(())
+}
+
+/// Frees the counters that a clean stop leaves in memory. After a crash, the hot tier may have entries
+/// that the disk lacks, so it stays.
+pub(super) fn free_counters(settings: &Settings) {
+    let directory = &settings.node.data_dir;
+    if let Ok(tier) = told_tier(directory)
+        && let Ok(locked) = FileDisk::open_unchanged(directory)
+        && matches!(tier.join(HOT_ID_FILE).try_exists(), Ok(false))
+    {
+        free_default_tier(&locked, Cleanup::All);
+    }
 }
 
 fn set_aside(settings: &Settings, drops_hot_tier: bool) -> Result<(), Failure> {

@@ -73,6 +73,10 @@ pub(crate) fn run(args: &Args) -> Outcome {
         print_line(format_args!("deleted the data in {}", escape::path(&settings.node.data_dir)));
     }
     for name in &leaving {
+        if let Ok(settings) = settings(&host, name) {
+            old_data::free_counters(&settings);
+        }
+        host.remove(&super::staged_mark(name))?;
         host.remove_tree(&directories::of_builds(name))?;
         units::remove_drop_ins(&host, name)?;
     }
@@ -136,6 +140,7 @@ fn remove_program(host: &Host, program: &Path) -> Result<(), Failure> {
         host.remove(Path::new(COMMON_NAME))?;
     }
     if program.parent() == Some(Path::new(PROGRAM_DIR)) {
+        host.remove(&super::earlier_release(program))?;
         host.remove(program)?;
     }
     Ok(())

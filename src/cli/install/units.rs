@@ -52,6 +52,11 @@ fn builds_drop_in(name: &str) -> PathBuf {
     drop_in(name).with_file_name("11-builds.conf")
 }
 
+/// Whether a release before 0.1.5 has installed the node.
+pub(super) fn predates_builds(host: &Host, name: &str) -> bool {
+    recorded_program(host, name).is_some() && !host.path(builds_drop_in(name)).exists()
+}
+
 pub(super) fn is_always_follower(drop_in: &Path) -> bool {
     fs::read_to_string(drop_in).is_ok_and(|text| text.lines().any(|line| line == ALWAYS_FOLLOWER))
 }

@@ -419,7 +419,7 @@ pub fn free_default_tier(locked: &FileDisk, cleanup: Cleanup) {
 
 fn clean_up(tier: &Path, cleanup: Cleanup) -> io::Result<()> {
     // The identity goes first, because without it the next start trusts nothing that remains.
-    fs::remove_file(tier.join(HOT_ID_FILE))?;
+    remove_if_present(&tier.join(HOT_ID_FILE))?;
     if cleanup == Cleanup::All {
         return fs::remove_dir_all(tier);
     }

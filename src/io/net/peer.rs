@@ -107,6 +107,18 @@ pub fn group_number(name: &str) -> Option<u32> {
     number_of("/etc/group", name)
 }
 
+/// The groups that name this user as a member in `/etc/group`.
+pub(crate) fn listed_groups(user: u32) -> Vec<u32> {
+    let name = Peer { user, groups: Vec::new() }.name();
+    let list = fs::read_to_string("/etc/group").unwrap_or_default();
+    let groups = list.lines().filter_map(|line| {
+        let mut fields = line.split(':');
+        let number = fields.nth(2)?.parse().ok()?;
+        fields.next()?.split(',').any(|member| member == name).then_some(number)
+    });
+    groups.collect()
+}
+
 fn number_of(path: &str, name: &str) -> Option<u32> {
     if let Ok(number) = name.parse() {
         return Some(number);

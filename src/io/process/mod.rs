@@ -20,6 +20,7 @@ use std::mem::size_of;
 use std::os::fd::AsFd;
 use std::os::unix::process::{CommandExt, ExitStatusExt, parent_id};
 use std::process::{Command, ExitStatus};
+use std::time::Duration;
 
 /// Makes the kernel kill this process (SIGKILL) when the thread that started it ends. `parent` is
 /// the id of the expected parent process, which detects a parent that has already exited.
@@ -60,6 +61,30 @@ pub fn contain(command: &mut Command) {
     };
     // SAFETY: between fork and exec it makes system calls only: it neither allocates nor locks.
     unsafe { command.pre_exec(begin) };
+}
+
+/// Has the kernel end this process after this many whole seconds, even if it executes another program
+/// first. Zero cancels that. Returns what was left of the previous alarm.
+#[allow(clippy::must_use_candidate)] // it is called for its effect
+pub fn set_alarm(after: Duration) -> Duration {
+    let seconds = u32::try_from(after.as_secs()).unwrap_or(u32::MAX);
+    // SAFETY: takes only a number.
+    Duration::from_secs(unsafe { libc::alarm(seconds) }.into())
+}
+
+/// Gives up root for good, in every thread. The process gets the user's other groups from `/etc/group`.
+///
+/// # Errors
+/// The error of setgroups(2), setgid(2) or setuid(2).
+pub fn become_user(user: u32, group: u32) -> io::Result<()> {
+    let check = |result| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
+    let groups = crate::net::peer::listed_groups(user);
+    // SAFETY: the pointer and the length are those of a live vector.
+    check(unsafe { libc::setgroups(groups.len(), groups.as_ptr()) })?;
+    // SAFETY: takes only a number.
+    check(unsafe { libc::setgid(group) })?;
+    // SAFETY: takes only a number.
+    check(unsafe { libc::setuid(user) })
 }
 
 /// Returns the standard output. Whatever else the process prints from now on goes to its standard error.

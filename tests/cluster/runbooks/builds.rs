@@ -8,13 +8,15 @@ const INSTALLED: &str = r#"
     sed -i 's,^data_dir.*,data_dir = "/var/lib/quorate",' files/node-2.toml
     quorate install --root root files/node-2.toml
     program=$PWD/root/usr/local/bin/quorate builds=$PWD/root/var/lib/quorate/.builds-node-2
-    unit() {
+    launch() {
       command=$(sed -n 's/^ExecStart=//; T; s/\$\$/$/g; s,/\(etc\|var\|usr\)/,'"$PWD"'/root&,g; p' root/etc/systemd/system/*/11-*)
-      QUORATE_NODE_DATA_DIR=$PWD/node-2 sh -c "$command" & settle 2
+      QUORATE_NODE_DATA_DIR=$PWD/node-2 sh -c "$command" &
     }
+    unit() { launch; settle 2; }
     runs() { cmp "$1" "/proc/$(< node-2/lock)/exe"; }
     stage() { rm "$program"; printf '#!/bin/sh\n%s\nexec %s "$@"\n' "$1" "$first" > "$program"; chmod +x "$program"; }
     down() { pid=$(< node-2/lock); quorate stop --config node-2.toml; eventually test ! -e "/proc/$pid/exe"; }
+    reboot() { down; echo an earlier boot > "$builds/boot"; rm -r root/run; }
     restart() { quorate restart --config node-2.toml "$@"; }
     unit; eventually test -e "$builds/serving/quorate"
 "#;
@@ -31,14 +33,20 @@ fn build_replaces_another_only_after_it_has_served_and_can_be_taken_back() {
         refuses 'did not restart.*runs the last one that served' restart
         settle 2
 
+        # This build hangs, and only shortens its deadline.
+        stage 'case $* in "node --config"*) exec perl -e "alarm 1 if alarm 0; sleep 60";; esac'
+        down; launch; wait $! || signal=$(kill -l $?); [ "$signal" = ALRM ]; unit 2> said; grep 'hung at its start' said
+
         eventually grep -q serving "$builds/boot"
         { cat "$first"; echo second; } > second; chmod +x second; ./second install --root root
         crash 2; unit; runs "$first"
-        down; echo an earlier boot > "$builds/boot"; unit; runs "$first"
+        reboot; unit; runs "$first"
         restart; runs second; cmp second "$builds/serving/quorate"
         restart --roll-back; runs "$first"
         restart --roll-back; restart; down; unit; runs "$first"
         ./second install --root root; down; unit; runs second
+        eventually cmp second "$builds/serving/quorate"
+        reboot; quorate install --root root; unit; runs "$first"
     "#;
     Runbook::start(3, &[]).shell(INSTALLED).shell(script).run();
 }

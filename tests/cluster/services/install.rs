@@ -543,8 +543,75 @@ fn build_with_other_results_is_not_installed_even_just_after_a_snapshot() {
     let (site, _group, file) = with_data(b"quiet");
     let output = site.install(&[&file]);
     assert!(err(&output).contains("replaying entries"), "{}", err(&output));
+    assert!(!err(&output).contains("start the previous build"), "{}", err(&output));
     assert_eq!(output.status.code(), Some(1));
     assert!(!site.path("usr").exists());
+}
+
+#[test]
+fn replay_runs_as_the_owner_of_the_data() {
+    let (site, _group, file) = with_data(b"quiet");
+    let data = site.path("var/lib/quorate");
+    let run = |words: &[&str], path: &Path| {
+        Command::new(words[0]).args(&words[1..]).arg(path).output().unwrap()
+    };
+    if !run(&["chown", "-R", "65534:65534"], &data).status.success() {
+        return println!("SKIPPED: changing a file's owner needs root");
+    }
+    succeeds(&run(&["chmod", "-R", "o+X"], site.folder.path()));
+    assert!(err(&site.install(&[&file])).contains("replaying entries"));
+    // Root could still read it.
+    succeeds(&run(&["chmod", "0"], &data));
+    let warning = err(&site.install(&[&file]));
+    assert!(warning.contains("unchecked") && warning.contains("Permission denied"), "{warning}");
+}
+
+#[test]
+fn upgrade_keeps_the_program_of_a_release_that_keeps_no_builds() {
+    let site = Site::installed(&[]);
+    fs::remove_file(site.path(DROP_IN).with_file_name("11-builds.conf")).unwrap();
+    for replaced in ["the old release", "a staged build"] {
+        fs::write(site.path("usr/local/bin/quorate"), replaced).unwrap();
+        succeeds(&site.install(&[]));
+        assert_eq!(site.text("usr/local/bin/quorate.before-0.1.5"), "the old release");
+    }
+}
+
+#[test]
+fn uninstall_frees_the_memory_of_a_node_unless_it_has_crashed_and_keeps_its_data() {
+    for (crashes, flags) in [(false, &[][..]), (false, &["--delete-data"]), (true, &[])] {
+        let site = Site::new(Path::new(env!("CARGO_BIN_EXE_quorate")), &[]);
+        let group = Group::found(
+            1,
+            "echo",
+            &[crate::group::SMALL, &["node.data_dir=/var/lib/quorate"]].concat(),
+        );
+        let file = group.nodes[0].file.to_str().unwrap();
+        // Only the default hot tier is freed.
+        fs::write(file, fs::read_to_string(file).unwrap().replace("hot_dir", "# hot_dir")).unwrap();
+        succeeds(&site.install(&[file]));
+        let local = |words: &[&str]| {
+            let mut command = site.command(&site.program);
+            command.args(words).args([
+                "--config",
+                file,
+                "--set=node.data_dir=root/var/lib/quorate",
+            ]);
+            command
+        };
+        let mut node = local(&["node", "--quiet"]).spawn().unwrap();
+        let ready = local(&["health", "--wait", "60"]).output().unwrap();
+        if crashes || !local(&["stop"]).output().unwrap().status.success() {
+            node.kill().unwrap();
+        }
+        node.wait().unwrap();
+        succeeds(&ready);
+        let tier = PathBuf::from(site.text("var/lib/quorate/hot.path").lines().next().unwrap());
+        assert!(tier.exists());
+        let mut uninstall = site.command(&site.program);
+        succeeds(&uninstall.args(["uninstall", "--root", "root"]).args(flags).output().unwrap());
+        assert_eq!(fs::remove_dir_all(tier).is_ok(), crashes, "{flags:?}");
+    }
 }
 
 #[test]
