@@ -370,6 +370,23 @@ fn assert_directory_is_refused(release: &Release, group: &Group) {
     assert!(named && output.status.code().is_some_and(|code| code != 0), "{output:?}");
 }
 
+/// A rebuilt host starts the release after the upgrade is final. Follows the advice of the other nodes.
+fn replace_ignored_member(release: &Release, group: &mut Group) {
+    let move_aside = |group: &mut Group, name: &str| {
+        group.stop(2);
+        fs::rename(group.data(2), group.path().join(name)).unwrap();
+    };
+    move_aside(group, "lost");
+    group.start_node_as(2, release.quorate(), &[]);
+    location::eventually("the advice", || {
+        let told = group.told(0);
+        told.contains("move its data directory aside").then_some(()).ok_or(told)
+    });
+    move_aside(group, "aside");
+    group.start_node(2);
+    wait_until_current(group);
+}
+
 fn wait_for_level(group: &mut Group, level: u64) {
     group.wait_until(&format!("all nodes are at feature level {level}"), |statuses| {
         statuses.iter().all(|status| status["words"]["feature_level"] == level)
@@ -508,6 +525,9 @@ fn upgrade(release: &Release, init_flags: &[&str]) {
         wait_for_subscriber(&mut group, load.answered());
         group.start_node(node);
         wait_until_current(&mut group);
+    }
+    if release.allows_rollback() && release.needs_finalizing() {
+        replace_ignored_member(release, &mut group);
     }
     let sent = load.finish();
     wait_for_subscriber(&mut group, sent);

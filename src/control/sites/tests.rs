@@ -76,6 +76,7 @@ struct Rig {
     list: MemberList,
     sequence: Sequence,
     leader: NodeId,
+    timeout_ns: u64,
     switch: Switch,
     progress: Progress,
     /// What the members of site b report, and how long their answers take.
@@ -87,12 +88,14 @@ struct Rig {
 impl Rig {
     fn asked_for_b(distant: (ProgressReport, u64)) -> Self {
         let (now, list, leader) = (Nanos(Nanos::SECOND), two_sites(), NodeId(0));
-        let switch = Switch::new(leader, 150 * MS, Mutants::NONE);
+        let timeout_ns = 150 * MS;
+        let switch = Switch::new(leader, timeout_ns, Mutants::NONE);
         let mut rig = Self {
             now,
             list,
             sequence: Sequence(1),
             leader,
+            timeout_ns,
             switch,
             progress: Progress::default(),
             distant,
@@ -138,7 +141,7 @@ impl Rig {
                 }
             }
             Step::Transfer(to) => {
-                (self.leader, self.switch) = (to, Switch::new(to, 150 * MS, Mutants::NONE));
+                (self.leader, self.switch) = (to, Switch::new(to, self.timeout_ns, Mutants::NONE));
                 format!(">{to}")
             }
             Step::ReportStall(_) => "stalled".to_owned(),
@@ -228,6 +231,19 @@ fn site_that_is_not_ready_is_refused_without_a_change() {
         assert_eq!(rig.run(live, 50), "", "{why}");
         assert_eq!(rig.switch.refusal(), Some(why));
     }
+}
+
+#[test]
+fn distant_site_takes_over_with_the_advised_leader_timeout() {
+    let mut rig = Rig::asked_for_b((report(100), 80 * MS));
+    assert_eq!(rig.run(&ALL, 50), "");
+    let advice = rig.switch.refusal().unwrap().to_string();
+    let factors = advice.split(' ').filter_map(|word| word.parse::<u64>().ok());
+    rig.timeout_ns = (factors.product::<u64>() + 1) * MS;
+    rig.switch = Switch::new(rig.leader, rig.timeout_ns, Mutants::NONE);
+    assert_eq!(rig.run(&ALL, 20), "");
+    rig.switch.request(rig.now, &rig.list, name("b")).unwrap();
+    assert_eq!(rig.run(&ALL, 200), "b +3 +4 +5 >4 -0 -1 -2", "{advice}");
 }
 
 #[test]

@@ -404,13 +404,18 @@ fn refused_by(path: &Path, error: &TruncationError) -> Failure {
     let TruncationError::Recovery(cause) = error else { return Failure::usage(error).at(path) };
     let failure = failed(path, error);
     let RecoveryError::Damage { ranges, .. } = cause else { return failure };
-    match ranges.first() {
-None => failure,
-Some(first) if matches!(first.finding, Finding::SealsLost | Finding::NotTheSealedLog) => {
-failure.hint("Entries from a peer cannot fix this kind of damage: empty the data directory")
-}
-Some(first) => failure.hint(format_args!("If no peer has these entries, `{} --position {} --below-commit` discards the log from there on", spelled("quorate-log truncate"), first.from)),
-}
+    let Some(first) = ranges.first() else { return failure };
+    if matches!(first.finding, Finding::SealsLost | Finding::NotTheSealedLog) {
+        return failure.hint(
+            "Entries from a peer cannot fix this kind of damage: if the other nodes have a leader, \
+             empty the data directory",
+        );
+    }
+    failure.hint(format_args!(
+        "If no peer has these entries, `{} --position {} --below-commit` discards the log from there on",
+        spelled("quorate-log truncate"),
+        first.from
+    ))
 }
 
 fn failed(path: &Path, error: &dyn core::fmt::Display) -> Failure {

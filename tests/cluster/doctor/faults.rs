@@ -11,7 +11,7 @@ use quorate::stream::transport::datagram::{DatagramHeader, DatagramKind};
 use serde_json::json;
 use zerocopy::{FromBytes, FromZeros, IntoBytes};
 
-use crate::doctor::lab::{in_lab, succeed, until, with_group};
+use crate::doctor::lab::{host_name, in_lab, succeed, until, with_group};
 use crate::hosts::address;
 
 const PEER_CHECKS: [&str; 8] = [
@@ -106,6 +106,7 @@ fn missing_multicast_is_found_from_both_ends() {
         let required = "quorate doctor --set transport.kind=multicast";
         lab.doctor_with(1, required).finds(&["2 multicast"]).says("2 multicast", "reach the peer");
         lab.doctor_with(2, required).finds(&["0 multicast"]).says("0 multicast", "reach this host");
+        lab.doctor_with(2, "quorate doctor --set transport.kind=auto").finds(&[]);
     });
 }
 
@@ -175,12 +176,31 @@ fn problems_of_this_host_need_no_peer() {
         let buffers = "quorate doctor --set transport.socket_buffer_bytes=1073741824";
         lab.doctor_with(0, buffers).says("receive buffers", "net.core.rmem_max=1073741824");
         succeed(&mut lab.on(0, "ip address flush dev eth0"));
-        lab.doctor(0).finds(&["addresses"]).says("peers", "unknown: not checked");
+        lab.doctor(0)
+            .finds(&["addresses"])
+            .says("peers", "unknown: not checked")
+            .says("addresses", "set node.bind");
+        lab.doctor_with(0, "quorate doctor --set node.bind=0.0.0.0").says("addresses", "good: ");
         fs::remove_file(lab.path("g/group.key")).unwrap();
         fs::remove_file(lab.path("g/node-1.pem")).unwrap();
         lab.doctor(1).finds(&["keys", "certificate"]);
         let unreadable = lab.on(0, "quorate doctor --config missing.toml").output().unwrap();
         assert_eq!(unreadable.status.code(), Some(2));
+    });
+}
+
+#[test]
+fn node_whose_name_is_not_on_its_host_starts_with_the_advised_setting() {
+    in_lab(|lab| {
+        lab.init(|node| host_name(node + 1));
+        lab.start(0);
+        until("the node waits", || lab.events(0).contains("or set node.bind"));
+        lab.kill(0);
+        let file = lab.path("g/node-0.toml");
+        let text = fs::read_to_string(&file).unwrap();
+        fs::write(file, text.replace("[node]", "[node]\nbind = '0.0.0.0'")).unwrap();
+        lab.start(0);
+        until("the node runs", || !lab.status(0).is_null());
     });
 }
 

@@ -121,9 +121,16 @@ fn a_member_whose_interface_is_recreated_gets_unicast() {
 #[test]
 fn the_leader_reports_a_member_that_forced_multicast_does_not_reach() {
     in_lab(3, |lab| {
-        let group = lab.start(&["transport.kind=multicast"]);
+        let mut group = lab.start(&["transport.kind=multicast"]);
         lab.on_switch("bridge link set dev port2 mcast_flood off");
         wait_for_text(&group, 0, "Q-1204 node 2 answers control messages");
-        assert!(group.told(0).contains("Check that multicast reaches it"));
+        assert!(group.told(0).contains(r#"or set transport.kind = "auto""#));
+        for node in 0..3 {
+            group.stop(node);
+            group.start_node_with(node, &["transport.kind=auto"]);
+        }
+        group.lead(0);
+        commit(&mut group, 20, 100);
+        wait_for_transports(&mut group, ["multicast", "unicast"]);
     });
 }

@@ -36,6 +36,11 @@ fn large_commands_and_replies_cross_a_small_mtu_on_every_link() {
         let sent = lab.send(3, &group, &format!("{command}\nsmall\n"), &[]);
         assert!(sent.status.success() && out(&sent).contains("small"), "{}", err(&sent));
         assert!(err(&sent).contains("sent at most 512 bytes"), "{}", err(&sent));
+        let warning = err(&sent);
+        let advice =
+            warning.split("or set ").nth(1).unwrap().lines().next().unwrap().replace(' ', "");
+        let sent = lab.send(3, &group, &command, &["--set", &advice]);
+        assert!(sent.status.success() && !err(&sent).contains("MTU"), "{}", err(&sent));
         group.settle();
         wait_for_sizes(&mut group, [512, 512]);
     });

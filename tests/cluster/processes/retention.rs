@@ -256,6 +256,23 @@ fn a_node_that_was_away_longer_than_the_log_reaches_comes_back_with_a_snapshot()
     agree(&mut group);
     group.start_node(1);
     agree(&mut group);
+
+    // With the setting that the event advises, the log is kept through an outage of twice the old limit.
+    group.stop_all();
+    let raised = ["retention.member_bytes=64MiB"];
+    (0..3).for_each(|node| group.start_node_with(node, &raised));
+    group.lead(0);
+    group.settle();
+    group.kill(2);
+    let mut caller = group.client("two");
+    for _ in 0..3 {
+        grow(&mut group, &mut caller, 3);
+        (0..2).for_each(|node| assert!(group.run(node, "snapshot", &[]).status.success()));
+    }
+    group.wait_until("the log is kept", |all| all.iter().all(|it| it["retention"]["member"] == 2));
+    group.start_node_with(2, &raised);
+    agree(&mut group);
+    assert_eq!(group.events_with(2, "Q-1153"), 1, "{}", group.told(2));
     group.stop_all();
 }
 

@@ -255,6 +255,7 @@ fn setting_timing_session_timeout_min_ms() {
 #[test]
 fn setting_timing_session_timeout_max_ms() {
     assert_eq!(session_timeout_ms(&[("timing.session_timeout_max_ms", "4000")]), 4000);
+    assert_eq!(session_timeout_ms(&[("timing.session_timeout_max_ms", "10000")]), 10_000);
 }
 
 /// The state machine that a node of these settings has, and a log that feeds it.

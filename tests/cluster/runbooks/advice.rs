@@ -23,6 +23,8 @@ fn advice_of_a_refused_start_brings_the_node_back_with_every_command() {
         touch hot; advises 'remove it, or change node.hot_dir' --set "node.hot_dir=$PWD/hot"; rm hot
         quorate node --config node-2.toml --set "node.hot_dir=$PWD/hot" & settle 2; down
 
+        touch node-2/.custom-storage; advises 'delete the file .custom-storage'; rm node-2/.custom-storage; back
+
         touch node-2/notes.txt; refuses 'move that file away' quorate rejoin --config node-2.toml --yes
         mv node-2/notes.txt .; quorate rejoin --config node-2.toml --yes; start 2; settle 2
     "#;
@@ -64,7 +66,13 @@ fn advice_about_damaged_files_brings_the_node_back_with_every_command() {
         rm node-2/0000000000000000.qlog
         # A running peer would repair the log.
         peers="$(< node-0/lock) $(< node-1/lock)"; kill -STOP $peers
-        advises 'empty the data directory'; kill -CONT $peers; empty node-2; start 2; settle 2
+        advises 'empty the data directory'; kill -CONT $peers; empty node-2; start 2; settle 2; progress
+
+        # Both sync markers of every segment are lost, and so is an entry.
+        crash 2; rm -r "$(head -n 1 node-2/hot.path)"
+        for file in node-2/*.qlog; do for at in 1040 1552 4300; do printf garbage | dd of=$file bs=1 seek=$at conv=notrunc status=none; done; done
+        refuses 'cannot fix.*empty the data directory' quorate-log repair node-2 || { cat refusal; false; }
+        empty node-2; start 2; settle 2
     "#;
     Runbook::start(3, crate::group::SMALL).shell(HELPERS).shell(script).run();
 }
@@ -80,6 +88,72 @@ fn advised_settings_make_a_refused_command_work() {
         grep -v '^file' node-0.toml > keyless.toml
         refuses 'set access.operators' quorate operator list --config keyless.toml
         quorate operator list --config keyless.toml --set "access.operators=$PWD/operators"
+
+        subscribe() { quorate subscribe --stream log --count 1 --timeout 60 --config node-0.toml "$@"; }
+        refuses 'set output.listen' subscribe
+        again node-0.toml --set "output.listen=$free"; settle 0; subscribe --set "output.listen=$free"
+
+        for id in {101..109}; do printf 'group %d %064d\n' $id $id; done >> group.key
+        refuses 'remove the unused ones' quorate key reload --config node-0.toml
+        sed -i '/^group 10. /d' group.key; quorate key reload --config node-0.toml
+    "#;
+    let runbook = Runbook::start(3, &[]);
+    let free = format!("free={}", runbook.group.free_address());
+    runbook.shell(&free).shell(script).run();
+}
+
+#[test]
+fn keys_and_certificates_work_on_every_node_or_on_none() {
+    let script = r#"
+        restart() { for n; do quorate stop --config node-$n.toml; done; start "$@"; }
+        finds() { [[ $(quorate doctor --config node-0.toml) = *"set keys.$1 on every node or on none"* ]]; }
+        for key in certificate file; do
+          sed -i.whole "/^$key =/d" node-2.toml; restart 2; eventually finds $key
+          mv node-2.toml.whole node-2.toml; restart 2; settle 0 1 2; if finds $key; then false; fi
+        done
+        unload
+        for key in certificate file; do
+          sed -i "/^$key =/d" node-?.toml; restart 0 1 2; settle 0 1 2
+        done
+        load
+    "#;
+    Runbook::start(3, &[]).shell(script).run();
+}
+
+#[test]
+fn commands_that_need_a_leader_work_once_always_slave_is_removed() {
+    let script = r#"
+        export QUORATE_CONFIG=node-2.toml; mode=DELTACONTROL_ALWAYS_SLAVE=YES
+        again() { quorate stop; env "$@" quorate node & eventually quorate status; }
+        again $mode; settle 0 1 2; eventually quorate member priority 1 0
+        refuses 'restart it without that first' quorate member priority 0 0
+        again; settle 2; eventually quorate member priority 0 0
+        unload; settle 2; crash 0 1
+
+        again $mode; eventually refuses 'restart it without that first' quorate recover --yes
+        quorate stop; refuses 'remove that setting first' env $mode quorate recover --yes
+        start 2; eventually quorate status; eventually quorate recover --yes; settle 2; load
+    "#;
+    Runbook::start(3, &[]).shell(script).run();
+}
+
+#[test]
+fn advice_that_ends_old_credentials_leaves_the_new_ones_working() {
+    let script = r#"
+        export QUORATE_CONFIG=node-0.toml
+        quorate operator issue ann --role view
+        printf '# known: %016x %016x %016x %016x %016x %016x %016x %016x\n' {1..3600} >> operators
+        refuses 'stop all nodes, delete their lists' quorate operator issue bob --role view
+        quorate stop --cluster; for n in 0 1 2; do flock node-$n/lock true; done
+        rm operators; start 0 1 2; settle 0 1 2; quorate operator issue bob --role view
+        [[ $(quorate operator list --config node-1.toml) = *bob* && $(< operators) != *ann* ]]
+
+        unload; (umask 077; quorate key clients > old.key); load --set keys.file=old.key; progress
+        quorate rotate start --to new
+        eventually refuses 'lock them out with --force' quorate rotate finish --wait 0
+        quorate rotate finish --force
+        refuses . quorate send --set keys.file=old.key --timeout 1 <<< x
+        kill $client || true; load --set keys.file=new/client.key
     "#;
     Runbook::start(3, &[]).shell(script).run();
 }

@@ -97,6 +97,9 @@ fn leader_without_drivers_says_why_a_module_does_not_run() {
     site.until("exec lamp where", "it has no location, and edge.drivers is not set on the leader");
     site.group.wait_for_event(0, "Q-1144");
     assert!(site.group.events(0).contains("set edge.drivers on this node"));
+    site.group.stop(0);
+    site.start_node(0, quorate());
+    site.until("exec lamp where", "on node-0");
 }
 
 #[test]

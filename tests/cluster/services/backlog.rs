@@ -105,12 +105,29 @@ fn restarted_follower_slows_the_leader_while_another_member_is_down() {
     group.stop_all();
     group.start_node_with(0, &["snapshot.backlog_bytes=0"]);
     let follower = Engine::node_of(ConfigBuilder::new().file(&group.nodes[1].file));
-    let _follower = follower.open(SlowReplay::default()).unwrap();
+    let follower = follower.open(SlowReplay::default()).unwrap();
     group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
     let mut caller = group.client("load");
     load_until(&group, &mut caller, 0, "the follower slows the leader", |status| {
         status["snapshot"]["slowed_by"] == 1
     });
+
+    // Q-1310 advises raising that member's limit.
+    follower.stop();
+    let raised =
+        ConfigBuilder::new().file(&group.nodes[1].file).set("snapshot.backlog_bytes", "1GiB");
+    let _follower = Engine::node_of(raised).open(SlowReplay::default()).unwrap();
+    group.wait_until("node 0 leads", |statuses| statuses[0]["quorum"] == true);
+    load_until(
+        &group,
+        &mut group.client("more"),
+        1,
+        "the backlog passes the old limit",
+        |status| {
+            status["snapshot"]["backlog_bytes"].as_u64() > Some(4 * MIB)
+                && group.word(0, "intake_limit") == 0
+        },
+    );
 }
 
 #[test]

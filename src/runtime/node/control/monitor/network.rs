@@ -193,7 +193,7 @@ impl NetworkMonitor {
             return;
         }
         let remedy = if self.forced_multicast {
-            "Check that multicast reaches it, or set transport.kind = \"auto\""
+            "Check that multicast reaches it, or set transport.kind = \"auto\" on every node"
         } else {
             "Check that the firewalls pass UDP between the data ports"
         };
