@@ -2,7 +2,7 @@
 
 use super::{Answer, Outcome, Request};
 use quorate_base::types::{ClientSequence, Sequence};
-use quorate_stream::channel::message::{AnswerHeader, AnswerKind};
+use quorate_stream::channel::message::{AnswerHeader, AnswerKind, STILL_WAITING};
 use quorate_stream::channel::packed::{ANSWER_RUN, Replies};
 
 /// What an answer means for its request.
@@ -15,6 +15,8 @@ pub(super) enum Verdict {
     TryAgain {
         why: AnswerKind,
     },
+    /// The commands wait at the leader, and need no resend.
+    StillWaiting,
     /// The node does not know the session: a hello finds out whether anybody does.
     AskForSession,
     Nonsense,
@@ -29,6 +31,7 @@ pub(super) fn judge(header: &AnswerHeader) -> Verdict {
         return if header.outcome == ANSWER_RUN { Verdict::Run } else { Verdict::Nonsense };
     };
     match kind {
+        _ if request == Request::Query(STILL_WAITING) => Verdict::StillWaiting,
         AnswerKind::Applied => Verdict::Final(request, Outcome::Applied),
         AnswerKind::Rejected => {
             Verdict::Final(request, Outcome::Rejected { code: header.code.get() })

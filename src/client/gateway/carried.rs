@@ -381,6 +381,7 @@ impl Carried {
                 self.retry(now);
                 self.is_resending = why == AnswerKind::BackPressure;
             }
+            Verdict::StillWaiting => self.waits_since = None,
             Verdict::AskForSession | Verdict::Nonsense => self.retry(now),
         }
         self.unconfirmed_bytes += reply.len();

@@ -20,7 +20,7 @@ impl Session {
                 Some(Verdict::Final(_, Outcome::TooLong)) => {
                     self.end_with(CloseCause::TooLong, handler);
                 }
-                Some(Verdict::Final(..)) => {}
+                Some(Verdict::Final(..) | Verdict::StillWaiting) => {}
                 Some(Verdict::Run) => self.deliver_packed(now, handler),
                 Some(Verdict::TryAgain { why }) => {
                     self.hear_of_quorum(now, why == AnswerKind::NoQuorum);

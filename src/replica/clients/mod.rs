@@ -187,6 +187,10 @@ pub(super) struct Ingress {
     /// The session was seen to have unfinished service events.
     pub(super) has_emitted: bool,
     pub(super) held: HeldCommands,
+    /// The session may reach this many unfinished events once, because its dropped commands have missed their turns.
+    pub(super) events_due: Option<u64>,
+    /// When the client was last told that its commands still wait.
+    pub(super) reassured_at: Nanos,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -316,6 +320,7 @@ impl Clients {
         comparison: Option<Comparison>,
         hello: PendingHello,
     ) -> Option<ChannelIndex> {
+        let earlier = self.channels.find(session).map(|channel| self.ingress[channel.0 as usize]);
         let opened = match hello.from {
             Origin::Address(from) => self.channels.open(now, session, hello.epoch, from).ok()?,
             Origin::Gateway(via) => {
@@ -337,6 +342,7 @@ impl Clients {
                 key_id,
                 comparison,
                 appended,
+                events_due: earlier.unwrap_or_default().events_due,
                 ..Ingress::default()
             };
         }

@@ -11,7 +11,7 @@ use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
 use quorate_base::types::{ClientSequence, Nanos, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_stream::channel::message::{AnswerKind, RequestKind};
+use quorate_stream::channel::message::{AnswerHeader, AnswerKind, RequestKind};
 use quorate_stream::channel::table::ChannelIndex;
 use quorate_stream::transport::network::Network;
 
@@ -19,6 +19,8 @@ use quorate_stream::transport::network::Network;
 const LOOKS: usize = 64;
 /// While a sender waits, an idle leader looks for room this often, ns.
 const CHECK_NS: u64 = Nanos::MILLISECOND;
+/// A waiting client hears this often that it is not forgotten. It would reconnect after a second, ns.
+const REASSURE_NS: u64 = 250 * Nanos::MILLISECOND;
 
 #[derive(Debug)]
 pub(super) struct EventRoom {
@@ -70,7 +72,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         ingress.has_emitted |= events > 0;
         let unapplied = ingress.appended.0.saturating_sub(applied);
         let sender = Sender { events, unapplied, is_quiet: applied > 0 && !ingress.has_emitted };
-        self.as_leader.event_room.shares.shared_entries(sender, self.sent_in_flight())
+        ingress.events_due.take_if(|due| *due <= events);
+        let missed = ingress.events_due.map(|due| due - events);
+        let shares = &self.as_leader.event_room.shares;
+        let in_flight = self.sent_in_flight();
+        let made_up =
+            missed.map_or(0, |missed| shares.entries_to_make_up(sender, missed, in_flight));
+        shares.shared_entries(sender, in_flight).max(made_up)
     }
 
     /// How many timers may fire. No timer's entry is unapplied.
@@ -124,7 +132,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             return true;
         }
         let events = self.state.effects().outbox.waiting_from(ingress.session);
-        if !self.as_leader.event_room.shares.awaits_handler(events) {
+        let applied = self.state.sessions().info(ingress.session).map(|info| info.last);
+        let is_making_up = ingress.events_due.is_some() && applied < Some(ingress.appended);
+        if is_making_up || !self.as_leader.event_room.shares.awaits_handler(events) {
             return true;
         }
         // A full window may keep a query from being sent at all.
@@ -133,19 +143,41 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let drops = may_hide_query
             || messages.any(|message| message.request().kind() == Some(RequestKind::Query));
         if drops {
-            ingress.held = HeldCommands::Dropped { since: now.at, events };
+            let finished = self.as_leader.event_room.shares.finished();
+            ingress.held =
+                HeldCommands::Dropped { since: now.at, from: consumed, events, finished };
         }
         !drops
     }
 
     /// Asks a client that has room for its dropped commands, if that is due. Returns whether it did.
-    fn ask_for_dropped(&mut self, now: Now, channel: ChannelIndex) -> bool {
-        let ingress = &self.clients.ingress[channel.0 as usize];
+    fn ask_for_dropped(&mut self, now: Now, channel: ChannelIndex, senders: usize) -> bool {
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
+        let HeldCommands::Dropped { finished, .. } = ingress.held else { return false };
         let events = self.state.effects().outbox.waiting_from(ingress.session);
+        if !ingress.held.is_resend_due(
+            now.at,
+            self.clients.channels.end(channel).consumed(),
+            events,
+        ) {
+            return false;
+        }
+        let freed = self.as_leader.event_room.shares.finished().saturating_sub(finished);
+        ingress.events_due = Some(events + freed.div_ceil(senders as u64));
         let next = ClientSequence(ingress.appended.0 + 1);
         // After this refusal, the client sends everything unanswered on a new channel.
-        ingress.held.is_resend_due(now.at, events)
-            && self.notify_client(channel, AnswerKind::BackPressure, next)
+        self.notify_client(channel, AnswerKind::BackPressure, next)
+    }
+
+    fn reassure(&mut self, now: Now, channel: ChannelIndex) {
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
+        if self.as_leader.event_room.shares.is_crowded()
+            && now.at.since(ingress.reassured_at) >= REASSURE_NS
+        {
+            ingress.reassured_at = now.at;
+            // A client without room for it has other answers to receive.
+            let _ = self.clients.channels.answer(channel, AnswerHeader::still_waiting(), &[]);
+        }
     }
 
     /// Looks at the queue after entries were applied. Returns how many channels may go on.
@@ -176,17 +208,19 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     fn wake_senders(&mut self, now: Now) -> usize {
         let mut woken = [ChannelIndex(0); LOOKS];
         let mut count = 0;
-        for _ in 0..LOOKS.min(self.as_leader.event_room.waiting.len()) {
+        let senders = self.as_leader.event_room.waiting.len();
+        for _ in 0..LOOKS.min(senders) {
             let Some(channel) = self.as_leader.event_room.waiting.pop_front() else { break };
             self.as_leader.event_room.is_waiting[channel.0 as usize] = false;
             let session = self.clients.ingress[channel.0 as usize].session;
             if self.clients.channels.find(session) != Some(channel) {
                 continue;
             }
+            self.reassure(now, channel);
             let held = self.clients.ingress[channel.0 as usize].held;
             let has_room = self.event_room(channel) > 0;
             if held.are_dropped() {
-                if !(has_room && self.ask_for_dropped(now, channel)) {
+                if !(has_room && self.ask_for_dropped(now, channel, senders)) {
                     self.await_event_room(channel);
                 }
             } else if has_room || held.is_review_due(now.at) {

@@ -134,6 +134,20 @@ impl Shares {
         own.min(self.entries_in(free / 2).max(1).saturating_sub(in_flight))
     }
 
+    pub(super) fn finished(&self) -> u64 {
+        self.queue.emitted - self.queue.waiting
+    }
+
+    /// How many entries a sender may append to make up for so many `missed` places. They go beyond the open
+    /// part, so the senders that have taken those places wait in turn.
+    pub(super) fn entries_to_make_up(&self, sender: Sender, missed: u64, in_flight: u64) -> u64 {
+        let Queue { capacity, waiting, .. } = self.queue;
+        let own = self.entries_in(missed).max(1).saturating_sub(sender.unapplied);
+        own.min(
+            self.entries_in((capacity / 8 * 5).saturating_sub(waiting)).saturating_sub(in_flight),
+        )
+    }
+
     fn share(&self) -> u64 {
         let Queue { capacity, waiting, .. } = self.queue;
         let free = capacity - waiting;

@@ -10,6 +10,8 @@ use quorate_base::types::{Nanos, Position};
 const SLOW_NS: u64 = 20 * Nanos::MILLISECOND;
 /// Sending the commands again is costly, so the room for them grows for this long, ns.
 const RESEND_NS: u64 = 250 * Nanos::MILLISECOND;
+/// Each dropped byte adds to that, so that a session resends at most a megabyte a second, ns.
+const RESEND_NS_PER_BYTE: u64 = 1000;
 
 /// What happens to the commands of one channel that have no room.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -18,8 +20,15 @@ pub(crate) enum HeldCommands {
     None,
     /// They stay in the channel, which had received so much at that time.
     Kept { since: Nanos, received: Position },
-    /// They are dropped. The session had so many unfinished events at that time.
-    Dropped { since: Nanos, events: u64 },
+    /// They are dropped from that time and position on.
+    Dropped {
+        since: Nanos,
+        from: Position,
+        /// The session's unfinished events at that time.
+        events: u64,
+        /// The finished events of all senders at that time.
+        finished: u64,
+    },
 }
 
 impl HeldCommands {
@@ -44,9 +53,10 @@ impl HeldCommands {
     }
 
     /// Whether to ask for the dropped commands of a session that has room, and so many `unfinished` events.
-    pub(super) fn is_resend_due(self, now: Nanos, unfinished: u64) -> bool {
-        let Self::Dropped { since, events } = self else { return false };
+    pub(super) fn is_resend_due(self, now: Nanos, consumed: Position, unfinished: u64) -> bool {
+        let Self::Dropped { since, from, events, .. } = self else { return false };
+        let pause_ns = RESEND_NS + consumed.since(from) * RESEND_NS_PER_BYTE;
         // A quick handler must not run out of work meanwhile.
-        now.since(since) >= RESEND_NS || unfinished <= events / 2
+        now.since(since) >= pause_ns || unfinished <= events / 2
     }
 }

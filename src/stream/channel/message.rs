@@ -122,6 +122,9 @@ impl AnswerKind {
 /// [`AnswerHeader::flags`]: it answers a query; `client_sequence` is the query's number.
 pub const ANSWER_TO_QUERY: u8 = 1;
 
+/// The query number of [`AnswerHeader::still_waiting`].
+pub const STILL_WAITING: u64 = u64::MAX;
+
 /// Header of a message from a client.
 #[derive(
     Clone, Copy, PartialEq, Eq, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned,
@@ -234,6 +237,16 @@ impl AnswerHeader {
             sequence: U64::new(sequence.0),
         }
     }
+    /// Says that the session's commands wait for room. It answers a query that no client reaches, so
+    /// clients of every release discard it.
+    #[must_use]
+    pub fn still_waiting() -> Self {
+        Self {
+            flags: ANSWER_TO_QUERY,
+            ..Self::new(AnswerKind::Applied, ClientSequence(STILL_WAITING), Sequence(0))
+        }
+    }
+
     /// `None` if the outcome is unknown.
     #[must_use]
     pub fn outcome(&self) -> Option<AnswerKind> {

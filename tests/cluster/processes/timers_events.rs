@@ -261,6 +261,40 @@ fn queries_pass_the_waiting_commands_of_their_session() {
     }
 }
 
+#[test]
+fn sender_whose_commands_are_dropped_keeps_its_part_of_the_handler() {
+    let folder = Folder::new();
+    let engine = folder.open();
+    let events = engine.service_events();
+    assert_eq!(events.try_next(), None);
+    let mut config = ClientConfig::of(engine.settings());
+    config.timeout = PATIENCE;
+    let clients: [quorate::Client; 2] =
+        [(); 2].map(|()| quorate::Client::connect_with(config.clone()).wait().unwrap());
+    for client in &clients {
+        let filling: Vec<_> = (0..16_000).map(|_| client.execute(&say(""))).collect();
+        assert!(filling.into_iter().all(|command| command.wait().is_ok()));
+    }
+    // Only the long commands fill the leader's window.
+    let mut commands = Vec::new();
+    for _ in 0..3000 {
+        commands.push(clients[0].execute(&say("short")));
+        commands.push(clients[1].execute(&say(&"long".repeat(60))));
+    }
+    let mut long = 0;
+    for count in 0..38_000 {
+        let (number, text) = next(&events);
+        events.taken_through(number);
+        if count < 2500 {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        // These entered the queue while the handler was slow.
+        long += usize::from((32_768..35_268).contains(&count) && text.starts_with("long"));
+    }
+    assert!((600..1900).contains(&long), "{long} of 2500");
+    assert!(commands.into_iter().all(|command| command.wait().is_ok()));
+}
+
 /// The other half of the next test; on its own it does nothing.
 #[test]
 fn child_that_embeds_a_node() {
