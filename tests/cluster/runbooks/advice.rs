@@ -21,7 +21,8 @@ fn advice_of_a_refused_start_brings_the_node_back_with_every_command() {
         advises 'move the data directory aside'; mv node-2 aside; back
 
         touch hot; advises 'remove it, or change node.hot_dir' --set "node.hot_dir=$PWD/hot"; rm hot
-        quorate node --config node-2.toml --set "node.hot_dir=$PWD/hot" & settle 2; down
+        quorate node --config node-2.toml --set "node.hot_dir=$PWD/hot" 2> fault & settle 2
+        : > "$(head -n 1 node-2/hot.path)/shared.words"; eventually grep 'move node.hot_dir' fault; flock node-2/lock true; back
 
         touch node-2/.custom-storage; advises 'delete the file .custom-storage'; rm node-2/.custom-storage; back
 

@@ -140,4 +140,13 @@ fn new_authority_waits_for_an_edge_until_it_has_the_new_trust_file() {
     fs::rename(path("new/trust.pem"), path("london/trust.pem")).unwrap();
     let (is_done, said) = run("rotate finish", &["--authority", &authority]);
     assert!(is_done, "{said}");
+
+    // The other advice goes on without the edge.
+    let authority = path("newer.pem");
+    assert!(run("cert authority", &["--to", &authority]).0);
+    assert!(run("rotate start", &["--authority", &authority, "--to", &path("newer")]).0);
+    let (is_done, said) = run("rotate finish", &["--authority", &authority, "--wait", "0"]);
+    assert!(!is_done && said.contains("go on with --force"), "{said}");
+    let (is_done, said) = run("rotate finish", &["--authority", &authority, "--force"]);
+    assert!(is_done, "{said}");
 }

@@ -155,4 +155,9 @@ fn conversion_keeps_or_refuses_each_security_setting() {
         assert_eq!((converted.status.code(), out(&converted)), (Some(1), String::new()));
         assert_contains(&err(&converted), &[key]);
     }
+    assert_contains(
+        &err(&convert(&format!("{start}SSLEnable=Y"))),
+        &["remove it, add SocketUseSSL=Y"],
+    );
+    assert_contains(&out(&convert(&format!("{start}SocketUseSSL=Y"))), &["tls = true"]);
 }
