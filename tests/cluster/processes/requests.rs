@@ -206,6 +206,19 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     wait_until(&mut site, "it has the code", |status| {
         status[1]["how"]["line"] == "begins as sixth at"
     });
+
+    // Nor does it on a host that names no repository, until the commit is cleared.
+    let text = fs::read_to_string(&drivers).unwrap();
+    fs::write(&drivers, text.replace("repository", "# repository")).unwrap();
+    site.done(lead, &["edit", "london", "--commit", &first]);
+    let (code, said) = order(&site, lead, &["reload", "rules"]);
+    assert_eq!((code, said.contains("has no `repository`")), (1, true), "{said}");
+    eventually("the missing key", || {
+        let report = out(&site.group.run(other, "doctor", &[&setting, "--timeout-ms=100"]));
+        if report.contains("has no `repository`") { Ok(()) } else { Err(report) }
+    });
+    site.done(lead, &["edit", "london", "--commit", ""]);
+    site.done(lead, &["reload", "rules"]);
 }
 
 /// Somebody who listens to a module.

@@ -180,7 +180,8 @@ impl Worker {
     /// Returns a message for each location whose code is missing.
     fn prepare(&self, commits: &Commits) -> Vec<String> {
         let repository = match Repository::open(&self.options, self) {
-            Err(GitError::NoRepository | GitError::Drivers(DriversError::NoFile)) => {
+            // Such a host runs no programs as modules.
+            Err(GitError::Drivers(DriversError::NoFile)) => {
                 return Vec::new();
             }
             repository => repository,

@@ -101,7 +101,7 @@ pub(super) struct Driver {
     stop_within_s: u64,
     /// The file's `repository`.
     #[serde(skip)]
-    repository: Option<PathBuf>,
+    pub(super) repository: Option<PathBuf>,
 }
 
 fn root() -> PathBuf {
