@@ -4,16 +4,21 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::inbound::GAP_TIMEOUT;
+use super::inbound::{EARLY_MESSAGE_BYTES_MAX, GAP_TIMEOUT};
 use super::logout::Phase;
 use super::turn::Turn;
 use super::{Application, Gap, PlantedBug, Sessions, is_planted};
+use crate::fix::input::Received;
 use crate::fix::{Message, Outgoing, tag};
 use crate::service::IdentityName;
 use quorate_base::types::Timestamp;
 
 /// A gap is given up after this many requests that a live venue has ignored.
 const FAILURES_MAX: u32 = 3;
+/// The messages behind a gap are kept for this many numbers, because the venue may never resend them.
+const HELD_MAX: u64 = 16_384;
+/// How many of them are handled in one step, so that their output fits into a transaction.
+const STEP_MESSAGES_MAX: usize = if cfg!(test) { 4 } else { 64 };
 /// A venue that refuses a request may only be busy.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -32,6 +37,15 @@ pub(super) struct Inflow {
     reduced_chunk: Option<u64>,
     /// A gap fill has skipped messages. The service learns of it when the whole gap is closed.
     has_skipped: bool,
+    /// A skip that is under way.
+    pub(super) skip: Option<Skip>,
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) struct Skip {
+    /// The missing messages before this number will not come.
+    next: u64,
+    is_gap_fill: bool,
 }
 
 impl Inflow {
@@ -50,7 +64,14 @@ impl Sessions {
 impl<A: Application> Turn<'_, '_, A> {
     /// Requests the next chunk, repeats a request, or gives the gap up.
     pub(super) fn recover_gap(&mut self) {
-        while self.party().connection.is_some() && self.service.sessions().has_gap(self.name) {
+        loop {
+            if !self.handle_held() {
+                let now = self.cx.time;
+                return self.service.sessions().wake(self.cx, self.name, now);
+            }
+            if self.party().connection.is_none() || !self.service.sessions().has_gap(self.name) {
+                break;
+            }
             let Some(line) = self.line() else { return };
             let party = self.party();
             let first = party.received + 1;
@@ -74,7 +95,6 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.update(|party| party.gap = None);
                 // Each later hole would take as long, while new messages overflow into further ones.
                 self.pass_over(inflow.highest + 1, false);
-                self.release();
                 continue;
             }
             let chunk = inflow.reduced_chunk.unwrap_or(line.terms.resend_request_max.into());
@@ -126,20 +146,54 @@ impl<A: Application> Turn<'_, '_, A> {
         }
     }
 
-    /// Goes on to the inbound number `next`. The messages before it that have arrived are still handled.
+    /// Keeps a message that has arrived behind a gap.
+    pub(super) fn hold_on_line(&mut self, number: u64, received: Option<&Received>) {
+        self.change_line(|line| line.inflow.highest = line.inflow.highest.max(number));
+        if received.is_some_and(|received| received.fields.0.len() > EARLY_MESSAGE_BYTES_MAX) {
+            return;
+        }
+        // The lowest numbers stay, because the first of them bounds what may be given up.
+        let first = self.first_early().map_or(number, |first| first.min(number));
+        let beyond = (self.name, first.saturating_add(HELD_MAX))..=(self.name, u64::MAX);
+        let early = &mut self.service.sessions().early;
+        early.insert((self.name, number), received.cloned());
+        for key in early.range(beyond).map(|(&key, _)| key).collect::<Vec<_>>() {
+            early.remove(&key);
+        }
+    }
+
+    /// Stops waiting for the messages before `next`. Those that have arrived are still handled.
     pub(super) fn pass_over(&mut self, next: u64, is_gap_fill: bool) {
-        while self.party().received + 1 < next && self.party().connection.is_some() {
-            let held = self.first_early().filter(|&number| number < next);
-            let end = held.unwrap_or(next);
-            if self.party().received + 1 < end {
-                self.note_skip(is_gap_fill);
-                self.update(|party| party.received = end - 2);
-                self.consume(end - 1);
+        self.change_line(|line| {
+            let earlier = line.inflow.skip.unwrap_or(Skip { next, is_gap_fill });
+            line.inflow.skip = Some(Skip {
+                next: next.max(earlier.next),
+                is_gap_fill: is_gap_fill && earlier.is_gap_fill,
+            });
+        });
+    }
+
+    /// Handles some of the kept messages that wait for nothing. Returns false if more may be ready.
+    pub(super) fn handle_held(&mut self) -> bool {
+        for _ in 0..STEP_MESSAGES_MAX {
+            let held = self.first_early();
+            if let Some(skip) = self.line().and_then(|line| line.inflow.skip) {
+                let end = held.map_or(skip.next, |number| number.min(skip.next));
+                if self.party().received + 1 < end {
+                    self.note_skip(skip.is_gap_fill);
+                    self.update(|party| party.received = end - 2);
+                    self.consume(end - 1);
+                }
+                if end == skip.next {
+                    self.change_line(|line| line.inflow.skip = None);
+                }
             }
-            if let Some(number) = held {
-                self.handle_early(number);
+            match held {
+                Some(number) if number <= self.party().received + 1 => self.handle_early(number),
+                _ => return true,
             }
         }
+        false
     }
 
     /// A gap fill usually stands for heartbeats, so it raises no alert. But some venues never resend.

@@ -10,7 +10,7 @@ use crate::fix::{Message, Outgoing, tag};
 
 /// Limits on the messages that wait behind a gap. Others are dropped, and arrive again by the resend.
 const EARLY_MESSAGES_MAX: usize = 128;
-const EARLY_MESSAGE_BYTES_MAX: usize = 2048;
+pub(super) const EARLY_MESSAGE_BYTES_MAX: usize = 2048;
 /// A ResendRequest is repeated after this long without progress.
 pub(super) const GAP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -206,19 +206,15 @@ impl<A: Application> Turn<'_, '_, A> {
     pub(super) fn hold(&mut self, number: u64, received: Option<&Received>) {
         let kind = received.map(|received| received.message().kind());
         self.note_gap(number, kind.is_some_and(|kind| !is_session_message(kind.as_bytes())));
+        if self.has_line() {
+            return self.hold_on_line(number, received);
+        }
         let keys = self.early_keys();
-        let has_line = self.has_line();
-        self.change_line(|line| line.inflow.highest = line.inflow.highest.max(number));
         let early = &mut self.service.sessions().early;
-        if (has_line || early.range(keys.clone()).count() < EARLY_MESSAGES_MAX)
+        if early.range(keys).count() < EARLY_MESSAGES_MAX
             && received.is_none_or(|received| received.fields.0.len() <= EARLY_MESSAGE_BYTES_MAX)
         {
             early.insert((self.name, number), received.cloned());
-        }
-        // A line keeps the lowest numbers, because the first of them bounds what it may give up.
-        let excess = early.range(keys).nth(EARLY_MESSAGES_MAX).map(|(&key, _)| key);
-        if let Some(key) = excess {
-            early.remove(&key);
         }
         self.request_through(number - 1);
     }
@@ -239,7 +235,12 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     /// Handles the waiting messages that are now in sequence.
-    pub(super) fn release(&mut self) {
+    fn release(&mut self) {
+        if self.has_line() {
+            // The end of the command sees to the rest.
+            self.handle_held();
+            return;
+        }
         while let Some(number) = self.first_early() {
             let expected = self.party().received + 1;
             if number > expected {

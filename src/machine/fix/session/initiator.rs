@@ -82,7 +82,7 @@ crate::state! {
         pub(super) queue: OrderedMap<Place, Queued>,
         /// The arrival numbers of the queued orders and status requests.
         pub(super) labels: OrderedMap<(IdentityName, String), u64>,
-        /// An operator's open cancels, by the id of what they cancel.
+        /// The open cancels, by the id of what they cancel.
         pub(super) cancels: OrderedMap<(IdentityName, String), OpenCancel>,
         /// Those ids, by the `ClOrdID` of the request.
         pub(super) cancel_subjects: OrderedMap<(IdentityName, String), String>,
@@ -164,6 +164,7 @@ impl Initiator {
         if self.backlog(name) != Some(0) {
             return false;
         }
+        self.await_cancels(name);
         self.forget_cancels(name);
         self.lines.remove(&name);
         self.refusals.remove(&name);

@@ -1,5 +1,8 @@
-//! Follows the cancels of an operator's `fix cancel` or `fix kill` on a line, until the venue has
-//! ended their orders. A killed session stays connected for that long.
+//! Follows the cancels on a line. An operator's `fix cancel` or `fix kill` waits until the venue has ended
+//! their orders, and a killed session stays connected for that long.
+//!
+//! A service need not repeat a cancel that is pending. So each order's cancel is followed from the start,
+//! and the operator waits for the unanswered ones too.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,14 +24,17 @@ const ID_TAGS: [u32; 6] = [tag::ORIG_CL_ORD_ID, tag::ORDER_ID, tag::CL_ORD_ID, 5
 
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Kill {
-    /// The service's cancels are being added to the open ones: during `fix cancel`, and from `fix kill` on.
+    /// The operator waits for each new cancel: during `fix cancel`, and from `fix kill` on.
     is_watching: bool,
     /// Cancels may be lost, or orders may be unknown so far, so the service must cancel once more.
     must_repeat: bool,
     /// The session's revision after the last of those commands.
     revision: u64,
+    /// The cancels for which the operator waits, and the refused ones among them.
     open: u64,
     refused: u64,
+    /// The other unanswered cancels.
+    unawaited: u64,
 }
 
 impl Kill {
@@ -41,6 +47,8 @@ impl Kill {
 pub(super) struct OpenCancel {
     /// The `ClOrdID` of the newest request, which is all that some answers have.
     request: Option<String>,
+    /// An operator waits for it.
+    is_awaited: bool,
     is_refused: bool,
     /// It cancels a list, quotes or all orders.
     is_for_many: bool,
@@ -88,29 +96,43 @@ fn ends_order(answer: Message<'_>) -> Option<bool> {
 fn ids_of(
     all: &OrderedMap<(IdentityName, String), OpenCancel>,
     name: IdentityName,
+    is_awaited: bool,
 ) -> impl Iterator<Item = &String> {
-    let keys = all.range((name, String::new())..).map(|(key, _)| key);
-    keys.take_while(move |key| key.0 == name).map(|key| &key.1)
+    let cancels = all.range((name, String::new())..).take_while(move |(key, _)| key.0 == name);
+    cancels.filter(move |(_, cancel)| cancel.is_awaited == is_awaited).map(|(key, _)| &key.1)
 }
 
 impl Initiator {
     pub(super) fn watch_cancel(&mut self, name: IdentityName, fields: &[u8]) {
         let Some(kill) = self.line(name).map(|line| line.kill) else { return };
-        if !kill.is_watching && kill.open == 0 {
-            return;
-        }
         let id = subject(fields);
-        if self.close_cancel(name, &id).is_some() || kill.is_watching && kill.open < 2 * COPIES_MAX
-        {
+        let is_for_many = !matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"));
+        let was_awaited = self.close_cancel(name, &id).is_some_and(|earlier| earlier.is_awaited);
+        let is_awaited = was_awaited || kill.is_watching && kill.open < 3 * COPIES_MAX;
+        // Many venues never answer the cancel of a list or of quotes, which must not fail a later kill.
+        if is_awaited || !is_for_many && kill.open + kill.unawaited < COPIES_MAX {
             let request = find_field(fields, tag::CL_ORD_ID).map(label);
-            let is_for_many = !matches!(find_field(fields, tag::MSG_TYPE), Some(b"F" | b"u"));
-            self.open_cancel(name, id, OpenCancel { request, is_refused: false, is_for_many });
+            self.open_cancel(
+                name,
+                id,
+                OpenCancel { request, is_awaited, is_refused: false, is_for_many },
+            );
+        }
+    }
+
+    /// Makes the operator wait for all unanswered cancels.
+    pub(super) fn await_cancels(&mut self, name: IdentityName) {
+        for id in ids_of(&self.cancels, name, false).cloned().collect::<Vec<_>>() {
+            if let Some(cancel) = self.close_cancel(name, &id) {
+                self.open_cancel(name, id, OpenCancel { is_awaited: true, ..cancel });
+            }
         }
     }
 
     fn open_cancel(&mut self, name: IdentityName, id: String, cancel: OpenCancel) {
         self.lines.update(&name, |line| {
-            line.kill.open += 1;
+            line.kill.open += u64::from(cancel.is_awaited);
+            line.kill.unawaited += u64::from(!cancel.is_awaited);
             line.kill.refused += u64::from(cancel.is_refused);
         });
         if let Some(request) = cancel.request.clone() {
@@ -122,7 +144,8 @@ impl Initiator {
     pub(super) fn close_cancel(&mut self, name: IdentityName, id: &str) -> Option<OpenCancel> {
         let cancel = self.cancels.remove(&(name, id.to_owned()))?;
         self.lines.update(&name, |line| {
-            line.kill.open -= 1;
+            line.kill.open -= u64::from(cancel.is_awaited);
+            line.kill.unawaited -= u64::from(!cancel.is_awaited);
             line.kill.refused -= u64::from(cancel.is_refused);
         });
         if let Some(request) = cancel.request.clone() {
@@ -131,15 +154,16 @@ impl Initiator {
         Some(cancel)
     }
 
+    /// Forgets the cancels for which the operator waits.
     pub(super) fn forget_cancels(&mut self, name: IdentityName) {
-        for id in ids_of(&self.cancels, name).cloned().collect::<Vec<_>>() {
+        for id in ids_of(&self.cancels, name, true).cloned().collect::<Vec<_>>() {
             self.close_cancel(name, &id);
         }
     }
 
     /// Looks for the answer to an open cancel in a message of the venue.
     pub(super) fn take_cancel_answer(&mut self, name: IdentityName, answer: Message<'_>) {
-        if self.line(name).is_none_or(|line| line.kill.open == 0) {
+        if self.line(name).is_none_or(|line| line.kill.open + line.kill.unawaited == 0) {
             return;
         }
         let Some(is_ended) = ends_order(answer) else { return };
@@ -164,6 +188,7 @@ impl Initiator {
         });
         if let Some(id) = found
             && let Some(cancel) = self.close_cancel(name, &id)
+            && cancel.is_awaited
             && (!is_ended || rejects_request)
         {
             self.open_cancel(name, id, OpenCancel { is_refused: true, ..cancel });
@@ -178,7 +203,7 @@ impl Initiator {
 
     pub(super) fn open_cancels(&self, name: IdentityName) -> Option<OpenCancels> {
         let kill = self.line(name)?.kill;
-        let ids = ids_of(&self.cancels, name).map(String::as_str);
+        let ids = ids_of(&self.cancels, name, true).map(String::as_str);
         Some(OpenCancels::new(name, kill.open, kill.refused, ids))
     }
 }
@@ -214,8 +239,9 @@ impl<A: Application> Turn<'_, '_, A> {
         self.change_line(|line| {
             line.kill = Kill { is_watching: true, must_repeat, revision, ..line.kill };
         });
-        // A service need not repeat a cancel that is still in the queue.
         let initiator = &mut self.service.sessions().initiator;
+        initiator.await_cancels(name);
+        // The queue may also hold mass cancels.
         let waiting = initiator.queued(name).map(|(_, queued)| &queued.copy.fields);
         let waiting: Vec<_> =
             waiting.filter(|it| Priority::of(&it.0) == Priority::Cancel).cloned().collect();

@@ -24,6 +24,7 @@ const REFUSAL_PAUSES_S: (u64, u64) = (5, 300);
 /// A waiting gateway asks this often, because each request gives up stale orders.
 const POLL_MS: u64 = 1000;
 const SESSION_STATUS: u32 = 1409;
+const PASSWORD_CHANGED: u64 = 1;
 /// The `SessionStatus` for a new password that does not comply with the venue's policy.
 const PASSWORD_NOT_CHANGED: u64 = 3;
 
@@ -44,8 +45,20 @@ pub(super) struct Retry {
     pub(super) opening: Option<u64>,
     /// The last refusal has said that the number is too low.
     was_too_low: bool,
-    /// The digest of the new password that the venue has accepted.
-    changed_password: Option<u64>,
+    /// The digest of the new password, and what is known about it.
+    password: Option<(u64, PasswordChange)>,
+    /// What that was before the last accepted Logon, which the venue may still refuse.
+    earlier_password: Option<(u64, PasswordChange)>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+enum PasswordChange {
+    /// The venue has accepted a Logon that asked for it, but may have ignored the request.
+    Presumed,
+    /// The venue has confirmed it, or has accepted the new password.
+    Made,
+    /// The venue has refused it, or has accepted the old password afterwards.
+    NotMade,
 }
 
 impl Line {
@@ -76,10 +89,33 @@ impl Line {
         self.retry.refusals / u64::from(self.terms.addresses.max(1))
     }
 
-    /// The answer to a change may have been lost, so until one arrives the two passwords take turns.
+    fn password_change(&self) -> Option<PasswordChange> {
+        let (digest, change) = self.retry.password?;
+        (self.terms.new_password == Some(digest)).then_some(change)
+    }
+
+    /// Until the change is certain, the two passwords take turns, and the likelier one begins.
     fn uses_new_password(&self) -> bool {
-        let is_changed = self.terms.new_password == self.retry.changed_password;
-        self.terms.new_password.is_some() && (is_changed || self.refused_rounds() % 2 == 1)
+        let is_first_choice = self.refused_rounds().is_multiple_of(2);
+        match self.password_change() {
+            Some(PasswordChange::Made) => true,
+            Some(PasswordChange::Presumed) => is_first_choice,
+            Some(PasswordChange::NotMade) | None => {
+                self.terms.new_password.is_some() && !is_first_choice
+            }
+        }
+    }
+
+    /// What an accepted Logon with this `SessionStatus` shows about the new password.
+    fn password_after_logon(&self, status: Option<u64>) -> Option<(u64, PasswordChange)> {
+        let change = if self.uses_new_password() || status == Some(PASSWORD_CHANGED) {
+            PasswordChange::Made
+        } else if status == Some(PASSWORD_NOT_CHANGED) || self.password_change().is_some() {
+            PasswordChange::NotMade
+        } else {
+            PasswordChange::Presumed
+        };
+        self.terms.new_password.map(|digest| (digest, change)).or(self.retry.password)
     }
 }
 
@@ -136,8 +172,6 @@ impl<A: Application> Turn<'_, '_, A> {
         let now = self.cx.time;
         self.service.sessions().initiator.refusals.remove(&self.name);
         self.change_line(|line| {
-            let is_changed = answer.number(SESSION_STATUS) != Some(PASSWORD_NOT_CHANGED);
-            let new_password = line.terms.new_password.filter(|_| is_changed);
             line.retry = Retry {
                 logged_on_at: Some(now),
                 accepted: (
@@ -145,7 +179,8 @@ impl<A: Application> Turn<'_, '_, A> {
                     line.retry.refusals,
                 ),
                 failures: line.retry.failures,
-                changed_password: new_password.or(line.retry.changed_password),
+                password: line.password_after_logon(answer.number(SESSION_STATUS)),
+                earlier_password: line.retry.password,
                 ..Retry::default()
             };
             line.inflow.highest = 0;
@@ -175,7 +210,10 @@ impl<A: Application> Turn<'_, '_, A> {
         let (logon, refusals) = line.retry.accepted;
         let is_prompt = line.retry.logged_on_at.is_some_and(|at| self.cx.time < at + STABLE);
         if is_prompt && number == logon + 1 && self.phase() == Some(Phase::Open) {
-            self.change_line(|line| line.retry.refusals = refusals);
+            self.change_line(|line| {
+                line.retry.refusals = refusals;
+                line.retry.password = line.retry.earlier_password;
+            });
             self.note_refusal(&text[..text.len().min(TEXT_BYTES_MAX)]);
         }
     }

@@ -131,6 +131,7 @@ impl<A: Application> Turn<'_, '_, A> {
     }
 
     pub(super) fn forget_gap(&mut self) {
+        self.change_line(|line| line.inflow.skip = None);
         while let Some(number) = self.first_early() {
             self.service.sessions().early.remove(&(self.name, number));
         }

@@ -202,3 +202,48 @@ fn answer_that_is_too_long_blocks_no_later_message() {
     line.receive("35=8|34=3");
     assert_eq!(line.fills_and_interruptions(), (1, 0));
 }
+
+#[test]
+fn kill_waits_for_an_unanswered_cancel_that_the_service_does_not_repeat() {
+    let mut line = line(LineTerms::default());
+    line.send(&["35=F|11=u|41=c", "35=F|11=v|41=d", "35=F|11=w|41=e", "35=Z|117=f"]);
+    line.receive("35=8|34=2|11=v|41=d|39=4");
+    line.receive("35=9|34=3|11=w|41=e|39=0");
+    line.operate(Action::Kill);
+    line.receive("35=8|34=4|11=a|39=4");
+    line.receive("35=8|34=5|11=b|39=4");
+    assert_eq!(line.open_cancels(), ("c".into(), 0));
+    assert!(line.receive("35=8|34=6|11=u|39=4").contains("35=5"));
+}
+
+#[test]
+fn fills_behind_a_gap_survive_a_venue_that_never_resends() {
+    let mut line = line(LineTerms::default());
+    for number in 3..603 {
+        line.receive(&format!("35=8|34={number}"));
+        line.wait(if number % 200 == 2 { 10_000 } else { 0 });
+    }
+    line.send(&["35=D|11=a"]);
+    assert_eq!(line.ids(), "");
+    assert!((0..200).any(|_| !line.wait(0).contains("#wake")));
+    assert_eq!(line.fills_and_interruptions(), (600, 1));
+    assert_eq!(line.ids(), "a");
+}
+
+#[test]
+fn old_password_is_tried_again_until_the_new_one_has_worked() {
+    // For each Logon after the one that asks for the change: whether it has the new password, and is accepted.
+    let ignored = [(true, false), (false, true), (false, true)];
+    let changed = [(true, true), (true, false), (true, true)];
+    for logons in [ignored, changed] {
+        let mut line = line(LineTerms { new_password: Some(7), ..LineTerms::default() });
+        line.terms.terms.policy.reset_on_logon = true;
+        for (is_new, is_accepted) in logons {
+            line.request(Request::Disconnect);
+            let (_, records) = line.redial();
+            let attempt = records.lines().find(|it| it.contains("#attempt")).unwrap();
+            assert_eq!(attempt.ends_with(" 1"), is_new, "{records}");
+            line.receive(if is_accepted { "35=A|34=1|141=Y" } else { "35=5|34=1|58=No" });
+        }
+    }
+}
