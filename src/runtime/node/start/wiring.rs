@@ -58,7 +58,7 @@ use crate::node::threads::run_queue::RunQueueWatch;
 use crate::node::threads::slow_batches::slow_batches;
 use crate::node::threads::spawn::Threads;
 use crate::node::threads::{
-    Common, CoreThread, Gathering, Hurry, SegmentAllocatorThread, SyncThread, idle_kind,
+    Common, CoreThread, Gathering, SegmentAllocatorThread, SyncThread, SyncWaker, idle_kind,
 };
 use crate::node::{NodeError, NodeOptions, host};
 use crate::subscription::server::{Links, Server};
@@ -194,7 +194,7 @@ pub(crate) fn wire(
 
     let idler = Idler::new(idle_kind(&settings.threads), bells.core.0, Arc::clone(&shared_cpu));
     let (common, core_number) = (common(&shared, &ended, &bells.core.1), Arc::default());
-    let core_sleep = (idler, Hurry::new(bells.gathering.1));
+    let core_sleep = (idler, SyncWaker::new(bells.gathering.1));
     let (batches, batch_writer) = slow_batches(settings, Arc::clone(&core_number), wall.reader())
         .map_err(host("starting a thread"))?;
     let core_thread =

@@ -1,7 +1,8 @@
-//! The loops of the core, sync and segment allocator threads, each a thin shell around a state
-//! machine. The submodules start the threads, run the output store, and watch the threads.
+//! The loops of the sync and segment allocator threads, each a thin shell around a state machine.
+//! The submodules have the core thread's loop, start the threads, run the output store, and watch the threads.
 
 pub(crate) mod checked_time;
+mod core_thread;
 pub(crate) mod cycle_timer;
 pub(crate) mod disk_activity;
 mod longest_cycle;
@@ -21,32 +22,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
 
-use self::cycle_timer::{CpuWaits, Cycles};
+pub(crate) use self::core_thread::{CoreThread, idle_kind};
+use self::cycle_timer::Cycles;
 use self::disk_activity::DiskActivity;
-use self::longest_cycle::{Cycle, LongestCycle};
-use self::service_watch::{SLOW_NS, ServiceWatch, Slow};
-use self::slow_batches::BatchWatch;
 use crate::erased::{AnyDisk, AnyView};
 use crate::telemetry::histogram::Histogram;
 use quorate_base::link::{DurabilityLevel, Shared, SharedWords, ThreadOf};
 use quorate_base::types::{Nanos, Position};
-use quorate_host::config::{Settings, ThreadSettings};
-use quorate_host::environment::LiveNetwork;
-use quorate_host::idle::{Deadlines, IdleKind, Idler, poll_for};
-use quorate_io::clock::{SystemClock, WallOffset};
-use quorate_io::memory::reserve::Reserve;
+use quorate_host::config::Settings;
+use quorate_host::idle::poll_for;
+use quorate_io::clock::SystemClock;
 use quorate_io::process::background;
 use quorate_io::wake::{Parker, Waker, Woke};
+use quorate_journal::HotTier;
 use quorate_journal::segment::allocator::{AllocatorEvent, SegmentAllocator};
 use quorate_journal::sync::Syncer;
-use quorate_journal::{HotTier, SegmentMemory};
-use quorate_machine::service::Service;
-use quorate_replica::{Core, Now};
 
-/// How often the core thread publishes its counters, in nanoseconds.
-const COUNTERS_NS: u64 = 5 * Nanos::MILLISECOND;
-/// How often a busy core thread checks its reserve of memory, in nanoseconds.
-const RESERVE_NS: u64 = 500 * Nanos::MICROSECOND;
 /// The longest sleep of an idle sync thread, in nanoseconds. New entries or a shutdown wake it.
 const SYNC_SLEEP_NS: u64 = 200 * Nanos::MILLISECOND;
 /// The shortest batching delay with memory durability, in nanoseconds. No acknowledgement waits for
@@ -81,7 +72,7 @@ pub(crate) struct Gathering(pub(crate) Parker);
 
 /// The core's side, which wakes the sync thread when the durability level changes.
 #[derive(Debug)]
-pub(crate) struct Hurry {
+pub(crate) struct SyncWaker {
     waker: Waker,
     level: Option<DurabilityLevel>,
 }
@@ -93,135 +84,17 @@ impl Gathering {
     }
 }
 
-impl Hurry {
+impl SyncWaker {
     pub(crate) const fn new(waker: Waker) -> Self {
         Self { waker, level: None }
     }
 
-    fn look(&mut self, words: &SharedWords) {
+    fn wake_if_durability_changed(&mut self, words: &SharedWords) {
         let now = words.durability_level();
         if core::mem::replace(&mut self.level, now) != now {
             self.waker.wake();
         }
     }
-}
-
-/// The core thread.
-pub(crate) struct CoreThread {
-    idler: Idler,
-    hurry: Hurry,
-    clock: SystemClock,
-    wall: WallOffset,
-    own_cycles: bool,
-    pub(crate) watch: Arc<ServiceWatch>,
-    batches: BatchWatch,
-    /// Memory for a service that allocates.
-    reserve: Option<Reserve>,
-    ended: Arc<AtomicBool>,
-    shared: Shared,
-}
-
-impl CoreThread {
-    pub(crate) fn new(
-        (idler, hurry): (Idler, Hurry),
-        wall: WallOffset,
-        batches: BatchWatch,
-        common: &Common,
-        settings: &ThreadSettings,
-    ) -> Self {
-        let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
-        let own_cycles = settings.own_cycles;
-        Self {
-            idler,
-            hurry,
-            clock: SystemClock,
-            wall,
-            own_cycles,
-            watch: Arc::default(),
-            batches,
-            reserve: None,
-            ended,
-            shared,
-        }
-    }
-
-    /// Runs until the node ends.
-    pub(crate) fn run(
-        &mut self,
-        core: &mut Core<impl LiveNetwork, impl SegmentMemory, impl Service>,
-    ) {
-        // One reading of the clock serves a duty cycle and the idling before it.
-        let mut at = self.clock.now();
-        let mut cycles = Cycles::new(ThreadOf::Core);
-        let mut waits = self.own_cycles.then(CpuWaits::of_this_thread).unwrap_or_default();
-        let mut longest = LongestCycle::new(at);
-        let (mut share_at, mut reserve_at) = (Nanos(0), Nanos(0));
-        loop {
-            let applied_before = self.shared.words().applied_sequence.load(Ordering::Relaxed);
-            let work = core.step(Now { at, time: self.wall.timestamp(at) });
-            if self.ended.load(Ordering::Acquire) {
-                return;
-            }
-            self.hurry.look(self.shared.words());
-            if at >= share_at {
-                share_at = at.plus(COUNTERS_NS);
-                self.shared.words().core_clock.store(at.0, Ordering::Relaxed);
-                share(&cycles, core.network(), &self.shared);
-            }
-            if let Some(reserve) = self.reserve.as_mut().filter(|_| work > 0 && at >= reserve_at) {
-                reserve_at = at.plus(RESERVE_NS);
-                reserve.keep_up();
-            }
-            let deadlines = core.deadlines();
-            let release = core.network().next_release();
-            let soft = [deadlines.soft, release].into_iter().flatten().min();
-            let deadlines = Deadlines { sharp: deadlines.sharp, soft };
-            let began = at;
-            at = self.clock.now();
-            cycles.took(work > 0, at.since(began).saturating_sub(waits.take_ns()));
-            let slowest = core.take_slowest_step();
-            if slowest.ns >= SLOW_NS {
-                self.watch.was_slow(Slow::Entries(slowest));
-            }
-            let queries = query_shield::take_times();
-            let cycle = Cycle { began, ended: at, applied_before, slowest, queries };
-            let ran_ns = longest.note(&cycle, self.shared.words());
-            let network = core.network();
-            let mail = || core.has_mail() || network.waits();
-            self.idler.idle(work, deadlines, at, network.descriptors(), mail);
-            if work == 0 {
-                at = self.clock.now();
-                waits.take_ns();
-            }
-            if self.batches.opening.is_due(at) {
-                self.batches.look(core, &cycle, ran_ns, soft, at);
-            }
-        }
-    }
-}
-
-/// Publishes the counters of the core thread and of its network.
-fn share(cycles: &Cycles, network: &impl LiveNetwork, shared: &Shared) {
-    let words = shared.words();
-    let errno = network.last_send_errno().map_or(0, i32::unsigned_abs);
-    words.send_errno.store(errno.into(), Ordering::Relaxed);
-    let rings = network.shared_memory();
-    words.shared_memory_clients.store(rings.peers, Ordering::Relaxed);
-    words.shared_memory_datagrams.store(rings.datagrams_received, Ordering::Relaxed);
-    let network = network.counters();
-    cycles.share(words);
-    words.dropped_truncated.store(network.truncated, Ordering::Relaxed);
-    words.offload_refused.store(network.offload_refused, Ordering::Relaxed);
-    words.receive_failures.store(network.receive_failures, Ordering::Relaxed);
-    words.datagrams_sent.store(network.datagrams_sent, Ordering::Relaxed);
-    words.bytes_sent.store(network.bytes_sent, Ordering::Relaxed);
-    words.send_failures.store(network.send_failures, Ordering::Relaxed);
-    words.dropped_fault.store(network.faults.lost, Ordering::Relaxed);
-    let [untagged, unknown_key, wrong_tag, replayed] = network.refused;
-    words.refused_untagged.store(untagged, Ordering::Relaxed);
-    words.refused_unknown_key.store(unknown_key, Ordering::Relaxed);
-    words.refused_wrong_tag.store(wrong_tag, Ordering::Relaxed);
-    words.refused_replayed.store(replayed, Ordering::Relaxed);
 }
 
 /// The sync thread.
@@ -436,19 +309,6 @@ impl SegmentAllocatorThread {
     }
 }
 
-/// The core thread's idle strategy.
-pub(crate) fn idle_kind(settings: &ThreadSettings) -> IdleKind {
-    use quorate_host::config::Idle;
-    match settings.idle {
-        Idle::Adaptive if settings.dedicated => IdleKind::Spin,
-        Idle::Adaptive => IdleKind::Adaptive,
-        Idle::Spin => IdleKind::Spin,
-        Idle::Yield => IdleKind::Yield,
-        Idle::Backoff => IdleKind::Backoff,
-        Idle::Park => IdleKind::Park,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -476,16 +336,16 @@ mod tests {
     #[test]
     fn a_follower_that_becomes_the_leader_gathers_no_longer() {
         let (parker, waker) = parking().expect("a descriptor");
-        let (gathering, mut hurry) = (Gathering(parker), Hurry::new(waker));
+        let (gathering, mut sync_waker) = (Gathering(parker), SyncWaker::new(waker));
         let words = SharedWords::default();
         let ladder =
             Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory };
         words.durability.store(ladder.value(), Ordering::Relaxed);
-        hurry.look(&words);
+        sync_waker.wake_if_durability_changed(&words);
         let mut after = |role| {
             gathering.0.prepare();
             words.set_role(role, None);
-            hurry.look(&words);
+            sync_waker.wake_if_durability_changed(&words);
             gathering.0.sleep(core::iter::empty(), Some(0))
         };
         assert_eq!(
