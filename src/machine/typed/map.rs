@@ -58,7 +58,7 @@ fn differ<K: Value>(given: &K, stored: &K) -> bool {
 }
 
 /// The hash of an entry. A command often changes a large one several times in a row.
-#[inline(always)]
+#[cfg_attr(not(debug_assertions), inline(always))]
 fn hash_now<K: Value + Eq, V: Value>(
     undo: &[(K, Option<V>)],
     last: u64,
@@ -239,7 +239,7 @@ macro_rules! map {
             }
 
             /// The value of `key`, if it is large and this transaction has saved it already.
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn changed_again(&mut self, key: &K) -> Option<&mut V> {
                 if is_large::<V>() && !self.undo.is_empty() { self.unhash(key) } else { None }
             }
@@ -274,7 +274,7 @@ macro_rules! map {
                 }
             }
 
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn hash_repeats(&mut self) {
                 if is_large::<V>() && self.repeats.has_unhashed() {
                     while let Some(key) = self.repeats.pop() {
@@ -379,7 +379,7 @@ macro_rules! map {
         }
 
         impl<K: Value + $($key)+, V: Value> Replicated for $name<K, V> {
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn keep(&mut self) {
                 if self.is_touched {
                     self.commit();
@@ -404,7 +404,7 @@ macro_rules! map {
                 (self.hash, self.drift) = (self.kept_hash, self.kept_drift);
                 self.pending.reset();
             }
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn review_changes(&mut self, review: Review<'_>) -> Result<(), Unstorable> {
                 let is_due = self.is_touched && !(is_plain::<K>() && is_plain::<V>());
                 if is_due { self.review(review) } else { Ok(()) }

@@ -135,7 +135,7 @@ macro_rules! state {
             fn roll_back(&mut self) {
                 $(<$type as $crate::typed::Replicated>::roll_back(&mut self.$field);)+
             }
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             fn review_changes(
                 &mut self,
                 review: $crate::typed::state::Review<'_>,

@@ -115,18 +115,20 @@ impl Build {
     fn derive<M: Machine>() -> Self {
         let mut types = Types::of_state::<M>(None);
         M::declare(&mut types);
-        let mut schema = Schema {
-            service: M::NAME.to_owned(),
-            version: *M::VERSIONS.end(),
-            command: types.message::<M::Command>("command"),
-            reply: types.message::<M::Reply>("reply"),
-            error: types.message::<M::Error>("error"),
-            query: types.message::<M::Query>("query"),
-            answer: types.message::<M::Answer>("answer"),
-            event: types.message::<M::Event>("event"),
-            limits: M::LIMITS.iter().map(Limit::start).collect(),
-            ..types.schema
-        };
+        M::NAME.clone_into(&mut types.schema.service);
+        types.schema.version = *M::VERSIONS.end();
+        types.schema.command = types.message::<M::Command>("command");
+        types.schema.reply = types.message::<M::Reply>("reply");
+        types.schema.error = types.message::<M::Error>("error");
+        types.schema.query = types.message::<M::Query>("query");
+        types.schema.answer = types.message::<M::Answer>("answer");
+        types.schema.event = types.message::<M::Event>("event");
+        types.schema.limits = M::LIMITS.iter().map(Limit::start).collect();
+        Self::from_types(types)
+    }
+
+    fn from_types(types: Types) -> Self {
+        let mut schema = types.schema;
         if schema.to_json().len() > SCHEMA_BYTES_MAX {
             schema.types.values_mut().for_each(|shape| *shape = Shape::Unknown);
             let why = format!("all named types: the schema exceeds {SCHEMA_BYTES_MAX} bytes");

@@ -3,6 +3,8 @@
 //! Values that lie before the path, such as a map's key, are made up. If a type rejects such a
 //! value, the run is repeated with another sample or variant. Those choices only ever advance, so
 //! the repetitions end.
+//!
+//! Each user's type gets its own copy of a generic function here, so those only call plain ones.
 
 use core::any::type_name;
 use core::marker::PhantomData;
@@ -131,14 +133,38 @@ pub(super) struct Prober {
 }
 
 impl Prober {
+    fn start<'a>(&'a mut self, path: &'a [Step], mode: Mode) -> Probe<'a> {
+        self.mode = mode;
+        self.found = None;
+        self.target = None;
+        self.advanced = false;
+        self.open.clear();
+        let sample = if let Mode::Build(sample) = mode { sample } else { 0 };
+        Probe { prober: self, path: Some(path), sample, depth: 0 }
+    }
+
+    /// Returns the variant to make up, unless the enum would contain itself.
+    fn enter_enum(&mut self, key: &'static str) -> Result<usize, Stop> {
+        if self.open.contains(&key) {
+            return Err(Stop::Blocked);
+        }
+        self.open.push(key);
+        Ok(self.variants.get(key).copied().unwrap_or(0))
+    }
+
+    /// Ends the run if the next one is to try another variant.
+    fn leave_enum(&mut self, key: &'static str, next_variant: Option<usize>) -> Result<(), Stop> {
+        self.open.pop();
+        let Some(index) = next_variant else { return Ok(()) };
+        self.variants.insert(key, index);
+        self.advanced = true;
+        Err(Stop::Done)
+    }
+
     /// Follows `path` into `T`. Only [`Mode::Build`] returns a value.
     pub(super) fn run<T: DeserializeOwned>(&mut self, path: &[Step], mode: Mode) -> Option<T> {
         loop {
-            (self.mode, self.found, self.target, self.advanced) = (mode, None, None, false);
-            self.open.clear();
-            let sample = if let Mode::Build(sample) = mode { sample } else { 0 };
-            let probe = Probe { prober: self, path: Some(path), sample, depth: 0 };
-            let value = probe.feed(0, PhantomData).ok();
+            let value = self.start(path, mode).feed(0, PhantomData).ok();
             if value.is_some() || !self.advanced {
                 return value;
             }
@@ -181,13 +207,24 @@ impl Probe<'_> {
     /// Ends the run if the path ends here.
     #[track_caller]
     fn report<V, T>(&mut self, name: &'static str, request: Request) -> Result<(), Stop> {
+        self.report_type([type_name::<V>(), type_name::<T>()], Layout::new::<T>(), name, request)
+    }
+
+    #[track_caller]
+    fn report_type(
+        &mut self,
+        visitor: [&'static str; 2],
+        layout: Layout,
+        name: &'static str,
+        request: Request,
+    ) -> Result<(), Stop> {
         if self.depth > DEPTH_MAX {
             return Err(Stop::Blocked);
         }
         if !matches!(self.path, Some([])) || matches!(self.prober.mode, Mode::Build(_)) {
             return Ok(());
         }
-        let (visitor, layout) = ([type_name::<V>(), type_name::<T>()], Layout::new::<T>());
+
         let caller = Location::caller();
         self.prober.found.get_or_insert(Found { request, name, visitor, layout, caller });
         Err(Stop::Done)
@@ -195,21 +232,41 @@ impl Probe<'_> {
 
     /// Deserializes one value, and advances its sample if it rejects this one.
     fn feed<'de, S: DeserializeSeed<'de>>(
-        mut self,
+        self,
         position: usize,
         seed: S,
     ) -> Result<S::Value, Stop> {
-        let key = (type_name::<S::Value>(), position);
+        let mut seed = Some(seed);
+        let mut value = None;
+        self.feed_type(
+            (type_name::<S::Value>(), position),
+            Layout::new::<S::Value>(),
+            &mut |probe| {
+                if let Some(seed) = seed.take() {
+                    value = Some(seed.deserialize(probe)?);
+                }
+                Ok(())
+            },
+        )?;
+        value.ok_or(Stop::Blocked)
+    }
+
+    fn feed_type(
+        mut self,
+        key: (&'static str, usize),
+        layout: Layout,
+        deserialize: &mut dyn FnMut(Probe<'_>) -> Result<(), Stop>,
+    ) -> Result<(), Stop> {
         if matches!(self.path, Some([])) {
-            self.prober.target = Some((key.0, Layout::new::<S::Value>()));
+            self.prober.target = Some((key.0, layout));
         }
-        self.check_exempt::<S::Value>()?;
+        self.check_exempt_type(key.0, layout)?;
         let Self { prober, path, sample, depth } = self;
         let rejected = prober.samples.get(&key).copied().unwrap_or(0);
         let sample = if rejected > 0 { rejected } else { sample };
         let probe = Probe { prober, path, sample, depth };
         // A conversion may unwrap, because it expects only what its own type has written.
-        let result = catch_unwind(AssertUnwindSafe(|| seed.deserialize(probe)));
+        let result = catch_unwind(AssertUnwindSafe(|| deserialize(probe)));
         let makes_up = path.is_none() || matches!(prober.mode, Mode::Build(_));
         match result.unwrap_or(Err(Stop::Rejected)) {
             Err(Stop::Rejected) if makes_up && rejected < SAMPLES.len() => {
@@ -223,10 +280,14 @@ impl Probe<'_> {
     }
 
     fn check_exempt<T>(&mut self) -> Result<(), Stop> {
-        if !self.prober.exempt.contains(type_name::<T>()) {
+        self.check_exempt_type(type_name::<T>(), Layout::new::<T>())
+    }
+
+    fn check_exempt_type(&mut self, name: &'static str, layout: Layout) -> Result<(), Stop> {
+        if !self.prober.exempt.contains(name) {
             return Ok(());
         }
-        self.report::<T, T>("", Request::Exempt).and(Err(Stop::Blocked))
+        self.report_type([name; 2], layout, "", Request::Exempt).and(Err(Stop::Blocked))
     }
 
     /// Reports which field or variant `name` stands for. Serde lists aliases among the names, and
@@ -394,18 +455,11 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
             None => {}
         }
         let key = type_name::<V::Value>();
-        if self.prober.open.contains(&key) {
-            return Err(Stop::Blocked);
-        }
-        let index = self.prober.variants.get(key).copied().unwrap_or(0);
-        self.prober.open.push(key);
+        let index = self.prober.enter_enum(key)?;
         let result = visitor.visit_enum(Variant(index, self.child(index)));
-        self.prober.open.pop();
-        if matches!(result, Err(Stop::Blocked | Stop::Rejected)) && index + 1 < variants.len() {
-            self.prober.variants.insert(key, index + 1);
-            self.prober.advanced = true;
-            return Err(Stop::Done);
-        }
+        let has_failed = matches!(result, Err(Stop::Blocked | Stop::Rejected));
+        self.prober
+            .leave_enum(key, (has_failed && index + 1 < variants.len()).then_some(index + 1))?;
         result
     }
 

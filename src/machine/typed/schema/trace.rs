@@ -50,16 +50,20 @@ impl Types {
 
     /// Returns the shape of a `serde` type, and records the named types in it.
     pub fn of<T: Serialize + DeserializeOwned>(&mut self) -> Shape {
+        self.walk(type_name::<T>(), run::<T>, writes::<T>)
+    }
+
+    fn walk(&mut self, name: &'static str, run: Run, writes: Writes) -> Shape {
         let place = self.place.clone();
         let mut walk = Walk {
             types: self,
-            run: run::<T>,
-            writes: writes::<T>,
+            run,
+            writes,
             path: Vec::new(),
             has_failed: false,
             is_in_untried: false,
         };
-        walk.shape(&place, type_name::<T>(), 0).0
+        walk.shape(&place, name, 0).0
     }
 
     /// As [`Types::of`], for the contents of a collection.
@@ -119,9 +123,13 @@ impl Types {
         if used.is_some_and(T::is_empty) {
             return Member::new(name, Shape::Unknown);
         }
+        self.member(name, &|types| T::state_shape(types, used))
+    }
+
+    fn member(&mut self, name: &str, shape: &dyn Fn(&mut Self) -> Shape) -> Member {
         let inner = format!("{}.{name}", self.place);
         let outer = core::mem::replace(&mut self.place, inner);
-        let member = Member::new(name, T::state_shape(self, used));
+        let member = Member::new(name, shape(self));
         self.place = outer;
         member
     }
@@ -199,11 +207,14 @@ fn writes<T: Serialize + DeserializeOwned>(
     })
 }
 
+type Run = fn(&mut Prober, &[Step], Mode) -> Option<Loss>;
+type Writes = fn(&mut Prober, &[Step], Goal<'_>) -> bool;
+
 /// A walk through one type.
 struct Walk<'a> {
     types: &'a mut Types,
-    run: fn(&mut Prober, &[Step], Mode) -> Option<Loss>,
-    writes: fn(&mut Prober, &[Step], Goal<'_>) -> bool,
+    run: Run,
+    writes: Writes,
     path: Vec<Step>,
     /// A [`Loss::Other`] was reported. Other values would fail for the same reason.
     has_failed: bool,
