@@ -51,12 +51,13 @@
 //!
 //! | feature | default | adds |
 //! |---|---|---|
-//! | `io` | yes | The engine, the UDP clients and the log reader. Embedding needs only this. |
-//! | `typed` | yes | The typed service layer alone; `io` includes it. |
+//! | `typed` | yes | The typed service layer alone. |
+//! | `client` | yes | `typed`, the clients and the subscribers. A program without a node needs only this. |
+//! | `io` | yes | `client`, the engine and the log reader. Embedding needs only this. |
 //! | `http` | yes | `io`, and a node's HTTP server: metrics, health probes, remote administration and the web console. |
 //! | `main` | yes | `http`, `quorate::main` and [`Program`]. A node program needs only this. |
 //! | `cli` | yes | `main`, and the programs `quorate`, `quorate-log` and `quorate-bench`. |
-//! | `fix` | no | `http`, and FIX 4.4 sessions with their gateway. |
+//! | `fix` | yes | `http`, and FIX 4.4 sessions with their gateway. |
 //! | `tracing` | no | Sends every event of a node to the `tracing` crate. |
 //! | `sim` | no | `typed`, and the deterministic simulator: `testing::Simulation` and `quorate simulate`. |
 //!
@@ -68,6 +69,9 @@ pub mod conformance;
 #[cfg(feature = "fix-sessions")]
 #[path = "api/fix.rs"]
 pub mod fix;
+#[cfg(feature = "client")]
+#[path = "api/subscribe.rs"]
+pub mod subscribe;
 #[cfg(feature = "typed")]
 pub mod testing;
 
@@ -102,7 +106,7 @@ pub use {
 pub use {quorate_io as io, quorate_runtime as runtime};
 
 #[cfg(feature = "io")]
-pub use api::{admin, config, environment, events, locations, log, messages, subscribe};
+pub use api::{admin, config, environment, events, locations, log, messages};
 #[cfg(feature = "main")]
 #[doc(inline)]
 pub use cli::{custom::Program, main};
@@ -111,13 +115,14 @@ pub use client::Outcome;
 #[cfg(feature = "io")]
 #[doc(hidden)]
 pub use client::raw::{ConnectOptions, UdpClient};
+#[cfg(feature = "client")]
+pub use quorate_host::client::shared::Client;
 #[cfg(feature = "io")]
 #[doc(inline)]
 pub use quorate_io::process::host_process::allow_process_tuning;
 #[cfg(feature = "io")]
 pub use runtime::{
-    Client, Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed,
-    NodeError,
+    Ended, Engine, EngineBuilder, EngineError, EngineStatus, ExecuteError, Executed, NodeError,
 };
 #[doc(no_inline)]
 pub use service::{

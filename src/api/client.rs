@@ -20,22 +20,27 @@
 //! none of its commands is applied afterwards.
 
 pub use quorate_client::*;
-#[cfg(feature = "io")]
+#[cfg(feature = "client")]
 pub use quorate_host::client::{
     events::{ClientEvent, ClientEvents, EVENTS_MAX},
     exit::finish,
+    file::{ClientConfig, ClientFileError},
     polled::PolledClient,
-    shared::{Collector, Completion, Operation, Response, SharedGateway, yield_until},
+    session::ConnectError,
+    shared::{
+        ClientError, Collector, Completion, Operation, Pending, Response, SharedGateway, Untyped,
+        yield_until,
+    },
     stop::StopCause,
 };
 
-#[cfg(feature = "io")]
-pub use crate::runtime::{
-    ClientConfig, ClientError, ClientFileError, ConnectError, Credential, CredentialError, Pending,
-    Untyped, idle::IdleKind,
+#[cfg(feature = "client")]
+pub use quorate_host::{
+    idle::IdleKind,
+    security::credential::{Credential, CredentialError},
 };
 // Released programs import the low-level clients from here.
-#[cfg(feature = "io")]
+#[cfg(feature = "client")]
 #[doc(hidden)]
 pub use raw::{
     ConnectOptions, HostClient, HostGateway, HostReader, Read, ReadError, UdpClient, UdpGateway,
@@ -58,10 +63,14 @@ pub mod raw {
 
     pub use quorate_client::raw::*;
 
-    #[cfg(feature = "io")]
-    pub use crate::runtime::{ConnectOptions, Read, ReadError, UdpClient, UdpGateway, UdpReader};
+    #[cfg(feature = "client")]
+    pub use quorate_host::client::{
+        gateway::UdpGateway,
+        reader::{Read, ReadError, UdpReader},
+        session::{ConnectOptions, UdpClient},
+    };
 
-    #[cfg(feature = "io")]
+    #[cfg(feature = "client")]
     #[doc(hidden)]
     pub use self::{UdpClient as HostClient, UdpGateway as HostGateway, UdpReader as HostReader};
 }

@@ -94,24 +94,3 @@ pub mod log {
     #[doc(hidden)]
     pub use self::ReadFailure as Trouble;
 }
-
-/// Reading output streams and the committed log over the network. Start with [`Subscriber`](subscribe::Subscriber).
-pub mod subscribe {
-    pub use crate::frame::output::StreamName;
-    pub use crate::runtime::{AsyncSubscriber, Message, Subscriber};
-    pub use crate::subscription::client::SubscribeError;
-    pub use crate::subscription::history::Start;
-    pub use crate::subscription::position::{PositionError, StreamPosition};
-
-    /// The SoupBinTCP codec, for a gateway or a client of your own.
-    pub mod soup {
-        pub use crate::subscription::soup::{
-            Malformed, NOT_AUTHORIZED, PAYLOAD_BYTES_MAX, Packet, SESSION_NOT_AVAILABLE,
-        };
-    }
-
-    /// The MoldUDP64 codec, for a feed handler of your own.
-    pub mod mold {
-        pub use crate::subscription::mold::{END_OF_SESSION, Header, messages};
-    }
-}

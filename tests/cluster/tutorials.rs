@@ -72,7 +72,7 @@ fn router_how_to_works() {
     // The examples as the tests have built them.
     let mut text = page("docs/how-to/connect-to-a-venue.md")
         .replace(
-            "--release --features fix --example exchange --example router",
+            "--release -p quorate --example exchange --example router",
             "--profile test --examples",
         )
         .replace("/release/", "/debug/");
@@ -158,10 +158,9 @@ impl Script {
         let offline = commands
             .replace("cargo add quorate", "cp \"$CHECKOUT/Cargo.lock\" .\ncargo add quorate");
         // With all features from the start, one build of the library serves all steps.
-        let dependency = "cargo add quorate --path \"$CHECKOUT\"";
         let shared = offline
-            .replace(" --features fix\n", "\n")
-            .replace(&format!("{dependency}\n"), &format!("{dependency} --features sim,fix\n"));
+            .replace("--features main,fix\n", "--features main\n")
+            .replace("--features main\n", "--features main,fix,sim\n");
         self.commands.push_str(&shared);
     }
 

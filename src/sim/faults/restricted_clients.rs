@@ -96,6 +96,7 @@ impl SimClient {
 }
 
 #[cfg(test)]
+#[cfg(feature = "slow-tests")]
 mod tests {
     use super::*;
     use crate::run;

@@ -170,6 +170,7 @@ impl crate::world::World {
 }
 
 #[cfg(test)]
+#[cfg(feature = "slow-tests")]
 mod tests {
     use crate::{Outcome, Plan, run};
     use quorate_base::mutants::Mutant;

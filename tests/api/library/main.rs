@@ -46,5 +46,4 @@ mod service_rollback;
 mod settings_tested;
 mod shared_client;
 mod stream_properties;
-mod testing;
 mod veth_net;

@@ -9,7 +9,7 @@ use quorate::{Client, Engine, ExecuteError, Rejection};
 #[path = "../../../tools/examples/ledger/service.rs"]
 pub(crate) mod first;
 #[path = "../../../tools/examples/ledger_v2/service.rs"]
-pub(crate) mod second;
+mod second;
 
 use first::{Command, Ledger, Reject};
 

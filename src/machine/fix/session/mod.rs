@@ -132,7 +132,11 @@ pub enum PlantedBug {
 }
 
 fn is_planted<A: Application>(bug: PlantedBug) -> bool {
-    cfg!(any(test, feature = "sim")) && A::PLANTED_BUG == Some(bug)
+    #[cfg(test)]
+    if tests::PLANTED.get() == Some(bug) {
+        return true;
+    }
+    cfg!(feature = "sim") && A::PLANTED_BUG == Some(bug)
 }
 
 /// Why the service refuses an application message.

@@ -68,128 +68,113 @@ struct Known {
     is_rejected: bool,
 }
 
-trait Books: Application<Command = Command> + Clone + Default + 'static {
-    /// Returns `None` if a take-over has lost the message.
-    fn known(&self, id: u64) -> Option<Known>;
-    /// The Logons, the Logouts and the interruptions of which it has learned.
-    fn counts(&self) -> [u64; 3];
-    fn session_layer(&self) -> &Sessions;
+crate::state! {
+    struct Firm {
+        sessions: Sessions,
+        orders: OrderedMap<u64, Known>,
+        counts: Cell<[u64; 3]>,
+    }
 }
 
-macro_rules! simulate {
-    ($seeds:expr, $bug:expr) => {{
-        crate::state! {
-            struct Firm {
-                sessions: Sessions,
-                orders: OrderedMap<u64, Known>,
-                counts: Cell<[u64; 3]>,
+impl Firm {
+    fn change(&mut self, message: Message<'_>, change: impl FnOnce(&mut Known)) {
+        self.orders.update(&message.number(tag::CL_ORD_ID).unwrap(), change);
+    }
+
+    /// Returns `None` if a take-over has lost the message.
+    fn known(&self, id: u64) -> Option<Known> {
+        self.orders.get(&id).copied()
+    }
+
+    /// The Logons, the Logouts and the interruptions of which it has learned.
+    fn counts(&self) -> [u64; 3] {
+        *self.counts.get()
+    }
+}
+
+impl Machine for Firm {
+    const NAME: &'static str = "firm";
+    type Command = Command;
+    type Reply = ();
+    type Error = ();
+    type Query = ();
+    type Answer = ();
+    type Event = ();
+
+    fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<(), ()> {
+        match command {
+            Command::Fix(input) => fix::apply(self, cx, &input),
+            Command::Send(kind, id) => {
+                self.orders.insert(id, Known::default());
+                self.sessions.send(cx, venue(), Outgoing::new(&kind).field(11, id));
             }
         }
+        Ok(())
+    }
 
-        impl Firm {
-            fn change(&mut self, message: Message<'_>, change: impl FnOnce(&mut Known)) {
-                self.orders.update(&message.number(tag::CL_ORD_ID).unwrap(), change);
+    fn session_closed(&mut self, cx: &mut Cx<'_, Self>, _: CloseReason) {
+        fix::session_closed(self, cx);
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+impl Application for Firm {
+    fn command(input: Input) -> Command {
+        Command::Fix(input)
+    }
+
+    fn sessions(&mut self) -> &mut Sessions {
+        &mut self.sessions
+    }
+
+    fn message(
+        &mut self,
+        _: &mut Cx<'_, Self>,
+        _: IdentityName,
+        fill: Message<'_>,
+    ) -> Result<(), BusinessReject> {
+        self.change(fill, |known| known.fills += 1);
+        Ok(())
+    }
+
+    fn logged_on(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {
+        self.counts.update(|counts| counts[0] += 1);
+    }
+
+    fn notice(&mut self, _: &mut Cx<'_, Self>, _: IdentityName, notice: Notice<'_>) {
+        match notice {
+            Notice::Undelivered { message, may_have_arrived } => {
+                self.change(message, |known| {
+                    known.undelivered = Some(may_have_arrived);
+                    known.notices += 1;
+                });
             }
+            Notice::InboundRejected { message } if message.kind() == "8" => {
+                self.change(message, |known| known.is_rejected = true);
+            }
+            Notice::Rejected { reject, .. } if reject.kind() == "3" => {}
+            Notice::Rejected { reject, original } => {
+                let id = reject.number(tag::BUSINESS_REJECT_REF_ID);
+                assert!(original.is_none_or(|it| it.number(tag::CL_ORD_ID) == id));
+                self.orders.update(&id.unwrap(), |known| known.is_rejected = true);
+            }
+            Notice::LoggedOut { .. } => self.counts.update(|counts| counts[1] += 1),
+            Notice::Interrupted => self.counts.update(|counts| counts[2] += 1),
+            Notice::LogonRefused { .. } | Notice::InboundRejected { .. } => {}
         }
+    }
 
-        impl Books for Firm {
-            fn session_layer(&self) -> &Sessions {
-                &self.sessions
-            }
+    fn cancel_orders(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {}
+}
 
-            fn known(&self, id: u64) -> Option<Known> {
-                self.orders.get(&id).copied()
-            }
-
-            fn counts(&self) -> [u64; 3] {
-                *self.counts.get()
-            }
-        }
-
-        impl Machine for Firm {
-            const NAME: &'static str = "firm";
-            type Command = Command;
-            type Reply = ();
-            type Error = ();
-            type Query = ();
-            type Answer = ();
-            type Event = ();
-
-            fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<(), ()> {
-                match command {
-                    Command::Fix(input) => fix::apply(self, cx, &input),
-                    Command::Send(kind, id) => {
-                        self.orders.insert(id, Known::default());
-                        self.sessions.send(cx, venue(), Outgoing::new(&kind).field(11, id));
-                    }
-                }
-                Ok(())
-            }
-
-            fn session_closed(&mut self, cx: &mut Cx<'_, Self>, _: CloseReason) {
-                fix::session_closed(self, cx);
-            }
-
-            fn query(&self, (): ()) {}
-        }
-
-        impl Application for Firm {
-            const PLANTED_BUG: Option<PlantedBug> = $bug;
-
-            fn command(input: Input) -> Command {
-                Command::Fix(input)
-            }
-
-            fn sessions(&mut self) -> &mut Sessions {
-                &mut self.sessions
-            }
-
-            fn message(
-                &mut self,
-                _: &mut Cx<'_, Self>,
-                _: IdentityName,
-                fill: Message<'_>,
-            ) -> Result<(), BusinessReject> {
-                self.change(fill, |known| known.fills += 1);
-                Ok(())
-            }
-
-            fn logged_on(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {
-                self.counts.update(|counts| counts[0] += 1);
-            }
-
-            fn notice(&mut self, _: &mut Cx<'_, Self>, _: IdentityName, notice: Notice<'_>) {
-                match notice {
-                    Notice::Undelivered { message, may_have_arrived } => {
-                        self.change(message, |known| {
-                            known.undelivered = Some(may_have_arrived);
-                            known.notices += 1;
-                        });
-                    }
-                    Notice::InboundRejected { message } if message.kind() == "8" => {
-                        self.change(message, |known| known.is_rejected = true);
-                    }
-                    Notice::Rejected { reject, .. } if reject.kind() == "3" => {}
-                    Notice::Rejected { reject, original } => {
-                        let id = reject.number(tag::BUSINESS_REJECT_REF_ID);
-                        assert!(original.is_none_or(|it| it.number(tag::CL_ORD_ID) == id));
-                        self.orders.update(&id.unwrap(), |known| known.is_rejected = true);
-                    }
-                    Notice::LoggedOut { .. } => self.counts.update(|counts| counts[1] += 1),
-                    Notice::Interrupted => self.counts.update(|counts| counts[2] += 1),
-                    Notice::LogonRefused { .. } | Notice::InboundRejected { .. } => {}
-                }
-            }
-
-            fn cancel_orders(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {}
-        }
-
-        let mut totals = Totals::default();
-        let mut results = $seeds.map(|seed| {
-            World::<Firm>::new(seed, &mut totals).run().map_err(|why| format!("seed {seed}: {why}"))
-        });
-        results.find(Result::is_err).unwrap_or(Ok(())).map(|()| totals)
-    }};
+fn simulate(seeds: Range<u64>, bug: Option<PlantedBug>) -> Result<Totals, String> {
+    super::PLANTED.set(bug);
+    let mut totals = Totals::default();
+    let mut results = seeds.map(|seed| {
+        World::new(seed, &mut totals).run().map_err(|why| format!("seed {seed}: {why}"))
+    });
+    results.find(Result::is_err).unwrap_or(Ok(())).map(|()| totals)
 }
 
 /// How often the interesting cases have occurred.
@@ -236,9 +221,9 @@ struct Gateway {
     highest: u64,
 }
 
-struct World<'a, F> {
+struct World<'a> {
     rng: Rng,
-    cluster: Lossy<F>,
+    cluster: Lossy<Firm>,
     trader: SessionId,
     gateways: Vec<Gateway>,
     venue: Venue,
@@ -258,9 +243,10 @@ struct World<'a, F> {
     totals: &'a mut Totals,
 }
 
-impl<'a, F: Books> World<'a, F> {
+impl<'a> World<'a> {
     fn new(seed: u64, totals: &'a mut Totals) -> Self {
-        let (mut rng, mut cluster) = (Rng::new(seed), Lossy::<F>::new());
+        let mut rng = Rng::new(seed);
+        let mut cluster = Lossy::<Firm>::new();
         let has_line = LEVEL_7.contains(&seed);
         let habits = if has_line { Habits::draw(&mut rng) } else { Habits::default() };
         let line = LineTerms {
@@ -384,7 +370,7 @@ impl<'a, F: Books> World<'a, F> {
             self.cluster.messages().iter().filter_map(|it| Instruction::read(&it.bytes));
         let current = instructions.rfind(|it| it.1 == Instruction::Transmit).map(|it| it.0);
         let gateway = self.gateways.iter().rfind(|it| Some(it.session) == current);
-        let sessions = self.cluster.state().session_layer();
+        let sessions = &self.cluster.state().sessions;
         sessions.is_logged_on(venue())
             && gateway
                 .is_some_and(|it| !it.is_expired && it.highest >= sessions.next_inbound(venue()))
@@ -739,7 +725,7 @@ impl Gateway {
 
 #[test]
 fn each_order_and_fill_takes_effect_once_or_is_announced() {
-    let totals = simulate!(LEVEL_6, None).unwrap();
+    let totals = simulate(LEVEL_6, None).unwrap();
     let Totals {
         filled,
         resent,
@@ -759,11 +745,11 @@ fn each_order_and_fill_takes_effect_once_or_is_announced() {
 #[test]
 fn checker_finds_planted_bugs_of_the_initiator() {
     for (result, expected) in [
-        (simulate!(LEVEL_6, Some(PlantedBug::GrantTwice)), "two gateways"),
-        (simulate!(LEVEL_7, Some(PlantedBug::HideSkips)), "lost in silence"),
-        (simulate!(LEVEL_6, Some(PlantedBug::HideLoss)), "lost in silence"),
-        (simulate!(LEVEL_6, Some(PlantedBug::IgnoreGaps)), "lost in silence"),
-        (simulate!(LEVEL_6, Some(PlantedBug::ForgetLogout)), "lost in silence"),
+        (simulate(LEVEL_6, Some(PlantedBug::GrantTwice)), "two gateways"),
+        (simulate(LEVEL_7, Some(PlantedBug::HideSkips)), "lost in silence"),
+        (simulate(LEVEL_6, Some(PlantedBug::HideLoss)), "lost in silence"),
+        (simulate(LEVEL_6, Some(PlantedBug::IgnoreGaps)), "lost in silence"),
+        (simulate(LEVEL_6, Some(PlantedBug::ForgetLogout)), "lost in silence"),
     ] {
         let found = result.unwrap_err();
         assert!(found.contains(expected), "{found}");
@@ -772,7 +758,7 @@ fn checker_finds_planted_bugs_of_the_initiator() {
 
 #[test]
 fn venue_with_habits_agrees_with_the_firm_or_the_service_gets_a_notice() {
-    let totals = simulate!(LEVEL_7, None).unwrap();
+    let totals = simulate(LEVEL_7, None).unwrap();
     let Totals { filled, resent, withheld, never_sent, behind_gap, announced, .. } = totals;
     let counts = [filled, resent, withheld, never_sent, behind_gap, announced];
     assert!(counts.iter().all(|&count| count >= 5), "{totals:?}");

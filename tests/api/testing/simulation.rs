@@ -5,7 +5,7 @@ use std::rc::Rc;
 use quorate::testing::{Cause, Rng, Simulation};
 
 use super::venue::{Command, FEED, Report, Venue};
-use crate::shared_client::{first, second};
+use crate::{first, second};
 
 #[test]
 fn runs_reach_every_fault_and_every_client() {

@@ -8,7 +8,7 @@ use quorate::{CloseReason, Rejection, SessionId};
 use super::venue::Command::{Announce, Echo, Place};
 use super::venue::Report::{Expired, Left, Placed, Refused};
 use super::venue::{ANNOUNCEMENTS, FEED, Report, Venue};
-use crate::shared_client::{first, second};
+use crate::{first, second};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
