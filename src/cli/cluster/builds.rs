@@ -17,7 +17,9 @@ use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use quorate_base::frame::crc::crc32c;
 use quorate_io::net::peer::Peer;
 
 use super::node::OWN_PROGRAM;
@@ -29,6 +31,8 @@ const BOOT: &str = "boot";
 const TRIED: &str = "tried";
 const DECLINED: &str = "declined";
 const FAILURE: &str = "failure";
+/// Two crashes within this time may be the fault of the build.
+const CRASH_MEMORY: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug)]
 pub(super) struct Builds {
@@ -82,6 +86,14 @@ impl Builds {
         }
     }
 
+    /// Blocks until the last crash is too long ago to count.
+    pub(super) fn outlive_crash(mut self) {
+        if core::mem::take(&mut self.follows_crash) {
+            std::thread::sleep(CRASH_MEMORY);
+            self.forbid_trial();
+        }
+    }
+
     /// Whether the installed program is another build than this one, and has not had its chance.
     pub(super) fn has_untried(&self) -> bool {
         self.installed.exists()
@@ -97,8 +109,12 @@ impl Builds {
             kept.clone().find(|path| !is_same_build(path, &self.installed)).map(PathBuf::as_path)
         };
         if rolls_back {
-            // Without another, the operator has gone back by installing the previous build.
-            return other().or(self.previous.exists().then_some(&self.installed));
+            // The operator may have begun to go back by installing the previous build.
+            return if is_same_build(&self.previous, &self.installed) {
+                Some(&self.installed)
+            } else {
+                other()
+            };
         }
         self.names_installed(DECLINED).then(other).flatten().or(Some(&self.installed))
     }
@@ -215,6 +231,17 @@ pub(super) fn edition(path: &Path) -> Option<String> {
 /// Whether the file holds the build that this process runs.
 pub(crate) fn is_running(path: &Path) -> bool {
     is_same_build(path, Path::new(OWN_PROGRAM))
+}
+
+/// Lets the builds of several hosts be compared.
+pub(super) fn checksum(path: &Path) -> Option<u32> {
+    let mut file = BufReader::new(File::open(path).ok()?);
+    let mut sum = 0;
+    while let bytes @ [_, ..] = file.fill_buf().ok()? {
+        sum = crc32c(sum, bytes);
+        file.consume(file.buffer().len());
+    }
+    Some(sum)
 }
 
 fn is_same_build(one: &Path, other: &Path) -> bool {

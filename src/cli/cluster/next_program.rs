@@ -27,7 +27,7 @@ use quorate_runtime::node::process::{Running, Verdict};
 use quorate_runtime::terminal::complain;
 use serde::{Deserialize, Serialize};
 
-use super::builds::{Builds, edition, is_running};
+use super::builds::{Builds, checksum, edition, is_running};
 use super::node::OWN_PROGRAM;
 use super::start_deadline;
 use crate::failure::Failure;
@@ -240,7 +240,13 @@ impl NextProgram {
             if same_build { Duration::ZERO } else { candidate.replay(keeps_builds)? };
         *self.checked.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Checked { path: path.to_owned(), keeps_builds, replay_time });
-        Ok(RestartCheck { passed: true, forwards: description.is_some(), same_build })
+        Ok(RestartCheck {
+            passed: true,
+            forwards: description.is_some(),
+            same_build,
+            running: checksum(Path::new(OWN_PROGRAM)),
+            next: checksum(path),
+        })
     }
 
     /// Executes the program that has passed its check. Returns only after a failure.

@@ -119,6 +119,23 @@ fn restart(args: &Args) -> Outcome {
     Ok(if args.json { print_line(json!({"restarted": done, "raised": raised})) } else { EXIT_DONE })
 }
 
+/// The nodes whose hosts lack the build that was installed last on the others.
+fn without_install(checks: &[(u16, RestartCheck)], rolls_back: bool) -> Vec<u16> {
+    let is_missed = |own: &RestartCheck| {
+        let mut others = checks
+            .iter()
+            .map(|(_, check)| check)
+            .filter(|it| it.next.is_some() && it.next != own.next);
+        if rolls_back {
+            // It would leave the build to which the others return.
+            others.any(|other| other.next == own.running)
+        } else {
+            own.same_build && others.any(|other| !other.same_build)
+        }
+    };
+    checks.iter().filter(|(_, check)| is_missed(check)).map(|(node, _)| *node).collect()
+}
+
 struct Restart<'a> {
     args: &'a Args,
     target: &'a Target,
@@ -141,8 +158,10 @@ impl Restart<'_> {
         // Every file is checked before the first node stops.
         let table = self.settled(left)?;
         let mut last = None;
+        let mut checks = Vec::new();
         for row in table.members.iter().filter(|row| left.contains(&row.node)) {
             let check = self.check(row)?;
+            checks.push((row.node, check));
             if self.args.roll_back && check.same_build {
                 complain(&format_args!(
                     "warning: node {} keeps its build, because it has not taken the installed one or has gone back already",
@@ -152,6 +171,14 @@ impl Restart<'_> {
             // After a rollback to 0.1.3, the node that is asked could not pass on a request.
             if !check.forwards && row.node == table.node {
                 last = Some(row.node);
+            }
+        }
+        for node in without_install(&checks, self.args.roll_back) {
+            complain(&format_args!(
+                "warning: node {node} keeps its build, because the last `install` has missed its host"
+            ));
+            if self.args.roll_back {
+                left.retain(|other| *other != node);
             }
         }
         loop {
@@ -223,7 +250,7 @@ impl Restart<'_> {
     fn check(&self, row: &MemberRow) -> Result<RestartCheck, Failure> {
         let node = row.node;
         if self.args.with.is_some() {
-            return Ok(RestartCheck { passed: true, forwards: true, same_build: false });
+            return Ok(RestartCheck { passed: true, forwards: true, ..RestartCheck::default() });
         }
         if instance(row).is_none() {
             return Err(Failure::refused(format!(
@@ -236,7 +263,12 @@ impl Restart<'_> {
             if self.args.roll_back { Request::CheckRollBack } else { Request::CheckRestart };
         let request = check(NodeId(node), Hex(random_u64()));
         let begin = Instant::now();
+        let mut reports = 1;
         while begin.elapsed() < CHECK_TIMEOUT.max(Duration::from_secs(self.args.wait)) {
+            if begin.elapsed() >= REPORT_INTERVAL * reports {
+                reports += 1;
+                self.say(&format!("waiting for node {node}: it is checking its next program"));
+            }
             match self.target.admin().reply(&request, Route::Direct)? {
                 Ok(check @ RestartCheck { passed: true, .. }) => return Ok(check),
                 Ok(_) | Err(Refusal::NoAnswer(_)) => std::thread::sleep(POLL_INTERVAL),
@@ -446,4 +478,28 @@ fn obstacle(table: &GroupStatus, nodes: &[u16], args: &Args) -> Option<String> {
 fn list(nodes: &[u16]) -> String {
     let names: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
     if names.is_empty() { "none".to_owned() } else { names.join(", ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_that_an_install_has_missed_is_found() {
+        let missed = |builds: [(u32, u32); 3], rolls_back| {
+            let checks = builds.map(|(running, next)| RestartCheck {
+                same_build: running == next,
+                running: Some(running),
+                next: Some(next),
+                ..RestartCheck::default()
+            });
+            without_install(&(0..).zip(checks).collect::<Vec<_>>(), rolls_back)
+        };
+        assert_eq!(missed([(2, 3), (2, 3), (2, 2)], false), [2]);
+        assert_eq!(missed([(3, 2), (2, 2), (2, 1)], true), [2]);
+        // Interrupted commands are repeated, and each host may compile its own builds.
+        assert!(missed([(3, 3), (2, 3), (2, 3)], false).is_empty());
+        assert!(missed([(2, 2), (3, 2), (3, 2)], true).is_empty());
+        assert!(missed([(3, 2), (13, 12), (23, 22)], true).is_empty());
+    }
 }

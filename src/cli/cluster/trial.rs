@@ -87,6 +87,7 @@ pub(super) fn watch(
             ));
         }
         process.set_on_trial(false);
+        builds.outlive_crash();
     };
     thread::Builder::new().name("quorate-trial".to_owned()).spawn(keep).map(drop)
 }

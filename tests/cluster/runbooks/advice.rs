@@ -140,7 +140,7 @@ fn commands_that_need_a_leader_work_once_always_slave_is_removed() {
 
 #[test]
 fn advice_that_ends_old_credentials_leaves_the_new_ones_working() {
-    let script = r#"
+    let script = r"
         export QUORATE_CONFIG=node-0.toml
         quorate operator issue ann --role view
         printf '# known: %016x %016x %016x %016x %016x %016x %016x %016x\n' {1..3600} >> operators
@@ -155,6 +155,6 @@ fn advice_that_ends_old_credentials_leaves_the_new_ones_working() {
         quorate rotate finish --force
         refuses . quorate send --set keys.file=old.key --timeout 1 <<< x
         kill $client || true; load --set keys.file=new/client.key
-    "#;
+    ";
     Runbook::start(3, &[]).shell(script).run();
 }

@@ -47,6 +47,8 @@ fn build_replaces_another_only_after_it_has_served_and_can_be_taken_back() {
         ./second install --root root; down; unit; runs second
         eventually cmp second "$builds/serving/quorate"
         reboot; quorate install --root root; unit; runs "$first"
+        eventually cmp "$first" "$builds/serving/quorate"
+        ./second install --root root; restart; quorate install --root root; restart --roll-back; runs "$first"
     "#;
     Runbook::start(3, &[]).shell(INSTALLED).shell(script).run();
 }

@@ -190,6 +190,12 @@ pub struct RestartCheck {
     /// The next program is the build that the node runs.
     #[serde(default)]
     pub same_build: bool,
+    /// A checksum of the build that the node runs.
+    #[serde(default)]
+    pub running: Option<u32>,
+    /// The same for the next program.
+    #[serde(default)]
+    pub next: Option<u32>,
 }
 
 /// A member's answer to an offer of keys: the text of its progress, or `None` if it has no keys.
