@@ -234,7 +234,9 @@ impl Counterparty {
         let mut new_password = None;
         if let Some(password) = additions.logon.get(&tag::NEW_PASSWORD) {
             let key = hmac::Key::new(hmac::HMAC_SHA256, &std::fs::read(&self.credential)?);
-            let digest = hmac::sign(&key, password.as_bytes());
+            // A corrected `password` starts the change afresh.
+            let old = additions.logon.get(&tag::PASSWORD).map_or("", String::as_str);
+            let digest = hmac::sign(&key, format!("{old}\x01{password}").as_bytes());
             new_password = digest.as_ref().first_chunk().copied().map(u64::from_le_bytes);
         }
         Ok(LineTerms {

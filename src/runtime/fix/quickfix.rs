@@ -25,8 +25,9 @@ const IRRELEVANT: [&str; 14] = [
 ];
 
 /// A key that contains one of these protects the connection, so it must not be left out.
-const SECURITY_WORDS: [&str; 19] = [
+const SECURITY_WORDS: [&str; 20] = [
     "ssl",
+    "servername",
     "tls",
     "cert",
     "socketca",

@@ -18,7 +18,7 @@ const FAILURES_MAX: u32 = 3;
 /// The messages behind a gap are kept for this many numbers, because the venue may never resend them.
 const HELD_MAX: u64 = 16_384;
 /// How many of them are handled in one step, so that their output fits into a transaction.
-const STEP_MESSAGES_MAX: usize = if cfg!(test) { 4 } else { 64 };
+const STEP_MESSAGES_MAX: usize = if cfg!(test) { 4 } else { 128 };
 /// A venue that refuses a request may only be busy.
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -65,7 +65,7 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Requests the next chunk, repeats a request, or gives the gap up.
     pub(super) fn recover_gap(&mut self) {
         loop {
-            if !self.handle_held() {
+            if self.has_ready_held() {
                 let now = self.cx.time;
                 return self.service.sessions().wake(self.cx, self.name, now);
             }
@@ -95,6 +95,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.update(|party| party.gap = None);
                 // Each later hole would take as long, while new messages overflow into further ones.
                 self.pass_over(inflow.highest + 1, false);
+                self.handle_held();
                 continue;
             }
             let chunk = inflow.reduced_chunk.unwrap_or(line.terms.resend_request_max.into());
@@ -173,8 +174,14 @@ impl<A: Application> Turn<'_, '_, A> {
         });
     }
 
-    /// Handles some of the kept messages that wait for nothing. Returns false if more may be ready.
-    pub(super) fn handle_held(&mut self) -> bool {
+    fn has_ready_held(&mut self) -> bool {
+        let expected = self.party().received + 1;
+        self.first_early().is_some_and(|number| number <= expected)
+            || self.line().is_some_and(|line| line.inflow.skip.is_some())
+    }
+
+    /// Handles some of the kept messages that wait for nothing.
+    pub(super) fn handle_held(&mut self) {
         for _ in 0..STEP_MESSAGES_MAX {
             let held = self.first_early();
             if let Some(skip) = self.line().and_then(|line| line.inflow.skip) {
@@ -190,10 +197,9 @@ impl<A: Application> Turn<'_, '_, A> {
             }
             match held {
                 Some(number) if number <= self.party().received + 1 => self.handle_early(number),
-                _ => return true,
+                _ => return,
             }
         }
-        false
     }
 
     /// A gap fill usually stands for heartbeats, so it raises no alert. But some venues never resend.

@@ -82,7 +82,12 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.hold(number, Some(received));
             }
         }
-        self.release();
+        if !self.has_line() {
+            self.release();
+        } else if number != expected || is_session_message(message.kind().as_bytes()) {
+            // A fill must not be rolled back because a kept message fails.
+            self.handle_held();
+        }
         self.finish_logout();
     }
 
@@ -92,7 +97,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let Party { received, gap, .. } = self.party();
         if message.number(tag::MSG_SEQ_NUM) == Some(received + 1) {
             self.consume(received + 1);
-            self.service.sessions().initiator.take_cancel_answer(self.name, message);
+            self.follow_cancels(message);
             let text = "The service could not apply the message, so it had no effect";
             self.reject_business(message, BusinessReject::new(0, text));
             self.notify(Notice::InboundRejected { message });
@@ -109,7 +114,7 @@ impl<A: Application> Turn<'_, '_, A> {
         self.consume(number);
         let is_dialled = self.is_dialled();
         if is_dialled {
-            self.service.sessions().initiator.take_cancel_answer(self.name, message);
+            self.follow_cancels(message);
             // Even an invalid reject shows that an order has failed.
             if matches!(message.kind(), "3" | "j") {
                 return self.take_reject(message);
@@ -236,11 +241,6 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Handles the waiting messages that are now in sequence.
     fn release(&mut self) {
-        if self.has_line() {
-            // The end of the command sees to the rest.
-            self.handle_held();
-            return;
-        }
         while let Some(number) = self.first_early() {
             let expected = self.party().received + 1;
             if number > expected {

@@ -164,8 +164,8 @@ impl Initiator {
         if self.backlog(name) != Some(0) {
             return false;
         }
-        self.await_cancels(name);
-        self.forget_cancels(name);
+        self.await_cancels(name, false);
+        self.forget_lost_cancels(name);
         self.lines.remove(&name);
         self.refusals.remove(&name);
         self.dials.remove(&name).is_some()

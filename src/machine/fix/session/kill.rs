@@ -4,6 +4,8 @@
 //! A service need not repeat a cancel that is pending. So each order's cancel is followed from the start,
 //! and the operator waits for the unanswered ones too.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::dial::SUSPENDED;
@@ -79,7 +81,7 @@ fn ends_order(answer: Message<'_>) -> Option<bool> {
     match answer.kind() {
         "8" => is_final.then_some(true),
         // Another cancel is pending, or this is the answer to a replace request.
-        "9" if status == Some("6") || answer.number(tag::CXL_REJ_RESPONSE_TO) == Some(2) => None,
+        "9" if status == Some("6") || reason == Some(3) || answers_replace(answer) => None,
         // Some venues state "rejected" for the request itself, so the order must be too late or unknown.
         "9" if matches!(status, None | Some("8")) => Some(matches!(reason, Some(0 | 1))),
         "9" => Some(is_final),
@@ -90,6 +92,14 @@ fn ends_order(answer: Message<'_>) -> Option<bool> {
         "b" | "AI" => Some(answer.number(297) != Some(5)),
         "3" | "j" => Some(false),
         _ => None,
+    }
+}
+
+fn answers_replace(answer: Message<'_>) -> bool {
+    match answer.kind() {
+        "8" => answer.text(tag::EXEC_TYPE) == Some("5"),
+        "9" => answer.number(tag::CXL_REJ_RESPONSE_TO) == Some(2),
+        _ => answer.text(tag::REF_MSG_TYPE) == Some("G"),
     }
 }
 
@@ -120,11 +130,14 @@ impl Initiator {
         }
     }
 
-    /// Makes the operator wait for all unanswered cancels.
-    pub(super) fn await_cancels(&mut self, name: IdentityName) {
-        for id in ids_of(&self.cancels, name, false).cloned().collect::<Vec<_>>() {
-            if let Some(cancel) = self.close_cancel(name, &id) {
-                self.open_cancel(name, id, OpenCancel { is_awaited: true, ..cancel });
+    /// Starts or ends the operator's wait for all unanswered cancels.
+    pub(super) fn await_cancels(&mut self, name: IdentityName, is_awaited: bool) {
+        for id in ids_of(&self.cancels, name, !is_awaited).cloned().collect::<Vec<_>>() {
+            if let Some(cancel) = self.close_cancel(name, &id)
+                && !cancel.is_refused
+                && !cancel.is_for_many
+            {
+                self.open_cancel(name, id, OpenCancel { is_awaited, ..cancel });
             }
         }
     }
@@ -154,15 +167,50 @@ impl Initiator {
         Some(cancel)
     }
 
-    /// Forgets the cancels for which the operator waits.
-    pub(super) fn forget_cancels(&mut self, name: IdentityName) {
-        for id in ids_of(&self.cancels, name, true).cloned().collect::<Vec<_>>() {
+    /// After the service has learned of a loss, forgets the cancels whose answers may never come. They would
+    /// fail every later kill. Those that are still on their way, or that an operator waits for, remain.
+    pub(super) fn forget_lost_cancels(&mut self, name: IdentityName) {
+        let mut lost: BTreeSet<_> = ids_of(&self.cancels, name, false).cloned().collect();
+        if lost.is_empty() {
+            return;
+        }
+        let sent = self.pending(name, 0..=u64::MAX).map(|(_, copy)| copy);
+        for copy in sent.chain(self.queued(name).map(|(_, queued)| &queued.copy)) {
+            if Priority::of(&copy.fields.0) == Priority::Cancel {
+                lost.remove(&subject(&copy.fields.0));
+            }
+        }
+        for id in lost {
             self.close_cancel(name, &id);
         }
     }
 
+    /// The same for one message that the service gets back.
+    pub(super) fn forget_undelivered_cancel(&mut self, name: IdentityName, message: Message<'_>) {
+        let request = (name, label(message.get(tag::CL_ORD_ID).unwrap_or_default()));
+        if let Some(id) = self.cancel_subjects.get(&request).cloned()
+            && self.cancels.get(&(name, id.clone())).is_some_and(|cancel| !cancel.is_awaited)
+        {
+            self.close_cancel(name, &id);
+        }
+    }
+
+    /// A cancel that names a refused replacement leaves the original order live.
+    fn refuse_original(&mut self, name: IdentityName, refusal: Message<'_>) -> Option<()> {
+        let original = label(refusal.get(tag::ORIG_CL_ORD_ID)?);
+        let cancel = self.cancels.get(&(name, label(refusal.get(tag::CL_ORD_ID)?)))?.clone();
+        if cancel.is_awaited && !self.cancels.contains_key(&(name, original.clone())) {
+            self.open_cancel(
+                name,
+                original,
+                OpenCancel { request: None, is_refused: true, ..cancel },
+            );
+        }
+        Some(())
+    }
+
     /// Looks for the answer to an open cancel in a message of the venue.
-    pub(super) fn take_cancel_answer(&mut self, name: IdentityName, answer: Message<'_>) {
+    fn take_cancel_answer(&mut self, name: IdentityName, answer: Message<'_>) {
         if self.line(name).is_none_or(|line| line.kill.open + line.kill.unawaited == 0) {
             return;
         }
@@ -240,7 +288,7 @@ impl<A: Application> Turn<'_, '_, A> {
             line.kill = Kill { is_watching: true, must_repeat, revision, ..line.kill };
         });
         let initiator = &mut self.service.sessions().initiator;
-        initiator.await_cancels(name);
+        initiator.await_cancels(name, true);
         // The queue may also hold mass cancels.
         let waiting = initiator.queued(name).map(|(_, queued)| &queued.copy.fields);
         let waiting: Vec<_> =
@@ -253,6 +301,23 @@ impl<A: Application> Turn<'_, '_, A> {
         let is_suspended = self.service.sessions().is_suspended(name);
         self.change_line(|line| line.kill.is_watching = is_suspended);
         ending
+    }
+
+    /// Applies a message of the venue to the open cancels.
+    pub(super) fn follow_cancels(&mut self, message: Message<'_>) {
+        let name = self.name;
+        let Some(kill) = self.line().map(|line| line.kill) else { return };
+        // The order may now have another id than the one that was canceled.
+        if kill.open > 0 && answers_replace(message) {
+            let is_live = !matches!(message.text(tag::ORD_STATUS), Some("2" | "3" | "4" | "C"));
+            if kill.is_watching {
+                self.repeat_kill();
+            } else if message.kind() == "9" && is_live {
+                // Repeating `fix cancel` would also cancel the orders that were entered since.
+                self.service.sessions().initiator.refuse_original(name, message);
+            }
+        }
+        self.service.sessions().initiator.take_cancel_answer(name, message);
     }
 
     fn may_lack_reports(&mut self) -> bool {
@@ -274,7 +339,7 @@ impl<A: Application> Turn<'_, '_, A> {
             self.change_line(|line| line.kill.is_watching = false);
         }
         if action == Action::Resume {
-            self.service.sessions().initiator.forget_cancels(self.name);
+            self.service.sessions().initiator.await_cancels(self.name, false);
         }
         if !matches!(action, Action::LogOut | Action::Suspend) {
             self.change_line(|line| line.retry.is_hurried = true);

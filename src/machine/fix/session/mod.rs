@@ -409,7 +409,11 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
             if turn.phase().is_some_and(Phase::has_sent_logout) => {}
         Request::Heartbeat => turn.send(&Outgoing::new("0")),
         Request::TestRequest => turn.send(Outgoing::new("1").field(tag::TEST_REQ_ID, "TEST")),
-        Request::CheckSchedule if turn.has_line() => turn.change_line(|line| line.wake_at = None),
+        Request::CheckSchedule if turn.has_line() => {
+            turn.change_line(|line| line.wake_at = None);
+            turn.handle_held();
+            turn.finish_logout();
+        }
         Request::CheckSchedule => turn.finish_logout_without_evidence(),
         Request::Logout(text) => turn.log_out(text),
         Request::Disconnect => turn.disconnect("The connection has ended"),

@@ -322,6 +322,7 @@ impl<A: Application> Turn<'_, '_, A> {
         if is_lost || dial.is_interrupted {
             self.change_dial(|dial| dial.is_interrupted = false);
             self.repeat_kill();
+            self.service.sessions().initiator.forget_lost_cancels(self.name);
             self.notify(Notice::Interrupted);
         }
         // The entries that a recovery has lost may have transmitted any message.
@@ -335,6 +336,7 @@ impl<A: Application> Turn<'_, '_, A> {
                 let (fields, may_have_arrived) =
                     (fields_of(&copy), copy.offered_at.is_some() || is_recovered);
                 let message = fields.message();
+                self.service.sessions().initiator.forget_undelivered_cancel(self.name, message);
                 self.notify(Notice::Undelivered { message, may_have_arrived });
                 // A cancel may have named this replacement, which the venue does not know.
                 if message.kind() == "G" {

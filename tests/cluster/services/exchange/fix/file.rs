@@ -150,7 +150,14 @@ fn conversion_keeps_or_refuses_each_security_setting() {
     ] {
         assert_contains(&out(&convert(&format!("{start}{keys}"))), &[expected]);
     }
-    for key in ["SocketUseSSL", "SocketCAFile", "SocketKeyStore", "SSLEnable", "ProxyHost"] {
+    for key in [
+        "SocketUseSSL",
+        "SocketCAFile",
+        "SocketKeyStore",
+        "SocketServerName",
+        "SSLEnable",
+        "ProxyHost",
+    ] {
         let converted = convert(&format!("{start}{key}=yes"));
         assert_eq!((converted.status.code(), out(&converted)), (Some(1), String::new()));
         assert_contains(&err(&converted), &[key]);

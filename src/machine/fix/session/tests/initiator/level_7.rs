@@ -182,6 +182,7 @@ fn kill_behind_a_gap_cancels_again_once_the_gap_is_closed() {
     line.receive("35=8|34=4|11=a|39=4");
     line.receive("35=8|34=5|11=b|39=4");
     assert!(!line.receive("35=8|34=2|43=Y|11=c|39=0").contains("35=5"));
+    assert!(!line.wait(0).contains("35=5"));
     assert_eq!(line.ids(), "xyxy");
 }
 
@@ -245,5 +246,36 @@ fn old_password_is_tried_again_until_the_new_one_has_worked() {
             assert_eq!(attempt.ends_with(" 1"), is_new, "{records}");
             line.receive(if is_accepted { "35=A|34=1|141=Y" } else { "35=5|34=1|58=No" });
         }
+    }
+}
+
+#[test]
+fn pending_cancel_outlasts_a_second_cancel_and_a_resume_but_not_a_reset() {
+    let mut line = line(LineTerms::default());
+    line.send(&["35=F|11=u|41=c", "35=F|11=v|41=c"]);
+    line.receive("35=9|34=2|11=v|41=c|39=0|102=3");
+    for _ in 0..2 {
+        line.operate(Action::Kill);
+        assert_eq!(line.open_cancels(), ("abc".into(), 0));
+        line.operate(Action::Resume);
+    }
+    line.request(Request::Disconnect);
+    line.terms.terms.policy.reset_on_logon = true;
+    line.redial();
+    line.receive("35=A|34=1|141=Y");
+    line.operate(Action::Kill);
+    assert_eq!(line.open_cancels(), ("ab".into(), 0));
+}
+
+#[test]
+fn cancel_of_a_refused_replacement_is_no_success() {
+    for (action, open) in [(Action::Kill, ("ab".into(), 0)), (Action::Cancel, ("c".into(), 1))] {
+        let mut line = line(LineTerms::default());
+        line.send(&["35=G|11=b|41=c"]);
+        line.operate(action);
+        line.receive("35=9|34=2|11=b|41=c|39=0|434=2");
+        line.receive("35=8|34=3|11=a|39=4");
+        line.receive("35=9|34=4|11=y|41=b|39=8|434=1|102=1");
+        assert_eq!(line.open_cancels(), open);
     }
 }
