@@ -52,8 +52,7 @@ pub(super) fn subscribers(settings: &Settings) -> Option<Check> {
 /// Checks that the running node has the code that a failover would start.
 pub(super) fn module_code(settings: &Settings) -> Option<Check> {
     const NAME: &str = "module code";
-    const FIX: &str =
-        "let the node's user fetch that commit, or fetch it into `repository` yourself";
+    const FIX: &str = "remove that cause; the node's user must be able to fetch the commit, unless `repository` has it";
     settings.edge.drivers.as_ref()?;
     let status = ask_value(&settings.node.admin_socket, "status").ok();
     Some(match status.and_then(|status| serde_json::from_value::<Status>(status).ok()) {

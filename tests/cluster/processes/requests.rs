@@ -193,15 +193,34 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     wait_until(&mut site, "the group runs them again", |status| state(status) == ["up", "up"]);
     assert_eq!(last(&mut site, 1), "begins as third at");
 
+    // A node's patch does not return with the next failover.
+    let text = fs::read_to_string(&drivers).unwrap();
+    fs::write(
+        &drivers,
+        text.replace("[rules]", &format!("[rules]\nfiles = '{}'", theirs.display())),
+    )
+    .unwrap();
+    fs::write(&new, "patch").unwrap();
+    site.done(lead, &["reload", "rules", "--file", new.to_str().unwrap()]);
+    assert_eq!(last(&mut site, 1), "begins as patch at");
+    site.done(lead, &["restore", "london"]);
+    site.until("the edge has it", edge_has);
+    site.done(lead, &["take-over", "london", "--wait", "40"]);
+    wait_until(&mut site, "the group runs them once more", |status| state(status) == ["up", "up"]);
+    assert_eq!(last(&mut site, 1), "begins as third at");
+
     // Without the recorded commit, no other code runs in its place.
     site.done(lead, &["edit", "london", "--commit", "v6"]);
     let (code, said) = order(&site, lead, &["reload", "rules"]);
     assert_eq!((code, said.contains("v6 is not checked out")), (1, true), "{said}");
     let setting = format!("--set=edge.drivers={}", drivers.display());
-    eventually("the finding", || {
-        let report = out(&site.group.run(other, "doctor", &[&setting, "--timeout-ms=100"]));
-        if report.contains("cannot check out commit v6") { Ok(()) } else { Err(report) }
-    });
+    let finds = |site: &Site, text: &str| {
+        eventually(text, || {
+            let report = out(&site.group.run(other, "doctor", &[&setting, "--timeout-ms=100"]));
+            if report.contains(text) { Ok(()) } else { Err(report) }
+        });
+    };
+    finds(&site, "cannot check out commit v6");
     git(&theirs, &["tag", "v6", &commit(&theirs, "sixth")]);
     wait_until(&mut site, "it has the code", |status| {
         status[1]["how"]["line"] == "begins as sixth at"
@@ -213,12 +232,17 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     site.done(lead, &["edit", "london", "--commit", &first]);
     let (code, said) = order(&site, lead, &["reload", "rules"]);
     assert_eq!((code, said.contains("has no `repository`")), (1, true), "{said}");
-    eventually("the missing key", || {
-        let report = out(&site.group.run(other, "doctor", &[&setting, "--timeout-ms=100"]));
-        if report.contains("has no `repository`") { Ok(()) } else { Err(report) }
-    });
+    finds(&site, "has no `repository`");
     site.done(lead, &["edit", "london", "--commit", ""]);
     site.done(lead, &["reload", "rules"]);
+
+    git(&theirs, &["remote", "set-url", "origin", "../code"]);
+    fs::write(&drivers, &text).unwrap();
+    site.done(lead, &["edit", "london", "--commit", &branch]);
+    finds(&site, "it is a branch");
+    fs::write(&drivers, text.replacen("/theirs", "/code", 1)).unwrap();
+    site.done(lead, &["edit", "london", "--commit", &first]);
+    finds(&site, "no driver names");
 }
 
 /// Somebody who listens to a module.

@@ -149,6 +149,7 @@ fn both_sides_name_the_owner_and_proxy_within_one_location() {
     room.site.until("module show light", r#"{"level":7}"#);
     assert_eq!(room.ask(&room.node, "/admin", &token, &json!("status"))["code"], "401");
     assert_eq!(room.ask(&room.edge, "/admin", &token, &json!("status"))["code"], "404");
+    assert_eq!(room.ask(&room.edge, "/panel/", &token, &Value::Null)["code"], "404");
     let long = json!({"module": "light", "method": "on", "text": "x".repeat(2049)});
     assert_eq!(room.ask(&room.edge, "/location/exec", &token, &long)["code"], "400");
     eventually("the rate limit", || {

@@ -66,7 +66,15 @@ fn custom_socket_replicates_a_typed_service_and_checks_keys() {
         (0..3).map(|node| open(&group, node, (Datagrams::new(Plain::open), Host))).collect();
     let first = leader(&engines);
     LEDGER.ok(&group, first, &["send"], OPEN);
+    let heard = engines[(first + 1) % 3].node_events();
+    let hears = |code| {
+        std::iter::from_fn(|| heard.recv_timeout(PATIENCE).ok()).any(|event| event.code == code)
+    };
+    engines[first].snapshot().unwrap();
     engines.remove(first).stop();
+    assert!(hears(quorate::events::EventCode::MEMBER_UNREACHABLE));
+    engines.push(open(&group, first, (Datagrams::new(Plain::open), Host)));
+    assert!(hears(quorate::events::EventCode::MEMBER_REACHABLE));
     let next = &engines[leader(&engines)];
     assert_eq!(next.query(&[1], PATIENCE).unwrap().reply, [1, 42]);
 
@@ -86,6 +94,7 @@ fn commands_that_need_files_refuse_a_custom_storage() {
     let storage = InMemory::new();
     let engine = open(&group, 0, (Host, storage.clone()));
     LEDGER.ok(&group, 0, &["send"], OPEN);
+    engine.snapshot().unwrap();
     engine.stop();
     let backup = format!("backup --to {}", group.path().join("backup").display());
     for line in [

@@ -84,6 +84,7 @@ impl LocationHandler {
         *number += 1;
         let mut want = want(place, *number, id, token, &records_of(&self.known, &id));
         want.pause_ms = self.led_at.plus(FORMER_NS).since(now) / Nanos::MILLISECOND;
+        want.is_on_node = true;
         want.hurry = token.is_none() && !self.masters.leads();
         supervisor.order(SupervisorCommand::Want(want.clone()));
         driven.insert(place, want);

@@ -194,7 +194,11 @@ impl Worker {
         let mut failures = BTreeMap::new();
         let problem = |(location, commit): (&String, &String)| {
             let failure = failures.entry(commit.clone()).or_insert_with(|| match &repository {
-                Ok(repository) => repository.prepare(commit).err().map(|why| why.to_string()),
+                Ok(repository) => repository
+                    .prepare(commit)
+                    .and_then(|()| repository.check_binding(commit))
+                    .err()
+                    .map(|why| why.to_string()),
                 Err(why) => Some(why.to_string()),
             });
             Some(describe(location, commit, failure.as_ref()?))

@@ -224,6 +224,10 @@ impl DriverPaths {
 }
 
 impl Drivers {
+    pub(super) fn use_repository(&self) -> bool {
+        self.all.values().any(|driver| driver.clone().in_checkout(Path::new("checkout")) != *driver)
+    }
+
     /// Reads this host's file.
     pub(super) fn read(file: Option<&Path>) -> Result<Self, DriversError> {
         let file = file.ok_or(DriversError::NoFile)?;

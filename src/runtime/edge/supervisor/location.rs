@@ -11,7 +11,7 @@ use super::message::{Answer, DesiredState, ModuleSpec, SupervisorEvent};
 use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, StartError, prepared};
 use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
-use super::repository::checkout_path;
+use super::repository::{PATCHED, checkout_path};
 use super::requests::UPDATE_NS;
 use super::schedule::Schedule;
 use quorate_base::frame::locations::RecordId;
@@ -32,6 +32,8 @@ pub(super) struct LocationState {
     checks: HashMap<u32, (RecordId, Nanos)>,
     /// The owner has yet to be told that everything has stopped.
     owes: bool,
+    /// Keeps a patched checkout while this node runs the location.
+    pub(super) patched: Option<File>,
 }
 
 pub(super) struct Module {
@@ -85,7 +87,10 @@ impl Module {
         if commit.is_empty() || moved == driver {
             return Ok((driver, None));
         }
-        let lock = File::open(&path).ok().filter(|lock| lock.try_lock_shared().is_ok());
+        // A patch that nobody holds is from an earlier failover.
+        let is_stale = |lock: &File| path.join(PATCHED).exists() && lock.try_lock().is_ok();
+        let lock =
+            File::open(&path).ok().filter(|lock| !is_stale(lock) && lock.try_lock_shared().is_ok());
         Ok((moved, Some(lock.ok_or_else(|| StartError::NoCode(commit.into()))?)))
     }
 
@@ -141,6 +146,7 @@ impl LocationState {
     fn on_new_plan(&mut self) {
         self.owes = false;
         if self.schedule.token.is_none() {
+            self.patched = None;
             self.checks.keys().for_each(|group| end_group(*group, true));
         }
     }
@@ -221,7 +227,7 @@ impl LocationState {
     fn start_with_new_code(&mut self, now: Nanos, common: &SharedState) {
         let is_there = || {
             checkout_path(&common.options.folder, &self.schedule.want.commit)
-                .is_ok_and(|path| path.exists())
+                .is_ok_and(|path| path.exists() && !path.join(PATCHED).exists())
         };
         if self.modules.values().any(|module| module.awaits_code) && is_there() {
             for (id, module) in &mut self.modules {

@@ -226,6 +226,9 @@ pub(crate) struct DesiredState {
     pub(crate) pause_ms: u64,
     /// Stop the modules at once, because another host is about to start them.
     pub(crate) hurry: bool,
+    /// A node runs the location, and not its edge.
+    #[serde(default)]
+    pub(crate) is_on_node: bool,
 }
 
 impl DesiredState {

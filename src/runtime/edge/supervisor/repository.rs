@@ -21,6 +21,8 @@ use quorate_io::net::peer::Peer;
 use quorate_io::process::end_group;
 
 const FOLDER: &str = "code";
+/// Marks a node's checkout that `reload --file` has changed. It is replaced once no location uses it.
+pub(super) const PATCHED: &str = ".quorate-patched";
 const STEP_TIMEOUT: Duration = Duration::from_secs(300);
 const SLOW: Duration = Duration::from_secs(5);
 const EXIT_CHECK: Duration = Duration::from_millis(5);
@@ -43,6 +45,12 @@ pub(super) enum GitError {
     Drivers(#[from] DriversError),
     #[error("the drivers file has no `repository`")]
     NoRepository,
+    #[error("no driver names the path of `repository`, so no module would use the checkout")]
+    Unused,
+    #[error(
+        "it is a branch, which each host resolves at another time; record it with `location reset`"
+    )]
+    Branch,
     #[error("cannot run `git`: {0}")]
     Start(#[source] io::Error),
     #[error("git: {0}")]
@@ -70,6 +78,8 @@ pub(super) trait Watcher {
 /// Every method blocks.
 pub(super) struct Repository<'a> {
     clone: PathBuf,
+    /// A driver names the clone.
+    is_used: bool,
     folder: PathBuf,
     watcher: &'a dyn Watcher,
 }
@@ -80,8 +90,9 @@ impl<'a> Repository<'a> {
         watcher: &'a dyn Watcher,
     ) -> Result<Self, GitError> {
         let drivers = Drivers::read(options.drivers.as_deref())?;
+        let is_used = drivers.use_repository();
         let clone = drivers.repository.ok_or(GitError::NoRepository)?;
-        Ok(Self { clone, folder: std::path::absolute(&options.folder)?, watcher })
+        Ok(Self { clone, is_used, folder: std::path::absolute(&options.folder)?, watcher })
     }
 
     /// The commit from which modules start: the recorded one, or else that of the clone.
@@ -140,6 +151,16 @@ impl<'a> Repository<'a> {
         Ok(())
     }
 
+    /// Fails if this host may run other code than the others, although it has a checkout of `name`.
+    pub(super) fn check_binding(&self, name: &str) -> Result<(), GitError> {
+        if !self.is_used {
+            return Err(GitError::Unused);
+        }
+        let is_hash = name.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let is_fixed = is_hash || self.resolve(&format!("refs/tags/{name}")).is_ok();
+        is_fixed.then_some(()).ok_or(GitError::Branch)
+    }
+
     /// Moves a clone of this user too, for the programs that have its path built in. A failure is no
     /// error, because drivers get the checkout, and the clone may be mounted read-only.
     fn move_clone(&self, [command, mode]: [&str; 2], commit: &str) {
@@ -155,12 +176,12 @@ impl<'a> Repository<'a> {
         }
     }
 
-    /// Deletes the checkouts that are not `wanted`, and from which no module runs.
+    /// Deletes the checkouts that are patched or not `wanted`, and from which no module runs.
     pub(super) fn prune(&self, wanted: &[PathBuf]) -> io::Result<()> {
         for entry in fs::read_dir(self.own(""))? {
             let entry = entry?;
             if entry.file_name().to_string_lossy().starts_with('.')
-                || wanted.contains(&entry.path())
+                || wanted.contains(&entry.path()) && !entry.path().join(PATCHED).exists()
             {
                 continue;
             }

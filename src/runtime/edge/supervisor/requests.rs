@@ -1,5 +1,8 @@
 //! Requests to supervised module processes: methods, status, output, updates and reloads.
 
+use std::fs::File;
+use std::path::PathBuf;
+
 use serde_json::json;
 
 use super::drivers::Capability;
@@ -9,6 +12,7 @@ use super::message::Answer;
 use super::module::Requester;
 use super::output_buffer::cut;
 use super::process::SharedState;
+use super::repository::{PATCHED, checkout_path};
 use crate::edge::api::views::{ModuleStatus, to_json};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
@@ -73,8 +77,8 @@ impl LocationState {
             Act::Output => return Some(Answer::Done(module.said.since(text).to_string())),
             Act::Part => {
                 let folder = match module.files(&self.schedule.want.commit, common) {
-                    Ok(folder) => folder,
-                    Err(why) => return Some(Answer::Untaken(why)),
+                    Ok((folder, _)) => folder,
+                    Err(refusal) => return Some(refusal),
                 };
                 let taken = take_part(&folder, text).map_err(|why| why.to_string());
                 return Some(Answer::of(taken.map(|()| String::new())));
@@ -109,20 +113,34 @@ impl LocationState {
         wanted: &ModuleRequest<'_>,
         common: &SharedState,
     ) -> Option<Answer> {
-        let module = self.modules.get_mut(id)?;
-        if !wanted.text.is_empty() {
-            match module.files(&self.schedule.want.commit, common) {
-                Ok(folder) => {
-                    if let Err(why) = replace_files(&folder, wanted.text) {
-                        return Some(Answer::Failed(why.to_string()));
-                    }
-                }
-                Err(why) => return Some(Answer::Untaken(why)),
-            }
+        if !wanted.text.is_empty()
+            && let Some(failure) = self.patch(id, wanted.text, common)
+        {
+            return Some(failure);
         }
-        module.reloads.push(wanted.asker);
+        self.modules.get_mut(id)?.reloads.push(wanted.asker);
         self.start_anew(now, id);
         None
+    }
+
+    /// Replaces a module's files. Returns the answer if that fails.
+    fn patch(&mut self, id: &RecordId, files: &str, common: &SharedState) -> Option<Answer> {
+        let want = &self.schedule.want;
+        let (folder, lock) = match self.modules.get(id)?.files(&want.commit, common) {
+            Ok(found) => found,
+            Err(refusal) => return Some(refusal),
+        };
+        // The mark comes first, so that a crash leaves no patch for a later failover.
+        if let Ok(checkout) = checkout_path(&common.options.folder, &want.commit)
+            && want.is_on_node
+            && folder.starts_with(&checkout)
+        {
+            self.patched = lock;
+            if let Err(why) = std::fs::write(checkout.join(PATCHED), "") {
+                return Some(Answer::Failed(format!("cannot mark the checkout as changed: {why}")));
+            }
+        }
+        replace_files(&folder, files).err().map(|why| Answer::Failed(why.to_string()))
     }
 
     /// Restarts a module without a delay.
@@ -200,10 +218,14 @@ impl Module {
         self.ask(asker, &line)
     }
 
-    /// The directory in which a reload may replace the module's files.
-    fn files(&self, commit: &str, common: &SharedState) -> Result<std::path::PathBuf, String> {
-        let (driver, _) = self.driver(commit, common).map_err(|why| why.to_string())?;
-        driver.files.ok_or_else(|| "the module's driver has no `files` directory".into())
+    /// The directory that a reload may change, and the lock of the module's checkout.
+    fn files(&self, commit: &str, common: &SharedState) -> Result<(PathBuf, Option<File>), Answer> {
+        let (driver, lock) =
+            self.driver(commit, common).map_err(|why| Answer::untaken(why.to_string()))?;
+        let folder = driver
+            .files
+            .ok_or_else(|| Answer::untaken("the module's driver has no `files` directory"))?;
+        Ok((folder, lock))
     }
 
     pub(super) fn answer_reloads(&mut self, answer: &Answer, common: &mut SharedState) {
