@@ -66,9 +66,9 @@ fn custom_socket_replicates_a_typed_service_and_checks_keys() {
         (0..3).map(|node| open(&group, node, (Datagrams::new(Plain::open), Host))).collect();
     let first = leader(&engines);
     LEDGER.ok(&group, first, &["send"], OPEN);
-    let heard = engines[(first + 1) % 3].node_events();
+    let events = engines[(first + 1) % 3].node_events();
     let hears = |code| {
-        std::iter::from_fn(|| heard.recv_timeout(PATIENCE).ok()).any(|event| event.code == code)
+        std::iter::from_fn(|| events.recv_timeout(PATIENCE).ok()).any(|event| event.code == code)
     };
     engines[first].snapshot().unwrap();
     engines.remove(first).stop();

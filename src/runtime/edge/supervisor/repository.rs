@@ -423,6 +423,7 @@ mod tests {
                 Command::new("sh").args(["-ec", &script]).current_dir(&folder).output().unwrap();
             assert!(made.status.success(), "{made:?}");
             let repository = Repository {
+                is_used: true,
                 clone: folder.path().join("clone"),
                 folder: folder.path().join("modules"),
                 watcher: &Patient,
