@@ -10,7 +10,7 @@ use quorate_base::text::escape;
 use quorate_host::config::units;
 use quorate_runtime::admin::protocol::views::SettingsStatus;
 use quorate_runtime::admin::protocol::{Request, Setting};
-use quorate_runtime::terminal::with_stdout;
+use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
 use crate::admin::NodeFlags;
@@ -59,6 +59,11 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return raise_limit(args, name, value);
     }
     let wanted = wanted.map(|(name, value)| parse(name, value)).transpose()?;
+    if args.value.as_deref() == Some("disk") {
+        complain(
+            &"warning: `disk` means disk/disk here, but disk/memory to `demo` and `quorate-bench`",
+        );
+    }
     let (target, _) = args.node.target_within(args.wait)?;
     let node = target.admin();
     let status = match wanted {

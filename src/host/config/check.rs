@@ -170,7 +170,8 @@ fn fit(layers: &ConfigBuilder, values: &Values, errors: &mut Vec<ConfigError>) {
         wrong("node.admin_socket", Rule::SocketPath { bytes_max: SOCKET_PATH_BYTES_MAX });
     }
     if values.edge.listen.is_none() && layers.get("edge.listen").is_some() {
-        wrong("edge.listen", Rule::SpecificIp);
+        let message = "expected an IP address and a port, such as \"0.0.0.0:7500\"".to_owned();
+        wrong("edge.listen", Rule::Syntax { message });
     }
     if Reader(layers).ip("transport.interface").is_some_and(|ip| ip.is_unspecified()) {
         wrong("transport.interface", Rule::SpecificIp);
@@ -285,7 +286,10 @@ impl Reader<'_> {
                 bytes_per_second: self.number("catch_up.bytes_per_second"),
             },
             edge: EdgeSettings {
-                listen: self.address("edge.listen"),
+                listen: match self.value("edge.listen") {
+                    Some(Value::Text(text)) => super::value::listen_address(&text),
+                    _ => None,
+                },
                 drivers: self.path("edge.drivers"),
                 guard_key: self.path("edge.guard_key"),
             },

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use super::error::Rule;
 #[cfg(feature = "http")]
 use super::settings::Settings;
-use super::value::Value;
+use super::value::{Value, listen_address};
 
 /// The `[http]` section.
 #[derive(Clone, Debug)]
@@ -35,8 +35,7 @@ pub(super) fn read(
     let invalid = |key: &'static str, why: &str| (key, Rule::Syntax { message: why.to_owned() });
     let text = |key: &str| if let Value::Text(text) = value(key)? { Some(text) } else { None };
     let address = |text: String| {
-        let address = text.trim().parse::<SocketAddr>().ok();
-        address.filter(|at| at.port() != 0 && !at.ip().is_multicast()).ok_or_else(|| {
+        listen_address(&text).ok_or_else(|| {
             invalid("http.listen", "expected an IP address and a port, such as \"0.0.0.0:7200\"")
         })
     };

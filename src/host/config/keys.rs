@@ -542,9 +542,9 @@ pub const KEYS: &[Key] = &[
     ),
     key(
         "edge.listen",
-        ValueKind::Address,
+        ValueKind::Text(64),
         Default::Absent("no edge can connect"),
-        "TCP address on which edges and location clients connect, over TLS 1.3. Requires keys.certificate.",
+        "Local IP address and TCP port for edges and location clients, such as `0.0.0.0:7500`. They use TLS 1.3. Requires keys.certificate.",
     ),
     key(
         "edge.drivers",

@@ -162,6 +162,12 @@ fn address(takes: ValueKind, text: &str) -> Result<Value, Rule> {
     }
 }
 
+/// Parses the address of a TCP listener, which may be that of all interfaces.
+pub(super) fn listen_address(text: &str) -> Option<SocketAddr> {
+    let address = text.trim().parse::<SocketAddr>().ok();
+    address.filter(|at| at.port() != 0 && !at.ip().is_multicast())
+}
+
 /// Formats the value as TOML.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -432,3 +432,12 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn edges_may_connect_on_every_interface() {
+    let check = |at| {
+        good().set("keys.file", "k").set("keys.certificate", "c").set("edge.listen", at).check()
+    };
+    assert_eq!(check("0.0.0.0:7500").unwrap().edge.listen, "0.0.0.0:7500".parse().ok());
+    assert!(check("db:7500").unwrap_err().to_string().contains("expected an IP address"));
+}

@@ -199,7 +199,7 @@ fn group_run_succeeds(folder: &std::path::Path, args: &[&str]) -> bool {
 fn an_edge_connects_once_the_name_of_a_node_resolves() {
     in_lab(1, |lab| {
         let dns = Dns::new(&[]);
-        let mut group = lab.start(&["edge.listen=10.77.0.1:9500"]);
+        let mut group = lab.start(&["edge.listen=0.0.0.0:9500"]);
         let site = group.path().join("site");
         let mut cert = quorate();
         cert.args(["cert", "site", "london", "--config"]).arg(&group.nodes[0].file);

@@ -26,7 +26,8 @@ fn promoted_observer_keeps_its_vote_across_a_restart_and_can_recover() {
 fn file_may_follow_a_logged_change_of_the_durability() {
     let mut group = Group::start(2, "echo", &[SMALL, &["members.1.observer=true"]].concat());
     group.stop(1);
-    succeeds(&group, 0, "set", &["durability", "disk"]);
+    let set = group.run(0, "set", &["durability", "disk"]);
+    assert!(set.status.success() && crate::group::err(&set).contains("means disk/disk"), "{set:?}");
     group.start_node_with(1, &["group.durability.leader=disk", "group.durability.follower=disk"]);
     group.settle();
 }
