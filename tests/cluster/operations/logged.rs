@@ -27,7 +27,7 @@ fn file_may_follow_a_logged_change_of_the_durability() {
     let mut group = Group::start(2, "echo", &[SMALL, &["members.1.observer=true"]].concat());
     group.stop(1);
     let set = group.run(0, "set", &["durability", "disk"]);
-    assert!(set.status.success() && crate::group::err(&set).contains("means disk/disk"), "{set:?}");
+    assert!(set.status.success() && err(&set).contains("means disk/disk"), "{set:?}");
     group.start_node_with(1, &["group.durability.leader=disk", "group.durability.follower=disk"]);
     group.settle();
 }

@@ -4,8 +4,8 @@
 mod cores;
 mod network;
 
-use core::sync::atomic::Ordering::Relaxed;
-use std::net::{SocketAddr, UdpSocket};
+use core::sync::atomic::{AtomicU32, Ordering::Relaxed};
+use std::net::SocketAddr;
 use std::path::Path;
 
 use super::start::settings::node_settings;
@@ -25,7 +25,7 @@ type Pair<'a> = (&'a str, &'a str);
 /// A small configuration for one node of a cluster with these data addresses, with `set` applied.
 fn layers(node: usize, members: &[SocketAddr], set: &[Pair<'_>]) -> ConfigBuilder {
     let member = |(place, data): (usize, &SocketAddr)| {
-        // Below the ephemeral ports, from which the data addresses come.
+        // Below the ports of the data addresses.
         let control = 5001 + place;
         format!("[[members]]\ndata = \"{data}\"\ncontrol = \"127.0.0.1:{control}\"\n")
     };
@@ -56,12 +56,19 @@ fn of_three(set: &[Pair<'_>]) -> Settings {
     settings(0, &addresses(3), set)
 }
 
-/// Data addresses that were free a moment ago.
+/// A UDP port below the ephemeral ones that no other test has. Binding it to find that out would not do: while
+/// another test starts a program, the child holds a copy of every socket.
+fn free_port() -> u16 {
+    static GIVEN: AtomicU32 = AtomicU32::new(0);
+    let taken = std::fs::read_to_string("/proc/net/udp").expect("Linux lists its sockets");
+    // The tests of another checkout begin elsewhere.
+    let start = std::process::id() % 2000 * 613;
+    let mut ports = (0..2000).map(|_| 8000 + ((start + GIVEN.fetch_add(1, Relaxed)) % 2000) as u16);
+    ports.find(|port| !taken.contains(&format!(":{port:04X} "))).expect("some port is free")
+}
+
 fn addresses(nodes: usize) -> Vec<SocketAddr> {
-    let sockets: Vec<_> = (0..nodes).map(|_| UdpSocket::bind("127.0.0.1:0")).collect();
-    let address =
-        |socket: std::io::Result<UdpSocket>| socket.and_then(|socket| socket.local_addr());
-    sockets.into_iter().map(|socket| address(socket).expect("loopback has free ports")).collect()
+    (0..nodes).map(|_| ([127, 0, 0, 1], free_port()).into()).collect()
 }
 
 /// The leader that three nodes with equal logs elect.

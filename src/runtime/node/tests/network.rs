@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use socket2::SockRef;
 
-use super::{Pair, addresses, settings};
+use super::{Pair, addresses, free_port, settings};
 use crate::node::NodeError;
 use quorate_base::limits::DATAGRAM_HEADER_BYTES;
 use quorate_base::link::NoWake;
@@ -33,8 +33,7 @@ fn opened<const NODES: usize>(set: &[Pair<'_>]) -> [UdpNetwork; NODES] {
 
 /// A multicast group on a port that no other test has.
 fn multicast_group(address: &str) -> String {
-    let port = UdpSocket::bind("127.0.0.1:0").and_then(|socket| socket.local_addr());
-    format!("{address}:{}", port.expect("a free port").port())
+    format!("{address}:{}", free_port())
 }
 
 fn send(network: &mut UdpNetwork, node: u16, position: u64, bytes: usize) {
@@ -124,7 +123,6 @@ fn setting_transport_source_specific() {
 
 #[test]
 fn setting_transport_interface() {
-    let members = addresses(1);
     let group = multicast_group("239.255.78.4");
     let with = |interface| {
         let set = [
@@ -132,7 +130,7 @@ fn setting_transport_interface() {
             ("transport.group", &*group),
             ("transport.interface", interface),
         ];
-        open(0, &members, &set).map(drop).map_err(|error| error.to_string())
+        open(0, &addresses(1), &set).map(drop).map_err(|error| error.to_string())
     };
     assert_eq!(with("auto"), Ok(()));
     assert_eq!(with("127.0.0.1"), Ok(()));
