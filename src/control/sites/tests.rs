@@ -141,7 +141,8 @@ impl Rig {
                 }
             }
             Step::Transfer(to) => {
-                (self.leader, self.switch) = (to, Switch::new(to, self.timeout_ns, Mutants::NONE));
+                self.leader = to;
+                self.switch = Switch::new(to, self.timeout_ns, Mutants::NONE);
                 format!(">{to}")
             }
             Step::ReportStall(_) => "stalled".to_owned(),

@@ -47,7 +47,8 @@ impl CoreThread {
         common: &Common,
         settings: &ThreadSettings,
     ) -> Self {
-        let (ended, shared) = (Arc::clone(&common.ended), Arc::clone(&common.shared));
+        let ended = Arc::clone(&common.ended);
+        let shared = Arc::clone(&common.shared);
         let own_cycles = settings.own_cycles;
         Self {
             idler,
@@ -73,7 +74,8 @@ impl CoreThread {
         let mut cycles = Cycles::new(ThreadOf::Core);
         let mut waits = self.own_cycles.then(CpuWaits::of_this_thread).unwrap_or_default();
         let mut longest = LongestCycle::new(at);
-        let (mut share_at, mut reserve_at) = (Nanos(0), Nanos(0));
+        let mut share_at = Nanos(0);
+        let mut reserve_at = Nanos(0);
         loop {
             let applied_before = self.shared.words().applied_sequence.load(Ordering::Relaxed);
             let work = core.step(Now { at, time: self.wall.timestamp(at) });

@@ -336,7 +336,8 @@ mod tests {
     #[test]
     fn a_follower_that_becomes_the_leader_gathers_no_longer() {
         let (parker, waker) = parking().expect("a descriptor");
-        let (gathering, mut sync_waker) = (Gathering(parker), SyncWaker::new(waker));
+        let gathering = Gathering(parker);
+        let mut sync_waker = SyncWaker::new(waker);
         let words = SharedWords::default();
         let ladder =
             Durability { leader: DurabilityLevel::Disk, follower: DurabilityLevel::Memory };
