@@ -6,7 +6,7 @@ use std::sync::Arc;
 use crate::apply::output::OutputTap;
 use crate::{Core, CoreSettings, Peer, Start};
 use quorate_base::frame::Predecessor;
-use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::limits::{
     COMMAND_BYTES_MAX, SEGMENT_BYTES_DEFAULT, SESSION_IN_FLIGHT_MAX, WINDOW_BYTES_DEFAULT,
 };
@@ -94,7 +94,7 @@ impl<N: Network, M: SegmentMemory, S: Service, V> CoreParts<N, M, S, V> {
             ControlToCore::Follow { leadership, leader }
         };
         for request in [
-            ControlToCore::FoundingLevel(LEVEL_7),
+            ControlToCore::FoundingLevel(NEWEST_LEVEL),
             ControlToCore::Fence(leadership),
             ControlToCore::MayAckMemory(true),
             role,

@@ -26,7 +26,7 @@ use group::{Group, PATIENCE, SMALL, err, out, quorate, quorate_at};
 use location::Location;
 
 /// The feature level of this build, which a cluster reaches when its upgrade is finalized.
-const FEATURE_LEVEL: u64 = 7;
+const FEATURE_LEVEL: u64 = 8;
 /// The feature level to which an upgraded cluster switches by itself.
 const UNFINALIZED_LEVEL: u64 = 4;
 /// Longer than one datagram.

@@ -9,6 +9,7 @@
 //! | 5 | 0.1.3 | an operator has finalized the upgrade |
 //! | 6 | 0.1.4 | an operator has finalized the upgrade |
 //! | 7 | 0.1.5 | an operator has finalized the upgrade |
+//! | 8 | 0.1.6 | an operator has finalized the upgrade |
 //!
 //! `control::cluster::feature_level` decides when a cluster switches.
 
@@ -57,13 +58,46 @@ pub const MIXED_RUNS_LEVEL: u64 = LEVEL_5;
 /// All log records and messages that release 0.1.3 lacks.
 pub const LEVEL_6: u64 = 6;
 
-/// All log records and messages that release 0.1.4 lacks. A new cluster starts at this level.
+/// All log records and messages that release 0.1.4 lacks.
 pub const LEVEL_7: u64 = 7;
+
+/// All log records and messages that release 0.1.5 lacks. A new cluster starts at this level.
+pub const LEVEL_8: u64 = 8;
+
+/// A feature that a cluster may use only from some level on.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Capability {
+    /// Session names have owners, and operators can keep or end them.
+    OwnedNames,
+    /// Stored facts decide which of two histories continues.
+    HistoryFacts,
+    /// The member list marks the always-slave node that breaks ties.
+    MarkedTieBreaker,
+}
+
+impl Capability {
+    /// The lowest feature level that has the capability.
+    #[must_use]
+    #[inline]
+    pub const fn level(self) -> u64 {
+        match self {
+            Self::OwnedNames | Self::HistoryFacts | Self::MarkedTieBreaker => LEVEL_8,
+        }
+    }
+
+    /// Whether a cluster at this feature level may use the capability.
+    #[must_use]
+    #[inline]
+    pub const fn is_enabled_at(self, level: u64) -> bool {
+        level >= self.level()
+    }
+}
 
 /// The highest level to which a leader switches without an operator.
 pub const AUTOMATIC_LEVEL: u64 = LEVEL_4;
 /// The highest level that this build understands.
-pub const NEWEST_LEVEL: u64 = LEVEL_7;
+pub const NEWEST_LEVEL: u64 = LEVEL_8;
 
 /// The file that makes releases below [`LEVEL_5`] refuse a data directory or a backup.
 pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";
@@ -71,11 +105,17 @@ pub const LEVEL_5_MARKER: &str = "needs-newer-quorate-feature-level-5";
 pub const LEVEL_6_MARKER: &str = "needs-newer-quorate-feature-level-6";
 /// The same for [`LEVEL_7`].
 pub const LEVEL_7_MARKER: &str = "needs-newer-quorate-feature-level-7";
+/// The same for [`LEVEL_8`].
+pub const LEVEL_8_MARKER: &str = "needs-newer-quorate-feature-level-8";
 /// Begins the name of every file that keeps older releases out, also of those that later releases add.
 pub const MARKER_PREFIX: &str = "needs-newer-quorate-";
 /// The markers that a backup can have, with their levels.
-pub const BACKUP_MARKERS: [(u64, &str); 3] =
-    [(LEVEL_5, LEVEL_5_MARKER), (LEVEL_6, LEVEL_6_MARKER), (LEVEL_7, LEVEL_7_MARKER)];
+pub const BACKUP_MARKERS: [(u64, &str); 4] = [
+    (LEVEL_5, LEVEL_5_MARKER),
+    (LEVEL_6, LEVEL_6_MARKER),
+    (LEVEL_7, LEVEL_7_MARKER),
+    (LEVEL_8, LEVEL_8_MARKER),
+];
 
 /// The level of a backup's marker with this name.
 #[must_use]
@@ -91,13 +131,16 @@ pub const IMAGE_VERSION_AT_LEVEL_5: u32 = 9;
 pub const IMAGE_VERSION_AT_LEVEL_6: u32 = 11;
 /// The version of the state image at [`LEVEL_7`].
 pub const IMAGE_VERSION_AT_LEVEL_7: u32 = 12;
+/// The version of the state image at [`LEVEL_8`].
+pub const IMAGE_VERSION_AT_LEVEL_8: u32 = 13;
 
 /// The level of the state image that begins with these bytes, or 0 if that is below [`LEVEL_5`].
 #[must_use]
 pub fn finalized_level_of_image(start: &[u8]) -> u64 {
     let version = start.strip_prefix(&IMAGE_MAGIC).and_then(<[u8]>::first_chunk::<4>);
     match version.map_or(0, |version| u32::from_le_bytes(*version)) {
-        IMAGE_VERSION_AT_LEVEL_7.. => LEVEL_7,
+        IMAGE_VERSION_AT_LEVEL_8.. => LEVEL_8,
+        IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
         IMAGE_VERSION_AT_LEVEL_6 => LEVEL_6,
         IMAGE_VERSION_AT_LEVEL_5.. => LEVEL_5,
         _ => 0,
@@ -126,6 +169,7 @@ pub const fn switched_level(level: u64) -> u64 {
         LEVEL_4 => LEVEL_4,
         LEVEL_5 => LEVEL_5,
         LEVEL_6 => LEVEL_6,
-        LEVEL_7.. => LEVEL_7,
+        LEVEL_7 => LEVEL_7,
+        LEVEL_8.. => LEVEL_8,
     }
 }

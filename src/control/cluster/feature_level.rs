@@ -345,9 +345,9 @@ mod tests {
             let common = levels.common_level(&members, |node| node != other || responds);
             (levels.bootstrap_level(&members), common)
         };
-        assert_eq!(decide(&levels, true), (7, 0));
+        assert_eq!(decide(&levels, true), (8, 0));
         for (reported, new, common) in
-            [(2, 0, 0), (3, 3, 3), (4, 4, 4), (5, 5, 4), (6, 6, 4), (7, 7, 4), (8, 7, 4)]
+            [(2, 0, 0), (3, 3, 3), (4, 4, 4), (5, 5, 4), (6, 6, 4), (7, 7, 4), (8, 8, 4), (9, 8, 4)]
         {
             levels.record(other, reported, false);
             assert_eq!(decide(&levels, true), (new, common));
@@ -361,24 +361,24 @@ mod tests {
         let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
         let members = MemberList::of([0, 1].map(member)).unwrap();
         assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::Absent(other)]);
-        levels.record(other, 6, true);
-        assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::TooOld(other, 6)]);
-        let earlier = Release { feature_level: 6, service_versions: None, finalizing: true };
+        levels.record(other, 7, true);
+        assert_eq!(levels.obstacles(&members, |_| true), [Obstacle::TooOld(other, 7)]);
+        let earlier = Release { feature_level: 7, service_versions: None, finalizing: true };
         levels.follow_finalizing(earlier);
         assert!(!levels.is_finalizing(), "that is the marker of an earlier upgrade");
-        levels.record(other, 7, false);
+        levels.record(other, 8, false);
         assert_eq!(levels.obstacles(&members, |node| node != other), [Obstacle::Absent(other)]);
         assert_eq!(levels.obstacles(&members, |_| true), []);
 
-        levels.record(other, 7, true);
-        let release = Release { feature_level: 7, service_versions: None, finalizing: true };
+        levels.record(other, 8, true);
+        let release = Release { feature_level: 8, service_versions: None, finalizing: true };
         levels.follow_finalizing(release);
         levels.store_markers(Nanos(0), &mut outputs);
         assert!(matches!(outputs.pop(), Some(Output::Store(Record::Finalizing))));
         assert_eq!(levels.common_level(&members, |_| true), 4, "its own marker is not durable");
         levels.finalizing_marker_stored();
-        assert_eq!(levels.common_level(&members, |_| true), 7);
-        levels.record(other, 7, false);
+        assert_eq!(levels.common_level(&members, |_| true), 8);
+        levels.record(other, 8, false);
         assert_eq!(levels.common_level(&members, |_| true), 4, "the other member was emptied");
     }
 

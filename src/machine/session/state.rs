@@ -48,7 +48,8 @@ use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Change, SessionCredential};
 use quorate_base::frame::levels::{
     IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6, IMAGE_VERSION_AT_LEVEL_7,
-    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, OUTPUT_LEVEL, switched_level,
+    IMAGE_VERSION_AT_LEVEL_8, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, OUTPUT_LEVEL,
+    switched_level,
 };
 use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
@@ -85,13 +86,14 @@ const BEFORE_LOCATIONS_BYTES: usize =
 
 /// Reads the start of an image, and returns its version.
 fn read_version(reader: &mut dyn Read) -> io::Result<u32> {
-    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_7)
+    read_start_of(reader, MAGIC, VERSION_WITHOUT_OUTPUT..=IMAGE_VERSION_AT_LEVEL_8)
 }
 
 /// The feature level that an image version stands for.
 const fn level_of(version: u32) -> u64 {
     match version {
-        IMAGE_VERSION_AT_LEVEL_7.. => LEVEL_7,
+        IMAGE_VERSION_AT_LEVEL_8.. => LEVEL_8,
+        IMAGE_VERSION_AT_LEVEL_7 => LEVEL_7,
         IMAGE_VERSION_AT_LEVEL_6 => LEVEL_6,
         VERSION.. => LEVEL_5,
         VERSION_AT_LEVEL_4 => LEVEL_4,
@@ -230,7 +232,7 @@ pub struct State<S> {
     effects: RefCell<Effects>,
     output: RefCell<Output>,
     identities: Identities,
-    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_7`]. The state does not record levels 1 and 2.
+    /// 0, or [`OUTPUT_LEVEL`] to [`LEVEL_8`]. The state does not record levels 1 and 2.
     feature_level: u64,
     /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
     allows_runs: bool,
@@ -418,7 +420,7 @@ impl<S: Service> State<S> {
     pub fn has_collected(&mut self) -> bool {
         self.output.get_mut().exceeds(0)
     }
-    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_7`].
+    /// The level that the applied entries have switched to: 0, or [`OUTPUT_LEVEL`] to [`LEVEL_8`].
     #[must_use]
     pub fn feature_level(&self) -> u64 {
         self.feature_level
@@ -733,7 +735,8 @@ impl<S: Service> State<S> {
     /// The writer's.
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         let version = match self.feature_level {
-            LEVEL_7.. => IMAGE_VERSION_AT_LEVEL_7,
+            LEVEL_8.. => IMAGE_VERSION_AT_LEVEL_8,
+            LEVEL_7 => IMAGE_VERSION_AT_LEVEL_7,
             LEVEL_6 => IMAGE_VERSION_AT_LEVEL_6,
             _ if self.limits.hash != 0 => VERSION_WITH_LIMITS,
             LEVEL_5 => VERSION,

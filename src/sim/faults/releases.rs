@@ -1,4 +1,4 @@
-//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 6.
+//! Mixed releases. A node with an older release runs this code, but reports a feature level from 2 to 7.
 //!
 //! Runs with an upgrade (`campaigns/upgrade.rs`) begin with older releases everywhere. In half of the other
 //! runs, a node whose disk is replaced comes back with one for a while.
@@ -15,7 +15,7 @@ use crate::host::machine::Machine;
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::levels::{
-    LEVEL_4, LEVEL_5, LEVEL_6, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL,
+    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NEWEST_LEVEL, OUTPUT_LEVEL, SERVICE_LEVEL,
 };
 use quorate_base::mutants::Mutant;
 use quorate_base::types::Nanos;
@@ -31,7 +31,8 @@ impl Machine {
         let previous = match plan.seed % 3 {
             _ if !was_finalized => LEVEL_4,
             0 => LEVEL_5,
-            _ => LEVEL_6,
+            1 => LEVEL_6,
+            _ => LEVEL_7,
         };
         match (plan.seed % 3, self.node) {
             _ if self.finalizing.is_rolled_back() => previous,

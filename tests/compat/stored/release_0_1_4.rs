@@ -16,7 +16,7 @@ fn check_echo_at_each_stage(check: impl Fn(&Fixture)) {
         }
         if steps.contains(&"snapshot") {
             fixture.group.stop(0);
-            assert_eq!(fixture.image_versions("node-0"), [11, 12]);
+            assert_eq!(fixture.image_versions("node-0"), [11, 13]);
             fixture.group.start_node(0);
         }
         check(&fixture);
@@ -63,7 +63,7 @@ fn backup_of_version_5_restores_and_keeps_its_formats_until_it_is_finalized() {
     let status = fixture.stdout("upgrade status --config node-0.toml");
     assert!(status.starts_with("upgrade not finalized: feature level 6 "), "{status}");
     assert!(!status.contains("strict order"), "{status}");
-    for (name, image, format) in [("before", 11, 5), ("after", 12, 6)] {
+    for (name, image, format) in [("before", 11, 5), ("after", 13, 7)] {
         fixture.stdout("snapshot --config node-0.toml");
         fixture.stdout(&format!("backup --config node-0.toml --to {name}"));
         assert_eq!(fixture.image_versions(name).last(), Some(&image));

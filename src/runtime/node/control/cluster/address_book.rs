@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::telemetry::event_sink::EventSink;
-use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER};
+use quorate_base::frame::levels::{LEVEL_5_MARKER, LEVEL_6_MARKER, LEVEL_7_MARKER, LEVEL_8_MARKER};
 use quorate_base::frame::members::{ListedMember, MemberAddress, MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{ControlToCore, Wake};
@@ -23,7 +23,7 @@ use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLI
 pub(crate) const READDRESS_MARKER: &str = "readdress-pending";
 /// The markers of feature levels 1 and up, each written once the log uses its level. An older
 /// release refuses a data directory with an unknown file.
-pub(crate) const LEVEL_MARKERS: [&str; 7] = [
+pub(crate) const LEVEL_MARKERS: [&str; 8] = [
     "needs-newer-quorate-feature-level-1",
     "needs-newer-quorate-feature-level-2",
     "needs-newer-quorate-feature-level-3",
@@ -31,9 +31,10 @@ pub(crate) const LEVEL_MARKERS: [&str; 7] = [
     LEVEL_5_MARKER,
     LEVEL_6_MARKER,
     LEVEL_7_MARKER,
+    LEVEL_8_MARKER,
 ];
 /// Written when an operator finalizes the upgrade, before the log gets the switch to the newest level.
-pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-7";
+pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level-8";
 /// Marker files and folders that a data directory may hold, in addition to [`crate::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     quorate_journal::output::OUTPUT_FOLDER,
@@ -47,9 +48,11 @@ pub const MARKER_NAMES: &[&str] = &[
     LEVEL_MARKERS[4],
     LEVEL_MARKERS[5],
     LEVEL_MARKERS[6],
-    // Written by releases 0.1.3 and 0.1.4. They are no request for a later level.
+    LEVEL_MARKERS[7],
+    // Written by releases 0.1.3 to 0.1.5. They are no request for a later level.
     "needs-newer-quorate-finalizing-level-5",
     "needs-newer-quorate-finalizing-level-6",
+    "needs-newer-quorate-finalizing-level-7",
     FINALIZING_MARKER,
     UNAPPLIED_NAME,
     PAUSE_NAME,

@@ -8,7 +8,9 @@ use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::admin::status::Upgrade;
 use crate::admin::upgrade::{EdgeRelease, MemberRelease, OldClient, UpgradeState, UpgradeStatus};
 use crate::edge::leader::LocationHandler;
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NEWEST_LEVEL, OUTPUT_LEVEL};
+use quorate_base::frame::levels::{
+    LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, NEWEST_LEVEL, OUTPUT_LEVEL,
+};
 use quorate_base::link::{OldClientWords, SharedWords};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::cluster::feature_level::Obstacle;
@@ -27,6 +29,8 @@ const ENABLES_AT_LEVEL_7: &str = "faster digests, large datagrams for clients, a
     always-slave nodes, reports of discarded entries to the leader, held calls after a recovery, \
     a service's own keys for calls, timers that keep their order, a queue for dialled FIX \
     sessions, and names that keep their numbers";
+const ENABLES_AT_LEVEL_8: &str = "session names that outlast their credential, and a choice between \
+    two histories that does not depend on the order of their starts";
 const ENABLES_RUNS: &str =
     "packing of commands into runs, which log readers before 0.1.2 cannot read";
 const ENABLES_MIXED_RUNS: &str =
@@ -78,6 +82,7 @@ impl View<'_> {
         let enables = enables.chain(self.may_pack.then_some(&ENABLES_MIXED_RUNS));
         let enables = enables.filter(|_| feature_level < LEVEL_5).chain([&ENABLES_AT_LEVEL_6]);
         let enables = enables.filter(|_| feature_level < LEVEL_6).chain([&ENABLES_AT_LEVEL_7]);
+        let enables = enables.filter(|_| feature_level < LEVEL_7).chain([&ENABLES_AT_LEVEL_8]);
         let blockers = if is_open { self.blockers(state) } else { Vec::new() };
         UpgradeStatus {
             node: self.controller.members().own().0,
@@ -221,7 +226,8 @@ const fn release_of(level: u64) -> &'static str {
         LEVEL_4 => "0.1.2",
         LEVEL_5 => "0.1.3",
         LEVEL_6 => "0.1.4",
-        LEVEL_7.. => "0.1.5 or later",
+        LEVEL_7 => "0.1.5",
+        LEVEL_8.. => "0.1.6 or later",
     }
 }
 
