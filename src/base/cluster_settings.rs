@@ -13,7 +13,7 @@ const TAKEOVER: [&str; 2] = ["manual", "automatic"];
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ControlError {
     /// No setting has this name.
-    #[error("unknown setting; the settings are {}", GroupControl::ALL.map(GroupControl::name).join(", "))]
+    #[error("unknown setting; the settings are {}, expired_names", GroupControl::ALL.map(GroupControl::name).join(", "))]
     Unknown,
     /// The value is invalid for this setting.
     #[error("{} takes {}", .0.name(), .0.takes())]
@@ -135,6 +135,9 @@ mod tests {
             }
         }
         let unknown = GroupControl::of_name("speed").expect_err("none of ours").to_string();
-        assert_eq!(unknown, "unknown setting; the settings are durability, takeover, start-wait");
+        assert_eq!(
+            unknown,
+            "unknown setting; the settings are durability, takeover, start-wait, expired_names"
+        );
     }
 }

@@ -100,8 +100,11 @@ pub const LOCATION_REVOKED_MAX: usize = 24;
 pub const LOCATION_SPANS_MAX: usize = 10;
 /// Sessions open at once in one group, at most.
 pub const SESSIONS_MAX: usize = 16_384;
-/// Session names that the cluster remembers, whether their sessions are open or have expired.
+/// Session names that the cluster remembers, whether their sessions are open or have expired,
+/// until the limit `names_max` is raised.
 pub const SESSION_NAMES_MAX: usize = 262_144;
+/// The highest value of the limit `names_max`.
+pub const NAME_ROOM_MAX: usize = 1 << 24;
 /// The largest `group.session_in_flight_max`, and the default depth of a client's pipeline.
 pub const SESSION_IN_FLIGHT_MAX: usize = 256;
 /// The deepest pipeline of a client, in commands. A group grants it from feature level 4, unless

@@ -43,7 +43,7 @@ use self::data::{
 use self::edge::{agent, client, guard, location, supervisor};
 use self::failure::Failure;
 use self::program::Program;
-use self::security::{cert, identity, key, operator, rotate};
+use self::security::{cert, identity, key, names, operator, rotate};
 
 const GROUPS: Groups = &[
     (
@@ -70,7 +70,7 @@ const GROUPS: Groups = &[
     ("Read the log", &["trace", "log", "tail", "replay", "schema"]),
     ("Measure latency", &["slow", "drive", "report"]),
     ("Recover", &["backup", "recover", "rejoin", "calls", "drill"]),
-    ("Secure", &["rotate", "key", "cert", "identity", "operator"]),
+    ("Secure", &["rotate", "key", "cert", "identity", "names", "operator"]),
     ("Run edge locations", &["location", "edge", "client", "guard"]),
     ("Set up the shell", &["completions", "man"]),
 ];
@@ -146,6 +146,7 @@ enum Command {
     #[command(subcommand)]
     Cert(cert::Args),
     Identity(identity::Args),
+    Names(names::Args),
     Operator(operator::Args),
     #[command(subcommand)]
     Config(config::Args),
@@ -241,6 +242,7 @@ fn run(
         Command::Rotate(args) => rotate::run(&args),
         Command::Key(args) => key::run(&args),
         Command::Identity(args) => identity::run(&args),
+        Command::Names(args) => names::run(&args),
         Command::Operator(args) => operator::run(&args),
         Command::Cert(args) => cert::run(&args),
         Command::Config(args) => config::run(&args, program),

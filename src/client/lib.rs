@@ -28,6 +28,8 @@ pub use gather::GATHER_NS;
 #[doc(hidden)]
 pub use history::SeenHistory;
 pub use loss::CommandRange;
+#[doc(hidden)]
+pub use name::nonce as name_nonce;
 pub use obstacle::Obstacle;
 pub use reader::{Lag, ReadConsistency, ReadOutcome};
 pub use settings::{CLIENT_NAME_BYTES_MAX, FORWARD_AFTER_NS_DEFAULT, SESSION_TIMEOUT_NS_DEFAULT};

@@ -20,7 +20,8 @@ pub fn check_session_name(name: &str) -> Result<(), ClientSettingsError> {
 }
 
 /// The nonce of the session with this name. Clients of all releases must agree on it.
-pub(super) fn nonce(name: &str, prover: Option<&Prover>) -> u64 {
+#[must_use]
+pub fn nonce(name: &str, prover: Option<&Prover>) -> u64 {
     let anonymous = || Fingerprint::new(0x4E41_4D45).bytes(name.as_bytes()).finish();
     prover.map_or_else(anonymous, |prover| prover.name_nonce(name)).max(1)
 }

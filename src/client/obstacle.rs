@@ -4,8 +4,8 @@ use core::fmt;
 
 use quorate_base::limits::NODES_MAX;
 use quorate_stream::transport::datagram::{
-    REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NO_IDENTITY_KEY,
-    REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
+    REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NAMES_SUSPENDED,
+    REFUSE_NO_IDENTITY_KEY, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
 };
 
 /// Why the nodes refuse to open or resume a session. The client keeps trying, except after
@@ -15,7 +15,7 @@ use quorate_stream::transport::datagram::{
 pub enum Obstacle {
     /// The client and the nodes do not share a client key, or only one side has keys.
     WrongKey,
-    /// `group.sessions_max` sessions are open, or the cluster has no room for a new session name.
+    /// `group.sessions_max` sessions are open, or a new session name would exceed `names_max`.
     SessionsFull,
     /// A new cluster elects its first leader only once all its voters are running.
     Bootstrapping {
@@ -45,6 +45,9 @@ pub enum Obstacle {
     Superseded,
     /// The nodes that answer are in an older history than this client has seen.
     OlderHistory,
+    /// The identity's credential was replaced with `--hold-names`, and an operator has yet to keep
+    /// this session name or to end the suspended ones.
+    NamesSuspended,
 }
 
 impl Obstacle {
@@ -53,6 +56,9 @@ impl Obstacle {
         let (reason, detail) = (refusal.reason.get(), refusal.reserved.get());
         match reason {
             REFUSE_BAD_KEY => return Some(Self::WrongKey),
+            REFUSE_BAD_CREDENTIAL if detail & REFUSE_NAMES_SUSPENDED != 0 => {
+                return Some(Self::NamesSuspended);
+            }
             REFUSE_BAD_CREDENTIAL => return Some(Self::BadCredential),
             REFUSE_NO_IDENTITY_KEY => return Some(Self::NoIdentityKey),
             _ => {}
@@ -93,10 +99,15 @@ impl fmt::Display for Obstacle {
                 "the leader does not accept this credential: it was revoked, replaced or altered, \
                  or the session to take over was opened with another; check `quorate identity list`",
             ),
+            Self::NamesSuspended => f.write_str(
+                "the session names of this identity are suspended, because its credential was \
+                 replaced: run `quorate names keep IDENTITY NAME` to continue this name's journal, \
+                 or `quorate names end IDENTITY --suspended` to start the names again at 0",
+            ),
             Self::NoIdentityKey => f.write_str(
                 "the leader's keys.file lacks the identity key of this credential: after a \
-                 rotation, run `quorate identity issue --replace`. Otherwise copy the key file to \
-                 every node, and run `quorate key reload` on each",
+                 rotation, run `quorate identity issue --replace --hold-names`. Otherwise copy the \
+                 key file to every node, and run `quorate key reload` on each",
             ),
             Self::NotEncrypted => f.write_str(
                 "this client requires encryption, but the nodes do not encrypt: run `quorate key \
@@ -104,8 +115,8 @@ impl fmt::Display for Obstacle {
             ),
             Self::SessionsFull => f.write_str(
                 "the session table is full (sessions_max): close other clients, wait for their \
-                 sessions to expire, or raise that limit. For a new name, the limit on names may be \
-                 reached instead: end the sessions of unused names",
+                 sessions to expire, or raise that limit. For a new name, names_max may be reached \
+                 instead: run `quorate names end`, or raise that limit",
             ),
             Self::Bootstrapping { absent } => {
                 f.write_str(

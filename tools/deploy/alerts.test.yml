@@ -855,6 +855,19 @@ tests:
               summary: "ALICE has not been logged on for 10 minutes of an open period."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratefixabsent"
       - {eval_time: 16m, alertname: QuorateFixBacklog}
+  - name: Session names stay suspended
+    interval: 10s
+    input_series:
+      - {series: 'quorate_names_suspended{job="quorate",instance="a"}', values: 0x6 2x48}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateNamesSuspended}
+      - eval_time: 8m
+        alertname: QuorateNamesSuspended
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "Session names wait for an operator on a. Run quorate names keep or quorate names end."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenamessuspended"
   - name: Calls pile up, and are held
     interval: 10s
     input_series:

@@ -196,6 +196,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps refusing clients: {{ $labels.reason }}."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoraterefusingclients"
+      - alert: QuorateNamesSuspended
+        expr: quorate_names_suspended > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Session names wait for an operator on {{ $labels.instance }}. Run quorate names keep or quorate names end."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratenamessuspended"
       - alert: QuorateCapacityNearlyFull
         expr: quorate_capacity_used / quorate_capacity_limit > 0.8
         for: 5m

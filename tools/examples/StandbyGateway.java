@@ -2,6 +2,7 @@ import io.quorate.*;
 import java.io.*;
 import java.net.*;
 import java.nio.ByteBuffer;
+import java.nio.channels.FileChannel;
 import java.nio.file.*;
 import java.time.Duration;
 import java.util.concurrent.*;
@@ -11,9 +12,13 @@ public final class StandbyGateway {
   /** The last order that is known to have a result. Heartbeats carry it. */
   private static volatile long answered;
 
+  /** The file that records that an order of this journal was acknowledged, until it is written. */
+  private static volatile Path mark;
+
   public static void main(String[] arguments) throws Exception {
-    if (arguments.length != 5 || !arguments[0].matches("primary|standby")) {
-      fail("usage: StandbyGateway primary|standby CLIENT_FILE SESSION HOST:PORT PEER_HOST:PORT");
+    if (arguments.length < 5 || arguments.length > 6 || !arguments[0].matches("primary|standby")) {
+      fail("usage: StandbyGateway primary|standby CLIENT_FILE SESSION HOST:PORT PEER_HOST:PORT"
+          + " [MARK_FILE]");
     }
     Config config = Config.of(Path.of(arguments[1])).withSessionTimeout(Duration.ofSeconds(30));
     Gateway gateway = Gateway.open(config); // Checks the client file long before a takeover.
@@ -23,6 +28,12 @@ public final class StandbyGateway {
     Takeover<Client> session = gateway.openSession(config, arguments[2]);
     if ((answered = session.lastApplied()) < expected) {
       fail("the session lacks order " + expected + ", which had a result; check the journal");
+    }
+    mark = arguments.length == 6 ? Path.of(arguments[5]).toAbsolutePath() : null;
+    if (answered > 0) {
+      noteAcknowledged();
+    } else if (mark != null && !Files.notExists(mark)) {
+      fail("the name is at 0, so orders would be repeated; see `quorate names`");
     }
     System.err.println("continuing after order " + answered);
     Executors.newSingleThreadScheduledExecutor().scheduleWithFixedDelay(() -> {
@@ -58,8 +69,22 @@ public final class StandbyGateway {
     if (failure != null && !(failure instanceof RejectedException)) {
       fail("order " + (answered + 1) + ": " + failure);
     }
+    noteAcknowledged();
     System.out.println(++answered + " " + (failure == null ? reply.text() : failure.getMessage()));
     return null;
+  }
+
+  private static void noteAcknowledged() {
+    if (mark == null) {
+      return;
+    }
+    try (FileChannel directory = FileChannel.open(mark.getParent())) {
+      Files.write(mark, new byte[0]);
+      directory.force(true);
+      mark = null;
+    } catch (IOException failure) {
+      fail("cannot write " + mark + ": " + failure);
+    }
   }
 
   /** Returns the order in the last heartbeat. Without any, it returns 0. */

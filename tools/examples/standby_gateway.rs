@@ -1,13 +1,21 @@
 //! A gateway that a standby can replace. Line N of standard input is the session's command N.
+//! `MARK_FILE` belongs to that journal, and exists once one of its commands was acknowledged.
 
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::{sync::mpsc, thread, time::Duration};
+use std::{path, sync::mpsc, thread, time::Duration};
 
 use quorate::Client;
 use quorate::client::{ClientConfig, ClientError, Outcome};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
-const USAGE: &str = "usage: standby_gateway primary|standby CLIENT_FILE SESSION";
+const USAGE: &str = "usage: standby_gateway primary|standby CLIENT_FILE SESSION [MARK_FILE]";
+
+/// Creates the file so that it survives a power failure.
+fn create_mark(file: &str) -> io::Result<()> {
+    File::create(file)?.sync_all()?;
+    File::open(path::absolute(file)?.with_file_name("."))?.sync_all()
+}
 
 /// Sends the orders that the session has not applied yet, and reports their results in order.
 pub(crate) fn forward(
@@ -15,12 +23,25 @@ pub(crate) fn forward(
     orders: impl Read + Send + 'static,
     mut report: impl Write,
 ) -> Result<()> {
-    let [role, client_file, name] = arguments else { return Err(USAGE.into()) };
+    let ([role, client_file, name] | [role, client_file, name, _]) = arguments else {
+        return Err(USAGE.into());
+    };
     let ("primary" | "standby") = role.as_str() else { return Err(USAGE.into()) };
     let mut config = ClientConfig::load(client_file)?;
     config.session_timeout = Duration::from_secs(30);
     let (client, takeover): (Client, _) = Client::open_session(config, name).wait()?;
     let done = usize::try_from(takeover.last_applied.0)?;
+    let mut mark = arguments.get(3);
+    if done == 0 && mark.map_or(Ok(false), fs::exists)? {
+        return Err("the name is at 0, so orders would be repeated; see `quorate names`".into());
+    }
+    let mut note_acknowledged = || match mark.take() {
+        Some(file) => create_mark(file).map_err(|error| format!("{file}: {error}")),
+        None => Ok(()),
+    };
+    if done > 0 {
+        note_acknowledged()?;
+    }
     for stored in takeover.replies {
         let result = match stored.outcome {
             Outcome::Applied => String::from_utf8_lossy(&stored.reply).into_owned(),
@@ -37,11 +58,13 @@ pub(crate) fn forward(
         Ok(())
     });
     for (number, pending) in (done + 1..).zip(results) {
-        match pending.wait() {
-            Ok(reply) => writeln!(report, "{number} {}", String::from_utf8_lossy(&reply))?,
-            Err(rejected @ ClientError::Rejected(..)) => writeln!(report, "{number} {rejected}")?,
+        let result = match pending.wait() {
+            Ok(reply) => String::from_utf8_lossy(&reply).into_owned(),
+            Err(rejected @ ClientError::Rejected(..)) => rejected.to_string(),
             Err(error) => return Err(format!("order {number}: {error}").into()),
-        }
+        };
+        note_acknowledged()?;
+        writeln!(report, "{number} {result}")?;
     }
     Ok(reader.join().expect("the reader does not panic")?)
 }

@@ -1,12 +1,13 @@
-//! The limits that a log entry can raise, and that entry. It needs feature level 5, and 6 for timers.
+//! The limits that a log entry can raise, and that entry. It needs feature level 5, or 6 for timers and 8 for names.
 //!
 //! A *limit* is replicated: it decides which commands and sessions are refused. A node's *room* is
 //! local: it is how much memory the node has allocated. A limit can rise as far as every member's room.
 
-use super::levels::{LEVEL_5, LEVEL_6};
+use super::levels::{Capability, LEVEL_5, LEVEL_6};
 use super::payload::GroupSetting;
 use crate::limits::{
-    COMMAND_BYTES_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX, TIMER_ROOM_MAX,
+    COMMAND_BYTES_MAX, NAME_ROOM_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX,
+    TIMER_ROOM_MAX,
 };
 
 /// The [`GroupSetting::key`] of the entry that raises the first limit. The other limits follow.
@@ -32,7 +33,11 @@ pub const LIMIT_NAMES: [&str; LimitId::COUNT] = [
     "service_limit_6",
     "service_limit_7",
     "timers_max",
+    "names_max",
 ];
+
+/// What [`LimitId::NAMES`] is called in a cluster whose service has its own limit `names_max`.
+pub const NAMES_LIMIT_ALIAS: &str = "engine.names_max";
 
 /// A value for each limit, by [`LimitId::index`].
 pub type PerLimit = [u64; LimitId::COUNT];
@@ -48,9 +53,11 @@ impl LimitId {
     pub const SESSION_REPLY_BYTES: Self = Self(3);
     pub const COMMAND_BYTES: Self = Self(4);
     pub const TIMERS: Self = Self(Self::COUNT_AT_LEVEL_5 as u8);
+    pub const NAMES: Self = Self(Self::COUNT_AT_LEVEL_6 as u8);
     /// The limits of feature level 5 come first: five of the engine, and those of the service.
     pub const COUNT_AT_LEVEL_5: usize = FIRST_OF_SERVICE + SERVICE_LIMITS_MAX;
-    pub const COUNT: usize = Self::COUNT_AT_LEVEL_5 + 1;
+    pub const COUNT_AT_LEVEL_6: usize = Self::COUNT_AT_LEVEL_5 + 1;
+    pub const COUNT: usize = Self::COUNT_AT_LEVEL_6 + 1;
 
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT as u8).map(Self)
@@ -86,7 +93,11 @@ impl LimitId {
     /// The feature level from which an entry raises this limit.
     #[must_use]
     pub const fn level(self) -> u64 {
-        if self.index() < Self::COUNT_AT_LEVEL_5 { LEVEL_5 } else { LEVEL_6 }
+        match self {
+            Self::NAMES => Capability::OwnedNames.level(),
+            Self::TIMERS => LEVEL_6,
+            _ => LEVEL_5,
+        }
     }
 
     /// The highest value that an entry or a snapshot may have.
@@ -98,6 +109,7 @@ impl LimitId {
             Self::REPLY_BYTES | Self::SESSION_REPLY_BYTES => REPLY_SPACE_BYTES_MAX as u64,
             Self::COMMAND_BYTES => COMMAND_BYTES_MAX as u64,
             Self::TIMERS => TIMER_ROOM_MAX as u64,
+            Self::NAMES => NAME_ROOM_MAX as u64,
             _ => u64::MAX,
         }
     }
@@ -113,6 +125,7 @@ impl LimitId {
 /// Says how an operator gives a node room for `value` of the limit `name`.
 #[must_use]
 pub fn how_to_make_room(name: &str, value: u64) -> String {
+    let name = if name == NAMES_LIMIT_ALIAS { LimitId::NAMES.name() } else { name };
     let is_of_engine = LimitId::all().any(|id| id.of_service().is_none() && id.name() == name);
     if is_of_engine || name.starts_with("book.") {
         format!("restart it with capacity.{name} = {value} or more")

@@ -44,12 +44,30 @@ pub enum Action {
 #[derive(Clone, Copy, Debug, FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
 #[repr(C)]
 pub struct ChangeRecord {
-    /// The value is the credential's id.
+    /// The value is the credential's id. Bit 0 of `reserved` holds the names.
     setting: GroupSetting,
     name: [u8; 32],
     owner: [u8; 32],
     key: U64,
     replaces: U64,
+}
+
+impl ChangeRecord {
+    /// Sets whether the session names of the credential that the change ends are suspended. That
+    /// needs feature level 8.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_held_names(mut self, holds: bool) -> Self {
+        self.setting.reserved.set(holds.into());
+        self
+    }
+
+    /// Whether the payload of a change was made [with held names](Self::with_held_names).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn holds_names(payload: &[u8]) -> bool {
+        Self::ref_from_prefix(payload).is_ok_and(|(record, _)| record.setting.reserved.get() == 1)
+    }
 }
 
 impl Change {
@@ -93,7 +111,8 @@ impl Change {
         let name = IdentityName::from_bytes(record.name)?;
         let change = Self { name, id: record.setting.value.get(), action };
         // Otherwise an invalid owner would be read as a grant of all streams.
-        let canonical = change.record().as_bytes() == record.as_bytes();
+        let expected = change.record().with_held_names(ChangeRecord::holds_names(payload));
+        let canonical = expected.as_bytes() == record.as_bytes();
         (canonical && change.id != 0).then_some((change, who))
     }
 }

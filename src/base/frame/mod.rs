@@ -28,6 +28,8 @@ pub mod locations;
 pub mod loss;
 pub mod members;
 #[doc(hidden)]
+pub mod names;
+#[doc(hidden)]
 pub mod order;
 pub mod output;
 pub mod payload;

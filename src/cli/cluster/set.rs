@@ -5,16 +5,18 @@ use std::time::Duration;
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::controls::GroupControl;
+use quorate_base::frame::names::ExpiredNames;
 use quorate_base::frame::versions::SERVICE_VERSION_NAME;
 use quorate_base::text::escape;
 use quorate_host::config::units;
 use quorate_runtime::admin::protocol::views::SettingsStatus;
-use quorate_runtime::admin::protocol::{Request, Setting};
+use quorate_runtime::admin::protocol::{Request, Route, Setting};
 use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
 use crate::admin::NodeFlags;
 use crate::failure::{Failure, Outcome};
+use crate::security::names::table::NameTable;
 
 /// Show or change the cluster's dynamic settings
 ///
@@ -24,6 +26,7 @@ use crate::failure::{Failure, Outcome};
 ///   durability LEADER/FOLLOWERS  Where entries are stored before they commit: memory or disk
 ///   takeover manual|automatic    Whether a caught-up node of higher priority becomes leader
 ///   start-wait DURATION          How long the first election after a start waits for all voters
+///   `expired_names` keep|forget  Whether a session name keeps its last number after an expiry
 ///   service-version N            The version of the service's rules; it can only rise
 ///   LIMIT N                      A limit, such as `sessions_max` or `book.orders_max`; it can only rise
 ///
@@ -51,6 +54,13 @@ pub(crate) fn run(args: &Args) -> Outcome {
     if let Some((_, value)) = wanted.filter(|(name, _)| *name == SERVICE_VERSION_NAME) {
         return raise_version(args, value);
     }
+    // With a number, it is a service's limit of the same name.
+    if let Some((name, value)) = wanted
+        && name == ExpiredNames::NAME
+        && units::size(value).is_err()
+    {
+        return set_expired_names(args, value);
+    }
     // A service chooses the names of its limits, so only the node knows them all.
     if let Some((name, value)) = wanted
         && GroupControl::of_name(name).is_err()
@@ -70,14 +80,27 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Some(setting) => node.set(setting, Duration::from_secs(args.wait))?,
         None => node.ask(&Request::Status)?,
     };
-    Ok(with_stdout(|out| {
+    Ok(print(args, &status))
+}
+
+fn print(args: &Args, status: &SettingsStatus) -> u8 {
+    with_stdout(|out| {
         if args.json {
             writeln!(out, "{}", json!(status.controls))?;
         } else {
-            print_settings(out, &status)?;
+            print_settings(out, status)?;
         }
         Ok(EXIT_DONE)
-    }))
+    })
+}
+
+fn set_expired_names(args: &Args, value: &str) -> Outcome {
+    let rule = value.parse::<ExpiredNames>().map_err(|why| {
+        Failure::usage(format!("{} {}: {why}", ExpiredNames::NAME, escape::excerpt(value)))
+    })?;
+    let (target, deadline) = args.node.target_within(args.wait)?;
+    NameTable::new(&deadline, Route::Direct).set_expired(rule)?;
+    Ok(print(args, &target.admin().ask(&Request::Status)?))
 }
 
 fn raise_version(args: &Args, value: &str) -> Outcome {
@@ -139,7 +162,8 @@ fn parse(name: &str, value: &str) -> Result<Setting, Failure> {
 /// Prints one line per setting: name, value and origin.
 pub(crate) fn print_settings(out: &mut dyn Write, status: &SettingsStatus) -> std::io::Result<()> {
     for (name, setting) in status.settings() {
-        write!(out, "{name:<12} {:<14} ", escape::text(&setting.value))?;
+        let assignment = format!("{name:<12} {}", escape::text(&setting.value));
+        write!(out, "{assignment:<27} ")?;
         match &*escape::text(&setting.from) {
             "log" => {
                 let by = escape::text(setting.by.as_deref().unwrap_or_default());

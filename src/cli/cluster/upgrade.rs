@@ -4,14 +4,17 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::levels::Capability;
 use quorate_base::text::escape;
 use quorate_host::config::units;
-use quorate_runtime::terminal::with_stdout;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::session_names::{CHOOSE_EXPIRY, INHERITED_FORGET};
+use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_runtime::{UpgradeState, UpgradeStatus};
 use serde_json::json;
 
 use super::group_status::print_table;
-use crate::admin::NodeFlags;
+use crate::admin::{Admin, NodeFlags};
 use crate::failure::Outcome;
 
 /// Show the releases in the cluster, or finalize an upgrade
@@ -46,8 +49,12 @@ pub(crate) fn run(args: &Args) -> Outcome {
     let status = match args.action {
         Action::Status => args.node.target()?.admin().upgrade_status()?,
         Action::Finalize { wait } => {
-            let (target, _) = args.node.target_within(wait)?;
-            target.admin().finalize_upgrade(Duration::from_secs(wait))?
+            let (target, deadline) = args.node.target_within(wait)?;
+            let status = target.admin().finalize_upgrade(Duration::from_secs(wait))?;
+            if Capability::OwnedNames.is_enabled_at(status.feature_level) {
+                warn_of_forgotten_names(&deadline);
+            }
+            status
         }
     };
     Ok(with_stdout(|out| {
@@ -58,6 +65,18 @@ pub(crate) fn run(args: &Args) -> Outcome {
         }
         Ok(EXIT_DONE)
     }))
+}
+
+/// The node may show the setting a moment after the leader has switched. `doctor` repeats the warning.
+fn warn_of_forgotten_names(deadline: &Deadline) {
+    let mut setting = None;
+    deadline.poll_at_most(Duration::from_secs(2), Duration::from_millis(10), || {
+        setting = Admin(deadline).status().ok().and_then(|status| status.controls.expired_names);
+        setting.is_some()
+    });
+    if setting.is_some_and(|setting| setting.is_inherited()) {
+        complain(&format!("warning: {INHERITED_FORGET}; {CHOOSE_EXPIRY}"));
+    }
 }
 
 fn print_state(out: &mut dyn Write, status: &UpgradeStatus) -> io::Result<()> {

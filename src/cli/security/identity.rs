@@ -15,11 +15,12 @@ use quorate_runtime::admin::protocol::response::{
     DerivedCredential, IdentityAccepted, IdentityPage, IdentityRow, IdentityState,
 };
 use quorate_runtime::admin::protocol::views::{Accepted, CounterStatus, Verbatim};
-use quorate_runtime::admin::protocol::{Owner, Request, Route};
+use quorate_runtime::admin::protocol::{Hex, Owner, Refusal, Request, Route};
 use quorate_runtime::terminal::with_stdout;
 use quorate_runtime::write_secret;
 use serde_json::json;
 
+use super::names::advice::print_next_steps;
 use crate::admin::{Admin, NodeFlags};
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::directory;
@@ -59,6 +60,9 @@ enum Action {
         /// Replace existing credentials and files; this ends their sessions and keeps their grants
         #[arg(long)]
         replace: bool,
+        /// Suspend the old credentials' session names until `quorate names` keeps or ends them
+        #[arg(long, requires = "replace")]
+        hold_names: bool,
     },
     /// List the identities and their grants, as this node knows them
     List {
@@ -71,6 +75,9 @@ enum Action {
         /// The identities
         #[arg(required = true, value_name = "NAME")]
         names: Vec<IdentityName>,
+        /// Suspend the credentials' session names until `quorate names` keeps or ends them
+        #[arg(long)]
+        hold_names: bool,
     },
     /// Let an identity read the private streams of others, as a drop copy does
     Grant(Grants),
@@ -99,17 +106,23 @@ pub(crate) fn run(args: &Args) -> Outcome {
         Action::Issue { .. } if target.settings().is_some_and(|own| own.keys.file.is_none()) => {
             return Err(Failure::usage(NO_KEYS));
         }
-        Action::Issue { names, dir, replace } => {
+        Action::Issue { names, dir, replace, hold_names } => {
             let path = |name: &IdentityName| dir.join(format!("{name}.credential"));
             if let Some(taken) = names.iter().map(path).find(|path| !replace && path.exists()) {
                 let taken = escape::path(&taken);
                 return Err(Failure::refused(format!("{taken} exists; use --replace")));
             }
             std::fs::create_dir_all(dir).map_err(|error| Failure::file(dir, error))?;
-            apply_all(node, deadline, names, |name| issue(node, *replace, *name, &path(name)))
+            let request = match (replace, hold_names) {
+                (false, _) => Request::Issue,
+                (true, false) => Request::Replace,
+                (true, true) => Request::ReplaceAndHold,
+            };
+            apply_all(node, deadline, names, |name| issue(node, request, *name, &path(name)))
         }
-        Action::Revoke { names } => apply_all(node, deadline, names, |name| {
-            Pending::send(node, Request::Revoke(*name), *name, None, format!("revoked {name}"))
+        Action::Revoke { names, hold_names } => apply_all(node, deadline, names, |name| {
+            let request = if *hold_names { Request::RevokeAndHold } else { Request::Revoke };
+            Pending::send(node, request(*name), *name, None, format!("revoked {name}"))
         }),
         Action::Grant(grants) => change_grants(node, deadline, grants, true),
         Action::Withdraw(grants) => change_grants(node, deadline, grants, false),
@@ -131,22 +144,25 @@ pub(crate) fn issue_one(
     let deadline = Deadline::new(socket, Duration::from_secs(WAIT_S));
     let node = Admin(&deadline);
     wait_for_feature_level(node, &deadline)?;
-    issue(node, replace, name, path)?.wait(node, &deadline).inspect_err(|_| {
+    let request = if replace { Request::Replace } else { Request::Issue };
+    issue(node, request, name, path)?.wait(node, &deadline).inspect_err(|_| {
         let _ = std::fs::remove_file(path); // a later run must not take it for a valid one
-    })
+    })?;
+    if replace {
+        print_next_steps(&deadline, &[name]);
+    }
+    Ok(())
 }
 
 fn issue(
     node: Admin<'_>,
-    replace: bool,
+    request: fn(IdentityName, Hex, Hex) -> Request,
     name: IdentityName,
     path: &std::path::Path,
 ) -> Result<Pending, Failure> {
     let DerivedCredential { id, key, file } = node.ask(&Request::DeriveCredential(name))?;
     let done = format!("issued {name}: {}", escape::path(path));
-    let request =
-        if replace { Request::Replace(name, id, key) } else { Request::Issue(name, id, key) };
-    let pending = Pending::send(node, request, name, None, done)?;
+    let pending = Pending::send(node, request(name, id, key), name, None, done)?;
     write_secret(path, &file)
         .map_err(|error| Failure::failed(format!("{error}; issue {name} again with --replace")))?;
     Ok(pending)
@@ -183,9 +199,14 @@ fn apply_all<T: Ord>(
     let (mut accepted, mut seen) = (Vec::new(), BTreeSet::new());
     let mut distinct = items.iter().filter(|item| seen.insert(*item));
     let refusal = distinct.try_for_each(|item| send(item).map(|pending| accepted.push(pending)));
+    let mut retired = Vec::new();
     for pending in accepted {
         pending.wait(node, deadline)?;
+        retired.extend(pending.retires());
         print_line(pending.done);
+    }
+    if !retired.is_empty() {
+        print_next_steps(deadline, &retired);
     }
     refusal
 }
@@ -222,8 +243,28 @@ impl Pending {
         owner: Option<Owner>,
         done: String,
     ) -> Result<Self, Failure> {
-        let accepted = node.ask_leader(&change)?;
+        let accepted = match (node.reply(&change, Route::Leader)?, &change) {
+            // An older node cannot hold names. The credential must end anyway, and a warning follows.
+            (Err(Refusal::UnknownCommand(_)), &Request::ReplaceAndHold(_, id, key)) => {
+                return Self::send(node, Request::Replace(name, id, key), name, owner, done);
+            }
+            (Err(Refusal::UnknownCommand(_)), Request::RevokeAndHold(_)) => {
+                return Self::send(node, Request::Revoke(name), name, owner, done);
+            }
+            (reply, _) => node.accept(reply)?,
+        };
         Ok(Self { change, show: Request::ShowIdentity(name, owner), accepted, done })
+    }
+
+    /// The identity, if the change can end its credential.
+    fn retires(&self) -> Option<IdentityName> {
+        match self.change {
+            Request::Replace(name, ..)
+            | Request::ReplaceAndHold(name, ..)
+            | Request::Revoke(name)
+            | Request::RevokeAndHold(name) => Some(name),
+            _ => None,
+        }
     }
 
     fn wait(&self, node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
@@ -234,7 +275,9 @@ impl Pending {
             // A node that is behind the leader may show the goal from before an earlier change.
             let current = shown.changed >= self.accepted.changed;
             let reached = match self.change {
-                Request::Revoke(_) => shown.id != Some(self.accepted.id),
+                Request::Revoke(_) | Request::RevokeAndHold(_) => {
+                    shown.id != Some(self.accepted.id)
+                }
                 Request::Grant(..) => shown.granted == Some(true),
                 Request::Withdraw(..) => shown.granted == Some(false),
                 _ => shown.id == Some(self.accepted.id),

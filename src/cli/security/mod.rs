@@ -4,5 +4,6 @@ pub(crate) mod cert;
 pub(crate) mod credential;
 pub(crate) mod identity;
 pub(crate) mod key;
+pub(crate) mod names;
 pub(crate) mod operator;
 pub(crate) mod rotate;

@@ -340,7 +340,14 @@ impl Carried {
             (Refused::Invited, _) => {
                 (self.link, self.protocol.invitation) = (Link::Detached(now), stamp);
             }
-            (_, Some(why @ (Obstacle::BadCredential | Obstacle::SessionsFull))) if !self.opened => {
+            (
+                _,
+                Some(
+                    why @ (Obstacle::BadCredential
+                    | Obstacle::NamesSuspended
+                    | Obstacle::SessionsFull),
+                ),
+            ) if !self.opened => {
                 self.ended = Some(SessionEvent::Refused(why));
             }
             (Refused::ForNow(_), _) => self.retry(now),

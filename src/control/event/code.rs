@@ -444,6 +444,12 @@ catalogue! {
     1343 KEY_FILE_REPLACED Warning
         "This node's key file was from before a rotation. The node has replaced it with that of a member."
         "Renew the copy from which the old file came, such as a backup or configuration management.",
+    1346 NAMES_SUSPENDED Warning
+        "A credential was replaced or revoked with `--hold-names`. Its identity can open no session name without a row until an operator has kept or ended the suspended ones."
+        "Run `quorate names keep IDENTITY NAME...` for the journals that continue, and then `quorate names end IDENTITY --suspended`.",
+    1347 NAMES_RESTARTED Warning
+        "A credential with session names was replaced or revoked without `--hold-names`. Under a new credential, those names start again at 0."
+        "Before a client continues its journal, run `quorate names keep IDENTITY NAME...`. Otherwise remove the rows with `quorate names end`.",
     1350 HTTP_REFUSED Warning
         "The HTTP server refused slow, oversize, malformed or unauthenticated requests, failed TLS handshakes, or evicted connections. Reported at most once a minute."
         "Check who can reach `http.listen`, and that HTTPS clients trust the certificate.",

@@ -451,7 +451,7 @@ impl<N: LiveNetwork> UdpClient<N> {
 
 pub(super) fn check_credential(client: &Client<impl LiveNetwork>) -> Result<(), ConnectError> {
     match client.obstacle() {
-        Some(refusal @ Obstacle::BadCredential) => {
+        Some(refusal @ (Obstacle::BadCredential | Obstacle::NamesSuspended)) => {
             Err(ConnectError::Credential(CredentialError(refusal.to_string())))
         }
         Some(refusal @ Obstacle::NeedsUpgrade) => {

@@ -40,6 +40,8 @@ pub use checkpoints::Checkpoint;
 use digest::command_digest;
 pub use digest::possible_digests;
 pub use locations::{Locations, RecordRefusal};
+#[doc(hidden)]
+pub use names::{ExpiryRule, NameOwner, NameRefusal, NameRow, NameSummary};
 pub use replies::{Answer, Chunks, StoredReply};
 pub use replies::{Kept, SHORT_BYTES};
 pub use state::{Applied, Outcome, State, StateLimits, read_locations, read_schema};

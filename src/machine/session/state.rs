@@ -7,6 +7,7 @@ mod commands;
 mod fix_operations;
 mod limits;
 mod named;
+mod owned_names;
 mod results;
 mod timers;
 
@@ -45,7 +46,7 @@ use quorate_base::frame::controls::{GroupControl, InForce, Who};
 use quorate_base::frame::fix_operation::Operation;
 use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::holder::HolderRecord;
-use quorate_base::frame::identities::{Change, SessionCredential};
+use quorate_base::frame::identities::{Change, ChangeRecord, SessionCredential};
 use quorate_base::frame::levels::{
     IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6, IMAGE_VERSION_AT_LEVEL_7,
     IMAGE_VERSION_AT_LEVEL_8, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, OUTPUT_LEVEL,
@@ -55,6 +56,7 @@ use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::{LIST_IMAGE, ListImage, MemberList};
+use quorate_base::frame::names::NameChange;
 use quorate_base::frame::order::strict_order_in;
 use quorate_base::frame::output::{LevelRecord, SETTING_FEATURE_LEVEL};
 use quorate_base::frame::payload::{GroupSetting, SessionClose, SessionOpen, TermStart};
@@ -882,7 +884,7 @@ impl<S: Service> State<S> {
             if self.feature_level >= LEVEL_7 { Waiting::read(reader)? } else { Waiting::NONE };
         self.names.clear();
         if self.feature_level >= LEVEL_7 {
-            self.names.restore(reader)?;
+            self.names.restore(reader, self.has_owned_names())?;
         }
         self.output.get_mut().reset();
         if self.feature_level >= OUTPUT_LEVEL {
@@ -962,7 +964,12 @@ impl<S: Service> State<S> {
         if self.feature_level >= OUTPUT_LEVEL
             && let Some((change, _)) = Change::read(payload)
         {
-            self.identities.apply(&change, self.sequence, self.time);
+            self.change_identity(&change, ChangeRecord::holds_names(payload));
+        }
+        if self.has_owned_names()
+            && let Some((change, by)) = NameChange::read(payload)
+        {
+            self.change_names(change, by);
         }
         if self.feature_level >= LEVEL_4
             && let Some(part) = SchemaPart::read(payload)
@@ -1024,6 +1031,9 @@ impl<S: Service> State<S> {
         if before < LEVEL_7 && self.feature_level >= LEVEL_7 {
             self.note_earlier_names();
         }
+        if self.has_owned_names() && self.names.expiry().is_none() {
+            self.start_owned_names(before);
+        }
         self.update_event_origin();
         self.update_allows_runs();
         self.update_type_rules();
@@ -1073,12 +1083,15 @@ impl<S: Service> State<S> {
         // Revoked since the leader checked it. The client's next hello gets the exact reason.
         let revoked =
             credential.is_some_and(|(name, id)| identities.registry().current(name, id).is_none());
-        if revoked || self.open_session(id, nonce, timeout).is_err() {
+        // Likewise, a row may have moved to this nonce.
+        let is_foreign = self.name_refusal(nonce, credential, false).is_some();
+        if revoked || is_foreign || self.open_session(id, nonce, timeout).is_err() {
             return Outcome::SessionsFull { nonce };
         }
         if let Some((name, credential)) = credential {
             self.identities.open(id, name, credential);
         }
+        self.note_use_of_name(nonce);
         let context = self.context(id, ClientSequence(0));
         if !skip {
             let context = context.with(&self.effects).publishing(&self.output);

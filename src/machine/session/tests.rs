@@ -1,6 +1,7 @@
 //! The rules of the session table, by themselves and through [`State`].
 
 mod limits;
+mod names;
 mod reply_ring;
 mod results;
 mod runs;

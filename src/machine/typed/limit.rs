@@ -3,7 +3,7 @@
 use core::ops::RangeInclusive;
 
 use crate::service::Capacity;
-use quorate_base::frame::capacity::LIMIT_NAMES;
+use quorate_base::frame::capacity::{LIMIT_NAMES, LimitId};
 
 /// A limit that `quorate set` raises while the cluster serves. The status and the metrics show it.
 ///
@@ -73,7 +73,8 @@ impl<M> Limit<M> {
             assert!(first.is_ascii_graphic(), "a limit's name is printable ASCII without spaces");
             rest = others;
         }
-        let mut taken = LIMIT_NAMES.as_slice();
+        // A service may have used the name of a later limit before the engine did.
+        let mut taken = LIMIT_NAMES.split_at(LimitId::COUNT_AT_LEVEL_6).0;
         while let [first, others @ ..] = taken {
             assert!(!first.eq_ignore_ascii_case(name), "the engine has a limit of this name");
             taken = others;

@@ -9,11 +9,12 @@ use zerocopy::IntoBytes;
 
 use super::gateway::Origin;
 use super::key_census::KeyCensus;
+use super::names::NameLink;
 use crate::core::{Core, HelloBytes, Now, Work};
 use quorate_base::frame::Kind;
 use quorate_base::frame::controls::Who;
-use quorate_base::frame::identities::{Change, SessionCredential};
-use quorate_base::frame::levels::IDENTITIES_LEVEL;
+use quorate_base::frame::identities::{ChangeRecord, SessionCredential};
+use quorate_base::frame::levels::{Capability, IDENTITIES_LEVEL};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::link::mail;
 use quorate_base::mutants::Mutant;
@@ -34,7 +35,7 @@ use quorate_stream::transport::network::Network;
 /// handler sends [`ControlToCore::Identities`](quorate_base::link::ControlToCore::Identities).
 #[derive(Debug)]
 pub struct IdentityLink {
-    pub changes: Receiver<(Change, Who)>,
+    pub changes: Receiver<(ChangeRecord, Who)>,
     pub keys: Receiver<Issuers>,
     /// One registry travels back and forth, so that the core neither allocates nor locks.
     pub spare: Receiver<Registry>,
@@ -43,6 +44,8 @@ pub struct IdentityLink {
     pub applied: Arc<AtomicU64>,
     /// `None` if the node cannot rotate its keys.
     pub census: Option<Box<KeyCensus>>,
+    /// `None` if the node has no operator for session names.
+    pub names: Option<Box<NameLink>>,
 }
 
 /// What the core keeps besides the replicated table.
@@ -54,6 +57,12 @@ pub(crate) struct IdentityState {
     copied: Sequence,
     /// In this term, the log closes all sessions that were revoked up to this change.
     closed: (Leadership, Sequence),
+}
+
+impl IdentityState {
+    fn names(&mut self) -> Option<&mut NameLink> {
+        self.link.as_mut()?.names.as_deref_mut()
+    }
 }
 
 /// Who sent a hello.
@@ -137,12 +146,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// operator's command sends it again.
     pub(crate) fn on_identity_message(&mut self, now: Now) {
         self.take_identity_keys();
-        while let Some((change, by)) =
+        let has_owned_names = Capability::OwnedNames.is_enabled_at(self.state.feature_level());
+        while let Some((record, by)) =
             self.serving.identities.link.as_ref().and_then(|to| mail(&to.changes))
         {
             if self.may_append(now) && self.state.feature_level() >= IDENTITIES_LEVEL {
-                let record = change.record();
+                // An older member would ignore a record that holds names, and a revocation must not wait.
+                let record = if has_owned_names { record } else { record.with_held_names(false) };
                 self.append_entry(now, Kind::GroupSetting, &[record.as_bytes(), by.bytes()]);
+            }
+        }
+        while let Some((change, by)) =
+            self.serving.identities.names().and_then(|it| it.next_change())
+        {
+            if self.may_append(now) && has_owned_names {
+                self.append_entry(
+                    now,
+                    Kind::GroupSetting,
+                    &[change.record().as_bytes(), by.bytes()],
+                );
             }
         }
         self.follow_identities(now);
@@ -169,6 +191,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Acts on applied changes. A leader must call it before it takes another command.
     pub(crate) fn follow_identities(&mut self, now: Now) {
+        if let Some(names) = self.serving.identities.names() {
+            self.notifier.wake_control |= names.serve(&self.state);
+        }
         let changed = self.state.identities().registry().changed();
         if changed != self.serving.identities.copied
             && let Some(link) = &self.serving.identities.link

@@ -22,6 +22,7 @@ mod invitations;
 mod kept;
 pub mod key_census;
 mod local_reads;
+pub mod names;
 mod order;
 pub mod queries;
 mod release;
@@ -67,7 +68,7 @@ use quorate_base::types::{ClientSequence, Nanos, Position, Sequence, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::HotLog;
 use quorate_machine::service::{CloseReason, Reply, Service};
-use quorate_machine::session::{Outcome, SessionInfo};
+use quorate_machine::session::{NameRefusal, Outcome, SessionInfo};
 use quorate_stream::auth::proof::WelcomeProof;
 use quorate_stream::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
 use quorate_stream::channel::endpoint::{ChannelError, EndSettings};
@@ -77,8 +78,8 @@ use quorate_stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind
 use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody,
-    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_NAME_KEPT, REFUSE_REPLACED, REFUSE_SUPERSEDED,
-    RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
+    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_NAME_KEPT, REFUSE_NAMES_SUSPENDED,
+    REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 use quorate_stream::transport::network::{Destination, Network};
 
@@ -433,6 +434,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if let Some(session) = self.state.sessions().find_nonce(pending.nonce) {
             self.welcome(now, session, pending);
             return;
+        }
+        if let Some(why) =
+            self.state.name_refusal(pending.nonce, caller.credential(), pending.is_named())
+        {
+            // Clients of every release fail at once for this reason.
+            let detail = if why == NameRefusal::Suspended { REFUSE_NAMES_SUSPENDED } else { 0 };
+            return self.refuse_claim(now, from, pending.nonce, REFUSE_BAD_CREDENTIAL, detail, 0);
         }
         let waiting = self.clients.hellos.iter_mut().find(|known| known.nonce == pending.nonce);
         if let Some(known) = waiting {

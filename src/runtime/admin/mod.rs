@@ -24,6 +24,7 @@ pub(crate) mod remote;
 #[cfg(feature = "main")]
 pub mod remote_list;
 pub mod rotation;
+pub mod session_names;
 pub mod sites;
 pub(crate) mod socket;
 #[doc(hidden)]

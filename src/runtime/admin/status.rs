@@ -126,6 +126,8 @@ pub struct Status {
     pub health: Option<Health>,
     /// The progress of an upgrade. The text output has it until the upgrade is finalized.
     pub upgrade: Option<Upgrade>,
+    /// The session names that need an operator's attention.
+    pub session_names: SessionNames,
     /// The commands and queries that took 100 ms or more (Q-1506).
     pub slow_requests: SlowRequests,
     /// The limits that can be raised. The text output has a line `limit_NAME` for each.
@@ -511,13 +513,24 @@ objects! {
         /// How long a starting cluster waits for its preferred leader.
         #[serde(rename = "start-wait")]
         start_wait: Control,
+        /// Whether a session name keeps its last number after an expiry. Absent until an upgrade to it is finalized.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        expired_names: Option<Control>,
+    }
+
+    /// Counts of the rows that `quorate names list` shows.
+    struct SessionNames {
+        /// The rows that wait for `quorate names keep` or `quorate names end`.
+        suspended: u64,
+        /// The rows whose owner is unknown, because they have not been opened since an upgrade.
+        unowned: u64,
     }
 
     /// One cluster setting. `by`, `entry` and `since` are present if `from` is `log`.
     struct Control {
         /// The value in force.
         value: String,
-        /// `default`, `configuration` or `log`.
+        /// `default`, `configuration`, `log`, or `upgrade` for a value that preserves the behaviour from before an upgrade.
         from: String,
         /// Who changed it. This and the next two keys are present only for a value from the log.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -734,11 +747,22 @@ impl Status {
             paused_before snapshot catch_up retention memory_bytes disk event_outputs clock
             controls service_version group_stop restart scrub keys subscribers output_history
             member_transports send_error elections latency health upgrade capacities slow_requests
-            missing_code
+            missing_code session_names
         }
         let rest = Rest::deserialize(Value::Object(object))?;
         (status.identity, status.counters) = (rest.identity, rest.counters);
         Ok(status)
+    }
+}
+
+impl Control {
+    pub(crate) const FROM_UPGRADE: &str = "upgrade";
+
+    /// Whether an upgrade has set the value, and no operator has confirmed it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_inherited(&self) -> bool {
+        self.from == Self::FROM_UPGRADE
     }
 }
 

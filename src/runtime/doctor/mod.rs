@@ -12,6 +12,7 @@ mod local;
 mod probe;
 mod report;
 mod responder;
+mod session_names;
 mod survey;
 mod wire;
 
@@ -66,6 +67,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     checks.extend(local::subscribers(settings));
     if admin_answers {
         checks.extend(local::module_code(settings));
+        checks.extend(session_names::check(settings));
     }
     let (keys_check, keys) = local::keys(settings);
     let (certificate_check, credentials) = local::certificate(settings, &members);

@@ -202,6 +202,8 @@ fn service(page: &mut Page, status: &Status) {
     .value(status.counter("events_backlogged"));
     page.metric("calls_held", "Calls that wait for an operator after a recovery.")
         .value(status.counter("calls_held"));
+    page.metric("names_suspended", "Session names that wait for an operator.")
+        .value(status.session_names.suspended);
     page.metric("service_event_failures_total", "Failed attempts to handle a service event.")
         .value(status.counter("event_failures"));
     page.metric("calls_given_up_total", "Calls that were reported to the service as failed.")

@@ -373,6 +373,12 @@ events! {
     identity_key_missing(identity: &str) => IDENTITY_KEY_MISSING
         "keys.file lacks the identity key of the credential of {identity}, so this node cannot \
          authenticate that client";
+    names_suspended(names: u64; remedy: &str) => NAMES_SUSPENDED
+        "session names are suspended ({names} in all), so their identities can open no new name; \
+         {remedy}";
+    names_restarted(names: u64, identity: &str) => NAMES_RESTARTED
+        "session names have lost their credential, and start again at 0 ({names} in all, the last \
+         of {identity}); to continue a journal, run `quorate names keep` before its client starts";
     own_certificate_problem(certificate_until: &str; problem: &str) => CERTIFICATE_PROBLEM
         "{problem}";
     peer_unproven(remote: &str, error: Text<'_>) => CERTIFICATE_PROBLEM

@@ -7,7 +7,9 @@
 //! * `fenced`: a client that claims a session opens only after a holder record that names it. Only
 //!   that client's commands follow the record, and a replaced client is never named again.
 //! * `takeover`: a takeover reports the last command before its record, and the replies of the log's
-//!   entries. Only a client that was replaced is told so. A name's numbers go on after an expiry.
+//!   entries. Only a client that was replaced is told so. A name's numbers go on after an expiry,
+//!   unless `expired_names` was `forget` then, or an operator has ended its row since.
+//!   The row of each expired name has its last number, and there is no other closed row.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +21,7 @@ use crate::host::machine::SimCore;
 use quorate_base::frame::Kind;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::levels::{LEVEL_5, LEVEL_7};
+use quorate_base::frame::names::{ExpiredNames, NameChange};
 use quorate_base::frame::payload::{SessionClose, SessionOpen};
 use quorate_base::frame::run;
 use quorate_base::types::{Position, Sequence, SessionId};
@@ -89,6 +92,8 @@ struct Logged {
     /// Its nonce, until it closes.
     nonce: Option<u64>,
     holder: Option<u64>,
+    /// The id of its name's row, if it has a name.
+    row: Option<u64>,
     /// By client: the number of commands before its last holder record.
     taken_at: BTreeMap<u64, u64>,
 }
@@ -102,8 +107,12 @@ pub(super) struct Sessions {
     /// The log is at feature level 5 from its start.
     fences: bool,
     logged: BTreeMap<SessionId, Logged>,
-    /// By nonce: the commands of a name whose session has expired.
-    expired: BTreeMap<u64, Vec<(Sequence, u64)>>,
+    /// By nonce: the row and the commands of a name whose session has expired.
+    expired: BTreeMap<u64, (u64, Vec<(Sequence, u64)>)>,
+    /// Only new clusters have clients with names, so it starts as `keep`.
+    expiry: ExpiredNames,
+    /// An operator has changed names in this run.
+    has_operator: bool,
     opened: BTreeSet<u64>,
     /// The client, number and hash of each command that was sent.
     sent: BTreeSet<(u64, u64, u64)>,
@@ -127,7 +136,12 @@ impl Sessions {
             if header.kind() == Some(Kind::GroupSetting)
                 && let Some(record) = HolderRecord::read(payload)
             {
-                self.add_holder(record.session(), record.client())?;
+                self.add_holder(record)?;
+            }
+            if header.kind() == Some(Kind::GroupSetting)
+                && let Some((change, _)) = NameChange::read(payload)
+            {
+                self.change_names(change);
             }
             if header.kind() == Some(Kind::SessionOpen)
                 && let Ok((open, _)) = SessionOpen::ref_from_prefix(payload)
@@ -150,28 +164,68 @@ impl Sessions {
                 self.add_command(session, prefix.client_sequence.get(), entry)?;
             }
         }
+        if self.has_operator {
+            self.compare_rows(core)?;
+        }
         core::mem::take(&mut self.early).into_iter().try_for_each(|note| self.note(note))
+    }
+
+    fn change_names(&mut self, change: NameChange) {
+        self.has_operator = true;
+        match change {
+            // A session that is open brings the row back when it expires.
+            NameChange::End { row, .. } => self.expired.retain(|_, name| name.0 != row),
+            NameChange::SetExpired(rule) => self.expiry = rule,
+            NameChange::Keep { .. } => {
+                unreachable!("simulated clients take a new name with each credential")
+            }
+        }
+    }
+
+    fn compare_rows(&self, core: &SimCore) -> Checked {
+        let state = core.state();
+        let rows = state.names_below(usize::MAX).filter(|(_, row)| !row.is_open);
+        let found: BTreeMap<_, _> = rows.map(|(_, row)| (row.id, row.last.0)).collect();
+        let closed =
+            self.expired.iter().filter(|(nonce, _)| state.sessions().find_nonce(**nonce).is_none());
+        let expected: BTreeMap<_, _> =
+            closed.map(|(_, (row, commands))| (*row, commands.len() as u64)).collect();
+        if found == expected {
+            return Ok(());
+        }
+        Err(Violation::new(
+            "takeover",
+            format!("the rows have the numbers {found:?}, not {expected:?}"),
+        ))
     }
 
     fn open(&mut self, session: SessionId, nonce: u64) {
         let logged = self.logged.entry(session).or_default();
         logged.nonce = Some(nonce);
-        logged.commands = self.expired.get(&nonce).cloned().unwrap_or_default();
+        let (row, commands) = self.expired.get(&nonce).cloned().unzip();
+        logged.row = row;
+        logged.commands = commands.unwrap_or_default();
         logged.inherited = logged.commands.len() as u64;
     }
 
     fn close(&mut self, close: &SessionClose) {
         let logged = self.logged.entry(SessionId(close.session.get())).or_default();
         let Some(nonce) = logged.nonce.take() else { return };
-        if close.reason == CloseReason::Asked as u8 {
+        if close.reason == CloseReason::Asked as u8
+            || self.expiry == ExpiredNames::Forget
+            || logged.commands.is_empty()
+        {
             self.expired.remove(&nonce);
-        } else if logged.holder.is_some() {
-            self.expired.insert(nonce, logged.commands.clone());
+        } else if let Some(row) = logged.row {
+            self.expired.insert(nonce, (row, logged.commands.clone()));
         }
     }
 
-    fn add_holder(&mut self, session: SessionId, client: u64) -> Checked {
+    fn add_holder(&mut self, record: HolderRecord) -> Checked {
+        let session = record.session();
+        let client = record.client();
         let logged = self.logged.entry(session).or_default();
+        logged.row = logged.row.or(record.is_named().then_some(session.0));
         let before = logged.holder.replace(client);
         logged.taken_at.insert(client, logged.commands.len() as u64);
         if self.opened.contains(&client) && before != Some(client) {

@@ -17,7 +17,7 @@ use crate::workload::client::{ClientResult, Ended};
 use crate::world::World;
 use crate::world::plan::Plan;
 use quorate_base::frame::controls::Who;
-use quorate_base::frame::identities::{Action, Change};
+use quorate_base::frame::identities::{Action, Change, ChangeRecord};
 use quorate_base::frame::output::IdentityName;
 use quorate_base::link::ControlToCore;
 use quorate_base::mutants::Mutant;
@@ -26,6 +26,7 @@ use quorate_base::types::{Nanos, Sequence};
 use quorate_machine::service::hash::Fingerprint;
 use quorate_replica::RoleState;
 use quorate_replica::clients::identities::IdentityLink;
+use quorate_replica::clients::names::NameLink;
 use quorate_stream::auth::identity_keys::IdentityKeys;
 use quorate_stream::auth::proof::{Issuers, Prover, Secret};
 
@@ -110,9 +111,12 @@ pub(crate) fn prover(plan: &Plan, client: usize, id: u64) -> Prover {
     Prover::new(name(plan, client), id, secret)
 }
 
-/// Gives a core the identity key, in a run with identities. Returns the channel for changes.
-pub(crate) fn identity_link(plan: &Plan) -> Option<(Sender<(Change, Who)>, IdentityLink)> {
-    if !plan.has_identities() {
+/// Gives a core the identity key, in a run with identities or `names`. Returns the channel for changes.
+pub(crate) fn identity_link(
+    plan: &Plan,
+    names: Option<NameLink>,
+) -> Option<(Sender<(ChangeRecord, Who)>, IdentityLink)> {
+    if !plan.has_identities() && names.is_none() {
         return None;
     }
     let (changes, keys, mut key_file) = (bounded(1), bounded(1), IdentityKeys::default());
@@ -123,7 +127,15 @@ pub(crate) fn identity_link(plan: &Plan) -> Option<(Sender<(Change, Who)>, Ident
     let applied = std::sync::Arc::default();
     Some((
         changes.0,
-        IdentityLink { changes: changes.1, keys: keys.1, spare, copies, applied, census: None },
+        IdentityLink {
+            changes: changes.1,
+            keys: keys.1,
+            spare,
+            copies,
+            applied,
+            census: None,
+            names: names.map(Box::new),
+        },
     ))
 }
 
@@ -132,6 +144,7 @@ impl World {
     pub(crate) fn manage_identities(&mut self, node: usize) {
         let process = self.machines[node].process.as_ref().expect("it runs");
         if process.identity_changes.is_none()
+            || !self.plan.has_identities()
             || self.plan.guest.is_some()
             || !matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
         {
@@ -189,7 +202,7 @@ impl World {
         self.trace.line(self.now, || format!("node {node}: is to make {change:?}"));
         let process = self.process(node);
         if let Some(changes) = &process.identity_changes {
-            let _ = changes.try_send((change, Who::default()));
+            let _ = changes.try_send((change.record(), Who::default()));
             let _ = process.control_link.to_core.try_send(ControlToCore::Identities);
         }
         self.wake_soon(node, Part::Core);

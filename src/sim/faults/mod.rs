@@ -9,6 +9,7 @@ pub(super) mod identities;
 pub(super) mod interruptions;
 pub(super) mod locations;
 pub(super) mod members;
+mod names;
 pub(super) mod nemesis;
 pub(super) mod releases;
 pub(super) mod repair;
@@ -28,6 +29,7 @@ use quorate_base::types::Nanos;
 pub(crate) struct Faults {
     pub(crate) corruption: repair::Corruption,
     pub(crate) hints: hints::Hints,
+    names: names::NameOperator,
     pub(crate) credentials: identities::Credentials,
     pub(crate) interruptions: Interruptions,
     pub(crate) slow_commands: Option<slow_commands::SlowCommands>,
@@ -47,6 +49,7 @@ impl Faults {
         Self {
             corruption: repair::Corruption::new(plan.seed, plan.nodes),
             hints: hints::Hints::new(plan.seed, plan.nodes),
+            names: names::NameOperator::new(plan.seed),
             credentials: identities::Credentials::new(plan),
             interruptions: Interruptions::new(plan.seed),
             slow_commands: None,

@@ -124,6 +124,7 @@ impl World {
         self.count_member_change(node);
         self.switch_sites(node, local);
         self.manage_identities(node);
+        self.manage_names(node);
         Ok(())
     }
 

@@ -26,8 +26,9 @@ use crate::world::wire::{Endpoint, SharedPort, SimNetwork};
 use quorate_base::frame::Predecessor;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::entry_id::EntryId;
-use quorate_base::frame::identities::Change;
+use quorate_base::frame::identities::ChangeRecord;
 use quorate_base::frame::levels::BACKUP_MARKERS;
+use quorate_base::frame::names::NameChange;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::link::calls::CallChannels;
@@ -65,6 +66,7 @@ use quorate_machine::session::{Locations, SessionLimits, State, StateLimits};
 use quorate_node::parts::{Connections, Parts, RecoveredLog, ReplayedState};
 use quorate_node::replay::{OutputSetup, Recovery, RecoveryStart, Replay, recover, replay};
 use quorate_node::settings::{NodeMember, NodeSettings, Seeds};
+use quorate_replica::clients::names::NameLink;
 use quorate_replica::maintenance::recorder::{Recorder, Records};
 use quorate_replica::maintenance::skip_files::{SkipFiles, Unapplied};
 use quorate_replica::maintenance::skip_startup::ReplayFailure;
@@ -136,8 +138,9 @@ pub(crate) struct Process {
     pub(crate) unapplied: Unapplied<Markers>,
     /// The replay worker's copy of the skipped entries.
     pub(crate) skipped: Arc<Mutex<Skipped>>,
-    /// `None` in runs without identities.
-    pub(crate) identity_changes: Option<Sender<(Change, Who)>>,
+    /// `None` in runs with neither identities nor an operator for names.
+    pub(crate) identity_changes: Option<Sender<(ChangeRecord, Who)>>,
+    pub(crate) name_changes: Option<Sender<(NameChange, Who)>>,
     pub(crate) ask_version_at: Nanos,
     pub(crate) recorder: Option<Recorder<MemoryDisk>>,
     /// Its monotonic clock is the world's, so that drift does not change timestamps.
@@ -558,7 +561,8 @@ impl Machine {
             .unzip();
         let (recorder, checkpoints) =
             self.records(plan).map(|records| Recorder::new(self.disk.clone(), records)).unzip();
-        let (identity_changes, identities) = identity_link(plan).unzip();
+        let (names, name_channels) = plan.has_name_operator().then(NameLink::new).unzip();
+        let (identity_changes, identities) = identity_link(plan, names).unzip();
         let connections = Connections {
             shared: Arc::clone(&shared),
             wakers: CoreWakers { control: control_wake.clone(), sync: sync_wake.clone() },
@@ -581,6 +585,7 @@ impl Machine {
             cycle_at: boot_time,
             unapplied,
             identity_changes,
+            name_changes: name_channels.map(|channels| channels.changes),
             ask_version_at: Nanos(0),
             recorder,
             locations: core.state().locations().clone(),

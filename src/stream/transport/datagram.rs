@@ -81,6 +81,9 @@ pub const REFUSE_SUPERSEDED: u32 = 1 << 19;
 /// With an unknown session: the session has expired, and its name still has its last number.
 #[doc(hidden)]
 pub const REFUSE_NAME_KEPT: u32 = 1 << 20;
+/// With [`REFUSE_BAD_CREDENTIAL`]: the credential is valid, but its identity has suspended names.
+#[doc(hidden)]
+pub const REFUSE_NAMES_SUSPENDED: u32 = 1 << 21;
 
 /// The message type, which determines the format of the body.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]

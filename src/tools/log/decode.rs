@@ -9,9 +9,10 @@ use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::fix_operation::{self, Operation};
 use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::holder::HolderRecord;
-use quorate_base::frame::identities::{Action, Change, SessionCredential};
+use quorate_base::frame::identities::{Action, Change, ChangeRecord, SessionCredential};
 use quorate_base::frame::locations::Record;
 use quorate_base::frame::members::MemberList;
+use quorate_base::frame::names::NameChange;
 use quorate_base::frame::order::strict_order_in;
 use quorate_base::frame::output::SETTING_FEATURE_LEVEL;
 use quorate_base::frame::payload::{
@@ -264,7 +265,16 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
     let (setting, who) = GroupSetting::read_from_prefix(payload).ok()?;
     let (key, value) = (setting.key.get(), setting.value.get());
     if let Some((change, who)) = Change::read(payload) {
-        return Some(identity_change(change, who));
+        let mut fields = identity_change(change, who);
+        fields.extend(ChangeRecord::holds_names(payload).then(|| ("hold_names", json!(true))));
+        return Some(fields);
+    }
+    if let Some((change, by)) = NameChange::read(payload) {
+        return Some(vec![
+            ("key", json!("names")),
+            ("value", json!(change.to_string())),
+            ("by", json!(by.to_string())),
+        ]);
     }
     if let Some(Resolution { entry, skip }) = Resolution::of_setting(payload) {
         let (key, by) = (if skip { "skip" } else { "resume" }, Who::new(who).to_string());

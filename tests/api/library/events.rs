@@ -205,12 +205,12 @@ fn status_and_members_keep_their_keys_in_order() {
          started last_alive words control_dropped leader quorum since since_ms last_transfer diverged histories \
          snapshot catch_up retention memory_bytes disk event_outputs clock controls service_version group_stop \
          restart scrub keys subscribers output_history member_transports send_error elections latency health upgrade \
-         slow_requests capacities"
+         session_names slow_requests capacities"
     );
     assert_eq!(status["events"][0]["code"], "Q-1001", "`events` is the table of events by code");
     assert_eq!((&status["role"], &status["standing"]), (&"leader".into(), &"voter".into()));
     assert_eq!(keys(&status["catch_up"]), "behind taking taken_bytes served_bytes refused");
-    assert_eq!(keys(&status["controls"]), "durability takeover start-wait");
+    assert_eq!(keys(&status["controls"]), "durability takeover start-wait expired_names");
     assert_eq!(keys(&status["controls"]["takeover"]), "value from");
     let members = admin(&engine, "members");
     assert_eq!(keys(&members), "members from change");

@@ -58,7 +58,11 @@ fn help_lists_every_subcommand_under_a_task() {
     assert_eq!(first, Some("Common commands:"), "{help}");
     assert_eq!(listed("Common commands:").len(), 11, "{help}");
     assert_eq!(listed("Recover:"), ["backup", "recover", "rejoin", "calls", "drill"], "{help}");
-    assert_eq!(listed("Secure:"), ["rotate", "key", "cert", "identity", "operator"], "{help}");
+    assert_eq!(
+        listed("Secure:"),
+        ["rotate", "key", "cert", "identity", "names", "operator"],
+        "{help}"
+    );
     let ungrouped: &[&str] = if cfg!(feature = "sim") { &["simulate"] } else { &[] };
     assert_eq!(listed("Other:"), ungrouped, "{help}");
     assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");

@@ -185,6 +185,17 @@ fn limit_of_a_typed_service_rises_and_outlasts_a_restart() {
 }
 
 #[test]
+fn limit_on_names_rises_up_to_the_configured_room() {
+    let folder = tempfile::tempdir().unwrap();
+    let builder = Engine::builder(folder.path()).set("threads.idle", "park");
+    let engine = builder.set("capacity.names_max", "300000").open(bank::Bank::default()).unwrap();
+    assert!(opens(&engine, 1));
+    engine.raise_limit("names_max", 290_000).unwrap();
+    await_capacity(&engine, "names_max", [290_000, 300_000, 0]);
+    engine.stop();
+}
+
+#[test]
 fn limit_on_timers_rises_up_to_the_configured_room() {
     let folder = tempfile::tempdir().unwrap();
     let engine = open_bank(&folder, "300000").unwrap();

@@ -26,6 +26,7 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("capacity.session_in_flight_max", "every_limit_rises_up_to_the_configured_room"),
     ("capacity.reply_bytes_total", "every_limit_rises_up_to_the_configured_room"),
     ("capacity.session_reply_bytes", "every_limit_rises_up_to_the_configured_room"),
+    ("capacity.names_max", "limit_on_names_rises_up_to_the_configured_room"),
     ("capacity.timers_max", "limit_on_timers_rises_up_to_the_configured_room"),
     ("systemd.backup.dir", "backup_timer_follows_the_configuration"),
     ("systemd.backup.schedule", "backup_timer_follows_the_configuration"),

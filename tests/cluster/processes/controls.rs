@@ -130,7 +130,9 @@ fn every_control_holds_where_it_is_given_and_nowhere_else() {
     let other = (lead + 1) % 3;
     let shown = out(&group.run(lead, "set", &["--json"]));
     let shown: Value = serde_json::from_str(&shown).unwrap();
-    let all = shown.as_object().unwrap();
+    let mut all = shown.as_object().unwrap().clone();
+    // The tests of session names cover this one.
+    assert_eq!(all.remove("expired_names").unwrap()["value"], "keep");
     assert!(
         all.len() == CONTROLS.len() && all.keys().all(|name| names(name)),
         "one is missing here"

@@ -3,5 +3,6 @@
 mod clocks;
 mod diverged;
 mod gateway;
+mod names;
 mod repeats;
 mod schema;

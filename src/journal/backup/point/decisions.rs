@@ -11,6 +11,7 @@ use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::fix_operation::{self, Operation};
 use quorate_base::frame::identities::{Action, Change};
 use quorate_base::frame::locations::Record;
+use quorate_base::frame::names::NameChange;
 use quorate_base::frame::output::{IdentityName, SETTING_FEATURE_LEVEL};
 use quorate_base::frame::payload::GroupSetting;
 use quorate_base::frame::versions::SETTING_SERVICE_VERSION;
@@ -71,6 +72,10 @@ fn setting(payload: &[u8]) -> Option<(&'static str, String, Who)> {
         };
         let only_allows = matches!(action, Action::Issue { replaces: 0, .. } | Action::Grant(_));
         return Some((if only_allows { "identity" } else { "revocation" }, what, Who::new(by)));
+    }
+    if let Some((change, by)) = NameChange::read(payload) {
+        let kind = if matches!(change, NameChange::SetExpired(_)) { "setting" } else { "names" };
+        return Some((kind, change.to_string(), by));
     }
     if let Some(Operation { party, action, by, .. }) = Operation::read(payload) {
         let suspends =

@@ -16,9 +16,9 @@ use crate::service::image::{read_words, require, write_words};
 use crate::service::timers::Timers;
 use crate::service::{Capacity, Service};
 use crate::session::SessionLimits;
-use quorate_base::frame::capacity::{LimitId, PerLimit, SERVICE_LIMITS_MAX};
-use quorate_base::frame::levels::LEVEL_6;
+use quorate_base::frame::capacity::{LimitId, NAMES_LIMIT_ALIAS, PerLimit, SERVICE_LIMITS_MAX};
 use quorate_base::frame::versions::ApplyStop;
+use quorate_base::limits::SESSION_NAMES_MAX;
 use quorate_base::mutants::Mutant;
 
 #[derive(Clone, Debug)]
@@ -31,6 +31,8 @@ pub(super) struct Limits {
     pub(super) hash: u64,
     command_room: u64,
     is_room_fixed: bool,
+    /// What operators call the limit on names.
+    names_label: &'static str,
 }
 
 /// The field of the session table's limits that `id` names.
@@ -45,8 +47,8 @@ fn field(limits: &mut SessionLimits, id: LimitId) -> Option<&mut usize> {
 }
 
 /// How many limits the image of a feature level has.
-const fn stored_at(level: u64) -> usize {
-    if level >= LEVEL_6 { LimitId::COUNT } else { LimitId::COUNT_AT_LEVEL_5 }
+fn stored_at(level: u64) -> usize {
+    LimitId::all().filter(|id| id.level() <= level).count()
 }
 
 impl Limits {
@@ -60,11 +62,22 @@ impl Limits {
             initial[id.index()] = match id.of_service() {
                 Some(index) => service.capacity(index).map_or(0, |capacity| capacity.limit),
                 None if id == LimitId::TIMERS => timers.limit_and_room().0 as u64,
+                None if id == LimitId::NAMES => SESSION_NAMES_MAX as u64,
                 None => field(&mut sessions, id).map_or(0, |limit| *limit as u64),
             };
         }
         let command_room = LimitId::COMMAND_BYTES.maximum();
-        Self { initial, raised: PerLimit::default(), hash: 0, command_room, is_room_fixed: false }
+        let mut of_service = (0..SERVICE_LIMITS_MAX).filter_map(|index| service.capacity(index));
+        let is_taken = of_service.any(|capacity| capacity.name == LimitId::NAMES.name());
+        let names_label = if is_taken { NAMES_LIMIT_ALIAS } else { LimitId::NAMES.name() };
+        Self {
+            initial,
+            raised: PerLimit::default(),
+            hash: 0,
+            command_room,
+            is_room_fixed: false,
+            names_label,
+        }
     }
 
     fn in_force(&self, id: LimitId) -> u64 {
@@ -132,6 +145,12 @@ impl<S: Service> State<S> {
             let capacity = Capacity::new(id.name(), limit as u64, room as u64);
             return Some(capacity.with_used(timers.count() as u64));
         }
+        if id == LimitId::NAMES {
+            let names = &self.names;
+            let capacity =
+                Capacity::new(self.limits.names_label, names.limit() as u64, names.room() as u64);
+            return Some(capacity.with_used(names.rows().len() as u64));
+        }
         let mut room = self.sessions.room();
         let room = field(&mut room, id).map_or(self.limits.command_room, |room| *room as u64);
         let used = match id {
@@ -151,7 +170,12 @@ impl<S: Service> State<S> {
         self.limits.command_room = command_bytes_max as u64;
         for id in LimitId::all() {
             let Some(Capacity { name, limit, room, .. }) = self.capacity(id) else { continue };
-            let room = configured(name).unwrap_or(0).max(room);
+            // The key `capacity.names_max` is the engine's, even if the service uses that name.
+            let wanted = match id {
+                LimitId::NAMES => configured(id.name()),
+                _ => configured(name).filter(|_| name != LimitId::NAMES.name()),
+            };
+            let room = wanted.unwrap_or(0).max(room);
             self.reserve(id, room);
             if self.mutants.has(Mutant::RoomAsLimit) && room > limit {
                 self.use_room_as_limit(id, room);
@@ -219,6 +243,8 @@ impl<S: Service> State<S> {
             self.service.reserve(index, value);
         } else if id == LimitId::TIMERS {
             self.effects.get_mut().timers.reserve(value as usize);
+        } else if id == LimitId::NAMES {
+            self.names.reserve(value as usize);
         } else if let Some(room) = field(&mut sessions, id) {
             *room = (*room).max(value as usize);
             self.sessions.grow(sessions);
@@ -236,6 +262,8 @@ impl<S: Service> State<S> {
             }
         } else if id == LimitId::TIMERS {
             self.effects.get_mut().timers.set_limit(value as usize);
+        } else if id == LimitId::NAMES {
+            self.names.set_limit(value as usize);
         } else if let Some(limit) = field(&mut sessions, id) {
             *limit = value as usize;
             self.sessions.set_limits(sessions);

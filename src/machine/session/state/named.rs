@@ -5,14 +5,14 @@ use crate::service::{CloseReason, Service};
 use crate::session::names::{Name, Names};
 use crate::session::table::SessionsFull;
 use crate::session::{Answer, SessionInfo};
-use quorate_base::limits::SESSION_NAMES_MAX;
+use quorate_base::frame::names::ExpiredNames;
 use quorate_base::types::{ClientSequence, SessionId};
 
 impl<S: Service> State<S> {
     /// Whether the name with this nonce is known, or has room beside `others` that are being opened.
     #[doc(hidden)]
     pub fn has_room_for_name(&self, nonce: u64, others: usize) -> bool {
-        self.names.count() + others < SESSION_NAMES_MAX || self.names.get(nonce).is_some()
+        self.names.rows().len() + others < self.names.limit() || self.names.get(nonce).is_some()
     }
 
     /// Whether the name with this nonce still counts the commands of `session`.
@@ -24,6 +24,7 @@ impl<S: Service> State<S> {
     pub(super) fn note_name(&mut self, session: SessionId) {
         if let Some(info) = self.sessions.info(session) {
             add(&mut self.names, info);
+            self.note_use_of_name(info.nonce);
         }
     }
 
@@ -64,7 +65,11 @@ impl<S: Service> State<S> {
     /// Call it while the closing session still has its replies.
     pub(super) fn close_name(&mut self, info: SessionInfo, reason: CloseReason) {
         let Some(name) = self.names.get(info.nonce) else { return };
-        if reason == CloseReason::Asked || info.last.0 == 0 {
+        // An operator has asked to decide on a suspended row, whatever the setting is.
+        let is_forgotten =
+            self.names.expiry().is_some_and(|rule| rule.value == ExpiredNames::Forget)
+                && !self.names.owners().is_suspended(name.owner);
+        if reason == CloseReason::Asked || is_forgotten || info.last.0 == 0 {
             return self.names.remove(info.nonce);
         }
         let refusal =
@@ -73,11 +78,12 @@ impl<S: Service> State<S> {
                 Answer::Applied | Answer::Rejected(_) => None,
             });
         self.names.set(Name { last: info.last, refusal, ..name });
+        self.note_use_of_name(info.nonce);
     }
 }
 
 fn add(names: &mut Names, SessionInfo { id, nonce, .. }: SessionInfo) {
     if names.get(nonce).is_none() {
-        names.set(Name { nonce, since: id, last: ClientSequence(0), refusal: None });
+        names.set(Name::new(nonce, id));
     }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::service::built_in::book::command::{LEVELS_FULL, ORDERS_FULL, UNIT_TOO_LARGE};
 use crate::service::hash::Fingerprint;
-use crate::service::{Book, BookLimits, ServiceKind};
+use crate::service::{Book, BookLimits, Capacity, ServiceKind};
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6};
 use quorate_base::frame::payload::TermStart;
@@ -175,13 +175,16 @@ fn lower_impossible_and_premature_entries_change_no_limit() {
     assert!(matches!(log.state.stopped(), Some(ApplyStop::Room { room: 0, .. })));
 }
 
-/// Each command schedules one more timer.
+/// Each command schedules one more timer. Its own limit has the name of one of the engine.
 #[derive(Clone)]
 struct Scheduler;
 
 impl Service for Scheduler {
     fn name(&self) -> &'static str {
         "scheduler"
+    }
+    fn capacity(&self, index: usize) -> Option<Capacity> {
+        (index == 0).then(|| Capacity::new("names_max", 3, 3))
     }
     fn begin(&mut self) {}
     fn keep(&mut self) {}
@@ -248,4 +251,14 @@ fn limit_on_timers_waits_for_level_6_and_leaves_earlier_hashes_alone() {
     let of_level_5 = [6, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let hash = of_level_5.into_iter().fold(Fingerprint::new(0x11A1), Fingerprint::word).finish();
     assert_eq!(log.state.limits_hash(), hash | 1);
+}
+
+#[test]
+fn service_keeps_its_own_limit_names_max() {
+    let mut state = one_timer(LEVEL_6, None).state;
+    state.fix_room(64, |name| (name == "names_max").then_some(300_000));
+    let all = LimitId::all().filter_map(|id| state.capacity(id));
+    let named: Vec<_> =
+        all.map(|it| (it.name, it.room)).filter(|it| it.0.ends_with("names_max")).collect();
+    assert_eq!(named, [("names_max", 3), ("engine.names_max", 300_000)]);
 }

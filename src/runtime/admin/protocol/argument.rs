@@ -10,11 +10,13 @@ use serde_json::{Value, json};
 use super::request::{Addresses, Hex, MemberAction, MemberRequest, Owner, Setting};
 use crate::admin::members::ChangeRequest;
 use crate::admin::recovery::PlanRequest;
+use crate::admin::session_names::{PAGE, RowIds, SessionName};
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::fix_operation::Ticket;
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_base::frame::members::sites::SiteName;
+use quorate_base::frame::names::ExpiredNames;
 use quorate_base::frame::output::IdentityName;
 use quorate_base::limits::{NODES_MAX, SOLO_WAIT_S_DEFAULT, SOLO_WAIT_S_MAX};
 use quorate_base::text::escape;
@@ -37,6 +39,8 @@ pub(super) enum ArgumentError {
     SiteName,
     #[error("a ticket is ID:REVISION:NEXT_INBOUND")]
     Ticket,
+    #[error("a request has at most {PAGE} rows")]
+    Rows,
     #[error("node must be a number below {NODES_MAX}")]
     Node,
     #[error("priority must be a number from 0 to 255")]
@@ -95,6 +99,7 @@ words! {
     u64 => parse;
     String => parse;
     EntryId => parse;
+    ExpiredNames => parse;
     IdentityName => parse;
     NodeId => |word| parse(word).map(NodeId);
     Position => |word| parse(word).map(Position);
@@ -177,6 +182,30 @@ impl Argument for Ticket {
     }
     fn write(&self) -> String {
         format!("{}:{}:{}", Hex(self.id), self.revision, self.next_inbound)
+    }
+}
+
+impl Argument for SessionName {
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
+        let text = words.0;
+        let mut strings = serde_json::Deserializer::from_str(text).into_iter::<String>();
+        let name = strings.next().ok_or(ArgumentError::Missing)??;
+        words.0 = text[strings.byte_offset()..].trim_start();
+        quorate_client::check_session_name(&name).map_err(malformed)?;
+        Ok(Self(name))
+    }
+    fn write(&self) -> String {
+        json!(self.0).to_string()
+    }
+}
+
+impl Argument for RowIds {
+    fn read(words: &mut Words<'_>) -> Result<Self, ArgumentError> {
+        let ids = words.word()?.split(',').map(parse).collect::<Result<Vec<u64>, _>>()?;
+        if ids.len() > PAGE { Err(ArgumentError::Rows) } else { Ok(Self(ids)) }
+    }
+    fn write(&self) -> String {
+        self.0.iter().map(u64::to_string).collect::<Vec<_>>().join(",")
     }
 }
 

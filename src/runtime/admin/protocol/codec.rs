@@ -172,6 +172,7 @@ fn encode_response(response: &Response) -> Value {
         Response::Identity(state) => to_json(state),
         Response::Credential(credential) => to_json(credential),
         Response::IdentityAccepted(change) => to_json(change),
+        Response::Names(answer) => to_json(answer),
         Response::FixSessions(page) => to_json(page),
         Response::Calls(answer) => to_json(answer),
         Response::MemberKeys(keys) => to_json(keys),

@@ -5,11 +5,13 @@ use serde_json::Value;
 use super::argument::{Argument, ArgumentError, Words};
 use crate::admin::authorization::Role;
 use crate::admin::recovery::PlanRequest;
+use crate::admin::session_names::{RowIds, SessionName};
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::fix_operation::Ticket;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::frame::members::sites::SiteName;
+use quorate_base::frame::names::ExpiredNames;
 use quorate_base::frame::output::IdentityName;
 use quorate_base::types::{Chain, NodeId, Position, Sequence};
 use quorate_host::names::Endpoint;
@@ -140,6 +142,7 @@ requests! {
     Transfer(to: NodeId) = "transfer NODE", Operate, Leader, audited;
     Member(change: Box<MemberRequest>) = "member JSON", Operate, Leader, audited;
     SetServiceVersion(version: u32) = "set service-version VERSION", Operate, Leader, audited;
+    SetExpiredNames(rule: ExpiredNames) = "set expired_names VALUE", Operate, Leader, audited;
     Set(setting: Setting) = "set NAME VALUE", Operate, Leader, audited;
     RaiseLimit(name: String, value: u64) = "raise-limit NAME VALUE", Operate, Leader, audited;
     FinalizeUpgrade = "upgrade-finalize", Operate, Leader, audited;
@@ -170,6 +173,24 @@ requests! {
     Grant(name: IdentityName, owner: Owner) = "identity grant NAME OWNER", Operate, Leader, audited;
     Withdraw(name: IdentityName, owner: Owner)
         = "identity withdraw NAME OWNER", Operate, Leader, audited;
+    /// This and the next have their own first word, so that an older node calls them unknown.
+    ReplaceAndHold(name: IdentityName, id: Hex, key: Hex)
+        = "hold-names replace NAME ID KEY", Operate, Leader, audited;
+    RevokeAndHold(name: IdentityName) = "hold-names revoke NAME", Operate, Leader, audited;
+
+    /// The caller repeats this and the next three requests until the answer has a page.
+    ListNames(ticket: Hex, below: u64, identity: Option<IdentityName>)
+        = "names list TICKET BELOW [IDENTITY]", View, Any;
+    ListRetiredNames(ticket: Hex, below: u64) = "names retired TICKET BELOW", View, Any;
+    ShowNames(ticket: Hex, rows: RowIds) = "names show TICKET ROWS", View, Any;
+    /// It confirms a guessed name, which is all that protects the session of an anonymous client.
+    FindName(
+        ticket: Hex, name: SessionName, identity: Option<IdentityName>, id: Option<Hex>,
+        key: Option<Hex>
+    ) = "names find TICKET NAME [IDENTITY [ID KEY]]", Operate, Any;
+    KeepName(row: u64, identity: IdentityName, name: SessionName)
+        = "names keep ROW IDENTITY NAME", Operate, Leader, audited;
+    EndNames(used_ns: u64, rows: RowIds) = "names end USED ROWS", Operate, Leader, audited;
 
     /// `CallReport` fetches the result of this and the next four requests, by their ticket.
     ListCalls(after: u64, ticket: Hex) = "calls list AFTER TICKET", Operate, Leader;

@@ -15,6 +15,7 @@ use crate::admin::members::{ChangeAccepted, Members};
 use crate::admin::operators::Spread;
 use crate::admin::recovery::{Plan, Progress, SurplusState};
 use crate::admin::rotation::MemberKeys;
+use crate::admin::session_names::NameAnswer;
 use crate::admin::sites::SiteList;
 use crate::admin::status::{Health, Status};
 use crate::admin::upgrade::UpgradeStatus;
@@ -77,11 +78,12 @@ pub enum Response {
     Identity(IdentityState),
     Credential(DerivedCredential),
     IdentityAccepted(IdentityAccepted),
+    Names(NameAnswer),
     FixSessions(FixPage),
     Calls(CallAnswer),
     MemberKeys(Box<MemberKeys>),
     TaskResult(TaskResult),
-    /// A task, a change of a location's owner or of a FIX session, a restart or a step of a rotation has begun.
+    /// A task, a change of a location's owner, of a FIX session or of names, a restart or a step of a rotation has begun.
     Started,
     LocationProposed {
         warnings: Vec<String>,

@@ -51,6 +51,15 @@ identity replace ann 00000000000000ff 0000000000000001
 identity revoke ann
 identity grant ann *
 identity withdraw ann bob
+hold-names replace ann 00000000000000ff 0000000000000001
+hold-names revoke ann
+names list 00000000000000ff 9 ann
+names retired 00000000000000ff 9
+names show 00000000000000ff 3,4
+names find 00000000000000ff "two  words\n" ann 00000000000000ff 0000000000000001
+names keep 3 ann "gateway-1"
+names end 120 3,4
+set expired_names forget
 calls list 0 00000000000000ff
 calls end-hold 00000000000000ff
 calls release 1 2 00000000000000ff

@@ -35,6 +35,7 @@ use quorate_base::types::{Chain, Nanos, NodeId, Position, Sequence};
 use quorate_control::catch_up::{CatchUpRequest, RangeRequest};
 use quorate_control::election::CoreStatus;
 use quorate_host::security::directory::Contents;
+use quorate_replica::clients::names::NameFilter;
 
 impl ControlThread {
     /// Answers one line from the admin socket or the HTTP server.
@@ -301,6 +302,7 @@ impl ControlThread {
                 let may_lower = call.condition != Some(Condition::KeepsDurability);
                 ClusterSettings::set(controller, setting, may_lower, by)
             }
+            Request::SetExpiredNames(rule) => self.security.names.set_expired(rule, by, &self.core),
             Request::RaiseLimit(name, value) => limits::request(controller, &name, value, by),
             Request::FinalizeUpgrade => {
                 let is_needed = self.upgrade(now).may_finalize()?;
@@ -328,17 +330,39 @@ impl ControlThread {
             Request::ShowIdentity(name, owner) => Ok(self.security.identities.show(name, owner)),
             Request::DeriveCredential(name) => self.security.identities.derive(name),
             Request::Issue(name, id, key) => {
-                self.change_identity(by, &|all| identities::issue(all, name, id, key))
+                self.change_identity(&request, by, &|all| identities::issue(all, name, id, key))
             }
-            Request::Replace(name, id, key) => {
-                self.change_identity(by, &|all| identities::replace(all, name, id, key))
+            Request::Replace(name, id, key) | Request::ReplaceAndHold(name, id, key) => {
+                self.change_identity(&request, by, &|all| identities::replace(all, name, id, key))
             }
-            Request::Revoke(name) => self.change_identity(by, &|all| identities::revoke(all, name)),
+            Request::Revoke(name) | Request::RevokeAndHold(name) => {
+                self.change_identity(&request, by, &|all| identities::revoke(all, name))
+            }
             Request::Grant(name, owner) => {
-                self.change_identity(by, &|all| identities::grant(all, name, owner))
+                self.change_identity(&request, by, &|all| identities::grant(all, name, owner))
             }
             Request::Withdraw(name, owner) => {
-                self.change_identity(by, &|all| identities::withdraw(all, name, owner))
+                self.change_identity(&request, by, &|all| identities::withdraw(all, name, owner))
+            }
+
+            Request::ListNames(ticket, below, identity) => {
+                let filter = identity.map_or(NameFilter::All, NameFilter::Of);
+                Ok(self.security.names.list(ticket, below, filter, &self.core))
+            }
+            Request::ListRetiredNames(ticket, below) => {
+                Ok(self.security.names.list(ticket, below, NameFilter::Retired, &self.core))
+            }
+            Request::ShowNames(ticket, rows) => {
+                Ok(self.security.names.show(ticket, &rows, &self.core))
+            }
+            Request::FindName(ticket, name, identity, id, key) => {
+                Ok(self.security.names.find(ticket, &name, identity, id.zip(key), &self.core))
+            }
+            Request::KeepName(row, identity, name) => {
+                self.security.names.keep(row, identity, &name, by, &self.core)
+            }
+            Request::EndNames(used_ns, rows) => {
+                self.security.names.end(used_ns, &rows, by, &self.core)
             }
 
             Request::ListCalls(after, ticket) => self.calls.list(after, ticket),
@@ -431,10 +455,14 @@ impl ControlThread {
 
     fn change_identity(
         &self,
+        request: &Request,
         by: Who,
         check: &dyn Fn(&Contents) -> Result<Change, Refusal>,
     ) -> Answer {
-        self.security.identities.propose(check, by, self.controller.levels().in_force(), &self.core)
+        let holds_names =
+            matches!(request, Request::ReplaceAndHold(..) | Request::RevokeAndHold(_));
+        let level = self.controller.levels().in_force();
+        self.security.identities.propose(check, holds_names, by, level, &self.core)
     }
 
     fn forward_to_leader(&mut self, call: &Forward<'_>, now: Nanos) -> Answer {

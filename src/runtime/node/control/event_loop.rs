@@ -166,6 +166,7 @@ impl ControlThread {
     fn share_identities(&mut self) {
         let keys = self.security.keys.guard.keys();
         self.security.identities.poll(keys, &self.core, &mut self.events);
+        self.security.names.poll(&mut self.events);
     }
 
     /// Tells the controller how much log this node's snapshots can keep up with.

@@ -40,6 +40,7 @@ use crate::node::control::security::Security;
 use crate::node::control::security::identities::IdentityHandler;
 use crate::node::control::security::operators::OperatorHandler;
 use crate::node::control::security::rotation::RotationHandler;
+use crate::node::control::security::session_names::NameHandler;
 use crate::node::control::storage::NodeStorage;
 use crate::node::control::storage::disk::ControlDisk;
 use crate::node::control::storage::restart::DivergenceRecord;
@@ -78,6 +79,7 @@ use quorate_machine::service::schema::BuildSchema;
 use quorate_machine::session::State;
 use quorate_node::parts::{Connections, RecoveredLog, ReplayedState};
 use quorate_node::settings::NodeSettings;
+use quorate_replica::clients::names::NameLink;
 use quorate_replica::maintenance::output_start::StartedOutput;
 use quorate_replica::maintenance::recorder::Records;
 use quorate_replica::retainer::Retainer;
@@ -134,8 +136,10 @@ pub(crate) fn wire(
     let cluster_settings = ClusterSettings::new(state, settings.group.durability);
     let (rotation, census) = RotationHandler::new();
     let registry = state.identities().registry();
+    let (name_link, name_channels) = NameLink::new();
     let (identities, identity_link) =
-        IdentityHandler::new(settings.group.id, registry, keys.guard.keys(), census);
+        IdentityHandler::new(settings.group.id, registry, keys.guard.keys(), census, name_link);
+    let names = NameHandler::new(name_channels, identities.directory(), state.name_summary());
     let level_handler = LevelHandler::new(settings, state);
     let (recording_work, recording, recorder) =
         recording(disk.clone(), records, &settings.node.data_dir);
@@ -246,6 +250,7 @@ pub(crate) fn wire(
         departure,
         monitor: Monitor::new(settings, identity, monitoring, monitor, wall, of_core, durations),
         security: Security {
+            names,
             keys,
             identities,
             rotation,

@@ -108,7 +108,7 @@ impl Campaign {
             Some(id) if self.random.below(2) == 0 => Change { name, id, action: Action::Revoke },
             _ => Change { name, id: operator.changes, action: issue },
         };
-        if server.changes.try_send((change, Who::default())).is_ok() {
+        if server.changes.try_send((change.record(), Who::default())).is_ok() {
             let _ = process.control_link.to_core.try_send(ControlToCore::Identities);
             self.world.wake_soon(leader, Part::Core);
         }

@@ -9,7 +9,7 @@ use super::checks::{ledger, reports_complete};
 use crate::host::machine::{Part, Process};
 use crate::world::World;
 use quorate_base::frame::controls::Who;
-use quorate_base::frame::identities::Change;
+use quorate_base::frame::identities::ChangeRecord;
 use quorate_base::frame::output::{IdentityName, StreamName};
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, Sequence};
@@ -38,7 +38,7 @@ pub(super) struct Server {
     pub(super) life: u64,
     /// This process has had no hole at some time, so its files or its log have every message.
     pub(super) is_whole: bool,
-    pub(super) changes: Sender<(Change, Who)>,
+    pub(super) changes: Sender<(ChangeRecord, Who)>,
     lag: Lag,
     currency: Currency,
     registry: Registry,
@@ -71,6 +71,7 @@ impl Server {
         let ((changes, receiver), last_change) = (bounded(1), Arc::default());
         process.core.link_identities(IdentityLink {
             census: None,
+            names: None,
             changes: receiver,
             keys: never(),
             spare: never(),

@@ -141,7 +141,10 @@ fn standby_gateway_of_the_manual_applies_each_order_once() {
     // This writes the client file. The relay follows the node through its restart.
     node.relayed();
     let file = node.directory.path().join("client.toml");
-    let arguments = |role: &str| [role, file.to_str().unwrap(), "gateway-1"].map(str::to_owned);
+    let mark = node.directory.path().join("orders.acknowledged");
+    let arguments = |role: &str| {
+        [role, file.to_str().unwrap(), "gateway-1", mark.to_str().unwrap()].map(str::to_owned)
+    };
     let orders = |first: u64, last: u64| {
         (first..=last).map(|number| format!("order-{number}\n")).collect::<Vec<_>>().concat()
     };
@@ -173,5 +176,9 @@ fn standby_gateway_of_the_manual_applies_each_order_once() {
 
     let again = example::forward(&arguments("primary"), Cursor::new(orders(1, 300)), Vec::new());
     again.unwrap();
+    let mut restarted = arguments("primary");
+    restarted[2] = "a name at 0".to_owned();
+    let error = example::forward(&restarted, Cursor::new(orders(1, 300)), Vec::new()).unwrap_err();
+    assert!(error.to_string().contains("would be repeated"), "{error}");
     assert_eq!(applied(&node), 300);
 }

@@ -135,17 +135,17 @@ def test_jar_contains_the_licences():
             assert jar.read(f"META-INF/{name}") == (PACKAGE.parents[2] / name).read_bytes()
 
 
-def test_standby_gateway_example_continues_after_the_primary(java, ledger):
+def test_standby_gateway_example_continues_after_the_primary(java, ledger, tmp_path):
     example = [*java, "-cp", JAR, PACKAGE.parents[1] / "examples/StandbyGateway.java"]
     # The runs on all JDKs share the ledger, so each needs new accounts.
     first = time.time_ns()
     orders = [json.dumps({"Open": {"account": first + number, "balance": 0}}) + "\n" for number in range(3)]
 
-    def gateway(role, journal):
-        arguments = [role, ledger.client_file, f"gateway-{first}", "127.0.0.1:0", f"127.0.0.1:{sink.getsockname()[1]}"]
+    def gateway(role, journal, name="gateway", code=0):
+        arguments = [role, ledger.client_file, f"{name}-{first}", "127.0.0.1:0", f"127.0.0.1:{sink.getsockname()[1]}"]
         options = {"input": "".join(journal), "capture_output": True, "text": True, "timeout": 5 * PATIENCE_S}
-        done = subprocess.run([*example, *arguments], **options)
-        assert done.returncode == 0, done.stderr
+        done = subprocess.run([*example, *arguments, tmp_path / "acknowledged"], **options)
+        assert done.returncode == code, done.stderr
         return [line for line in done.stdout.splitlines() if re.fullmatch(r"\d+ \d+", line)]
 
     # The heartbeats go to this socket, so the standby gets none and takes over.
@@ -154,6 +154,7 @@ def test_standby_gateway_example_continues_after_the_primary(java, ledger):
         assert gateway("primary", orders[:2]) == ["1 0", "2 0"]
         assert gateway("standby", orders) == ["3 0"]
         assert gateway("primary", orders) == []
+        assert gateway("primary", orders, name="restarted", code=1) == []
 
 
 def test_junit(java, sequencer, ledger):

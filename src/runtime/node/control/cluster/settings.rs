@@ -51,11 +51,12 @@ impl ClusterSettings {
         self.logged[GroupControl::Durability.index()].is_some_and(|set| !set.by.bytes().is_empty())
     }
 
-    pub(crate) fn status(&self) -> Controls {
+    pub(crate) fn status(&self, expired_names: Option<Control>) -> Controls {
         Controls {
             durability: self.describe(GroupControl::Durability),
             takeover: self.describe(GroupControl::Takeover),
             start_wait: self.describe(GroupControl::StartWait),
+            expired_names,
         }
     }
 

@@ -11,7 +11,7 @@ use crate::admin::protocol::{Answer, Hex, Owner, Refusal, Response};
 use crate::node::control::core_link::CoreLink;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
-use quorate_base::frame::identities::{Action, Change};
+use quorate_base::frame::identities::{Action, Change, ChangeRecord};
 use quorate_base::frame::levels::IDENTITIES_LEVEL;
 use quorate_base::frame::output::IdentityName;
 use quorate_base::limits::{GRANTS_MAX, IDENTITIES_MAX};
@@ -23,6 +23,7 @@ use quorate_io::random::random_u64;
 use quorate_machine::service::identities::{Issued, Registry};
 use quorate_replica::clients::identities::IdentityLink;
 use quorate_replica::clients::key_census::KeyCensus;
+use quorate_replica::clients::names::NameLink;
 use quorate_stream::auth::identity_keys::IdentityKeys;
 use quorate_stream::auth::keys::Keyring;
 use quorate_stream::auth::proof::Issuers;
@@ -40,7 +41,7 @@ pub(crate) struct IdentityHandler {
     /// The keys that the core has been sent.
     keys: IdentityKeys,
     lacks_key: bool,
-    changes: Sender<(Change, Who)>,
+    changes: Sender<(ChangeRecord, Who)>,
     new_keys: Sender<Issuers>,
     spare: Sender<Registry>,
     copies: Receiver<Registry>,
@@ -53,6 +54,7 @@ impl IdentityHandler {
         registry: &Registry,
         keys: Option<&Keyring>,
         census: KeyCensus,
+        names: NameLink,
     ) -> (Self, IdentityLink) {
         let (changes, new_keys) = (bounded(CHANGES_MAX), bounded(1));
         let (spare, copies) = (bounded(1), bounded(1));
@@ -70,6 +72,7 @@ impl IdentityHandler {
             copies: copies.0,
             applied: directory.applied_word(),
             census: Some(Box::new(census)),
+            names: Some(Box::new(names)),
         };
         let handler = Self {
             directory,
@@ -166,6 +169,7 @@ impl IdentityHandler {
     pub(crate) fn propose(
         &self,
         check: &dyn Fn(&Contents) -> Result<Change, Refusal>,
+        holds_names: bool,
         by: Who,
         feature_level: u64,
         core: &CoreLink,
@@ -180,8 +184,9 @@ impl IdentityHandler {
             (check(&contents)?, contents.registry.changed().0)
         };
         let accepted = IdentityAccepted { id: Hex(change.id), changed };
+        let record = change.record().with_held_names(holds_names);
         // After a timeout the caller repeats the request, like any that the core drops.
-        let _ = self.changes.send_timeout((change, by), SEND_TIMEOUT);
+        let _ = self.changes.send_timeout((record, by), SEND_TIMEOUT);
         core.send(ControlToCore::Identities);
         Ok(Response::IdentityAccepted(accepted))
     }

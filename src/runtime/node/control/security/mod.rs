@@ -6,16 +6,19 @@ pub(crate) mod identities;
 pub(crate) mod keys;
 pub(crate) mod operators;
 pub(crate) mod rotation;
+pub(crate) mod session_names;
 
 use self::identities::IdentityHandler;
 use self::keys::KeyHandler;
 use self::operators::OperatorHandler;
 use self::rotation::RotationHandler;
+use self::session_names::NameHandler;
 
 pub(crate) struct Security {
     /// Includes the certificate, because both are reloaded together.
     pub(crate) keys: KeyHandler,
     pub(crate) identities: IdentityHandler,
+    pub(crate) names: NameHandler,
     pub(crate) rotation: RotationHandler,
     pub(crate) operators: OperatorHandler,
 }

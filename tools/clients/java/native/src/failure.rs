@@ -97,7 +97,10 @@ impl From<&ClientError> for Failure {
                 of(Kind::Rejected).with_number(code.0.into()).with_payload(payload)
             }
             // The shared client has its reasons only as text.
-            ClientError::NotSent(why) if why.contains(&Obstacle::BadCredential.to_string()) => {
+            ClientError::NotSent(why)
+                if why.contains(&Obstacle::BadCredential.to_string())
+                    || why.contains(&Obstacle::NamesSuspended.to_string()) =>
+            {
                 Self::new(Kind::NotSentDenied, why)
             }
             ClientError::NotSent(_) => of(Kind::NotSent),

@@ -1,0 +1,68 @@
+//! Says what has become of the session names of credentials that were replaced or revoked.
+
+use std::collections::BTreeMap;
+
+use quorate_base::text::counted;
+use quorate_machine::service::IdentityName;
+use quorate_runtime::admin::deadline::Deadline;
+use quorate_runtime::admin::protocol::Route;
+use quorate_runtime::admin::session_names::RowState;
+use quorate_runtime::terminal::complain;
+
+use super::table::NameTable;
+use crate::admin::Admin;
+use crate::failure::Failure;
+
+/// Prints to standard error. The credentials have changed already, so a failure is only a warning.
+pub(crate) fn print_next_steps(deadline: &Deadline, identities: &[IdentityName]) {
+    if let Err(failure) = try_print(deadline, identities) {
+        let cause = failure.into_message();
+        complain(&format!(
+            "warning: cannot check the session names: {cause}; run `quorate names list`"
+        ));
+    }
+}
+
+fn try_print(deadline: &Deadline, identities: &[IdentityName]) -> Result<(), Failure> {
+    let status = Admin(deadline).status()?;
+    if status.controls.expired_names.is_none() {
+        complain(
+            &"warning: session names cannot be held before the upgrade is finalized (feature level \
+              8); under a new credential they start again at 0, and so need a new journal",
+        );
+        return Ok(());
+    }
+    let rows = NameTable::new(deadline, Route::Direct).retired()?;
+    let mut counts = BTreeMap::<_, u64>::new();
+    // A row without a command ends with its session.
+    for row in rows.iter().filter(|row| row.last > 0) {
+        *counts.entry((row.identity.as_deref(), row.state == RowState::Suspended)).or_default() +=
+            1;
+    }
+    for identity in identities {
+        if let Some(count) = counts.remove(&(Some(identity.as_str()), true)) {
+            complain(&format!(
+                "{identity} has {}, and can open no new name. Run `quorate names keep {identity} \
+                 NAME...` for the journals that continue, and then `quorate names end {identity} \
+                 --suspended`",
+                counted(count, "suspended session name")
+            ));
+        }
+        if let Some(count) = counts.remove(&(Some(identity.as_str()), false)) {
+            complain(&format!(
+                "warning: {} of {identity} will start again at 0. To continue a journal, run \
+                 `quorate names keep {identity} NAME...` before its client starts",
+                counted(count, "session name")
+            ));
+        }
+    }
+    if status.session_names.unowned > 0 {
+        complain(&format!(
+            "warning: {} from before the upgrade cannot be held, because the owner is unknown. To \
+             continue one, find it in `quorate names list`, and run `quorate names keep IDENTITY \
+             NAME --row ROW` before its client starts",
+            counted(status.session_names.unowned, "session name")
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,61 @@
+//! Ends random rows of session names and changes `expired_names` during the faults, in the runs whose
+//! clients have names. `check/sessions.rs` works out from the log what each name must then report.
+
+use super::nemesis::Phase;
+use crate::host::machine::Part;
+use crate::world::World;
+use crate::world::plan::Plan;
+use quorate_base::frame::controls::Who;
+use quorate_base::frame::names::{ExpiredNames, NameChange};
+use quorate_base::link::ControlToCore;
+use quorate_base::prng::Prng;
+use quorate_base::types::{Nanos, Timestamp};
+use quorate_replica::RoleState;
+
+/// The mean number of changes in a run.
+const CHANGES: u64 = 8;
+
+pub(crate) struct NameOperator {
+    random: Prng,
+    change_at: Nanos,
+}
+
+impl NameOperator {
+    pub(super) fn new(seed: u64) -> Self {
+        Self { random: Prng::new(seed ^ 0x524F_5753), change_at: Nanos(0) }
+    }
+}
+
+impl Plan {
+    pub(crate) fn has_name_operator(&self) -> bool {
+        self.has_names() && self.mutant.is_none()
+    }
+}
+
+impl World {
+    /// Acts as the operator at `node`, if it serves as leader.
+    pub(crate) fn manage_names(&mut self, node: usize) {
+        let process = self.machines[node].process.as_ref().expect("it runs");
+        let operator = &mut self.faults.names;
+        let Some(changes) = &process.name_changes else { return };
+        if self.phase != Phase::Chaos
+            || self.now < operator.change_at
+            || !matches!(process.core.observe().doing, RoleState::Leads { open: true, .. })
+        {
+            return;
+        }
+        let random = &mut operator.random;
+        operator.change_at = self.now.plus(random.below(2 * self.plan.chaos_ns / CHANGES));
+        let place = random.below(2 * self.plan.clients as u64) as usize;
+        let change = match process.core.state().names_below(usize::MAX).nth(place) {
+            Some((_, row)) => NameChange::End { row: row.id, used: Timestamp(u64::MAX) },
+            None if random.below(3) == 0 => NameChange::SetExpired(ExpiredNames::Forget),
+            None => NameChange::SetExpired(ExpiredNames::Keep),
+        };
+        // The leader may drop the request, or lose it with its leadership.
+        let _ = changes.try_send((change, Who::default()));
+        let _ = process.control_link.to_core.try_send(ControlToCore::Identities);
+        self.trace.line(self.now, || format!("node {node}: is {change}"));
+        self.wake_soon(node, Part::Core);
+    }
+}

@@ -1,0 +1,83 @@
+//! `quorate names` with a real node.
+
+use quorate::Client;
+use quorate::client::{ClientConfig, ClientError, SharedGateway, Takeover};
+
+use crate::group::{Group, err, out};
+
+/// Runs a subcommand, checks its exit code, and returns all that it has printed.
+#[track_caller]
+fn run(group: &Group, line: &str, code: i32) -> String {
+    let line = line.replace("DIR", group.path().to_str().unwrap());
+    let words: Vec<_> = line.split(' ').chain(["--wait", "40"]).collect();
+    let output = group.run(0, words[0], &words[1..]);
+    assert_eq!(output.status.code(), Some(code), "{line}: {output:?}");
+    out(&output) + &err(&output)
+}
+
+#[track_caller]
+fn assert_has(text: &str, part: &str) {
+    assert!(text.contains(part), "{text}");
+}
+
+fn config(group: &Group) -> ClientConfig {
+    let mut config = ClientConfig::load(group.path().join("client.toml")).unwrap();
+    config.session_timeout = std::time::Duration::from_secs(600);
+    config
+}
+
+fn open(group: &Group, name: &str) -> Result<(Client, Takeover), ClientError> {
+    Client::open_session(config(group), name).wait()
+}
+
+#[test]
+fn held_names_stop_their_clients_until_an_operator_keeps_or_ends_them() {
+    const REPLACE: &str = "identity issue --replace --hold-names --dir DIR alice";
+    /// More than one page of a listing.
+    const USERS: usize = 130;
+
+    let mut group = Group::start(1, "echo", &["group.sessions_max=256"]);
+    let mut command = crate::group::quorate();
+    command.args(["config", "client", "--identity", "alice", "--dir"]).arg(group.path());
+    let written = command.arg("--config").arg(&group.nodes[0].file).output().unwrap();
+    assert!(written.status.success(), "{written:?}");
+    let gateway = SharedGateway::new(&config(&group)).unwrap();
+    let carry = |name: &str| -> Result<(Client, _), _> {
+        gateway.open_session(config(&group), name).wait()
+    };
+    for user in 0..USERS {
+        carry(&format!("user-{user}")).unwrap().0.execute(b"order").wait().unwrap();
+    }
+    assert_has(&run(&group, "names end alice user-0", 1), "in use");
+
+    run(&group, REPLACE, 0);
+    assert_has(&run(&group, REPLACE, 0), "alice has 130 suspended session names");
+    for refused in [open(&group, "user-0"), carry("user-0")] {
+        assert_has(&refused.unwrap_err().to_string(), "quorate names keep");
+    }
+    assert_has(&run(&group, "names keep alice user-0 misspelt", 1), "found no row");
+    assert_eq!(run(&group, "names list", 0).matches("suspended").count(), USERS);
+    for _ in 0..2 {
+        assert_has(&run(&group, "names keep alice user-0", 0), "its last command is 1");
+        assert_eq!(open(&group, "user-0").unwrap().1.last_applied.0, 1);
+    }
+    let listed = run(&group, "names list alice", 0);
+    let row = listed.lines().last().unwrap().split(' ').next().unwrap();
+    assert_has(
+        &run(&group, &format!("names keep alice user-0 --row {row}"), 1),
+        "does not match the journal",
+    );
+    run(&group, &format!("names keep alice user-129 --row {row}"), 0);
+    assert_has(&run(&group, "names end --idle-for 1h", 0), "ended 0 names");
+    assert_has(&run(&group, "names end --idle-for 0", 0), "ended 1 name");
+    assert_has(&run(&group, "names end alice --suspended", 0), "ended 128 names");
+    assert_eq!(open(&group, "user-1").unwrap().1.last_applied.0, 0);
+
+    assert_has(
+        &run(&group, "identity revoke alice", 0),
+        "1 session name of alice will start again at 0",
+    );
+    assert_has(&run(&group, "set expired_names forget", 0), "expired_names forget");
+    group.wait_for_event(0, "Q-1346");
+    group.wait_for_event(0, "Q-1347");
+}
