@@ -136,6 +136,8 @@ pub(super) struct Clients {
     queries: VecDeque<PendingQuery>,
     /// Channels with replies that did not fit in the send buffer.
     owing: VecDeque<ChannelIndex>,
+    /// The last session that had no room for an answer. The requests of other sessions wait behind it.
+    unanswered: Option<SessionId>,
     scratch: Box<[u8]>,
     /// Where a resent command is put together, to compare it.
     resent: Room,
@@ -241,6 +243,7 @@ impl Clients {
             stalled: Stalled::new(),
             queries: VecDeque::with_capacity(settings.lanes_max),
             owing: VecDeque::with_capacity(settings.lanes_max),
+            unanswered: None,
             scratch: vec![0; scratch_bytes.min(REPLY_BYTES_MAX)].into_boxed_slice(),
             resent: Room::new(LANE_MESSAGE_BYTES_MAX),
             gateways: Vec::with_capacity(GATEWAYS_WAITING_MAX),
@@ -310,6 +313,11 @@ impl Clients {
                 Err(None)
             }
         }
+    }
+
+    #[cold]
+    fn note_unanswered(&mut self, channel: ChannelIndex) {
+        self.unanswered = Some(self.ingress[channel.0 as usize].session);
     }
 
     /// Opens a channel for a session whose commands through `appended` are in the log.
@@ -721,12 +729,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         if now.at >= self.clients.expiry_at && opened && !transfer_target {
             self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
             self.expire_session(now);
+            let unanswered = self.clients.unanswered.take();
+            if let Some(channel) = self.clients.channels.take_silent_blocker(now.at, unanswered) {
+                self.disconnect(now, channel);
+            }
             self.record_earlier_orders(now);
             if self.state.sessions().is_short_of_reply_space() {
                 self.release_replies(now);
             }
         }
         work
+    }
+
+    /// Closes a channel, but not its session. The client answers the refusal with a hello.
+    #[cold]
+    fn disconnect(&mut self, now: Now, channel: ChannelIndex) {
+        if !self.clients.channels.is_carried(channel) {
+            self.refuse_open_channel(now, channel, RefuseReason::UnknownSession);
+        }
+        self.clients.channels.close(channel);
+        self.clients.untracked_end = self.log.tail().position;
     }
 
     /// After the leadership has ended, answers every request with `NoQuorum`.
@@ -779,6 +801,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let reported = self.clients.channels.answer(channel, header, &[]).is_ok();
         if reported {
             self.counters.answered(kind);
+        } else {
+            self.clients.note_unanswered(channel);
         }
         reported
     }
@@ -829,6 +853,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 return;
             }
             if !self.answer_query(now, query.channel, query.session) {
+                self.clients.note_unanswered(query.channel);
                 return; // no room for the answer now
             }
             self.clients.queries.pop_front();

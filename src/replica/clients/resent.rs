@@ -141,6 +141,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && self.clients.channels.answer(channel, header, &[]).is_ok();
         if written {
             *answered = Some(command);
+        } else {
+            self.clients.note_unanswered(channel);
         }
         written
     }

@@ -12,7 +12,8 @@
 //! * Otherwise a channel grows to at most a quarter of the free chunks. Channels that never free
 //!   theirs (a client that died with replies in flight) thus leave memory for the others.
 //! * A reserve for one message of the maximum size is exempt from that limit. One channel at a time
-//!   may use it, so that partly received messages cannot deadlock.
+//!   may use it, so that partly received messages cannot deadlock. A silent client loses its channel
+//!   if another one waits for the reserve.
 
 use super::lazy_buffer::Room;
 use super::loans::{Borrowed, Lent, Loans};
@@ -59,6 +60,8 @@ pub struct Pool {
     reserve: usize,
     /// The channel that may currently use the reserve.
     permit: Option<u32>,
+    /// The reserve was refused since the last [`Pool::take_awaited_holder`].
+    is_awaited: bool,
 }
 
 /// The priority of an allocation.
@@ -96,6 +99,7 @@ impl Pool {
             free_count: count,
             reserve,
             permit: None,
+            is_awaited: false,
         }
     }
     /// Number of free chunks, including the reserve.
@@ -201,6 +205,11 @@ impl Pool {
     fn start(&self, chunk: u32, offset: usize) -> usize {
         (chunk as usize).wrapping_shl(self.chunk_shift).wrapping_add(offset)
     }
+    /// The channel that holds the reserve, if that was refused since the last call.
+    #[inline]
+    pub(super) fn take_awaited_holder(&mut self) -> Option<u32> {
+        if core::mem::take(&mut self.is_awaited) { self.permit } else { None }
+    }
     /// Releases the reserve for other channels, if `channel` holds the permit.
     #[inline]
     pub(crate) fn return_permit(&mut self, channel: u32) {
@@ -255,6 +264,7 @@ impl Chain {
         if !pool.allows(self.count, more) {
             let Claim::Front(channel) = claim else { return Err(PoolEmpty) };
             if pool.permit.is_some_and(|holder| holder != channel) || more > pool.free_count {
+                pool.is_awaited = true;
                 return Err(PoolEmpty);
             }
             pool.permit = Some(channel);

@@ -7,6 +7,7 @@
 //!                            deadlines  /
 //! ```
 
+mod blockers;
 mod carried;
 
 use core::net::SocketAddr;

@@ -302,7 +302,12 @@ impl ChannelTable {
     /// The end that transmits a channel's answers.
     #[must_use]
     pub fn sending_end(&self, channel: ChannelIndex) -> &ChannelEnd {
-        self.end(self.via(channel).map_or(channel, |via| via.channel))
+        self.end(self.sending_channel(channel))
+    }
+
+    #[inline]
+    pub(super) fn sending_channel(&self, channel: ChannelIndex) -> ChannelIndex {
+        self.via(channel).map_or(channel, |via| via.channel)
     }
 
     /// Reads the fields that an answer to a carried session needs. The result means nothing.
