@@ -59,6 +59,8 @@ pub struct Wire {
     pub(crate) sent_from: Vec<SocketAddr>,
     /// Mark headers as if datagrams had a MAC.
     pub(crate) keyed: bool,
+    /// The most bytes that follow the header of a datagram.
+    pub(crate) body_bytes: usize,
     /// Pairs of addresses that are far apart, and the delay in each direction in nanoseconds.
     pub(crate) distant: Vec<([SocketAddr; 2], u64)>,
 }
@@ -152,7 +154,7 @@ impl Network for TestNetwork {
             }
             Destination::Address(address) => vec![address],
         };
-        let body = BODY_BYTES - prefix.len();
+        let body = wire.body_bytes - prefix.len();
         let count = bytes.len().div_ceil(body).max(1);
         for piece in 0..count {
             let part = &bytes[piece * body..bytes.len().min((piece + 1) * body)];
@@ -173,7 +175,7 @@ impl Network for TestNetwork {
         self.members = members.collect();
     }
     fn body_bytes(&self, prefix: usize) -> usize {
-        BODY_BYTES - prefix
+        self.wire.borrow().body_bytes - prefix
     }
 }
 
@@ -243,6 +245,7 @@ impl World {
             parted: Vec::new(),
             sent_from: Vec::new(),
             keyed: false,
+            body_bytes: BODY_BYTES,
             distant: Vec::new(),
         }));
         let nodes = nodes.into_iter().map(|settings| Node::new(settings, &wire)).collect();
@@ -335,9 +338,9 @@ impl Node {
         let own = address(settings.identity.node.0);
         let members = settings.peers.iter().map(|peer| (peer.node, peer.address)).collect();
         let network = TestNetwork { own, members, wire: Rc::clone(wire), batch: Batch::default() };
+        let tier = HeapHotTier::new(settings.segment_bytes, 1);
         let CoreParts { core, control, sync, allocator, shared } =
             CoreParts::empty(settings, Echo::new(), network, None);
-        let tier = HeapHotTier::new(SEGMENT_BYTES, 1);
         let facts = Vec::new();
         let next_segment = Position(0);
         Self {
@@ -365,13 +368,14 @@ impl Node {
     pub(crate) fn step(&mut self, now: Nanos) {
         self.core.step(Now { at: now, time: Timestamp(now.0 + self.wall_ahead_ns) });
         self.facts.extend(self.control.from_core.try_iter());
-        if self.core.log.end_of_room().0 < self.core.log.tail().position.0 + 2 * SEGMENT_BYTES {
+        let segment_bytes = self.core.log.segment_bytes();
+        if self.core.log.end_of_room().0 < self.core.log.tail().position.0 + 2 * segment_bytes {
             let base = self.next_segment;
             self.tier.create(base).unwrap();
-            self.tier.populate(base, 0, 4096 + SEGMENT_BYTES).unwrap();
+            self.tier.populate(base, 0, 4096 + segment_bytes).unwrap();
             let (memory, _) = self.tier.open(base).unwrap();
             self.allocator.to_core.try_send(SegmentReady { base, memory }).unwrap();
-            self.next_segment = base.plus(SEGMENT_BYTES);
+            self.next_segment = base.plus(segment_bytes);
         }
         self.allocator.from_core.try_iter().for_each(drop);
         if self.stalled {

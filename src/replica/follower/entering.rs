@@ -14,6 +14,7 @@
 use super::matching::{self, Verdict};
 use super::truncation_rule::{self, LogComparison, PossiblyCommitted};
 use quorate_base::frame::Predecessor;
+use quorate_base::limits::FRAME_HEADER_BYTES;
 use quorate_base::mutants::{Mutant, Mutants};
 use quorate_base::types::{Chain, Generation, Leadership, Nanos, Position, Term};
 use quorate_journal::SegmentMemory;
@@ -238,6 +239,9 @@ impl Entering {
         if to > log.end_of_room() {
             return None; // no segment is ready; a NAK will request the bytes again
         }
+        if pads && to > receiver.window_end() && bytes.len() > FRAME_HEADER_BYTES {
+            return self.place_in_two(now, arrived, receiver, log);
+        }
         Some(receiver.on_data(now, from, to, repair, |missing_from, missing_to| {
             let missing_to = missing_to.min(end);
             if missing_from < missing_to {
@@ -246,6 +250,23 @@ impl Entering {
                 log.place(missing_from, &bytes[start..stop]);
             }
         }))
+    }
+
+    /// Places the frames before a padding frame first, because they move the window over the padding.
+    /// A repair as large as the window would otherwise be dropped every time.
+    #[cold]
+    #[inline(never)]
+    fn place_in_two<M: SegmentMemory>(
+        self,
+        now: Nanos,
+        arrived: Arrived<'_>,
+        receiver: &mut Receiver,
+        log: &mut HotLog<M>,
+    ) -> Option<DataOutcome> {
+        let (frames, padding) = arrived.bytes.split_at(arrived.bytes.len() - FRAME_HEADER_BYTES);
+        self.place(now, Arrived { bytes: frames, pads: false, ..arrived }, receiver, log)?;
+        let from = arrived.from.plus(frames.len() as u64);
+        self.place(now, Arrived { from, bytes: padding, ..arrived }, receiver, log)
     }
 
     /// Verifies up to `frames_max` frames of the contiguous received bytes, and advances the tail.

@@ -21,7 +21,7 @@ pub(crate) mod held_commands;
 mod intake;
 mod mixed;
 mod packed;
-mod paths;
+pub(crate) mod paths;
 pub mod quorum;
 mod requests;
 mod session_ends;
@@ -68,7 +68,7 @@ const SENDS_MAX: usize = 16;
 #[derive(Debug)]
 pub(super) struct LeaderPart {
     pub(super) sender: Sender,
-    paths: Paths,
+    pub(crate) paths: Paths,
     outgoing: Outgoing,
     event_room: EventRoom,
     /// The next term start must say that committed entries may be lost.

@@ -227,6 +227,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes what a member's NAK says about the path to it.
     pub(super) fn on_path_nak(&mut self, now: Now, peer: usize, ranges: &[NakRange]) {
         let path = self.as_leader.paths.path(self.settings.peers[peer].node);
+        if path.received < self.log.hot_base() {
+            // No repair is sent for these bytes, so none is lost.
+            return path.mtu.restart();
+        }
         path.mtu.on_nak(now.at, path.received, ranges);
     }
 }

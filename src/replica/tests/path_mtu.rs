@@ -1,0 +1,64 @@
+//! Repeated requests for repairs that a small MTU has not caused.
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use super::{Faults, GROUP, SEGMENT_BYTES, WINDOW_BYTES, World, address};
+use crate::leader::paths::Paths;
+use quorate_stream::transport::datagram::{DatagramKind, parse};
+use quorate_stream::transport::network::PathOptions;
+
+const LOOPBACK_BYTES: usize = 65_472;
+
+/// A cluster in which one datagram holds a whole window.
+fn on_loopback() -> World {
+    let mut world = World::new(3, Faults::default(), 1);
+    world.wire.borrow_mut().body_bytes = LOOPBACK_BYTES;
+    let leader = &mut world.nodes[0].core;
+    leader.as_leader.paths =
+        Paths::new(&leader.settings, Some(PathOptions::new(LOOPBACK_BYTES, false)));
+    world.lead(1);
+    world.run(100, |_| false);
+    world
+}
+
+fn append(world: &mut World, count: usize, bytes: usize) {
+    for _ in 0..count {
+        world.append(1, bytes);
+        world.run(20, |_| false);
+    }
+}
+
+fn size_for_node_2(world: &World) -> usize {
+    world.nodes[0].shared.words().followers[2].datagram_bytes.load(Relaxed) as usize
+}
+
+#[test]
+fn repair_whose_padding_ends_beyond_the_window_is_accepted() {
+    let mut world = on_loopback();
+    append(&mut world, 4, 7500);
+    assert!(world.nodes[2].core.log.tail().position.0 + WINDOW_BYTES < SEGMENT_BYTES);
+    world.wire.borrow_mut().cut_off.push(address(2));
+    // Four of these fit both the window and the segment.
+    append(&mut world, 5, 7500);
+    world.wire.borrow_mut().cut_off.clear();
+    let has_caught_up = world.run(5000, |world| world.all_applied());
+    assert_eq!(size_for_node_2(&world), LOOPBACK_BYTES);
+    assert!(has_caught_up);
+    world.assert_equal_logs();
+}
+
+#[test]
+fn requests_for_bytes_that_have_left_memory_do_not_lower_the_datagram_size() {
+    let mut world = on_loopback();
+    world.wire.borrow_mut().cut_off.push(address(2));
+    append(&mut world, 40, 7500);
+    assert!(world.nodes[0].core.log.hot_base() > world.nodes[2].core.log.tail().position);
+    world.wire.borrow_mut().cut_off.clear();
+    world.run(5000, |world| {
+        let is_gone = |bytes: &[u8]| matches!(parse(bytes, GROUP), Ok((_, DatagramKind::Gone, _)));
+        world.wire.borrow_mut().flying.retain(|(.., bytes)| !is_gone(bytes));
+        false
+    });
+    assert!(world.nodes[0].core.counters.naks_received > 6);
+    assert_eq!(size_for_node_2(&world), LOOPBACK_BYTES);
+}
