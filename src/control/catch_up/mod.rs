@@ -9,7 +9,7 @@
 //!
 //! * A log sync before an election. It ends at the position that the source reported in the pre-vote.
 //! * The catch-up of a follower that needs entries that its leader no longer holds in memory. Unlike in Raft
-//!   (§5.3, §7), any node can be the source. Followers are tried first, and the next source after a failure.
+//!   (§5.3, §7), any node can be the source. The peers that are heard take turns, followers first.
 //!   The node then returns to the leader's stream.
 //!
 //! # Invariants
@@ -54,6 +54,11 @@ pub use self::{
 const RESEND_NS: u64 = 10 * Nanos::MILLISECOND;
 /// Delay before a piece for which the core had no room is offered again, ns.
 const ROOM_RETRY_NS: u64 = Nanos::MILLISECOND;
+/// Delay before the next source of a round is tried, ns.
+const NEXT_SOURCE_NS: u64 = 10 * Nanos::MILLISECOND;
+/// The first and the longest pause between two rounds, ns. A quorum may be waiting for this node.
+const PAUSE_MIN_NS: u64 = 100 * Nanos::MILLISECOND;
+const PAUSE_MAX_NS: u64 = Nanos::SECOND;
 /// The longest log sync, ns. Copied entries stay, and the next attempt continues after them.
 const SYNC_NS: u64 = 5 * Nanos::SECOND;
 
@@ -188,6 +193,8 @@ struct Behind {
     leader: NodeId,
     lowest: Position,
     retry_at: Nanos,
+    /// The pause after the current round, ns. It doubles with each round.
+    pause_ns: u64,
 }
 
 /// A transfer in progress.
@@ -353,8 +360,14 @@ impl CatchUpMachine {
         (self.sources, self.gone) = (Sources::new(own, nodes), GoneSources::default());
     }
 
-    /// Notes whether the source of the current transfer is known to run.
-    pub(crate) fn note_presence(&mut self, is_present: impl Fn(NodeId) -> bool) {
+    /// The cluster has a leader again, so the timeouts of earlier log syncs no longer count.
+    pub(crate) fn note_leader(&mut self) {
+        self.sync_stall_ns = SYNC_TIMEOUTS.stall_ns;
+    }
+
+    /// Notes which peers are known to run.
+    pub(crate) fn note_presence(&mut self, now: Nanos, is_present: impl Fn(NodeId) -> bool) {
+        self.sources.note_presence(now, &is_present);
         if let Some(pull) = &mut self.pull {
             pull.is_present = is_present(pull.from);
         }
@@ -517,7 +530,8 @@ impl CatchUpMachine {
         let catching_up = self.pull.as_ref().map(|pull| pull.purpose);
         let known = self.behind.filter(|behind| behind.leadership == leadership);
         let retry_at = known.map_or(now, |behind| behind.retry_at);
-        self.behind = Some(Behind { leadership, leader, lowest, retry_at });
+        let pause_ns = known.map_or(PAUSE_MIN_NS, |behind| behind.pause_ns);
+        self.behind = Some(Behind { leadership, leader, lowest, retry_at, pause_ns });
         if catching_up != Some(Purpose::CatchUp(leadership)) {
             self.pull = None; // the core has abandoned that transfer
         }
@@ -793,7 +807,12 @@ impl CatchUpMachine {
         }
         let Some(behind) = &mut self.behind else { return };
         self.gone.failed(pull.from, matches!(pull.step, Step::Fetching(_)), why);
-        behind.retry_at = now.plus(self.sources.failed(pull.from));
+        if self.sources.failed(pull.from) {
+            behind.retry_at = now.plus(behind.pause_ns);
+            behind.pause_ns = (2 * behind.pause_ns).min(PAUSE_MAX_NS);
+        } else {
+            behind.retry_at = now.plus(NEXT_SOURCE_NS);
+        }
         if self.sources.is_new_failure(pull.from, why) || pull.reported {
             let from = pull.from;
             self.outputs.push_back(CatchUpOutput::Event(Event::CatchUpFailed { from, why }));

@@ -1,6 +1,6 @@
 //! Catch-up by snapshot (Raft §7), when the peers have purged the log that this node needs.
 //!
-//! A follower fetches a snapshot only after every peer has failed to supply the log, and at least one has
+//! A follower fetches a snapshot only after every heard peer has failed to supply the log, and at least one has
 //! reported it as purged. The logs then diverge below the start of that peer's log. The peer's snapshot is of
 //! committed entries above that point, so nothing that this node has after the divergence point was committed.
 //!
@@ -109,8 +109,12 @@ impl GoneSources {
 
     /// The next snapshot source, or `None` if the log should be requested instead.
     pub(super) fn next(&self, sources: &Sources) -> Option<Ceiling> {
-        let all = sources.nodes().all(|node| self.failed.contains(&node));
-        self.gone.front().copied().filter(|_| all)
+        let has_failed = |node| self.failed.contains(&node);
+        let heard = self.gone.iter().find(|known| sources.heard().any(|node| node == known.node));
+        match heard {
+            Some(known) => sources.heard().all(has_failed).then_some(*known),
+            None => self.gone.front().copied().filter(|_| sources.nodes().all(has_failed)),
+        }
     }
 
     /// Records that `node` failed to supply a snapshot or the log.
@@ -426,5 +430,21 @@ mod tests {
         assert_eq!(gone.next(&sources), None);
         gone.failed(leader, false, CatchUpFailure::Silent);
         assert_eq!(gone.next(&sources).map(|source| source.node), Some(follower));
+    }
+
+    #[test]
+    fn snapshot_of_a_heard_peer_waits_for_no_silent_one() {
+        let [leader, dead, unasked, own] = [0, 1, 2, 3].map(NodeId);
+        let mut sources = Sources::new(own, [leader, dead, unasked]);
+        for now in [0, Nanos::SECOND] {
+            sources.note_presence(Nanos(now), |node| node == leader);
+        }
+        let mut gone = GoneSources::default();
+        for node in [dead, leader] {
+            assert_eq!(gone.next(&sources), None);
+            gone.note(node, Position(4096));
+            gone.failed(node, false, CatchUpFailure::Gone);
+        }
+        assert_eq!(gone.next(&sources).map(|source| source.node), Some(leader));
     }
 }

@@ -1,26 +1,23 @@
-//! Chooses the source of a catch-up, and the back-off after failures.
+//! Chooses the source of a catch-up. The peers take turns, and a failure counts only until the round ends.
 
 use crate::event::CatchUpFailure;
 use quorate_base::types::{Nanos, NodeId};
 
-/// The next source is tried after this, ns.
-const NEXT_NS: u64 = 10 * Nanos::MILLISECOND;
-/// The first wait after all sources have failed, ns. It doubles with each round.
-const AROUND_NS: u64 = 100 * Nanos::MILLISECOND;
-/// Longest wait, ns.
-const AROUND_MAX_NS: u64 = 5 * Nanos::SECOND;
+/// A node that has just started needs this long to hear the announcement of every running peer, ns.
+const LISTEN_NS: u64 = Nanos::SECOND;
 
-/// The peers in the order in which they are tried, starting with the next higher node id.
+/// The peers, starting with the next higher node id.
 #[derive(Clone, Debug)]
 pub(super) struct Sources {
     nodes: Vec<SourceState>,
-    failures_in_row: u32,
+    listens_since: Option<Nanos>,
 }
 
 #[derive(Clone, Debug)]
 struct SourceState {
     node: NodeId,
-    failures: u32,
+    is_silent: bool,
+    has_had_turn: bool,
     /// The last reported failure, so that it is reported once.
     reported: Option<CatchUpFailure>,
 }
@@ -29,38 +26,57 @@ impl Sources {
     pub(super) fn new(own: NodeId, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let (after, before): (Vec<_>, Vec<_>) =
             nodes.into_iter().filter(|node| *node != own).partition(|node| *node > own);
-        let known = |node| SourceState { node, failures: 0, reported: None };
-        Self { nodes: after.into_iter().chain(before).map(known).collect(), failures_in_row: 0 }
+        let known =
+            |node| SourceState { node, is_silent: false, has_had_turn: false, reported: None };
+        Self { nodes: after.into_iter().chain(before).map(known).collect(), listens_since: None }
     }
 
     pub(super) fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.nodes.iter().map(|known| known.node)
     }
 
-    /// The source with the fewest failures. The leader loses ties, because it is the busiest.
+    pub(super) fn heard(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.nodes.iter().filter(|known| !known.is_silent).map(|known| known.node)
+    }
+
+    pub(super) fn note_presence(&mut self, now: Nanos, is_present: impl Fn(NodeId) -> bool) {
+        let has_listened = now.since(*self.listens_since.get_or_insert(now)) >= LISTEN_NS;
+        for known in &mut self.nodes {
+            known.is_silent = has_listened && !is_present(known.node);
+        }
+    }
+
+    /// The peer whose turn it is. The leader follows the other heard peers, because it is the busiest.
+    /// Silent peers end the round, because a firewall may block only their control port.
     pub(super) fn next(&self, leader: NodeId) -> Option<NodeId> {
-        let best = self.nodes.iter().min_by_key(|known| (known.failures, known.node == leader))?;
-        Some(best.node)
+        let waiting = self.nodes.iter().filter(|known| !known.has_had_turn);
+        Some(waiting.min_by_key(|known| (known.is_silent, known.node == leader))?.node)
     }
 
     /// Records a successful transfer.
     pub(super) fn served(&mut self, node: NodeId) {
-        self.failures_in_row = 0;
+        self.start_round();
         for known in self.nodes.iter_mut().filter(|known| known.node == node) {
-            (known.failures, known.reported) = (0, None);
+            known.reported = None;
         }
     }
 
-    /// Records a failure. Returns the wait before the next attempt, ns.
-    pub(super) fn failed(&mut self, node: NodeId) -> u64 {
-        let others = self.nodes.len().max(1) as u32;
-        self.failures_in_row = self.failures_in_row.saturating_add(1);
-        for known in self.nodes.iter_mut().filter(|known| known.node == node) {
-            known.failures = known.failures.saturating_add(1);
+    /// Ends the turn of `node`. Returns whether to pause: the round is over, or the node has failed
+    /// twice in it, as the source of a snapshot can.
+    pub(super) fn failed(&mut self, node: NodeId) -> bool {
+        let known = self.nodes.iter_mut().find(|known| known.node == node);
+        let is_repeated =
+            known.is_some_and(|known| core::mem::replace(&mut known.has_had_turn, true));
+        let is_over = self.nodes.iter().all(|known| known.has_had_turn);
+        if is_over {
+            self.start_round();
         }
-        match (self.failures_in_row / others).checked_sub(1) {
-            None => NEXT_NS,
-            Some(around) => (AROUND_NS << around.min(10)).min(AROUND_MAX_NS),
+        is_over || is_repeated
+    }
+
+    fn start_round(&mut self) {
+        for known in &mut self.nodes {
+            known.has_had_turn = false;
         }
     }
 
@@ -75,24 +91,35 @@ impl Sources {
 mod tests {
     use super::*;
 
+    /// The sources of one round in which all fail. Node 2 leads.
+    fn round(sources: &mut Sources) -> [u16; 3] {
+        [false, false, true].map(|pauses| {
+            let node = sources.next(NodeId(2)).unwrap();
+            assert_eq!(sources.failed(node), pauses);
+            node.0
+        })
+    }
+
     #[test]
-    fn sources_rank_by_failures_then_followers_first() {
+    fn heard_followers_come_first_then_the_leader_then_silent_peers() {
         let mut sources = Sources::new(NodeId(1), (0..4).map(NodeId));
-        let leader = NodeId(2);
-        assert_eq!(sources.next(leader), Some(NodeId(3)));
-        assert_eq!(sources.failed(NodeId(3)), NEXT_NS);
-        assert_eq!(sources.next(leader), Some(NodeId(0)));
-        sources.failed(NodeId(0));
-        assert_eq!(sources.next(leader), Some(leader));
-        assert_eq!(sources.failed(leader), AROUND_NS, "all of them: it waits");
-        assert_eq!(sources.next(leader), Some(NodeId(3)));
-        for _ in 0..100 {
-            assert!(sources.failed(NodeId(3)) <= AROUND_MAX_NS);
+        sources.note_presence(Nanos(0), |node| node.0 == 2);
+        assert_eq!(round(&mut sources), [3, 0, 2], "the followers have had no time to speak");
+        sources.note_presence(Nanos(LISTEN_NS), |node| node.0 != 3);
+        assert_eq!(round(&mut sources), [0, 2, 3]);
+        sources.note_presence(Nanos(LISTEN_NS), |_| true);
+        assert_eq!(round(&mut sources), [3, 0, 2]);
+        assert_eq!(Sources::new(NodeId(0), [NodeId(0)]).next(NodeId(2)), None);
+    }
+
+    #[test]
+    fn failures_of_an_earlier_catch_up_do_not_change_the_order() {
+        let mut sources = Sources::new(NodeId(1), (0..4).map(NodeId));
+        for attempt in 0..100 {
+            assert_eq!(sources.failed(NodeId(3)), attempt > 0);
         }
-        sources.served(NodeId(3));
-        assert_eq!(sources.failed(NodeId(0)), NEXT_NS);
-        assert_eq!(sources.next(leader), Some(NodeId(3)));
-        assert_eq!(Sources::new(NodeId(0), [NodeId(0)]).next(leader), None, "nobody else");
+        sources.served(NodeId(0));
+        assert_eq!(round(&mut sources), [3, 0, 2]);
     }
 
     #[test]

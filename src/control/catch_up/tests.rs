@@ -635,7 +635,7 @@ fn slow_source_is_awaited_unless_it_is_absent_or_its_connection_breaks() {
             next: None,
         };
         core(&mut catch_up, Nanos(0), TransferNotice::Asks(question));
-        catch_up.note_presence(|_| is_present);
+        catch_up.note_presence(Nanos(0), |_| is_present);
         if breaks {
             catch_up.handle(Nanos(MS), CatchUpInput::Broken(SOURCE));
         }
@@ -645,7 +645,7 @@ fn slow_source_is_awaited_unless_it_is_absent_or_its_connection_breaks() {
 }
 
 #[test]
-fn log_sync_waits_longer_after_each_timeout() {
+fn log_sync_waits_longer_after_each_timeout_until_there_is_a_leader() {
     let mut catch_up = new();
     let recency = Recency { last: leadership(3), tail: Tail(Position(PIECE)) };
     let mut now = Nanos(0);
@@ -654,5 +654,25 @@ fn log_sync_waits_longer_after_each_timeout() {
         assert_eq!(catch_up.deadline().since(now), expected_ms * MS);
         now = catch_up.deadline();
         catch_up.handle(now, CatchUpInput::Tick);
+    }
+    catch_up.note_leader();
+    catch_up.handle(now, CatchUpInput::Pull { from: SOURCE, recency });
+    assert_eq!(catch_up.deadline().since(now), 300 * MS);
+}
+
+#[test]
+fn pause_between_rounds_stays_short_and_ends_with_its_catch_up() {
+    let mut catch_up = new();
+    let mut now = Nanos(0);
+    for _ in 0..2 {
+        behind(&mut catch_up, now, PIECE);
+        for expected_ms in [100, 200, 400, 800, 1000, 1000].into_iter().flat_map(|ms| [10, 10, ms])
+        {
+            catch_up.fail(now, CatchUpFailure::Silent);
+            assert_eq!(catch_up.deadline().since(now), expected_ms * MS);
+            now = catch_up.deadline();
+            catch_up.handle(now, CatchUpInput::Tick);
+        }
+        catch_up.handle(now, CatchUpInput::Fenced(leadership(4)));
     }
 }

@@ -98,6 +98,8 @@ pub struct ControllerSettings {
     pub has_logged_members: bool,
     /// The length of one second of a designated primary's wait, ns.
     pub primary_second_ns: u64,
+    /// How often failed attempts have doubled that wait. They count until the cluster has a leader.
+    pub primary_doublings: u32,
     pub constants: GroupConstants,
     pub levels: FeatureLevels,
     /// The service versions that this build can run.
@@ -185,6 +187,7 @@ pub struct Controller {
     /// The core has been told to refuse local reads.
     is_outside: bool,
     primary_second_ns: u64,
+    primary_doublings: u32,
     few_voters_report_at: Nanos,
     outputs: Outputs,
     stop: Option<Stop>,
@@ -240,6 +243,7 @@ impl Controller {
             ancestry: settings.ancestry,
             is_outside: false,
             primary_second_ns: settings.primary_second_ns,
+            primary_doublings: settings.primary_doublings,
             few_voters_report_at: Nanos(0),
             outputs: Outputs::default(),
             stop: None,
@@ -378,6 +382,10 @@ impl Controller {
             CoreToControl::LimitRaised { id, to, .. } => self.limits.raised(id, to),
             CoreToControl::AwaitsEvents { wait_ns } => self.cluster_stop.postpone(now, wait_ns),
             CoreToControl::Succeeded(succession) => self.ancestry.add(succession),
+            CoreToControl::Entered { .. } => {
+                self.primary_doublings = 0;
+                self.catch_up.note_leader();
+            }
             CoreToControl::ApplyStopped(_) => self.request_stop(Stop::CannotApply),
             _ => {}
         }
@@ -390,7 +398,7 @@ impl Controller {
         self.tick_cluster_stop(now);
         self.levels.store_markers(now, &mut self.outputs);
         self.levels.switch(now, &self.election, self.members.list(), &mut self.outputs);
-        self.catch_up.note_presence(|node| self.election.is_present(node));
+        self.catch_up.note_presence(now, |node| self.election.is_present(node));
         self.catch_up.handle(now, CatchUpInput::Tick);
         for (node, message) in self.skips.tick(now, self.members.list(), &mut self.outputs) {
             self.send(node, &Datagram::Skip(self.own, message));
@@ -528,7 +536,7 @@ impl Controller {
         }
         let primary = self.members.pact(self.commit());
         let wait_s = primary.map_or(0, |primary| u64::from(primary.wait_s));
-        self.election.agree(primary, wait_s * self.primary_second_ns);
+        self.election.agree(primary, (wait_s * self.primary_second_ns) << self.primary_doublings);
         if leads && self.levels.in_use() >= LEVEL_7 && !self.is_switching_sites() {
             let never_leads = |node| self.overwrite.says_it_never_leads(node);
             let is_present = |node| self.election.is_present(node);

@@ -13,6 +13,8 @@ use quorate_base::types::Nanos;
 /// How long the preferred node must have followed before the first transfer, and the longest such wait, ns.
 const WAIT_MIN_NS: u64 = Nanos::SECOND;
 const WAIT_MAX_NS: u64 = 256 * Nanos::SECOND;
+/// Earlier attempts no longer count after this long without one, ns.
+const CALM_NS: u64 = 4 * WAIT_MAX_NS;
 
 /// The back-off state of priority failback.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -56,16 +58,16 @@ impl Election {
             return;
         };
         self.failback.since.get_or_insert(now);
-        if !self.is_electable() {
-            self.failback.attempts = 0; // the lead cannot come back, so there is no back-off
+        // The lead cannot come back to a node that is not electable, so that needs no back-off.
+        if !self.is_electable() || now.since(self.failback.last) > CALM_NS {
+            self.failback.attempts = 0;
         }
         let busy =
             matches!(&self.phase, Phase::Leading(leader_state) if leader_state.hand_over.is_some());
         if busy || now < self.failback.due() {
             return;
         }
-        let calm = now.since(self.failback.last) > 4 * WAIT_MAX_NS;
-        let attempts = if calm { 1 } else { self.failback.attempts + 1 };
+        let attempts = self.failback.attempts + 1;
         self.failback = Failback { since: None, attempts, last: now };
         let node = self.settings.members[to].node;
         // An event reports the result. A failed transfer is retried later.
@@ -139,5 +141,14 @@ mod tests {
         let now = rig.now;
         rig.nodes[2].machine.set_disk(now, DiskState::Good);
         assert!(rig.until(5000, |rig| rig.leader() == Some(2)).is_some());
+    }
+
+    #[test]
+    fn attempts_of_long_ago_do_not_delay_a_failback() {
+        let mut rig = group(true);
+        rig.now = rig.now.plus(super::CALM_NS);
+        assert_eq!(rig.settle(), 2);
+        rig.nodes[0].machine.failback.attempts = 8;
+        assert!(fail_and_return(&mut rig).is_some_and(|ms| ms < 2000));
     }
 }

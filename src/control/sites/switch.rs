@@ -127,8 +127,8 @@ pub struct Switch {
     refusal: Option<SwitchRefusal>,
     /// The list at the last tick of this leadership.
     seen: Option<Sequence>,
-    /// By node id: the steps that were tried with it since the list changed.
-    attempts: [u32; NODES_MAX],
+    /// By node id: when a step was last tried with it, since the list changed.
+    tried_at: [Option<Nanos>; NODES_MAX],
     step_at: Nanos,
     stall_at: Option<Nanos>,
     /// The planted bug: a leader acts only once it has had a request.
@@ -144,7 +144,7 @@ impl Switch {
             request: None,
             refusal: None,
             seen: None,
-            attempts: [0; NODES_MAX],
+            tried_at: [None; NODES_MAX],
             step_at: Nanos(0),
             stall_at: None,
             waits_for_request: mutants.has(Mutant::ForgetSiteSwitch),
@@ -200,7 +200,8 @@ impl Switch {
     pub(crate) fn tick(&mut self, at: &Situation<'_>) -> Option<Step> {
         let (now, sites) = (at.now, at.list.sites()?);
         if core::mem::replace(&mut self.seen, at.logged) != at.logged {
-            (self.attempts, self.step_at) = ([0; NODES_MAX], now);
+            self.tried_at = [None; NODES_MAX];
+            self.step_at = now;
             self.stall_at = at.list.outgoing_voters().next().map(|_| now.plus(STALL_NS));
         }
         if self.stall_at.take_if(|due| now >= *due).is_some() {
@@ -236,7 +237,7 @@ impl Switch {
         })
     }
 
-    /// The possible step that was tried least often, so that one stuck member blocks nothing.
+    /// The possible step that was tried longest ago, so that one stuck member blocks nothing.
     fn next_step(&mut self, at: &Situation<'_>, sites: Sites) -> Option<Step> {
         let mut outgoing: Vec<_> = at.list.outgoing_voters().collect();
         let is_proven = |node| outgoing.is_empty() || node == self.own || (at.has_synced)(node);
@@ -272,9 +273,9 @@ impl Switch {
         if is_hasty {
             steps.reverse();
         }
-        let tried = |node: NodeId| self.attempts.get(usize::from(node.0)).copied();
+        let tried = |node: NodeId| self.tried_at.get(usize::from(node.0)).copied();
         let (node, step) = steps.into_iter().min_by_key(|(node, _)| tried(*node))?;
-        *self.attempts.get_mut(usize::from(node.0))? += 1;
+        *self.tried_at.get_mut(usize::from(node.0))? = Some(at.now);
         Some(step)
     }
 }

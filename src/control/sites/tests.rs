@@ -83,6 +83,8 @@ struct Rig {
     distant: (ProgressReport, u64),
     /// The members that have told the leader that they have synced the switch.
     synced: &'static [u16],
+    /// Member changes have no effect.
+    is_stuck: bool,
 }
 
 impl Rig {
@@ -100,6 +102,7 @@ impl Rig {
             progress: Progress::default(),
             distant,
             synced: &ALL,
+            is_stuck: false,
         };
         assert_eq!(rig.run(&ALL, 20), "");
         rig.switch.request(rig.now, &rig.list, name("b")).unwrap();
@@ -131,6 +134,7 @@ impl Rig {
             has_synced: &|node| self.synced.contains(&node.0),
         })?;
         Some(match step {
+            Step::Change(request, _) if self.is_stuck => request.node().0.to_string(),
             Step::Change(request, edit) => {
                 self.list = changed(&self.list, self.leader, request, Some(edit), live).unwrap();
                 self.sequence.0 += 1;
@@ -339,4 +343,17 @@ fn site_name_that_differs_only_in_case_is_refused() {
         );
     }
     assert!(edit(SiteEdit::Rename(name("b"), name("B"))).is_ok());
+}
+
+#[test]
+fn members_take_turns_however_long_some_were_stuck() {
+    let mut rig = Rig::asked_for_b((report(100), MS));
+    rig.synced = &[];
+    rig.run(&ALL, 20);
+    rig.is_stuck = true;
+    rig.synced = &[3, 4];
+    rig.run(&ALL, 600);
+    rig.synced = &ALL;
+    let tried = rig.run(&ALL, 9);
+    assert!(['3', '4', '5'].iter().all(|node| tried.contains(*node)), "{tried}");
 }

@@ -59,7 +59,8 @@ pub struct NodeOptions {
     pub crew: Option<PathBuf>,
     /// Location modules to run in this process instead.
     pub modules: Option<OwnModules>,
-    /// How many times in a row the node ended with [`Ended::Alone`] but could not continue alone. Each doubles its wait.
+    /// How many times in a row the node ended with [`Ended::Alone`] but could not continue alone. Each doubles its wait,
+    /// until the cluster has a leader again.
     pub alone_tries: u32,
 }
 

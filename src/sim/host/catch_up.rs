@@ -152,6 +152,9 @@ impl World {
     /// Sends a catch-up message. Half of the losses also report a broken connection to the requester.
     pub(crate) fn send_catch_up(&mut self, from: usize, to: NodeId, message: &CatchUpMessage) {
         const BREAK_NS: u64 = 20 * Nanos::MILLISECOND;
+        if self.paths.blocks_catch_up {
+            return;
+        }
         let to = usize::from(to.0);
         let ends = (Endpoint::Node(from), Endpoint::Node(to));
         let deliveries = self.paths.draw_deliveries(&mut self.random, &self.plan, ends, true);

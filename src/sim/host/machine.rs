@@ -268,6 +268,8 @@ pub(crate) struct Machine {
     pub(crate) paused_until: [Nanos; 4],
     /// The disk is stalled until this time.
     pub(crate) disk_stalls_until: Nanos,
+    /// The failed attempts to continue alone with which a process starts. No seed sets it.
+    pub(crate) primary_doublings: u32,
     /// A nonzero value makes the service state diverge.
     pub(crate) twist: Arc<AtomicU64>,
     /// The newest service version of its build.
@@ -324,6 +326,7 @@ impl Machine {
             wake_at: [Nanos(u64::MAX); 4],
             paused_until: [Nanos(0); 4],
             disk_stalls_until: Nanos(0),
+            primary_doublings: 0,
             twist: Arc::default(),
             build: 1,
             has_room: false,
@@ -648,6 +651,7 @@ impl Machine {
             leader_timeout_ns: plan.leader_timeout_ns,
             start_wait_ns: plan.start_wait_ns,
             primary_second_ns: plan.leader_timeout_ns,
+            primary_doublings: self.primary_doublings,
             session_timeout_ns: (Nanos::SECOND, 60 * Nanos::SECOND),
             multicast: plan.multicast,
             client_pool_bytes: if is_short { CHANNEL_POOL_BYTES.1 } else { CHANNEL_POOL_BYTES.0 },

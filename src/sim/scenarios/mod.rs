@@ -13,6 +13,7 @@ mod holes;
 mod interruptions;
 mod lag;
 mod locations;
+mod long_faults;
 mod lost_segments;
 mod member_changes;
 mod nemesis;

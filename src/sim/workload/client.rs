@@ -99,7 +99,7 @@ pub(crate) struct SimClient {
     /// How many resent commands were answered as applied.
     pub(crate) resolved: u64,
     /// Commands sent by all instances. `asked` counts the queries of a query-only client.
-    sent: u64,
+    pub(crate) sent: u64,
     asked: u64,
     next_at: Nanos,
     pub(crate) wake_at: Nanos,

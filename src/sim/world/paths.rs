@@ -17,6 +17,8 @@ pub(crate) struct Paths {
     between: Vec<Cuts>,
     /// The number of active cuts between each client and each node.
     clients: Vec<u32>,
+    /// A firewall drops all catch-up traffic, and nothing else. No seed sets it.
+    pub(crate) blocks_catch_up: bool,
     calm: bool,
 }
 
@@ -34,6 +36,7 @@ impl Paths {
             nodes: plan.nodes,
             between: vec![Cuts::default(); plan.nodes * plan.nodes],
             clients: vec![0; (plan.clients + plan.askers) * plan.nodes],
+            blocks_catch_up: false,
             calm: false,
         }
     }
@@ -42,6 +45,7 @@ impl Paths {
     pub(crate) fn heal(&mut self) {
         self.between.fill(Cuts::default());
         self.clients.fill(0);
+        self.blocks_catch_up = false;
         self.calm = true;
     }
 

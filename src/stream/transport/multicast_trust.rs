@@ -11,6 +11,8 @@ use quorate_base::types::Nanos;
 /// The time doubles with each fallback.
 const HOLD_NS_MIN: u64 = Nanos::SECOND;
 const HOLD_NS_MAX: u64 = 64 * Nanos::SECOND;
+/// Earlier fallbacks no longer count once multicast has been in use for this long, in nanoseconds.
+const CALM_NS: u64 = 300 * Nanos::SECOND;
 
 /// The multicast state of one member. Times are on the leader's clock.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -60,6 +62,9 @@ impl MulticastTrust {
             return false;
         }
         (self.trusted, self.doubted_at) = (false, None);
+        if now.since(self.trust_at) > CALM_NS {
+            self.hold_ns = 0;
+        }
         self.hold_ns = (2 * self.hold_ns).clamp(HOLD_NS_MIN, HOLD_NS_MAX);
         self.trust_at = now.plus(self.hold_ns);
         true
@@ -121,6 +126,16 @@ mod tests {
             assert!(!pair.run(4, false, true), "falls back within four intervals");
             assert!(!pair.run(hold - 1, true, true));
             assert!(pair.run(1, true, true));
+        }
+    }
+
+    #[test]
+    fn fallbacks_of_long_ago_do_not_delay_the_return_to_multicast() {
+        let mut pair = Pair::default();
+        for _ in 0..2 {
+            assert!(pair.run(CALM_NS / INTERVAL, true, true));
+            assert!(!pair.run(4, false, true));
+            assert!(pair.run(HOLD_NS_MIN / INTERVAL, true, true));
         }
     }
 }

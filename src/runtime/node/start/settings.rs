@@ -96,6 +96,7 @@ pub(crate) fn node_settings(settings: &Settings) -> NodeSettings {
         leader_timeout_ns: timing.leader_timeout_ns,
         start_wait_ns: GroupControl::StartWait.unset() * Nanos::MILLISECOND,
         primary_second_ns: Nanos::SECOND,
+        primary_doublings: 0,
         session_timeout_ns: timing.session_timeout_ns,
         multicast: false,
         client_pool_bytes: settings.transport.client_pool_bytes,

@@ -64,7 +64,6 @@ use crate::node::threads::{
 use crate::node::{NodeError, NodeOptions, host};
 use crate::subscription::server::{Links, Server};
 use quorate_base::link::{CoreWakers, Shared, Wake};
-use quorate_base::types::Nanos;
 use quorate_host::config::{EdgeSettings, Settings};
 use quorate_host::environment::CatchUpNet;
 use quorate_host::idle::Idler;
@@ -168,8 +167,8 @@ pub(crate) fn wire(
     let wall = ClockMonitor::new(settings.node.id, time.clone());
     let schema = state.schema().build().map_or(&[][..], BuildSchema::json);
 
-    let primary_second_ns = Nanos::SECOND << options.alone_tries.min(SOLO_DOUBLINGS_MAX);
-    let node = NodeSettings { primary_second_ns, multicast, ..node_settings(settings) };
+    let primary_doublings = options.alone_tries.min(SOLO_DOUBLINGS_MAX);
+    let node = NodeSettings { primary_doublings, multicast, ..node_settings(settings) };
     // With a new disk, a founder cannot know whether its cluster has grown.
     let may_have_peers = recovered.stateless && settings.members.len() == 1 && carrier.is_some();
     let markers = level_markers(settings);
