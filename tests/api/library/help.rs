@@ -1,5 +1,6 @@
 //! Help, version, completions and manual pages, and the reference that is generated from them.
 
+use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -11,8 +12,9 @@ const LOG: &str = env!("CARGO_BIN_EXE_quorate-log");
 const INTRODUCTION: &str = "\
 # Command line
 
-This page is generated from the help of `quorate` and [`quorate-bench`](#quorate-bench). `quorate-log` has
-[its own page](quorate-log.md). `PROGRAM SUBCOMMAND --help` prints the same text, often with examples.
+This page is generated from the help of `quorate`, [`quorate-log`](#quorate-log) and [`quorate-bench`](#quorate-bench).
+For a subcommand's options and examples, run `PROGRAM SUBCOMMAND --help`, or read its man page. `PROGRAM man --markdown`
+prints all options as one document.
 
 Data goes to stdout and messages to stderr. Durations and sizes take the units listed under
 [configuration syntax](configuration.md#syntax); a bare number is in the unit that the option names.
@@ -36,9 +38,31 @@ pub(crate) fn assert_page_is_current(name: &str, text: &str) {
     );
 }
 
+/// A program's description, and the first paragraph of each subcommand's help under its task.
+fn overview(program: &str) -> String {
+    let reference = output(program, &["man", "--markdown"]);
+    let (description, rest) =
+        reference.split_once("\n| Task | Subcommands |\n|---|---|\n").unwrap();
+    let mut text = description.to_owned();
+    for row in rest.lines().take_while(|line| !line.is_empty()) {
+        let (task, links) = row.trim_start_matches("| ").split_once(" | ").unwrap();
+        writeln!(text, "\n### {task}\n").unwrap();
+        for section in rest.split("\n### ").skip(1) {
+            let mut lines = section.lines();
+            let (_, name) = lines.next().unwrap().split_once(' ').unwrap();
+            let outermost = name.split(' ').next().unwrap();
+            if links.contains(&format!("[`{outermost}`]")) {
+                let indent = "  ".repeat(name.matches(' ').count());
+                writeln!(text, "{indent}* `{name}`: {}", lines.nth(1).unwrap()).unwrap();
+            }
+        }
+    }
+    text
+}
+
 #[test]
 fn the_reference_page_matches_the_help() {
-    let programs = [QUORATE, BENCH].map(|program| output(program, &["man", "--markdown"]));
+    let programs = [QUORATE, LOG, BENCH].map(overview);
     let page = format!("{INTRODUCTION}\n{}", programs.join("\n"));
     assert_page_is_current("docs/reference/cli.md", &page);
 }

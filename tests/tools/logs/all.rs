@@ -186,21 +186,6 @@ fn help_lists_every_subcommand_under_a_task() {
 }
 
 #[test]
-fn reference_page_matches_the_help() {
-    const BLESS: &str = "QUORATE_BLESS=1 cargo test --test tools reference_page";
-    let page = format!(
-        "# `quorate-log` reference\n\n<!-- Generated from the command-line definitions by: {BLESS} -->\n\n\
-         [Inspect a log](../how-to/inspect-a-log.md) shows these subcommands in use.\n\n{}",
-        out(&log(&["man", "--markdown"]))
-    );
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/reference/quorate-log.md");
-    if std::env::var_os("QUORATE_BLESS").is_some() {
-        fs::write(path, &page).unwrap();
-    }
-    assert!(fs::read_to_string(path).unwrap() == page, "{path} is out of date; run {BLESS}");
-}
-
-#[test]
 fn completions_and_man_pages_cover_every_subcommand() {
     let bash = out(&log(&["completions", "bash"]));
     let page = out(&log(&["man"]));
