@@ -242,7 +242,7 @@ impl Sessions {
     /// connected gets it by a resend after its next Logon. The limits of [`Cx::publish`] apply.
     ///
     /// If the sequence numbers are reset before the counterparty has confirmed the message, it gets a
-    /// new number, or a notice names it. The manual's page `docs/concepts/fix-delivery.md` has the rules.
+    /// new number, or a notice names it. The manual's page `docs/reference/fix-protocol.md` has the rules.
     ///
     /// A message to a counterparty that a gateway dials either arrives, or comes back as
     /// [`Notice::Undelivered`]. The transaction is rolled back if 65,536 messages or 32 MiB are
