@@ -1,6 +1,6 @@
-"""Copies the manual into a directory from which mdBook can build a site that needs no repository.
+"""Copies the manual and the contributors' book to where mdBook can build a site that needs no repository.
 
-Pages link to files outside `docs`. The release notes and the contributors' guide become pages of the site. Any other
+Pages link to files outside `docs`. Those in `OUTSIDE_PAGES` become pages of the site. Any other
 such file is copied to `source/`, with the suffix `.txt` so that a browser shows it.
 """
 
@@ -13,7 +13,11 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 DOCS = ROOT / "docs"
-OUTSIDE_PAGES = [ROOT / "CHANGELOG.md", ROOT / "CONTRIBUTING.md"]
+OUTSIDE_PAGES = {
+    ROOT / "CHANGELOG.md": "changelog.md",
+    ROOT / "CONTRIBUTING.md": "internals/contributing.md",
+    ROOT / "SECURITY.md": "internals/security-policy.md",
+}
 # Code is matched first, so that what looks like a link or a tag in it stays as it is.
 CODE = r"^ *```.*?^ *```$|`[^`\n]*`"
 LINK = r"\]\((?P<path>[^)#:\s]+)(?=[)#])"
@@ -28,7 +32,7 @@ def place_in_site(file: Path) -> Path:
     if file.is_relative_to(DOCS):
         return file.relative_to(DOCS)
     if file in OUTSIDE_PAGES:
-        return Path(file.name.lower())
+        return Path(OUTSIDE_PAGES[file])
     return Path("source", f"{file.relative_to(ROOT)}.txt")
 
 
@@ -66,6 +70,9 @@ def copy_page(page: Path, pages: Path) -> None:
             sys.exit(f"{page.relative_to(ROOT)}: the link {match['path']} names no file of the repository")
         if not file.is_relative_to(DOCS) and file not in OUTSIDE_PAGES:
             shutil.copyfile(file, destination(file, pages))
+        if file.name == "SUMMARY.md":
+            # mdBook shows the contents beside each page, and makes no page of them.
+            file = file.with_name("index.md")
         return "](" + os.path.relpath(place_in_site(file), place_in_site(page).parent)
 
     text = MARKUP.sub(rewrite, page.read_text(encoding="utf-8"))
@@ -79,10 +86,13 @@ def main() -> None:
     parser.add_argument("book", type=Path, help="an empty directory")
     book: Path = parser.parse_args().book
     shutil.copytree(DOCS / "images", book / "src/images")
-    for name in ["book.toml", "site.css"]:
-        shutil.copyfile(DOCS / name, book / name)
     for page in [*sorted(DOCS.rglob("*.md")), *OUTSIDE_PAGES]:
         copy_page(page, book / "src")
+    (book / "internals").mkdir()
+    (book / "src/internals").rename(book / "internals/src")
+    for folder in [".", "internals"]:
+        shutil.copyfile(DOCS / folder / "book.toml", book / folder / "book.toml")
+        shutil.copyfile(DOCS / "site.css", book / folder / "site.css")
 
 
 if __name__ == "__main__":
