@@ -73,7 +73,7 @@ fn every_alert_links_to_its_runbook() {
 }
 
 fn manual() -> Pages {
-    let mut paths = files("docs", "md");
+    let mut paths = ["docs", "src", "tools/examples"].map(|folder| files(folder, "md")).concat();
     let top = fs::read_dir(root()).unwrap().map(|entry| entry.unwrap().path());
     paths.extend(top.filter(|path| path.extension().is_some_and(|extension| extension == "md")));
     let read = |path: PathBuf| {

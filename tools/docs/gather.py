@@ -17,6 +17,7 @@ OUTSIDE_PAGES = {
     ROOT / "CHANGELOG.md": "changelog.md",
     ROOT / "CONTRIBUTING.md": "internals/contributing.md",
     ROOT / "SECURITY.md": "internals/security-policy.md",
+    ROOT / "tools/examples/exchange/README.md": "internals/exchange.md",
 }
 # Code is matched first, so that what looks like a link or a tag in it stays as it is.
 CODE = r"^ *```.*?^ *```$|`[^`\n]*`"

@@ -1,7 +1,7 @@
 //! A replicated stock exchange: orders enter by OUCH 4.2 or FIX 4.4, and market data leaves as ITCH 5.0.
 //!
 //! `market` is the state machine, and `gateway` connects traders to it. The other modules are the
-//! demo and the benchmark. See `docs/how-to/run-the-exchange.md`.
+//! demo and the benchmark. See `README.md` in this folder.
 
 // `side` and `size`, or `trade` and `trader`, are the standard terms.
 #![allow(clippy::similar_names)]
