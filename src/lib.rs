@@ -4,6 +4,56 @@
 //! replicates it by UDP multicast or unicast. Once a majority has stored the command, every node
 //! applies it to its copy of your [`Service`].
 //!
+//! # A typed service
+//!
+//! This service holds each account to a position limit. Quorate supplies its encoding, rollback and snapshots.
+//!
+#![cfg_attr(feature = "io", doc = "```")]
+#![cfg_attr(not(feature = "io"), doc = "```ignore")]
+//! use quorate::typed::prelude::*;
+//! use quorate::{Client, Engine, client::ClientConfig};
+//!
+//! state! {
+//!     struct Risk {
+//!         positions: Map<u64, u64>,
+//!     }
+//! }
+//!
+//! impl Machine for Risk {
+//!     const NAME: &'static str = "risk";
+//!     type Command = (u64, u32);
+//!     type Reply = u64;
+//!     type Error = String;
+//!     type Query = u64;
+//!     type Answer = u64;
+//!     type Event = ();
+//!
+//!     // Runs on every node, once the command has committed.
+//!     fn apply(&mut self, _: &mut Cx<'_, Self>, (account, shares): (u64, u32)) -> Result<u64, String> {
+//!         let position = self.query(account) + u64::from(shares);
+//!         if position > 1_000 {
+//!             return Err("over the limit".into());
+//!         }
+//!         self.positions.insert(account, position);
+//!         Ok(position)
+//!     }
+//!
+//!     fn query(&self, account: u64) -> u64 {
+//!         self.positions.get(&account).copied().unwrap_or(0)
+//!     }
+//! }
+//!
+//! let directory = tempfile::tempdir()?;
+//! let engine = Engine::open(directory.path(), Risk::default())?;
+//! let client = Client::<Risk>::connect_with(ClientConfig::of(engine.settings())).wait()?;
+//! assert_eq!(client.execute(&(7, 600)).wait()?, 600);
+//! assert!(client.execute(&(7, 600)).wait().is_err());
+//! client.close().wait()?;
+//! # Ok::<(), Box<dyn std::error::Error>>(())
+//! ```
+//!
+//! This [`Engine`] is a single node inside your program. With [`Program`], the same service runs on a cluster.
+//!
 //! # The types that matter
 //!
 //! | To | Use | It is |
@@ -26,24 +76,6 @@
 //!
 #![cfg_attr(feature = "sim", doc = "[`Simulation`]: testing::Simulation")]
 #![cfg_attr(not(feature = "sim"), doc = "[`Simulation`]: testing")]
-//!
-//! # Example
-//!
-//! The quickest start is a single-node [`Engine`] inside your program:
-//!
-#![cfg_attr(feature = "io", doc = "```")]
-#![cfg_attr(not(feature = "io"), doc = "```ignore")]
-//! use quorate::Engine;
-//! use quorate::service::Sequencer;
-//! use std::time::Duration;
-//!
-//! let directory = tempfile::tempdir()?;
-//! let engine = Engine::open(directory.path(), Sequencer::new())?;
-//! let first = engine.execute(b"first", Duration::from_secs(10))?;
-//! let second = engine.execute(b"second", Duration::from_secs(10))?;
-//! assert!(first.sequence < second.sequence);
-//! # Ok::<(), Box<dyn std::error::Error>>(())
-//! ```
 //!
 //! The manual in the repository's `docs` directory has tutorials, concepts and operating guides.
 //!

@@ -26,13 +26,7 @@ pub mod config {
 
 /// Traits for running a node on a custom transport or storage.
 ///
-/// [`Host`](environment::Host) is the default. Pass your own to [`EngineBuilder::environment`], for
-/// example for a kernel-bypass network card. `(mine, Host)` replaces only the transport, and
-/// `(Host, mine)` only the storage. The core thread calls the network and the segment memory
-/// statically; all other calls are dynamic. Test an implementation with [`conformance`].
-///
-/// [`EngineBuilder::environment`]: crate::EngineBuilder::environment
-/// [`conformance`]: crate::conformance
+#[doc = include_str!("environment.md")]
 pub mod environment {
     pub use crate::io::MappedHotTier;
     pub use crate::io::disk::files::{DiskFile, FileDisk};

@@ -1,12 +1,6 @@
 //! Test and debug your service.
 //!
-//! | type | feature | runs the service |
-//! |---|---|---|
-//! | [`Harness`] | `typed` | In a unit test, which controls sessions and time. |
-//! | `Simulation` | `sim` | On a simulated cluster, through faults drawn from a seed. |
-//! | `Replay` | `io` | On the log of a data directory or a backup. |
-//!
-//! Each takes a typed [`Machine`](crate::typed::Machine) or a raw [`Service`](crate::Service).
+#![doc = include_str!("guide.md")]
 
 #[cfg(feature = "io")]
 mod replay;

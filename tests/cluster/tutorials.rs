@@ -44,7 +44,7 @@ fn tutorial_shows_the_ledger_example() {
 
 #[test]
 fn raw_service_how_to_works() {
-    Script::default().follow(&page("docs/how-to/write-a-raw-service.md")).run();
+    Script::default().follow(&page("src/machine/service/guide.md")).run();
 }
 
 #[test]
@@ -94,7 +94,7 @@ fn readme_example_keeps_its_state() {
 
 #[test]
 fn custom_environment_example_runs() {
-    let example = page("docs/how-to/custom-storage-or-transport.md");
+    let example = page("src/api/environment.md");
     let mut script = Script::package("environment").follow(&example);
     script.shell("cargo run --quiet\n");
     script.run();
@@ -141,7 +141,7 @@ impl Script {
             match pair[1].split_once('\n').unwrap() {
                 ("sh", commands) => self.shell(commands),
                 ("text", output) => self.expected.extend(output.lines().map(str::to_owned)),
-                ("rust", code) => {
+                ("rust" | "rust,ignore" | "rust,no_run", code) => {
                     let file = pair[0].rsplit('`').nth(1).unwrap();
                     let folder = Path::new(file).parent().unwrap().display();
                     writeln!(self.commands, "mkdir -p {folder}\ncat > {file} <<'EOF'\n{code}EOF")

@@ -1,5 +1,5 @@
 //! Copies each doc comment that has a code block from the inner crates to an empty module, whose
-//! name gives the comment's file and line.
+//! name gives the comment's file and line. It does the same with the Markdown files that the comments include.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -30,6 +30,9 @@ fn copy_comments(path: &Path, name: &str, modules: &mut String) -> io::Result<()
             let name = format!("{name}_{}", entry.file_name().to_string_lossy());
             copy_comments(&entry.path(), &name, modules)?;
         }
+    } else if let Some(name) = name.strip_suffix(".md") {
+        let text = fs::read_to_string(path)?;
+        let _ = writeln!(modules, "#[doc = {text:?}] mod {} {{}}", name.replace('-', "_"));
     } else if let Some(name) = name.strip_suffix(".rs") {
         let text = fs::read_to_string(path)?;
         let lines: Vec<_> = (1..).zip(text.lines().map(doc_line)).collect();

@@ -2,6 +2,8 @@
 //!
 //! [`Echo`], [`Sequencer`] and [`Book`] are built in. Test your own service with
 //! [`conformance::service`](crate::conformance::service).
+//!
+#![doc = include_str!("guide.md")]
 
 #[doc(hidden)]
 pub mod built_in;

@@ -41,6 +41,10 @@
 //! other changes.
 //! Values must serialize deterministically, so they may not contain a `HashMap` or `HashSet`.
 //! Wrap a fixed-layout message in [`Raw`] to use `zerocopy` instead.
+//!
+#![doc = include_str!("schema.md")]
+//!
+#![doc = include_str!("large-state.md")]
 
 mod cell;
 mod changed;

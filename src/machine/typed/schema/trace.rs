@@ -383,7 +383,7 @@ impl Walk<'_> {
                 let why = if found.visitor[0].starts_with("rust_decimal::") {
                     "needs a self-describing format; enable the feature `serde-with-str` of \
                      rust_decimal, and store it as text, as `Price` does under \"Decimals, UUIDs \
-                     and times\" in docs/reference/schema.md"
+                     and times\" in the documentation of quorate::typed"
                 } else {
                     "needs a self-describing format, as #[serde(tag)], #[serde(untagged)], \
                      #[serde(flatten)] and serde_json::Value do"

@@ -597,7 +597,7 @@ fn error_for_a_plain_decimal_names_the_cure() {
     machine!(Plain { prices: Queue<Decimal> } (), |_, _, ()| {});
     let error = schema::<Plain>().unreadable.concat();
     assert!(error.starts_with("state.prices: Decimal needs"), "{error}");
-    assert!(error.contains(r#""Decimals, UUIDs and times" in docs/"#), "{error}");
+    assert!(error.contains(r#""Decimals, UUIDs and times" in the doc"#), "{error}");
 }
 
 /// Checks a type as a key, as a value and as JSON. `same` is equal to `json`, in another form.
