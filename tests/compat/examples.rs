@@ -1,18 +1,77 @@
-//! The examples of each release, which only have to compile. Nothing calls them, so no code is generated for them.
-//!
-//! The exchange needs a crate root of its own: see `64d6fc3b/exchange.rs`. Each later release has such a root,
-//! `COMMIT/examples.rs`, for all of its examples.
-#![allow(warnings, clippy::all, clippy::pedantic)] // frozen, so they cannot follow new lints
+//! The examples of each release, as its commit has them, compile against this build.
 
-#[rustfmt::skip]
-#[path = "64d6fc3b/examples/counter.rs"]
-mod counter;
-#[rustfmt::skip]
-#[path = "64d6fc3b/examples/ledger/main.rs"]
-mod ledger;
-#[rustfmt::skip]
-#[path = "64d6fc3b/examples/ledger_v2/main.rs"]
-mod ledger_v2;
-#[rustfmt::skip]
-#[path = "64d6fc3b/examples/tokio_client.rs"]
-mod tokio_client;
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::{Command, Output};
+
+use serde_json::Value;
+
+use crate::group::{err, out};
+use crate::{programs, releases};
+
+#[test]
+fn examples_of_every_release_compile() {
+    let libraries = library_flags();
+    let mut compiled = BTreeSet::new();
+    // The first release had examples only in its manual, which `f03a5c2/guide.rs` holds.
+    for commit in releases::commits().skip(1) {
+        let folder = tempfile::tempdir().unwrap();
+        releases::extract(commit, "tools/examples", folder.path());
+        for root in crate_roots(commit) {
+            let source = root.strip_suffix("/main.rs").unwrap_or(&root);
+            let content = releases::git(&["rev-parse", &format!("{commit}:{source}")]);
+            if compiled.insert(content) {
+                let output = check(folder.path(), &root, &libraries);
+                assert!(output.status.success(), "{root} of {commit}: {}", err(&output));
+            }
+        }
+    }
+}
+
+#[test]
+fn program_that_needs_a_missing_item_does_not_compile() {
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("main.rs"), "fn main() { quorate::gone() }").unwrap();
+    let output = check(folder.path(), "main.rs", &library_flags());
+    assert!(!output.status.success());
+    assert!(err(&output).contains("`gone` in crate `quorate`"), "{}", err(&output));
+}
+
+fn crate_roots(commit: &str) -> Vec<String> {
+    let manifest: toml::Table = releases::read(commit, "Cargo.toml").parse().unwrap();
+    let examples = manifest["example"].as_array().unwrap().iter();
+    let paths = examples.map(|example| example["path"].as_str().unwrap().to_owned());
+    let roots: Vec<_> = paths.filter(|path| path.starts_with("tools/examples/")).collect();
+    assert!(!roots.is_empty(), "{commit} has no examples");
+    roots
+}
+
+/// The compiler flags that name the libraries of this build. A package of its own would compile them all again.
+fn library_flags() -> Vec<String> {
+    let mut cargo = programs::outside_cargo(env!("CARGO"));
+    cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
+    cargo.args(["build", "--profile=test", "--example=tokio_client", "--message-format=json"]);
+    let output = cargo.output().unwrap();
+    assert!(output.status.success(), "{}", err(&output));
+    let mut flags = BTreeSet::new();
+    for line in out(&output).lines() {
+        let message: Value = serde_json::from_str(line).unwrap();
+        let files = message["filenames"].as_array().into_iter().flatten();
+        let files = files.map(|file| Path::new(file.as_str().unwrap()));
+        for file in files.filter(|file| file.extension().is_some_and(|it| it == "rlib")) {
+            let name = message["target"]["name"].as_str().unwrap();
+            flags.insert(format!("--extern={name}={}", file.display()));
+            flags.insert(format!("-Ldependency={}", file.parent().unwrap().display()));
+        }
+    }
+    flags.into_iter().collect()
+}
+
+/// Checks a program as `cargo check` does.
+fn check(folder: &Path, root: &str, libraries: &[String]) -> Output {
+    let mut rustc = Command::new("rustc");
+    rustc.current_dir(folder).arg(root).args(libraries);
+    rustc.args(["--edition=2024", "--emit=metadata", "--cap-lints=allow"]);
+    rustc.args([r#"--cfg=feature="fix""#, r#"--cfg=feature="sim""#]);
+    rustc.output().unwrap()
+}

@@ -21,7 +21,6 @@ use serde_json::Value;
 
 use crate::group::{Folder, Group, PATIENCE, SMALL, err, out, quorate_at};
 
-const RELEASES: &[&str] = &["64d6fc3b", "d5a20ae4", "9e3cac74", "801528a2"];
 const PROGRAMS: &[(&str, &str)] = &[
     ("quorate", env!("CARGO_BIN_EXE_quorate")),
     ("quorate-log", env!("CARGO_BIN_EXE_quorate-log")),
@@ -157,9 +156,9 @@ fn damage_first_entry(group: &Group) {
 /// The lines of the list `name` in all releases.
 fn released(name: &str) -> Lines {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat");
-    let read = |commit: &&str| fs::read_to_string(folder.join(commit).join(name)).ok();
+    let read = |commit: &str| fs::read_to_string(folder.join(commit).join(name)).ok();
     // A list that a release has not changed, or that is newer than the release, has no file.
-    let lists: Vec<_> = RELEASES.iter().filter_map(read).collect();
+    let lists: Vec<_> = crate::releases::commits().filter_map(read).collect();
     assert!(!lists.is_empty(), "no release has {name}");
     let lines = lists.iter().flat_map(|list| list.lines());
     lines.filter(|line| !line.starts_with('#')).map(str::to_owned).collect()

@@ -8,6 +8,10 @@
 mod group;
 #[path = "../support/location.rs"]
 mod location;
+#[path = "../support/programs.rs"]
+mod programs;
+#[path = "../support/releases.rs"]
+mod releases;
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -78,6 +82,20 @@ static RELEASE_0_1_4: Release = Release {
     program: OnceLock::new(),
 };
 
+static RELEASE_0_1_5: Release = Release {
+    commit: "0876a41c",
+    version: "0.1.5",
+    variables: &["QUORATE_PROGRAMS_0876A41C"],
+    feature_level: 7,
+    program: OnceLock::new(),
+};
+
+/// `.ci/run` runs the tests that have `last_release` in their names.
+fn last_release() -> &'static Release {
+    assert_eq!(releases::commits().next_back(), Some(RELEASE_0_1_5.commit));
+    &RELEASE_0_1_5
+}
+
 struct Release {
     commit: &'static str,
     version: &'static str,
@@ -105,7 +123,7 @@ impl Release {
             |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
         let releases = Path::new(env!("CARGO_TARGET_TMPDIR")).join("releases");
         let (folder, target) = (releases.join(self.commit), releases.join("target"));
-        let (source, archive) = (folder.join("source"), folder.join("source.tar"));
+        let source = folder.join("source");
         fs::create_dir_all(&source).unwrap();
         // The releases share their dependencies in one target directory, where each build overwrites the previous program.
         let lock = File::create(releases.join("lock")).unwrap();
@@ -113,14 +131,13 @@ impl Release {
         if folder.join("quorate").is_file() {
             return folder;
         }
-        let mut git = Command::new("git");
-        git.current_dir(env!("CARGO_MANIFEST_DIR"));
-        run(git.args(["archive", self.commit, "--output"]).arg(&archive));
-        // Without --touch the sources have the commit's time, and Cargo can mistake another release's build for theirs.
-        run(Command::new("tar").current_dir(&source).args(["--touch", "-xf"]).arg(&archive));
-        let mut cargo = Command::new(env!("CARGO"));
+        releases::extract(self.commit, ".", &source);
+        let mut cargo = programs::outside_cargo(env!("CARGO"));
         cargo.current_dir(&source).env("QUORATE_COMMIT", self.commit);
         cargo.env("CARGO_PROFILE_DEV_DEBUG", "false").env("CARGO_INCREMENTAL", "0");
+        // A recent release can then reuse the compiled dependencies of this build.
+        cargo
+            .env("CARGO_BUILD_BUILD_DIR", Path::new(env!("CARGO_TARGET_TMPDIR")).parent().unwrap());
         run(cargo.args(["build", "--locked", "--bin", "quorate", "--target-dir"]).arg(&target));
         fs::rename(target.join("debug/quorate"), folder.join("quorate")).unwrap();
         folder
@@ -577,6 +594,11 @@ fn cluster_of_801528a2_upgrades_and_goes_back_under_load() {
     upgrade(&RELEASE_0_1_4, &[]);
 }
 
+#[test]
+fn cluster_of_the_last_release_upgrades_and_goes_back_under_load() {
+    upgrade(last_release(), &[]);
+}
+
 /// Sends lines that a leader packs if it may.
 fn send_lines(group: &Group, mut program: Command, count: usize) {
     let file = group.path().join("lines");
@@ -619,6 +641,11 @@ fn release_9e3cac74_reads_the_backups_and_generated_files_of_an_upgraded_cluster
 #[test]
 fn release_801528a2_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
     assert_reads_backups_and_generated_files(&RELEASE_0_1_4);
+}
+
+#[test]
+fn last_release_reads_the_backups_and_generated_files_of_an_upgraded_cluster() {
+    assert_reads_backups_and_generated_files(last_release());
 }
 
 fn assert_reads_backups_and_generated_files(release: &Release) {

@@ -14,6 +14,7 @@ set -euo pipefail
 recipe=$(realpath -e "$(dirname "$0")/write-fixtures/$1.sh")
 compat=$(realpath "$(dirname "$0")")
 PATH=$(realpath "$2"):$PATH
+release=$1
 mkdir "$3"
 output=$(realpath "$3")
 work=$(mktemp -d)
@@ -152,6 +153,9 @@ sessions() {
   pack
 }
 
+# dictionary EXAMPLE: writes the FIX dictionary of the release's example.
+dictionary() { git -C "$compat" show "$release:tools/examples/$1/fix.xml" > fix.xml; }
+
 client_files() {
   at 0 config client > client.toml
   (umask 077; at 0 key clients > client.key)
@@ -188,7 +192,7 @@ exchange_sessions() {
   at 0 identity issue operator alice bob carol
   echo '{"List":"ACME"}' | at 0 send --credential operator.credential
   client_files
-  cp "$compat/9e3cac74/examples/exchange/fix.xml" .
+  dictionary exchange
   cat > fix.toml <<'END'
 client = "client.toml"
 comp_id = "VENUE"
@@ -219,6 +223,93 @@ END
   wait "$gateway"
   at 0 fix list --json > expected/sessions.json
   at 0 stop
+  wait
+  at 0 replay --json > expected/node-0.json
+  pack
+}
+
+# long NAME: prints commands of up to 9,000 bytes, and then a short one.
+long() {
+  local bytes text
+  for bytes in 31 128 288 701 1024 4096 9000; do
+    text=$1$(seq -s . "$bytes" $((2 * bytes)))
+    echo "${text:0:bytes}"
+  done
+  echo "last-of-$1"
+}
+
+# echo_and_backup HOST NAME BACKUP_HOST: writes the fixtures `echo` and NAME.
+echo_and_backup() {
+  # Two open sessions with long commands whose replies and digests are still stored: an authenticated one in the snapshot, and an
+  # anonymous one in the log after it.
+  create echo echo 1 "$1" group.command_bytes_max=16384
+  start 0
+  eventually at 0 status --is-leader
+  at 0 identity issue alice
+  abandon alice first "$(long alice)" --credential alice.credential
+  at 0 snapshot
+  abandon anonymous second "$(long anonymous)"
+  ask count
+  at 0 stop
+  wait
+  record 0 echo
+  at 0 backup --to "$work/saved"
+  record_resumed
+  pack
+
+  # The backup of that node, with the configuration of a new cluster to restore it into.
+  create "$2" echo 1 "$3" group.command_bytes_max=16384
+  mv "$work/saved" backup
+  cp "$work"/echo/expected/{query,answer} expected/
+  quorate-log replay backup --service echo --config node-0.toml --json | tail -n 1 > expected/backup.json
+  pack
+}
+
+# dialled_session HOST: writes the fixture `router`. Call it after exchange_sessions.
+dialled_session() {
+  # A firm that has dialled that exchange, with one order in the snapshot and one in the log after it.
+  start 0
+  eventually at 0 status --is-leader
+  at 0 identity issue firm
+  sed -i 's/ALICE/FIRM/; s/alice/firm/' fix.toml
+  exchange fix-gateway --config fix.toml --listen $host:9106 &
+  venue_gateway=$!
+  program=router
+  create router '' 1 "$1" members.0.output="$1":9105 group.command_bytes_max=16384
+  start 0
+  eventually at 0 status --is-leader
+  at 0 identity issue venue
+  client_files
+  dictionary router
+  cat > fix.toml <<END
+client = "client.toml"
+comp_id = "FIRM"
+dictionary = "fix.xml"
+lenient = true
+
+[[counterparty]]
+comp_id = "VENUE"
+credential = "venue.credential"
+connect = "$host:9106"
+password = "secret"
+order_age_max_ms = 30000
+END
+  chmod 600 fix.toml
+  router fix-gateway --config fix.toml 2> "$work/dialled" &
+  gateway=$!
+  eventually grep 'logged on' "$work/dialled"
+  echo '{"Limit": {"symbol": "ACME", "shares": 500}}' | at 0 send
+  echo '"ACME"' > expected/query
+  for sold in 2 4; do
+    echo '{"Order": {"symbol": "ACME", "side": "Sell", "shares": 2, "cents": 100}}' | at 0 send
+    eventually prints "\"position\":-$sold" at 0 query --input expected/query
+    [ "$sold" -eq 4 ] || at 0 snapshot
+  done
+  ask '"ACME"'
+  kill "$gateway" "$venue_gateway"
+  wait "$gateway" "$venue_gateway"
+  at 0 stop
+  exchange stop --config ../exchange/node-0.toml
   wait
   at 0 replay --json > expected/node-0.json
   pack

@@ -52,7 +52,7 @@ fn every_program_and_benchmark_is_listed() {
     }
     // Cargo does not find test programs by itself, so one that is not listed would never run.
     let programs = files("tests", "rs").into_iter().filter(|path| path.ends_with("main.rs"));
-    there.extend(programs.map(|path| relative(&path)).filter(|path| !is_frozen_example(path)));
+    there.extend(programs.map(|path| relative(&path)));
     for path in there {
         assert!(listed.contains(&path), "{path} is not listed in Cargo.toml");
     }
@@ -101,11 +101,6 @@ fn each_rule_finds_what_breaks_it() {
     let manifest =
         "[lib]\npath = \"src/lib.rs\"\n[[bin]]\npath = \"a/main.rs\"\n[[bench]]\nname = \"b\"\n";
     assert_eq!(targets(manifest), ["a/main.rs", "benches/b.rs"]);
-}
-
-/// The examples of a release are compiled as modules of a test program.
-fn is_frozen_example(path: &str) -> bool {
-    path.starts_with("tests/compat/") && path.contains("/examples/")
 }
 
 fn wide_lines(source: &Source) -> Vec<String> {

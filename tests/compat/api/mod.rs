@@ -13,3 +13,4 @@ include!("64d6fc3b.rs.in");
 include!("d5a20ae4.rs.in");
 include!("9e3cac74.rs.in");
 include!("801528a2.rs.in");
+include!("0876a41c.rs.in");

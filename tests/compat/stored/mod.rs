@@ -6,6 +6,7 @@ mod release_0_1_1;
 mod release_0_1_2;
 mod release_0_1_3;
 mod release_0_1_4;
+mod release_0_1_5;
 
 use std::fs;
 use std::io::{Read, Write};
@@ -51,6 +52,7 @@ impl Fixture {
         let group = Group::of_files(folder, files);
         (0..files.len()).for_each(|node| forget_creation_time(group.data(node)));
         let feature_level = match release {
+            release_0_1_5::RELEASE => 7,
             release_0_1_4::RELEASE => 6,
             release_0_1_3::RELEASE => 5,
             _ => 4,
@@ -137,6 +139,20 @@ impl Fixture {
         }
         // A command would change the answer if it were applied twice.
         assert_eq!(self.send(&["--query"], &self.expected("query")), self.expected("answer"));
+        self.assert_nothing_was_repaired();
+    }
+
+    /// Checks the versions of a new state image and backup manifest, before and after finalizing.
+    fn assert_formats_stay_until_finalized(mut self, image: u8, format: u32) {
+        for (name, image, format) in [("before", image, format), ("after", 13, 7)] {
+            self.stdout("snapshot --config node-0.toml");
+            self.stdout(&format!("backup --config node-0.toml --to {name}"));
+            assert_eq!(self.image_versions(name).last(), Some(&image));
+            let manifest = self.read(&format!("{name}/backup.manifest"));
+            assert!(manifest.starts_with(&format!("quorate backup {format}\n")), "{manifest}");
+            self.stdout("upgrade finalize --config node-0.toml");
+        }
+        self.commit_and_stop("later\n");
         self.assert_nothing_was_repaired();
     }
 

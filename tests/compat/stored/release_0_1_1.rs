@@ -1,6 +1,5 @@
 //! The fixtures of `64d6fc3b`.
 
-// The frozen example declares this module too, but privately.
 #[rustfmt::skip]
 #[path = "../64d6fc3b/examples/ledger/service.rs"]
 #[allow(warnings, clippy::all, clippy::pedantic)] // frozen, so it cannot follow new lints

@@ -59,20 +59,11 @@ fn backup_of_version_5_restores_and_keeps_its_formats_until_it_is_finalized() {
     fixture.restore_as_new_group();
     // A cluster that release 0.1.4 has finalized has this file.
     fs::write(fixture.group.data(0).join("needs-newer-quorate-finalizing-level-6"), "").unwrap();
-    let mut fixture = fixture.start();
+    let fixture = fixture.start();
     let status = fixture.stdout("upgrade status --config node-0.toml");
     assert!(status.starts_with("upgrade not finalized: feature level 6 "), "{status}");
     assert!(!status.contains("strict order"), "{status}");
-    for (name, image, format) in [("before", 11, 5), ("after", 13, 7)] {
-        fixture.stdout("snapshot --config node-0.toml");
-        fixture.stdout(&format!("backup --config node-0.toml --to {name}"));
-        assert_eq!(fixture.image_versions(name).last(), Some(&image));
-        let manifest = fixture.read(&format!("{name}/backup.manifest"));
-        assert!(manifest.starts_with(&format!("quorate backup {format}\n")), "{manifest}");
-        fixture.stdout("upgrade finalize --config node-0.toml");
-    }
-    fixture.commit_and_stop("later\n");
-    fixture.assert_nothing_was_repaired();
+    fixture.assert_formats_stay_until_finalized(11, 5);
 }
 
 #[test]
@@ -102,7 +93,7 @@ fn cluster_remembers_its_subscriber_and_its_restored_point() {
 }
 
 #[cfg(feature = "fix")]
-mod examples {
+pub(super) mod examples {
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 
@@ -120,8 +111,12 @@ mod examples {
 
     #[test]
     fn dialled_fix_session_opens_with_its_fills() {
+        assert_router_opens(RELEASE);
+    }
+
+    pub(crate) fn assert_router_opens(release: &str) {
         let router = Example("router");
-        let mut fixture = Fixture::unpack(RELEASE, "router", &["node-0.toml"]);
+        let mut fixture = Fixture::unpack(release, "router", &["node-0.toml"]);
         fixture.assert_example_replays(router);
         router.start_node(&mut fixture.group, 0);
         let query = ["send", "--query", "--timeout", "40"];

@@ -2,39 +2,7 @@
 # The fixtures of release 0.1.4. write-fixtures.sh runs this file.
 # PROGRAMS must hold the examples `payouts`, `router` and `standby_gateway` too.
 
-# long NAME: prints commands of up to 9,000 bytes, and then a short one.
-long() {
-  local bytes text
-  for bytes in 31 128 288 701 1024 4096 9000; do
-    text=$1$(seq -s . "$bytes" $((2 * bytes)))
-    echo "${text:0:bytes}"
-  done
-  echo "last-of-$1"
-}
-
-# Two open sessions with long commands whose replies and digests are still stored: an authenticated one in the snapshot, and an
-# anonymous one in the log after it.
-create echo echo 1 127.0.29.10 group.command_bytes_max=16384
-start 0
-eventually at 0 status --is-leader
-at 0 identity issue alice
-abandon alice first "$(long alice)" --credential alice.credential
-at 0 snapshot
-abandon anonymous second "$(long anonymous)"
-ask count
-at 0 stop
-wait
-record 0 echo
-at 0 backup --to "$work/saved"
-record_resumed
-pack
-
-# The backup of that node, with the configuration of a new cluster to restore it into.
-create backup-5 echo 1 127.0.29.11 group.command_bytes_max=16384
-mv "$work/saved" backup
-cp "$work"/echo/expected/{query,answer} expected/
-quorate-log replay backup --service echo --config node-0.toml --json | tail -n 1 > expected/backup.json
-pack
+echo_and_backup 127.0.29.10 backup-5 127.0.29.11
 
 # Three nodes. Node 1 knows the position of a subscriber. Only node 0 is restored to a point, so the others will undo that.
 host=127.0.29.12
@@ -57,53 +25,7 @@ for node in 0 1 2; do record "$node" book; done
 pack
 
 exchange_sessions 127.0.29.13
-
-# A firm that has dialled that exchange, with one order in the snapshot and one in the log after it.
-start 0
-eventually at 0 status --is-leader
-at 0 identity issue firm
-sed -i 's/ALICE/FIRM/; s/alice/firm/' fix.toml
-exchange fix-gateway --config fix.toml --listen $host:9106 &
-venue_gateway=$!
-program=router
-create router '' 1 127.0.29.14 members.0.output=127.0.29.14:9105 group.command_bytes_max=16384
-start 0
-eventually at 0 status --is-leader
-at 0 identity issue venue
-client_files
-cp "$compat/801528a2/examples/router/fix.xml" .
-cat > fix.toml <<END
-client = "client.toml"
-comp_id = "FIRM"
-dictionary = "fix.xml"
-lenient = true
-
-[[counterparty]]
-comp_id = "VENUE"
-credential = "venue.credential"
-connect = "$host:9106"
-password = "secret"
-order_age_max_ms = 30000
-END
-chmod 600 fix.toml
-router fix-gateway --config fix.toml 2> "$work/dialled" &
-gateway=$!
-eventually grep 'logged on' "$work/dialled"
-echo '{"Limit": {"symbol": "ACME", "shares": 500}}' | at 0 send
-echo '"ACME"' > expected/query
-for sold in 2 4; do
-  echo '{"Order": {"symbol": "ACME", "side": "Sell", "shares": 2, "cents": 100}}' | at 0 send
-  eventually prints "\"position\":-$sold" at 0 query --input expected/query
-  [ "$sold" -eq 4 ] || at 0 snapshot
-done
-ask '"ACME"'
-kill "$gateway" "$venue_gateway"
-wait "$gateway" "$venue_gateway"
-at 0 stop
-exchange stop --config ../exchange/node-0.toml
-wait
-at 0 replay --json > expected/node-0.json
-pack
+dialled_session 127.0.29.14
 
 # Both the snapshot and the log after it have a raised limit on timers, a halted strict session, a call that is unfinished, and the
 # result of a later call. The bank never answers an odd payment, and records its request.

@@ -119,7 +119,7 @@ at 0 identity issue operator alice
 echo '{"List":"ACME"}' | at 0 send --credential operator.credential
 at 0 config client > client.toml
 (umask 077; at 0 key clients > client.key)
-cp "$compat/d5a20ae4/examples/exchange/fix.xml" .
+dictionary exchange
 cat > fix.toml <<'END'
 client = "client.toml"
 comp_id = "VENUE"

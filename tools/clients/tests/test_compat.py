@@ -1,6 +1,6 @@
 """C and Python programs that were written against a release keep working. See docs/reference/compatibility.md.
 
-The released interfaces are `quorate.h` and `python.txt` in tests/compat/COMMIT. Never edit them.
+The released interfaces are each commit's `quorate.h`, and `python.txt` in tests/compat/COMMIT. Never edit that list.
 """
 
 import inspect
@@ -16,7 +16,7 @@ from conftest import ROOT
 import quorate
 
 PREFIX = Path(os.environ["QUORATE_PREFIX"])
-RELEASES = ["64d6fc3b", "d5a20ae4", "9e3cac74", "801528a2"]
+RELEASES = ["64d6fc3b", "d5a20ae4", "9e3cac74", "801528a2", "0876a41c"]
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 
 
@@ -61,7 +61,8 @@ def c_checks(header):
 @pytest.mark.parametrize("commit", RELEASES)
 def test_c_library_keeps_released_symbols_layouts_and_constants(commit, tmp_path):
     source = tmp_path / "released.c"
-    source.write_text("\n".join(c_checks(released(commit, "quorate.h"))) + "\n")
+    header = subprocess.check_output(["git", "show", f"{commit}:tools/clients/include/quorate.h"], cwd=ROOT, text=True)
+    source.write_text("\n".join(c_checks(header)) + "\n")
     command = ["cc", "-std=c11", f"-I{PREFIX}/include", source, PREFIX / "lib/libquorate.so", "-o", tmp_path / "released"]
     compiler = subprocess.run(command, capture_output=True, text=True)
     assert compiler.returncode == 0, compiler.stderr

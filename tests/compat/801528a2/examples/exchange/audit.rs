@@ -1,1 +1,0 @@
-../../../64d6fc3b/examples/exchange/audit.rs

@@ -1,1 +1,0 @@
-../../../9e3cac74/examples/exchange/fix_bench.rs

@@ -1,1 +1,0 @@
-../../../d5a20ae4/examples/exchange/gateway.rs
