@@ -8,6 +8,8 @@
 mod hot_tiers;
 #[path = "../support/programs.rs"]
 mod programs;
+#[path = "../support/releases.rs"]
+mod releases;
 
 use std::fmt::Write;
 use std::fs::{self, File};
@@ -23,15 +25,30 @@ const DEADLINE: &str = "1200";
 
 #[test]
 fn cluster_tutorial_works() {
-    Script::default().follow(&page("docs/tutorial/run-a-cluster.md")).run();
+    follow_current_and_released(&["docs/tutorial/run-a-cluster.md"]);
 }
 
 #[test]
 fn service_tutorials_work() {
-    Script::default()
-        .follow(&page("docs/tutorial/write-a-service.md"))
-        .follow(&page("docs/tutorial/replicate-a-service.md"))
-        .run();
+    follow_current_and_released(&[
+        "docs/tutorial/write-a-service.md",
+        "docs/tutorial/replicate-a-service.md",
+    ]);
+}
+
+/// Follows today's pages, and then those of the last release, unless they have the same steps and output.
+fn follow_current_and_released(paths: &[&str]) {
+    let commit = releases::followed();
+    let mut current = Script::default();
+    let mut released = Script::default();
+    for path in paths {
+        current = current.follow(&page(path));
+        released = released.follow(&releases::read(&commit, path));
+    }
+    current.run();
+    let works = released == current || std::panic::catch_unwind(|| released.run()).is_ok();
+    let is_corrected = paths.iter().any(|path| releases::is_corrected(&commit, path));
+    assert_eq!(works, !is_corrected, "{paths:?} of {commit}; see tests/compat/corrections.txt");
 }
 
 #[test]
@@ -120,7 +137,7 @@ fn section(page: &str, heading: &str) -> String {
     page.split("\n## ").find(|section| section.starts_with(heading)).unwrap().to_owned()
 }
 
-#[derive(Default)]
+#[derive(Default, PartialEq)]
 struct Script {
     commands: String,
     expected: Vec<String>,
