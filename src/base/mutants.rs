@@ -259,6 +259,8 @@ pub enum Mutant {
     ForgetWait,
     /// A history that may have lost entries makes its calls at once.
     CallAfterLoss,
+    /// What a history has done since its start decides a meeting, although both sides have stored facts.
+    ActivityDecides,
 }
 
 impl Mutant {
@@ -395,6 +397,7 @@ impl Mutant {
         (Self::BootstrapFromCopy, "bootstrap-from-copy", &["accepted_loss"]),
         (Self::ForgetWait, "forget-wait", &["one_history"]),
         (Self::CallAfterLoss, "call-after-loss", &["one_key"]),
+        (Self::ActivityDecides, "activity-decides", &["accepted_loss", "one_history"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

@@ -13,6 +13,7 @@
 //! | `catch_up/` | catch-up and snapshot transfer, from any node | §7 |
 //! | `repair/` | repair of corrupt segments from peers | none |
 //! | `forced_recovery/` | a new generation after the loss of a quorum | none |
+//! | `history/` | which of two histories continues | none |
 //! | `cluster/` | settings, feature level, service version, skipped entries and cluster stop | none |
 //! | `monitor/` | disk health, clocks, state hashes, peer progress and snapshot backlog | none |
 //! | `admission` | whether a peer has this node's settings | none |
@@ -50,6 +51,7 @@ pub mod datagram;
 pub mod election;
 pub mod event;
 pub mod forced_recovery;
+pub mod history;
 pub mod membership;
 pub mod message;
 pub mod monitor;

@@ -19,6 +19,7 @@ pub mod entry_id;
 pub mod fix_operation;
 mod header;
 pub mod held_calls;
+pub mod history;
 pub mod holder;
 pub mod identities;
 mod kind;

@@ -1,0 +1,3 @@
+//! Decides which of two histories continues.
+
+pub mod rule;
