@@ -3,6 +3,7 @@
 
 use core::fmt;
 
+use crate::frame::history::Seen;
 use crate::limits::NODES_MAX;
 use crate::types::{Generation, Leadership, Nanos, NodeId, Position, Sequence, Timestamp};
 
@@ -101,15 +102,41 @@ impl fmt::Display for Holding {
     }
 }
 
-/// A node has found another history serving, and takes part in no election until an operator has
+/// A node has found another history, and takes part in no election until an operator has
 /// chosen, or its own history has a leader without it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Wait {
     /// The node's leadership. A stored wait applies to no other.
     pub own: Leadership,
-    /// The leader of the other history.
+    /// The leader of the other history, or one of its nodes if it has none.
     pub leader: NodeId,
     pub theirs: Holding,
+    /// `None` unless both histories have stored facts.
+    pub rivalry: Option<Rivalry>,
+}
+
+/// What the stored facts of another history add to a [`Wait`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Rivalry {
+    /// The node has not yielded, so it makes the other history wait too.
+    pub contests: bool,
+    pub seen: Seen,
+}
+
+impl Wait {
+    #[must_use]
+    pub fn contests(&self) -> bool {
+        self.rivalry.is_some_and(|it| it.contests)
+    }
+
+    /// The logs that a recovery on this node gives up.
+    #[must_use]
+    pub fn seen(&self) -> Seen {
+        self.rivalry
+            .map(|it| it.seen)
+            .unwrap_or_default()
+            .with_generations([self.theirs.generation])
+    }
 }
 
 /// A restore to a point, which is meant to undo the entries after `kept`.
@@ -149,6 +176,8 @@ pub enum Superseded {
     Abandoned(Generation),
     /// It has no leader, and has heard of that of another history.
     Waits { leader: NodeId, theirs: Holding, own: Holding },
+    /// Its history and that of `node` each have commands that the other lacks, and neither serves.
+    Contests { node: NodeId, theirs: Holding, own: Holding },
     /// It was restored to the entry `kept`, and `leader` would bring the later entries back.
     Restored { leader: NodeId, theirs: Holding, kept: Sequence },
 }
@@ -158,7 +187,9 @@ impl Superseded {
     pub const fn generation(self) -> Generation {
         match self {
             Self::By(generation) | Self::Abandoned(generation) => generation,
-            Self::Waits { theirs, .. } | Self::Restored { theirs, .. } => theirs.generation,
+            Self::Waits { theirs, .. }
+            | Self::Contests { theirs, .. }
+            | Self::Restored { theirs, .. } => theirs.generation,
         }
     }
 }
@@ -173,14 +204,19 @@ impl fmt::Display for Superseded {
             ),
             Self::Abandoned(_) => f.write_str(
                 "this node has stopped in favour of another history of the cluster. Its log is \
-                 unchanged. If the other history is the real one, run `quorate rejoin` here",
+                 unchanged. The line `next` of `quorate status` says how to go on",
             ),
             Self::Waits { leader, theirs, own } => write!(
                 f,
                 "this node waits, because it has found another history of the cluster serving. \
-                 That history, led by node {leader}, holds {theirs}. This node holds {own}. To \
-                 follow that history, run `quorate rejoin` here. To keep this node's, stop the \
-                 nodes of the other, and run `quorate recover` here"
+                 That history, led by node {leader}, holds {theirs}. This node holds {own}. The \
+                 line `next` of `quorate status` says how to choose"
+            ),
+            Self::Contests { node, theirs, own } => write!(
+                f,
+                "this node waits, because it and another history of the cluster each have commands \
+                 that the other lacks. Node {node} of that history holds {theirs}. This node holds \
+                 {own}. The line `next` of `quorate status` says how to choose"
             ),
             Self::Restored { leader, theirs, kept } => write!(
                 f,

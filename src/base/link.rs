@@ -136,6 +136,9 @@ pub enum ControlToCore {
     StopWithout(NodeId),
     /// Whether to refuse local reads, because the node is removed or another history serves.
     RefuseReads(bool),
+    /// Compare the log with that of another history. The core answers with `HistoryCompared`.
+    #[doc(hidden)]
+    CompareHistory(crate::frame::history::Summary),
     /// As [`ControlToCore::Set`], but dropped if it would lower a level that is in force or pending.
     RaiseDurability {
         /// The new policy.
@@ -492,6 +495,12 @@ pub enum CoreToControl {
     /// An applied entry has begun a generation.
     #[doc(hidden)]
     Succeeded(crate::frame::lineage::Succession),
+    /// The answer to `CompareHistory`.
+    #[doc(hidden)]
+    HistoryCompared(crate::frame::history::Compared),
+    /// This leader had applied so many commands when its term opened. Any further one is new.
+    #[doc(hidden)]
+    Inherited(u64),
     /// An applied entry has raised a limit.
     LimitRaised {
         /// The limit.

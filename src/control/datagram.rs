@@ -1,6 +1,6 @@
 //! Everything that one control datagram can carry: an election message with the sender's
 //! configuration and release, a message about skipped entries, a limit on the log's growth, a
-//! node's room, a notice of a stalled core, or the report of a discard.
+//! node's room, a notice of a stalled core, the report of a discard, or a statement about a history.
 
 use crate::admission::GroupConstants;
 use crate::cluster::limits::RoomReport;
@@ -8,6 +8,7 @@ use crate::cluster::skip::{SkipMessage, skip_count, with_skip_count};
 use crate::forced_recovery::discards::DiscardReport;
 use crate::forced_recovery::online::Notice;
 use crate::forced_recovery::precedence::HistoryNotice;
+use crate::history::statement::Statement;
 use crate::message::{ControlDatagram, ControlError, Envelope, feature_level};
 use crate::monitor::backlog::{decode_limit, encode_limit};
 use crate::monitor::stall::StallNotice;
@@ -31,6 +32,8 @@ pub enum Datagram {
     Stall(NodeId, StallNotice),
     /// Only at feature level 7.
     Discard(NodeId, DiscardReport),
+    /// Only at feature level 8.
+    History(NodeId, Statement),
 }
 
 /// What a node says about itself beside an election message.
@@ -45,6 +48,8 @@ pub struct Sender {
     pub(crate) notice: Option<Notice>,
     /// Only some messages of a member that has a leader carry it.
     pub(crate) history: Option<HistoryNotice>,
+    /// With `history`: the notice is only for a receiver that lacks the history facts.
+    pub(crate) may_have_facts: bool,
 }
 
 /// What a node's build supports.
@@ -67,8 +72,11 @@ impl Datagram {
             Self::Room(from, report) => report.encode(group, from),
             Self::Stall(from, notice) => notice.encode(group, from),
             Self::Discard(from, report) => report.encode(group, from),
+            Self::History(from, statement) => statement.encode(group, from),
             Self::IntakeLimit(from, limit) => encode_limit(group, from, limit),
-            Self::Election(envelope, Sender { constants, skipped, release, notice, history }) => {
+            Self::Election(envelope, sender) => {
+                let Sender { constants, skipped, release, notice, history, may_have_facts } =
+                    sender;
                 let mut wire = with_skip_count(envelope.encode(group, &constants), skipped);
                 if let Some(release) = release
                     && let Some(versions) = release.service_versions
@@ -80,6 +88,9 @@ impl Datagram {
                 }
                 if let Some(history) = history {
                     history.write(&envelope.message, &mut wire);
+                    if may_have_facts {
+                        HistoryNotice::promise_facts(&envelope.message, &mut wire);
+                    }
                 }
                 wire.with_clock(wall)
             }
@@ -105,6 +116,9 @@ impl Datagram {
         if let Some((from, report)) = DiscardReport::decode(bytes, group) {
             return Ok(Self::Discard(from, report));
         }
+        if let Some((from, statement)) = Statement::decode(bytes, group) {
+            return Ok(Self::History(from, statement));
+        }
         let (envelope, constants) = Envelope::decode(bytes, group)?;
         let release = feature_level(bytes).map(|feature_level| Release {
             feature_level,
@@ -113,7 +127,11 @@ impl Datagram {
         });
         let (skipped, notice) = (skip_count(bytes), Notice::read(&envelope.message, bytes));
         let history = HistoryNotice::read(&envelope, bytes);
-        Ok(Self::Election(envelope, Sender { constants, skipped, release, notice, history }))
+        let may_have_facts = history.is_some() && HistoryNotice::promises_facts(bytes);
+        Ok(Self::Election(
+            envelope,
+            Sender { constants, skipped, release, notice, history, may_have_facts },
+        ))
     }
 
     /// The node that the datagram claims to come from.
@@ -126,6 +144,7 @@ impl Datagram {
             | Self::Room(from, _)
             | Self::Stall(from, _)
             | Self::Discard(from, _)
+            | Self::History(from, _)
             | Self::IntakeLimit(from, _) => from,
         }
     }

@@ -402,6 +402,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             ControlToCore::StopGroup(by) => self.stop_group(by, now),
             ControlToCore::StopWithout(node) => self.stop_without(node),
             ControlToCore::RefuseReads(refuses) => self.notifier.refuses_reads = refuses,
+            ControlToCore::CompareHistory(theirs) => {
+                let progress = (self.applied.0, self.as_follower.cut_epoch);
+                let answer =
+                    self.cluster.history.compare(&self.log, &self.state, progress, &theirs);
+                self.notify_control(CoreToControl::HistoryCompared(answer));
+            }
             ControlToCore::RaiseDurability { to, by } => self.raise_durability(to, by, now),
             ControlToCore::Propose { record, tail, by } => self.propose(record, tail, by, now),
             ControlToCore::Resolve(record) => self.resolve(record),

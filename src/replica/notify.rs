@@ -92,6 +92,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 | CoreToControl::ServiceVersion { .. }
                 | CoreToControl::LimitRaised { .. }
                 | CoreToControl::Succeeded(_)
+                | CoreToControl::HistoryCompared(_)
+                | CoreToControl::Inherited(_)
                 | CoreToControl::ApplyStopped(_)
                 | CoreToControl::Stopped { .. }
                 | CoreToControl::Event(

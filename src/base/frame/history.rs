@@ -13,11 +13,11 @@ mod tests;
 use zerocopy::FromBytes;
 
 pub use self::plan::{Plan, Scope, Seen};
+use super::Kind;
 use super::levels::Capability;
 use super::lineage::Stamp;
 use super::output::{LevelRecord, SETTING_FEATURE_LEVEL};
 use super::payload::{GroupSetting, TermStart};
-use super::{FrameHeader, Kind};
 use crate::generations::is_automatic;
 use crate::types::{Generation, NodeId, Sequence, Term, Timestamp, split_mix};
 
@@ -116,6 +116,14 @@ pub struct Findings {
     pub given_up_until: Option<Timestamp>,
     /// A plan has named the other's current generation.
     pub is_named: bool,
+}
+
+/// The core's answer when control shows it another history.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Compared {
+    /// The log ends in this generation, and is empty or below [`Capability::HistoryFacts`].
+    NoFacts(Generation),
+    Facts(Summary, Findings),
 }
 
 /// See the [module](self). Both lists are newest first.
@@ -247,17 +255,25 @@ impl HistoryFacts {
 
     /// Applies a frame that holds no commands. `before` is the cluster time before it.
     #[inline]
-    pub fn apply(&mut self, kind: Kind, header: &FrameHeader, payload: &[u8], before: Timestamp) {
+    pub fn apply(
+        &mut self,
+        kind: Kind,
+        term: Term,
+        entry: Stamp,
+        before: Timestamp,
+        payload: &[u8],
+    ) {
         if kind == Kind::Padding {
             return;
         }
-        let sequence = header.sequence();
-        self.advance(Stamp { sequence: Sequence(sequence.0.saturating_sub(1)), time: before });
-        if matches!(kind, Kind::TermStart | Kind::Membership) || self.term == 0 {
-            let entry = Stamp { sequence, time: before.max(header.timestamp()) };
-            self.apply_record(kind, header.term(), entry, payload);
+        self.advance(Stamp {
+            sequence: Sequence(entry.sequence.0.saturating_sub(1)),
+            time: before,
+        });
+        if matches!(kind, Kind::TermStart | Kind::Membership | Kind::GroupSetting) {
+            self.apply_record(kind, term, entry, payload);
         }
-        self.through = sequence;
+        self.through = entry.sequence;
     }
 
     #[cold]
@@ -276,6 +292,7 @@ impl HistoryFacts {
                 *self = Self::begin(generation, term, entry);
             }
         } else if kind == Kind::GroupSetting
+            && !has_begun
             && let Ok((setting, _)) = GroupSetting::ref_from_prefix(payload)
             && setting.key.get() == SETTING_FEATURE_LEVEL
             && begins(setting.value.get())

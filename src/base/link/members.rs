@@ -1,5 +1,6 @@
 //! Messages about the member list between the core and the control thread.
 
+use crate::frame::history::Seen;
 use crate::frame::members::MemberList;
 use crate::types::{Commit, NodeId, Position, Sequence};
 
@@ -19,6 +20,9 @@ pub struct ListRequest {
     /// Sequence of the list that this one replaces. The request is dropped if another list is in force.
     pub after: Sequence,
     pub list: MemberList,
+    /// The logs that an operator gives up with this list.
+    #[doc(hidden)]
+    pub gives_up: Option<Seen>,
 }
 
 /// A member's progress and the leader's commit state at one moment, used to check a membership change.

@@ -50,6 +50,7 @@ pub(super) fn run(
 fn show(out: &mut dyn Write, settings: &Settings, found: &DiscardPlan) -> io::Result<()> {
     let (node, entry) = (settings.node.id, found.at.sequence);
     writeln!(out, "The cluster is running: node {} is in contact with the leader.\n", found.by)?;
+    super::discard_running::show_forks(out, found.since_fork().as_slice())?;
     if found.all {
         writeln!(out, "kept      nothing: node {node} fetches the whole log from the cluster")?;
     } else {

@@ -4,6 +4,7 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
+use quorate_base::text::escape;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::recovery::SurplusState;
@@ -49,9 +50,15 @@ pub(super) fn run(
     all: bool,
     deadline: &Deadline,
 ) -> Outcome {
-    let own = node.status()?.identity;
+    let status = node.status()?;
+    let own = &status.identity;
     let all = all || found.is_whole_log;
-    let agree = || confirmation.ask(&own.name, |out| show(out, own.node, found, all));
+    let agree = || {
+        confirmation.ask(&own.name, |out| {
+            show_forks(out, &status.histories.since_fork)?;
+            show(out, own.node, found, all)
+        })
+    };
     // A node whose log was merely shorter has joined in the meantime.
     let done = !found.is_apart || deadline.excluding(agree)?;
     if done && found.is_apart {
@@ -73,6 +80,11 @@ pub(super) fn run(
         }
         Ok(if done { EXIT_DONE } else { EXIT_FINDINGS })
     }))
+}
+
+/// Begins the plan of a rejoin with what each side holds.
+pub(super) fn show_forks(out: &mut dyn Write, since_fork: &[String]) -> io::Result<()> {
+    since_fork.iter().try_for_each(|it| writeln!(out, "Since the fork, {}.\n", escape::text(it)))
 }
 
 fn show(out: &mut dyn Write, node: u16, found: SurplusState, all: bool) -> io::Result<()> {

@@ -259,7 +259,9 @@ impl Caller<'_> {
     /// Returns whether the operator has agreed.
     fn rejoin(&self, lost: SiteName, yes: bool) -> Result<bool, Failure> {
         let name = lost.as_str();
+        let since_fork = self.node.status()?.histories.since_fork;
         let plan = |out: &mut dyn Write| {
+            super::discard_running::show_forks(out, &since_fork)?;
             writeln!(
                 out,
                 "The members of site {name} will discard all entries that the leader lacks, \

@@ -298,6 +298,9 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
         ("stranger", dropped.stranger),
     ];
     print_drops(out, "control port", &control, &status.keys.refused.control)?;
+    for comparison in &status.histories.since_fork {
+        line(out, "since_fork", comparison)?;
+    }
     status.histories.next.as_ref().map_or(Ok(()), |next| line(out, "next", next))
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::frame::members::{ListedMember, MemberRole};
 use quorate_base::text::escape;
-use quorate_base::types::{Generation, GroupId};
+use quorate_base::types::{Generation, GroupId, Timestamp};
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
 use quorate_io::disk::read_only::BesideDisk;
@@ -179,7 +179,7 @@ impl Job<'_> {
             remove_staging(&disk).map_err(Failure::failed)?;
             let restored = restore(&from, &disk, &restoring, &mut pace.pace()).map_err(failed)?;
             restored_point::forget(directory).map_err(|error| Failure::file(directory, error))?;
-            sequel.finish(self, disk, &[])?;
+            sequel.finish(self, disk, &[], Timestamp(0))?;
             return Ok(report(self, &restored, None, &sequel, None));
         }
         // Without a manifest, the plan fails with the reason.
@@ -248,7 +248,8 @@ impl Job<'_> {
             remove_staging(&disk).map_err(Failure::failed)?;
             write(&disk)?
         };
-        let opened = sequel.finish(self, disk, &ended)?;
+        let newer = plan.undone.newer_log.as_ref().map(|log| log.last.time).unwrap_or_default();
+        let opened = sequel.finish(self, disk, &ended, newer.max(plan.contents.last.time))?;
         Ok(report(self, &restored, Some(planned), &sequel, opened))
     }
 
@@ -267,12 +268,15 @@ impl Job<'_> {
             .filter_map(|it| state_in(&it))
             .chain(state_in(directory));
         let of_cluster = old_states.filter(|state| state.group == self.settings.group.id);
-        ended.extend(of_cluster.map(|state| state.leadership.generation).max());
+        // After an earlier try, the cluster's generation is not the highest of these.
+        let earlier: BTreeSet<_> = of_cluster.map(|state| state.leadership.generation).collect();
+        ended.extend(earlier.last());
         let failed = |error| Failure::file(directory, error);
         restored_point::forget(directory).map_err(failed)?;
         if (self.source.point.names_a_point() || self.recovers()) && !plan.restoring.as_new_group {
             restored_point::record(disk, plan.contents.kept.sequence, &ended).map_err(failed)?;
         }
+        ended.extend(earlier.iter().rev());
         Ok(ended)
     }
 }

@@ -3,15 +3,16 @@
 use std::io::{self, Write};
 use std::path::Path;
 
+use quorate_base::frame::history::Seen;
 use quorate_base::generations::{Holding, Wait};
-use quorate_base::types::{Generation, Leadership};
+use quorate_base::types::{Generation, Leadership, Timestamp};
 use quorate_io::disk::files::{DiskError, FileDisk};
 use quorate_io::net::peer::Peer;
 use quorate_journal::state::history_notes::store_wait;
 use quorate_runtime::admin::calls::HOLD_NOTICE;
 use quorate_runtime::admin::recovery::majority_warning;
 use quorate_runtime::node::recovery::peers::Peers;
-use quorate_runtime::node::survivor::force_restored;
+use quorate_runtime::node::survivor::force_restored_over;
 use quorate_runtime::terminal::complain;
 
 use super::restore::Job;
@@ -55,7 +56,7 @@ impl Sequel {
             let (leader, log) = peers.witness()?;
             let theirs =
                 Holding { generation: log.last.generation, end: log.tail.0, ..Holding::default() };
-            Some(Self::Follows(Wait { own: Leadership::default(), leader, theirs }))
+            Some(Self::Follows(Wait { own: Leadership::default(), leader, theirs, rivalry: None }))
         };
         match job.purpose {
             Purpose::Recover { down } => {
@@ -129,11 +130,13 @@ impl Sequel {
     }
 
     /// Completes the restore in `disk`. Returns the new generation, which replaces those in `ended`.
+    /// Their last known entry has the time `latest`.
     pub(super) fn finish(
         &self,
         job: &Job<'_>,
         disk: FileDisk,
         ended: &[Generation],
+        latest: Timestamp,
     ) -> Result<Option<Generation>, Failure> {
         match self {
             Self::Open => Ok(None),
@@ -146,8 +149,11 @@ impl Sequel {
                 drop(disk);
                 let heard = peers.newest().map(|(_, log)| log.last.generation);
                 let highest = ended.iter().copied().chain(heard).max().unwrap_or_default();
+                let named = peers.generations().chain(ended.iter().copied());
+                let seen = Seen::default().with_generations(named).with_time(latest);
                 let service = job.program.service(&job.settings.group);
-                let opened = force_restored(job.settings, service, highest, &Peer::own().name());
+                let opened =
+                    force_restored_over(job.settings, service, highest, &seen, &Peer::own().name());
                 opened.map(Some).map_err(|error| {
                     Failure::failed(error)
                         .hint("no data was deleted; remove the cause, and repeat the command")

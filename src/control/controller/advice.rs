@@ -33,6 +33,8 @@ pub enum Advice {
     RejoinMember(NodeId),
     /// This node has given way to a history whose leader it does not hear.
     FindLeader,
+    /// This history and another each have commands that the other lacks, and neither has a leader.
+    Choose,
     /// Both histories have a leader.
     Split {
         own: Holding,
@@ -45,7 +47,56 @@ pub enum Advice {
     Promote(NodeId),
 }
 
+/// How a recovery from this node's history would be accepted.
+#[derive(Clone, Copy, Debug)]
+enum Recover {
+    Here,
+    /// The program does not restart its node.
+    Stopped,
+    /// The designated primary, or a member that never leads, may have more.
+    Overwriting,
+    /// This member has a longer log.
+    On(NodeId),
+    /// This node has no log, or never leads.
+    Elsewhere,
+}
+
+/// An [`Advice`], in the commands that this node would accept.
+struct NextStep {
+    advice: Advice,
+    recover: Recover,
+    is_supervised: bool,
+}
+
 impl Controller {
+    /// The text of [`Controller::advice`].
+    #[must_use]
+    pub fn next_step(&self, now: Nanos) -> Option<String> {
+        let advice = self.advice(now)?;
+        let is_supervised = self.overwrite.modes().supervised;
+        Some(NextStep { advice, recover: self.how_to_recover(now), is_supervised }.to_string())
+    }
+
+    fn how_to_recover(&self, now: Nanos) -> Recover {
+        let list = self.members.list();
+        let nodes = list.members().map(ListedMember::node);
+        let fellows = nodes.filter(|node| self.histories.apart(now, *node).is_none());
+        let logs =
+            fellows.filter_map(|node| Some((self.histories.announced(now, node)?.holds, node)));
+        let longer = logs.max().filter(|(end, _)| *end > self.tail()).map(|(_, node)| node);
+        if let Some(node) = longer.filter(|node| !self.overwrite.never_leads(*node)) {
+            Recover::On(node)
+        } else if self.overwrite.never_leads(self.own) || self.tail() == Position(0) {
+            Recover::Elsewhere
+        } else if longer.is_some() || list.pact().is_some_and(|it| it.other == self.own) {
+            Recover::Overwriting
+        } else if self.overwrite.modes().supervised {
+            Recover::Here
+        } else {
+            Recover::Stopped
+        }
+    }
+
     /// `None` if the cluster needs no operator, as far as this node can tell.
     #[must_use]
     pub fn advice(&self, now: Nanos) -> Option<Advice> {
@@ -56,11 +107,9 @@ impl Controller {
             let theirs = self.histories.other_leader(now).map(|it| it.log);
             return Some(Advice::Split { own: self.holding(), theirs });
         }
-        match (self.surplus(), self.leader_to_rejoin(now)) {
-            (Surplus::None, _) => {}
-            (_, None) => return Some(Advice::FindLeader),
-            (Surplus::Unknown, Some(_)) => return None,
-            (Surplus::Found(_), Some(_)) => return Some(Advice::Rejoin),
+        let surplus = self.surplus();
+        if surplus != Surplus::None {
+            return self.stance.advice(surplus, self.leader_to_rejoin(now).is_some());
         }
         let mut members = self.members.list().members();
         if !self.view.quorum() {
@@ -148,41 +197,67 @@ impl fmt::Display for Incomplete {
     }
 }
 
-impl fmt::Display for Advice {
+impl fmt::Display for Recover {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Rejoin => f.write_str(
+            Self::Here => f.write_str("`quorate recover` on this node"),
+            Self::Stopped => f.write_str("stop this node and run `quorate recover`"),
+            Self::Overwriting => f.write_str(
+                "stop this node and run `quorate recover --overwrite`, although another log may be newer",
+            ),
+            Self::On(node) => write!(f, "`quorate recover` on node {node}"),
+            Self::Elsewhere => f.write_str(
+                "`quorate recover` on a node that has this history's log and may lead, or with `--from DIR`",
+            ),
+        }
+    }
+}
+
+impl fmt::Display for NextStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let recover = self.recover;
+        match &self.advice {
+            Advice::Rejoin if !self.is_supervised => f.write_str(
+                "stop this node and run `quorate rejoin`, if the leader's history is the real one",
+            ),
+            Advice::Choose => write!(
+                f,
+                "{recover}, if this history is the real one. Otherwise follow `quorate status` on a \
+                 node of the other"
+            ),
+            Advice::Rejoin => f.write_str(
                 "`quorate rejoin` on this node, if the leader's history is the real one",
             ),
-            Self::RejoinMember(node) => {
+            Advice::RejoinMember(node) => {
                 write!(f, "`quorate rejoin` on node {node}, if this history is the real one")
             }
-            Self::FindLeader => f.write_str(
-                "`quorate recover` on this node, but only if the other history is lost or wrong. \
+            Advice::FindLeader => write!(
+                f,
+                "{recover}, but only if the other history is lost or wrong. \
                  Otherwise start its nodes, or keep this node off if it has been replaced",
             ),
-            Self::Split { own, theirs } => {
+            Advice::Split { own, theirs } => {
                 write!(
                     f,
                     "`quorate stop --cluster` on the side to give up. This side holds {own}"
                 )?;
                 theirs.map_or(Ok(()), |theirs| write!(f, ", and the other {theirs}"))
             }
-            Self::Start(nodes) => write!(
-                f,
-                "start {}. Only if that is impossible, `quorate recover` on this node",
-                listed(nodes)
-            ),
-            Self::Incomplete(Incomplete { best: (Position(0), _), .. }) => f.write_str(
+            Advice::Start(nodes) => {
+                write!(f, "start {}. Only if that is impossible, {recover}", listed(nodes))
+            }
+            Advice::Incomplete(Incomplete { best: (Position(0), _), .. }) => f.write_str(
                 "`quorate recover --from DIR` on a stopped node, with an old data directory or a \
                  backup",
             ),
-            Self::Incomplete(Incomplete { best: (_, node), best_never_leads: true, .. }) => write!(
-                f,
-                "`quorate recover --from DIR` on a stopped node that may lead. Unless an old disk or \
+            Advice::Incomplete(Incomplete { best: (_, node), best_never_leads: true, .. }) => {
+                write!(
+                    f,
+                    "`quorate recover --from DIR` on a stopped node that may lead. Unless an old disk or \
                  a backup has more, stop node {node}, and use a copy of its data directory"
-            ),
-            Self::Incomplete(Incomplete { best: (_, node), stateless, .. })
+                )
+            }
+            Advice::Incomplete(Incomplete { best: (_, node), stateless, .. })
                 if stateless.contains(node) =>
             {
                 write!(
@@ -191,10 +266,10 @@ impl fmt::Display for Advice {
                  backup. Only if none has more than node {node}, `quorate recover` on that node"
                 )
             }
-            Self::Incomplete(Incomplete { best: (_, node), .. }) => {
+            Advice::Incomplete(Incomplete { best: (_, node), .. }) => {
                 write!(f, "`quorate recover` on node {node}")
             }
-            Self::Promote(node) => write!(f, "`quorate member promote {node}`"),
+            Advice::Promote(node) => write!(f, "`quorate member promote {node}`"),
         }
     }
 }

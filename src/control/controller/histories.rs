@@ -1,17 +1,15 @@
-//! Applies `forced_recovery/precedence.rs` to the peers' messages, and brings back a node whose
-//! history has lost.
+//! Says why a node does not serve its history, and brings back a node whose history has lost.
 
-use core::sync::atomic::Ordering::{Acquire, Relaxed};
+use core::sync::atomic::Ordering::Relaxed;
 
-use super::{Controller, position};
+use super::Controller;
 use crate::datagram::{Datagram, Sender};
 use crate::election::CoreStatus;
 use crate::forced_recovery::online::{Conflict, Order, Refusal};
 use crate::forced_recovery::overwrite::Modes;
-use crate::forced_recovery::precedence::{
-    Activity, Decisions, HistoryNotice, Listener, Record, Verdict,
-};
-use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
+use crate::forced_recovery::precedence::{Activity, HistoryNotice};
+use crate::history::stance::Cue;
+use crate::message::{Envelope, Message, VoterStatus};
 use crate::output::Output;
 use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::frame::members::{ListedMember, MemberRole};
@@ -53,17 +51,23 @@ impl Controller {
         {
             return Some(Superseded::Restored { leader, theirs, kept: point.kept });
         }
-        let stored = self.wait().map(|wait| (wait.leader, wait.theirs));
         let own = Holding { generation: self.log_generation(), ..self.holding() };
+        let stored = self.wait().map(|wait @ Wait { leader, theirs, .. }| {
+            if wait.contests() {
+                Superseded::Contests { node: leader, theirs, own }
+            } else {
+                Superseded::Waits { leader, theirs, own }
+            }
+        });
         let waits =
-            heard.or(stored).map(|(leader, theirs)| Superseded::Waits { leader, theirs, own });
+            heard.map(|(leader, theirs)| Superseded::Waits { leader, theirs, own }).or(stored);
         waits.or(self.election.superseded_by().map(Superseded::By))
     }
 
     /// Why this node elects no leader until an operator acts, while it has none.
     #[must_use]
     pub fn wait(&self) -> Option<Wait> {
-        self.waiting.get().filter(|_| !self.election.hears(self.now))
+        self.stance.wait().filter(|_| !self.election.hears(self.now))
     }
 
     #[must_use]
@@ -73,6 +77,7 @@ impl Controller {
                 Some(
                     Superseded::Abandoned(_)
                     | Superseded::Waits { .. }
+                    | Superseded::Contests { .. }
                     | Superseded::Restored { .. },
                 ),
                 _,
@@ -134,57 +139,25 @@ impl Controller {
             Some(Order::Discard { .. }) => Activity::Starting,
             None => self.histories.activity(),
         };
-        Modes { activity, ..self.overwrite.modes() }
+        let awaited = self.stance.wait().map(|wait| wait.seen()).unwrap_or_default();
+        let seen = self.meetings.seen(|_| true).with(&awaited);
+        Modes { activity, seen, ..self.overwrite.modes() }
     }
 
-    /// Makes this node wait, or leave its history, if the sender's history takes precedence.
+    /// Takes what an election message says about its sender's history.
     pub(super) fn yield_to_peer(&mut self, now: Nanos, envelope: &Envelope, sender: &Sender) {
         let own = self.election.promised();
         let theirs = envelope.leadership.generation;
         if theirs == own.generation {
-            self.waiting.hear_member(envelope.from);
+            self.cue(&Cue::Member(envelope.from));
             return self.adopt_activity(now, envelope, sender);
         }
         // A node without state has no history, and follows whichever leader announces itself.
         if theirs.counter == 0 || own.generation.counter == 0 {
             return;
         }
-        let mut record = self.record_about(theirs, envelope.from);
-        let Some(notice) = sender.history.or_else(|| self.forged_notice(envelope)) else {
-            // This answer may come before the notice, and in time for the pre-vote.
-            if let Message::Opinion(PreVoteReply { hears: true, .. }) = envelope.message
-                && self.histories.activity() == Activity::Starting
-                && self.histories.other_leader(now).is_none()
-                && !record.has_removed
-                && !record.forced.has(envelope.from)
-            {
-                self.election.hold(now.plus(self.histories.memory_ns()));
-            }
-            return;
-        };
-        record.has_removed |= self.has_removed(notice.leader);
-        record.has_removed &= !self.mutants.has(Mutant::YieldToRemoved);
-        let listener = Listener {
-            node: self.own,
-            leader: self.election.leader().filter(|_| self.election.hears(now)),
-            log: self.holding(),
-            activity: self.histories.activity(),
-            record,
-            is_recalled: sender.notice.is_some_and(|notice| notice.overwrites),
-        };
-        match listener.verdict(&notice) {
-            Verdict::GoOn => {}
-            Verdict::Wait if self.mutants.has(Mutant::KeepSecondBootstrap) => {}
-            Verdict::Wait => {
-                // A follower's own leader steps down too, but seems alive for one more timeout.
-                let until = now.plus(2 * self.election.leader_timeout_ns());
-                self.waiting.begin(Wait { own, leader: notice.leader, theirs: notice.log }, until);
-                self.election.suspend(true);
-            }
-            Verdict::Leave(successor) => {
-                self.histories.leave();
-                self.election.leave_for(now, successor);
-            }
+        if self.meetings.lacks_facts(envelope.from) {
+            self.yield_by_activity(now, envelope, sender);
         }
     }
 
@@ -199,14 +172,6 @@ impl Controller {
         if serves && !self.election.is_outlived() {
             self.histories.raise_activity(Activity::Serving);
         }
-    }
-
-    /// Planted bug: a node without a leader speaks for its history.
-    fn forged_notice(&self, envelope: &Envelope) -> Option<HistoryNotice> {
-        let log = Holding { generation: envelope.leadership.generation, ..Holding::default() };
-        let notice =
-            HistoryNotice { leader: envelope.from, log, activity: Activity::Serving, record: None };
-        self.mutants.has(Mutant::YieldToLeaderless).then_some(notice)
     }
 
     /// Whether the election must not see a message, because it could undo a restore to a point.
@@ -232,25 +197,11 @@ impl Controller {
         self.overwrite.modes().restored.filter(|point| is_unused && point.excludes(generation))
     }
 
-    /// What this node says about its history to `to`, which is in the generation `theirs` if that is known.
-    pub(super) fn history_notice(
-        &self,
-        to: NodeId,
-        theirs: Option<Generation>,
-    ) -> Option<HistoryNotice> {
-        let leader = self.speaks_for()?;
-        let blank = Record { has_removed: self.has_removed(to), ..Record::default() };
-        let mut record = theirs.map_or(blank, |theirs| self.record_about(theirs, to));
-        record.has_removed &= !self.mutants.has(Mutant::YieldToRemoved);
-        let activity = self.histories.activity().max(Activity::Idle);
-        Some(HistoryNotice { leader, log: self.holding(), activity, record: Some(record) })
-    }
-
     /// This node's leader, if this node can speak for that leader's history. A follower's log must
     /// hold the records.
     pub(super) fn speaks_for(&self) -> Option<NodeId> {
         let follows = self.election.backs_leader(self.now)
-            && self.waiting.get().is_none()
+            && self.stance.wait().is_none()
             && self.log_generation() == self.election.promised().generation;
         self.election.leader().filter(|_| self.election.leads() || follows)
     }
@@ -258,20 +209,22 @@ impl Controller {
     /// Follows the activity of this history and the wait, and tells the core whether it may answer.
     pub(super) fn tick_history(&mut self, now: Nanos) {
         let is_led = self.election.hears(now) && !self.election.is_outlived();
-        if is_led && self.waiting.get().is_none() {
+        if is_led && self.stance.wait().is_none() {
             self.histories.raise_activity(Activity::Idle);
-            let words = self.shared.words();
-            // In this order, because the count must not include a command after the position.
-            let commands = words.commands_applied.load(Acquire);
-            self.histories.count_commands(commands, position(&words.applied));
+            self.histories.count_commands(self.shared.words().commands_applied.load(Relaxed));
         }
-        let follows = is_led && !self.election.leads();
-        if let Some(record) = self.waiting.tick(now, self.election.promised(), follows)
+        self.cue(&Cue::Promised(self.election.promised()));
+        if is_led && !self.election.leads() {
+            self.cue(&Cue::Follows(now));
+        }
+        if let Some(record) = self.stance.record(now)
             && !self.mutants.has(Mutant::ForgetWait)
         {
             self.outputs.push(Output::Store(record));
         }
-        self.election.suspend(self.waiting.get().is_some());
+        if let Some(question) = self.meetings.tick(now) {
+            self.outputs.push(Output::ToCore(question));
+        }
         let is_outside =
             self.is_removed() || self.wait().is_some() || self.awaited_leader(now).is_some();
         if core::mem::replace(&mut self.is_outside, is_outside) != is_outside {
@@ -294,36 +247,13 @@ impl Controller {
         })
     }
 
-    fn record_about(&self, theirs: Generation, peer: NodeId) -> Record {
-        let generation = self.election.promised().generation;
-        let list = self.members.list();
-        let decisions = Decisions {
-            generation,
-            ancestry: &self.ancestry,
-            list,
-            configured: self.members.configured(),
-        };
-        let record = decisions.about(theirs, peer);
-        if self.mutants.has(Mutant::HighestGenerationWins) && generation.outranks(theirs) {
-            Record {
-                replaces: Some(theirs),
-                forced: list.all().map(ListedMember::node).collect(),
-                ..record
-            }
-        } else if self.mutants.has(Mutant::PreferEarlierChoice) {
-            Record::default()
-        } else {
-            record
-        }
-    }
-
     /// This node's log, with the generation that it has entered.
     pub(super) fn holding(&self) -> Holding {
         let entry = Sequence(self.shared.words().tail_sequence.load(Relaxed));
         Holding { generation: self.election.promised().generation, entry, end: self.tail() }
     }
 
-    fn log_generation(&self) -> Generation {
+    pub(super) fn log_generation(&self) -> Generation {
         CoreStatus::of(self.shared.words()).recency.last.generation
     }
 

@@ -28,7 +28,9 @@
 
 mod advice;
 mod histories;
+mod meetings;
 mod peers;
+mod precedence;
 mod requests;
 mod sites;
 
@@ -57,7 +59,8 @@ use crate::forced_recovery::former_voters;
 use crate::forced_recovery::online::Order;
 use crate::forced_recovery::overwrite::{Modes, Overwrite};
 use crate::forced_recovery::survivor::Recovery;
-use crate::forced_recovery::waiting::Waiting;
+use crate::history::meetings::Meetings;
+use crate::history::stance::{Cue, Stance};
 use crate::membership::changes::{ChangeOutput, Changes};
 use crate::membership::tie_breakers;
 use crate::message::{Envelope, VoterStatus};
@@ -77,7 +80,7 @@ use quorate_base::frame::levels::{
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
 use quorate_base::link::{
-    ControlToCore, CoreToControl, ListInForce, Shared, TransferNotice, TransferRefusal,
+    ControlToCore, CoreToControl, ListInForce, ListRequest, Shared, TransferNotice, TransferRefusal,
 };
 use quorate_base::mutants::Mutants;
 use quorate_base::types::{Commit, Durable, Nanos, NodeId, Position, Sequence};
@@ -177,7 +180,8 @@ pub struct Controller {
     view: View,
     histories: Histories,
     ancestry: Ancestry,
-    waiting: Waiting,
+    meetings: Meetings,
+    stance: Stance,
     discards: Discards,
     /// The core's last refusal of a transfer was because the source's log does not continue its own.
     has_refused_log: bool,
@@ -204,7 +208,7 @@ impl Controller {
         version_reports.hear(own, Some(settings.service_versions));
         let mut election = Election::new(settings.election).with_heartbeat(settings.heartbeat_ns);
         election.set_was_set_aside(settings.modes.was_set_aside);
-        election.suspend(settings.modes.wait.is_some());
+        let histories = Histories::new(leader_timeout_ns, settings.modes.activity);
         let mut controller = Self {
             own,
             shared,
@@ -221,7 +225,7 @@ impl Controller {
             limits: settings.limits,
             skips: settings.skips,
             recovery: Recovery::new(own, mutants),
-            overwrite: Overwrite::new(own, settings.modes, leader_timeout_ns, mutants),
+            overwrite: Overwrite::new(own, &settings.modes, leader_timeout_ns, mutants),
             order: None,
             cluster_stop: Closing::default(),
             not_stopped: Vec::new(),
@@ -234,8 +238,9 @@ impl Controller {
             take_over_syncs: 0,
             disk: DiskWatch::new(settings.disk),
             view: View::new(now),
-            histories: Histories::new(leader_timeout_ns, settings.modes.activity),
-            waiting: Waiting::new(settings.modes.wait),
+            meetings: Meetings::new(histories.memory_ns()),
+            histories,
+            stance: Stance::new(settings.modes.wait),
             discards: Discards::new(settings.modes.unreported),
             has_refused_log: false,
             awaits_members: settings.has_logged_members,
@@ -250,6 +255,7 @@ impl Controller {
             has_stopped: false,
             mutants,
         };
+        controller.cue(&Cue::Time(now));
         controller.members.number_from(seed);
         controller.update_electorate(now);
         controller
@@ -278,7 +284,7 @@ impl Controller {
 
     /// Keeps this node from campaigning until a leader, if there is one, has had time to announce itself.
     pub fn listen_for_leader(&mut self) {
-        self.election.hold(self.now.plus(self.election.announcements_ns()));
+        self.cue(&Cue::Listen { until: self.now.plus(self.election.announcements_ns()) });
     }
 
     /// The next output, if any.
@@ -337,6 +343,7 @@ impl Controller {
     }
 
     fn sample(&mut self, now: Nanos, status: CoreStatus) {
+        self.await_verdicts(now);
         self.disk.look(now, DiskSample::of(self.shared.words()));
         self.election.set_disk(now, self.disk.state());
         while let Some(event) = self.disk.poll() {
@@ -386,6 +393,7 @@ impl Controller {
                 self.primary_doublings = 0;
                 self.catch_up.note_leader();
             }
+            CoreToControl::HistoryCompared(answer) => self.on_compared(now, answer),
             CoreToControl::ApplyStopped(_) => self.request_stop(Stop::CannotApply),
             _ => {}
         }
@@ -548,10 +556,13 @@ impl Controller {
         }
         self.members.tick(now, leads);
         while let Some(output) = self.members.poll() {
-            self.outputs.push(match output {
+            let output = match output {
                 ChangeOutput::ToCore(request) => Output::ToCore(request),
-                ChangeOutput::List(list) => Output::AppendMembers(list),
-            });
+                ChangeOutput::List(list) => {
+                    Output::AppendMembers(ListRequest { gives_up: self.recalled_logs(), ..list })
+                }
+            };
+            self.outputs.push(output);
         }
     }
 
@@ -564,7 +575,7 @@ impl Controller {
             // The others are stored again later, or their action is dropped.
             _ if !durable => {}
             Record::FeatureLevel(level) => self.levels.marker_stored(level),
-            Record::Wait(wait) => self.waiting.on_stored(wait),
+            Record::Wait(wait) => self.stance.on_stored(wait),
             Record::DiscardReported => {}
             Record::Finalizing => self.levels.finalizing_marker_stored(),
             Record::PauseConfirmed(_) => self.skips.pause_stored(),

@@ -125,6 +125,11 @@ impl Controller {
                     self.send(node, &Datagram::Discard(self.own, receipt));
                 }
             }
+            // The logged list holds a part of this history's record. The sender repeats its statement.
+            Datagram::History(..) if self.awaits_members => {}
+            Datagram::History(node, ref statement) => {
+                self.on_statement((node, from), is_listed, statement);
+            }
             Datagram::Discard(..)
             | Datagram::IntakeLimit(..)
             | Datagram::Progress(..)
@@ -177,6 +182,7 @@ impl Controller {
                 sender.history,
             );
         }
+        self.meet(from, &envelope, sender, is_genuine);
         if let Some(release) = sender.release.filter(|_| is_genuine) {
             self.levels.record(node, release.feature_level, release.finalizing);
             self.version_reports.hear(node, release.service_versions);
@@ -291,7 +297,15 @@ impl Controller {
         if self.overwrite.record_eligibility(envelope.from, notice) {
             self.update_electorate(now);
         }
+        let leader = envelope.from;
+        let generation = envelope.leadership.generation;
+        let leads = matches!(envelope.message, Message::Lead { .. });
+        let lacks_facts = self.meetings.lacks_facts(leader);
+        // In a contest, no leader announces itself.
+        let opposes = self.meetings.is_judged(leader) && (leads || self.stance.contests());
         let situation = Situation {
+            calls: if lacks_facts { leads } else { opposes },
+            may_discard: lacks_facts || self.meetings.may_discard_for(leader, generation),
             now,
             list: self.members.list(),
             election: &self.election,
@@ -299,7 +313,6 @@ impl Controller {
             log: CoreStatus::of(self.shared.words()).recency.last.generation,
             has_order: self.order.is_some(),
         };
-        let (leader, generation) = (envelope.from, envelope.leadership.generation);
         match self.overwrite.react(envelope, notice, &situation) {
             None => {}
             Some(Reaction::Discard(conflict)) => {
@@ -343,6 +356,10 @@ impl Controller {
             constants: *self.validator.constants(),
             skipped: self.skips.count(),
             history: self.history_notice(to, theirs),
+            // A new leader's log can be empty when the core looks, and have the facts a moment later.
+            // A follower may not have reached the entry with which they begin.
+            may_have_facts: self.meetings.without_facts() != Some(envelope.leadership.generation)
+                || self.trails_leader(self.now),
             release: Some(release),
             notice: Some(Notice {
                 diverged: self.histories.has_diverged()

@@ -8,7 +8,7 @@ use crate::cluster::service_version::VersionRefusal;
 use crate::cluster::skip::SkipRefusal;
 use crate::election::{CoreStatus, NotLeading, TransferRefusal};
 use crate::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_voter};
-use crate::forced_recovery::rules::{as_survivor, next_generation};
+use crate::forced_recovery::rules::{OverrideRefusal, as_survivor, next_generation};
 use crate::forced_recovery::survivor::Plan;
 use crate::membership::changes::{Changes, MembershipChange};
 use crate::membership::tie_breakers;
@@ -233,7 +233,21 @@ impl Controller {
             always_follower: self.overwrite.modes().always_follower,
             has_marks: self.levels.in_use() >= OUTPUT_LEVEL,
         };
-        self.recovery.plan(now, self.members.list(), &survivor, request, random)
+        let contests = self.stance.contests();
+        let plan =
+            self.recovery.plan(now, self.members.list(), &survivor, contests, request, random)?;
+        if plan.is_some() {
+            self.spares_healthy_history(now, request)?;
+        }
+        Ok(plan)
+    }
+
+    /// The poll misses a history whose leader is not on this node's list, or is just being elected.
+    fn spares_healthy_history(&self, now: Nanos, request: Request) -> Result<(), Refusal> {
+        match self.meetings.healthy(now).find(|node| !self.has_removed(*node)) {
+            Some(node) if !request.overwrite => Err(OverrideRefusal::Astray(node).into()),
+            _ => Ok(()),
+        }
     }
 
     /// Confirms the plan with this token. The node then restarts, with an [`Order::Recover`].
@@ -244,7 +258,8 @@ impl Controller {
         if tail != self.tail() {
             return Err(Refusal::LogChanged);
         }
-        let awaited = self.waiting.get().map(|wait| wait.theirs.generation);
+        self.spares_healthy_history(now, request)?;
+        let awaited = self.stance.wait().map(|wait| wait.theirs.generation);
         let mut above = self.histories.highest().max(awaited.unwrap_or_default());
         if request.overwrite {
             // The others may have forced a generation without this node, and may not answer now.

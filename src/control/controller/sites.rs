@@ -10,8 +10,10 @@ use crate::forced_recovery::rules::OverrideRefusal;
 use crate::forced_recovery::survivor::Plan;
 use crate::monitor::disk::DiskState;
 use crate::output::Report;
+use crate::sites::edit::SiteEdit;
 use crate::sites::progress::{Progress, ProgressReport};
 use crate::sites::switch::{Situation, Step, Switch, SwitchRefusal};
+use quorate_base::frame::history::Seen;
 use quorate_base::frame::levels::SITES_LEVEL;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::members::sites::SiteName;
@@ -69,6 +71,13 @@ impl Controller {
             self.take_over_syncs = 0;
         }
         plan
+    }
+
+    /// The logs that the membership change in progress gives up, if it makes a site rejoin.
+    pub(super) fn recalled_logs(&self) -> Option<Seen> {
+        let SiteEdit::Rejoin(site) = self.members.site_edit()? else { return None };
+        let sites = self.members.list().sites()?;
+        Some(self.meetings.seen(|node| sites.of(node) == Some(site)))
     }
 
     pub(super) fn on_progress(&mut self, now: Nanos, from: NodeId, report: ProgressReport) {

@@ -41,8 +41,8 @@ impl Election {
         let able = self.voter_status == VoterStatus::Clean
             && self.is_electable()
             && !self.is_outlived()
-            && !self.is_suspended;
-        let alone = !self.hears(now) && now >= self.held_until && now.since(self.led_at) >= wait_ns;
+            && self.permit == super::Permit::Campaign;
+        let alone = !self.hears(now) && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
             self.solo.asked = true;
             self.transition(Phase::Waiting { until: Nanos(u64::MAX) }, Reason::ContinuingAlone);

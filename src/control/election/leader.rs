@@ -108,7 +108,7 @@ impl Election {
 
     /// Runs the leader's timers.
     pub(super) fn tick_leader(&mut self, now: Nanos) {
-        if self.is_suspended {
+        if self.is_suspended() {
             self.outputs.push_back(Output::ToCore(ControlToCore::GiveUp));
             return self.lost_quorum(now);
         }

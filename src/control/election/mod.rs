@@ -70,6 +70,7 @@ use std::collections::VecDeque;
 pub(crate) use self::cluster_settings::NotLeading;
 pub use self::leader::TransferRefusal;
 pub use self::members::{ElectionSettings, Member};
+pub(crate) use self::outsiders::Permit;
 pub use self::pre_vote::can_elect;
 pub use quorate_base::mutants::{Mutant, Mutants};
 
@@ -235,10 +236,7 @@ pub struct Election {
     has_sites: bool,
     /// The highest generation that is known to supersede the one in which this node started.
     successor: Generation,
-    /// Until when another history is known to serve, so that this node does not campaign.
-    held_until: Nanos,
-    /// This node neither votes nor campaigns, because it waits for an operator.
-    is_suspended: bool,
+    permit: Permit,
     /// The highest generation in any message.
     highest_heard: Generation,
     /// With an empty log this node only votes, because the cluster's data is elsewhere.
@@ -314,8 +312,7 @@ impl Election {
             seen_leader: false,
             has_sites: false,
             successor: Generation::default(),
-            held_until: Nanos(0),
-            is_suspended: false,
+            permit: Permit::Campaign,
             highest_heard: Generation::default(),
             was_set_aside: false,
             left_with: None,
@@ -572,6 +569,8 @@ impl Election {
             | CoreToControl::ServiceVersion { .. }
             | CoreToControl::LimitRaised { .. }
             | CoreToControl::Succeeded(_)
+            | CoreToControl::HistoryCompared(_)
+            | CoreToControl::Inherited(_)
             | CoreToControl::ApplyStopped(_)
             | CoreToControl::Paused { .. }
             | CoreToControl::Resolved(_)

@@ -13,6 +13,16 @@ use crate::event::{Event, IntruderReason, TransferFailure};
 use crate::message::{Envelope, Message, VoterStatus};
 use quorate_base::types::{Generation, Leadership, Nanos, NodeId, Term};
 
+/// The most that other histories let this node do. `history/stance.rs` decides it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) enum Permit {
+    /// A leader steps down.
+    Follow,
+    /// A leader stays.
+    Vote,
+    Campaign,
+}
+
 impl Election {
     /// Handles a message from an unlisted node. Either node's list may be out of date, so a candidate or leader
     /// of this generation is treated as usual (Raft thesis §4.1). Its term alone is ignored, because the node may
@@ -63,21 +73,19 @@ impl Election {
         }
     }
 
-    /// Keeps this node from campaigning before `until`, because another history serves.
-    pub(crate) const fn hold(&mut self, until: Nanos) {
-        self.held_until = until;
+    pub(crate) const fn permit(&mut self, permit: Permit) {
+        self.permit = permit;
     }
 
-    /// While it is suspended, this node does not lead, campaign or vote. It can still follow.
-    pub(crate) const fn suspend(&mut self, is_suspended: bool) {
-        self.is_suspended = is_suspended;
+    pub(super) fn is_suspended(&self) -> bool {
+        self.permit == Permit::Follow
     }
 
     /// Whether this node may win no election until it has followed a leader, or an operator forces it.
     pub(crate) fn is_excluded(&self) -> bool {
         let is_alone = self.is_voter() && self.settings.voters() == 1;
         let has_left = self.settings.left && self.voter_status != VoterStatus::Clean;
-        self.is_suspended || (is_alone && (has_left || !self.is_founded()))
+        self.is_suspended() || (is_alone && (has_left || !self.is_founded()))
     }
 
     /// Fences the core at the superseding generation, unless another fence or write must end first.

@@ -4,7 +4,7 @@
 //! Raft's randomised timeout as the main way to avoid split votes. Safety rests on `rules.rs` alone.
 
 use super::vote::CAMPAIGN_SPREAD_PARTS;
-use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase, Reason};
+use super::{Election, Intent, Member, Mutant, Mutants, Output, Permit, Phase, Reason};
 use crate::event::Event;
 use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use quorate_base::link::Recency;
@@ -234,11 +234,11 @@ impl Election {
 
     pub(super) fn own_pre_vote_response(&self, now: Nanos, round: u64) -> PreVoteReply {
         // A voter with a superseded history does not vote, and an abandoned log counts as empty.
-        let is_out = self.is_voter() && (self.superseded_by().is_some() || self.is_suspended);
+        let is_out = self.is_voter() && (self.superseded_by().is_some() || self.is_suspended());
         PreVoteReply {
             round,
             hears: self.backs_leader(now),
-            seen_leader: self.seen_leader || self.is_copying() || self.is_suspended,
+            seen_leader: self.seen_leader || self.is_copying() || self.is_suspended(),
             standing: if is_out { VoterStatus::Stateless } else { self.voter_status },
             recency: if self.has_abandoned() {
                 Recency::default()
@@ -302,8 +302,7 @@ impl Election {
         self.ask(now);
         let starting = self.is_group_start(now);
         let outlived = self.is_outlived()
-            || self.is_suspended
-            || now < self.held_until
+            || self.permit != Permit::Campaign
             || self.would_bootstrap_forced_generation();
         let own = self.own_pre_vote_response(now, self.round);
         // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may

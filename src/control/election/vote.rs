@@ -238,7 +238,7 @@ impl Election {
             decided: self.decided,
             role: self.role(),
             protects_leader: self.backs_leader(now) && !leader_consents,
-            outlived: self.is_outlived() || self.is_suspended || self.is_copying(),
+            outlived: self.is_outlived() || self.is_suspended() || self.is_copying(),
         };
         self.falsify_request(&mut request);
         request

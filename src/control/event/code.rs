@@ -493,8 +493,8 @@ catalogue! {
         "The node no longer hears two leaders."
         "Check that one has stopped.",
     1422 HISTORY_SUPERSEDED Error
-        "Another history serves in place of this node's, and the node has not joined it. It refuses commands, queries and subscribers. Repeated every minute."
-        "If this node has the real data, stop the other history and run `quorate recover` here. Otherwise run `quorate rejoin`.",
+        "Another history serves in place of this node's or contests it, and the node has not joined it. It refuses commands, queries and subscribers. Repeated every minute."
+        "Run `quorate status`, which shows what each side holds, and follow its line `next`.",
     1423 LOGS_INCOMPLETE Error
         "Every voter answers, but too few have a complete log to elect a leader. They have got new disks, and have not finished copying. Repeated every minute."
         "Run `quorate recover` on the node with the longest log, or `quorate recover --from` with an old data directory or a backup.",

@@ -2,9 +2,8 @@
 //!
 //! `rules.rs` says whether a new generation may be opened, and who votes in it. `online.rs` has the
 //! rules for running nodes, which `survivor.rs` applies to an operator's request and `overwrite.rs`
-//! to the start-up overwrite. `precedence.rs` says which of two histories continues, and `ancestry.rs`
-//! which ones an operator has replaced. `waiting.rs` holds back the one that does not continue, and
-//! `discards.rs` reports what its nodes give up.
+//! to the start-up overwrite. `discards.rs` reports what a node gives up. `precedence.rs` and
+//! `ancestry.rs` choose between two histories where `history/` cannot, because a log lacks its facts.
 
 pub mod ancestry;
 pub mod discards;
@@ -15,4 +14,3 @@ pub mod overwrite;
 pub mod precedence;
 pub mod rules;
 pub mod survivor;
-pub(crate) mod waiting;

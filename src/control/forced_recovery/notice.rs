@@ -12,6 +12,8 @@ use quorate_base::types::{Generation, NodeId, Position, Sequence};
 const COMPLETE: u16 = 1;
 const IDLE: u16 = 2;
 const HAS_REMOVED: u16 = 4;
+/// The sender does not know that its log lacks the history facts. Releases before 0.1.6 never set it.
+const MAY_HAVE_FACTS: u16 = 8;
 /// Four bits of the flags hold the leader's id, unless that is the sender.
 const LEADER_SHIFT: u16 = 4;
 const LEADER_MASK: u16 = 15;
@@ -39,6 +41,18 @@ impl HistoryNotice {
         wire.round.set(record.replaces.map_or(0, Generation::to_u64));
         // Some member votes, so this is never `u32::MAX`, which a receiver would reject.
         wire.last_term.set(u32::from(record.forced.0) << u16::BITS | u32::from(record.outvoted.0));
+    }
+
+    /// Tells a receiver that has the history facts to wait for a statement.
+    pub(crate) fn promise_facts(message: &Message, wire: &mut ControlDatagram) {
+        if matches!(message, Message::Lead { .. } | Message::Gone { .. }) {
+            wire.flags.set(wire.flags.get() | MAY_HAVE_FACTS);
+        }
+    }
+
+    /// `bytes` must have a notice.
+    pub(crate) fn promises_facts(bytes: &[u8]) -> bool {
+        ControlDatagram::ref_from_bytes(bytes).is_ok_and(|it| it.flags.get() & MAY_HAVE_FACTS != 0)
     }
 
     /// The notice in `bytes`, which encode `envelope`.

@@ -235,7 +235,7 @@ pub(crate) struct Encounter {
     pub(crate) is_leaving: bool,
     /// The sender's generation.
     pub(crate) theirs: Generation,
-    /// The message is a leader's announcement.
+    /// The message is a leader's announcement, or its sender contests this node's history.
     pub(crate) calls: bool,
     /// This node has accepted the sender as its leader.
     pub(crate) from_leader: bool,

@@ -10,8 +10,9 @@ use crate::election::{Election, Member};
 use crate::event::{CatchUpFailure, Event};
 use crate::forced_recovery::online::{Conflict, Encounter, Notice, Reaction, is_only_voter};
 use crate::forced_recovery::precedence::Activity;
-use crate::message::{Envelope, Message, VoterStatus};
+use crate::message::{Envelope, VoterStatus};
 use crate::monitor::view::View;
+use quorate_base::frame::history::Seen;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::generations::{Discarded, RestoredPoint, Wait};
 use quorate_base::limits::NODES_MAX;
@@ -39,6 +40,8 @@ pub struct Modes {
     pub was_set_aside: bool,
     /// An operator's recovery makes the new history count as serving from its start.
     pub activity: Activity,
+    /// The other histories that the last controller had heard of, for the plan of its order.
+    pub seen: Seen,
     /// The driver reads this and the next two from the data directory at each start.
     pub wait: Option<Wait>,
     pub restored: Option<RestoredPoint>,
@@ -56,6 +59,10 @@ pub(crate) struct Situation<'a> {
     pub(crate) log: Generation,
     /// The node is about to restart for an order.
     pub(crate) has_order: bool,
+    /// The sender's history has a leader or keeps this node waiting, and the node has its verdict.
+    pub(crate) calls: bool,
+    /// The sender's history holds this node's commands, or has given them up.
+    pub(crate) may_discard: bool,
 }
 
 #[derive(Debug)]
@@ -70,11 +77,16 @@ pub struct Overwrite {
 }
 
 impl Overwrite {
-    pub(crate) fn new(own: NodeId, modes: Modes, leader_timeout_ns: u64, mutants: Mutants) -> Self {
+    pub(crate) fn new(
+        own: NodeId,
+        modes: &Modes,
+        leader_timeout_ns: u64,
+        mutants: Mutants,
+    ) -> Self {
         let mut never_leads = [None; NODES_MAX];
         never_leads[usize::from(own.0)] = Some(modes.always_follower);
         let settle_ns = (SETTLE_TIMEOUTS * leader_timeout_ns).max(SETTLE_NS_MIN);
-        Self { own, modes, settle_ns, never_leads, conflict: None, mutants }
+        Self { own, modes: *modes, settle_ns, never_leads, conflict: None, mutants }
     }
 
     #[must_use]
@@ -166,7 +178,8 @@ impl Overwrite {
         notice: Notice,
         situation: &Situation<'_>,
     ) -> Option<Reaction> {
-        let Situation { now, list, election, view, log, has_order } = *situation;
+        let Situation { now, list, election, view, log, has_order, calls, may_discard } =
+            *situation;
         let (from, theirs) = (envelope.from, envelope.leadership.generation);
         let leaderless = !view.quorum() && view.age_ns(now) >= self.settle_ns;
         let has_history = election.standing() != VoterStatus::Stateless;
@@ -178,7 +191,7 @@ impl Overwrite {
             isolated: has_history && (leaderless || is_only_voter(list, self.own)),
             is_leaving: election.is_outlived(),
             theirs,
-            calls: matches!(envelope.message, Message::Lead { .. }),
+            calls,
             from_leader: election.is_led_by(from),
             overwrites: notice.overwrites,
             diverged: notice.diverged,
@@ -187,7 +200,9 @@ impl Overwrite {
         let reaction = encounter.reaction()?;
         match reaction {
             _ if !self.modes.supervised || has_order => return None,
-            Reaction::Discard(_) if self.modes.discarded_for == Some(theirs) => return None,
+            Reaction::Discard(_) if !may_discard || self.modes.discarded_for == Some(theirs) => {
+                return None;
+            }
             Reaction::Discard(_) => self.modes.discarded_for = Some(theirs),
             Reaction::Overwrite => self.modes.armed = false,
         }

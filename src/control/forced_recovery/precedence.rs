@@ -1,4 +1,5 @@
-//! Decides what a node does when it hears of another history that has a leader.
+//! Decides what a node does when it hears of another history that has a leader, if either log is below
+//! feature level 8. This rule is frozen, because older releases apply it too. `history/rule.rs` has the current one.
 //!
 //! 1. Any member that has a leader speaks for its history, unless the listener's history has removed
 //!    that member or its leader. A history without a leader stops nobody.
@@ -35,7 +36,7 @@ pub enum Activity {
 
 /// A set of node ids.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
-pub struct Nodes(pub(super) u16);
+pub struct Nodes(pub(crate) u16);
 
 const _: () = assert!(NODES_MAX <= u16::BITS as usize);
 

@@ -236,6 +236,20 @@ pub fn is_needed(
     }
 }
 
+/// The answers that count for a recovery which ends a contest. The operator chooses against the
+/// other history, so its logs are no reason to recover elsewhere.
+#[must_use]
+pub fn without_contestants(
+    said: &[(NodeId, PreVoteReply)],
+    own: &PreVoteReply,
+    contests: bool,
+) -> Vec<(NodeId, PreVoteReply)> {
+    let counts = |(_, it): &(NodeId, PreVoteReply)| {
+        !contests || it.hears || it.recency.last.generation == own.recency.last.generation
+    };
+    said.iter().copied().filter(counts).collect()
+}
+
 /// The generation after `before`. `random` distinguishes generations that were opened independently.
 #[must_use]
 pub fn next_generation(before: Generation, random: u32) -> Generation {

@@ -2,6 +2,7 @@
 //! operator can confirm once.
 
 use crate::forced_recovery::online::{Refusal, Request, Survivor, recovery_list};
+use crate::forced_recovery::rules::without_contestants;
 use crate::message::{Envelope, Message, PreVoteReply};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::link::Recency;
@@ -83,6 +84,7 @@ impl Recovery {
         now: Nanos,
         list: &MemberList,
         survivor: &Survivor,
+        contests: bool,
         request: Request,
         random: u64,
     ) -> Result<Option<Plan>, Refusal> {
@@ -95,7 +97,8 @@ impl Recovery {
         }
         let answers =
             if self.mutants.has(Mutant::RecoverUnasked) { Vec::new() } else { poll.answers };
-        let members = recovery_list(list, survivor, &answers, request)?;
+        let counted = without_contestants(&answers, &survivor.pre_vote, contests);
+        let members = recovery_list(list, survivor, &counted, request)?;
         let (token, log) = (format!("{random:016x}"), survivor.pre_vote.recency);
         let until = now.plus(PLAN_VALID_NS);
         self.offer = Some(Offer { token: token.clone(), until, request, tail: log.tail.0 });

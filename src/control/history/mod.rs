@@ -1,3 +1,12 @@
-//! Decides which of two histories continues.
+//! Decides which of two histories continues. Raft has no equivalent.
+//!
+//! Nodes of different histories send each other a [`statement`]. [`meetings`] has the core compare
+//! it with the log, [`rule`] gives the verdict, and `stance` says what the node may then do. If
+//! either log is too old to have the facts, `forced_recovery/precedence.rs` gives the verdict.
 
+pub mod meetings;
 pub mod rule;
+pub(crate) mod stance;
+pub mod statement;
+#[cfg(test)]
+mod tests;

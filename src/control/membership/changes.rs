@@ -387,6 +387,10 @@ impl Changes {
         }
     }
 
+    pub(crate) fn site_edit(&self) -> Option<SiteEdit> {
+        self.asked.as_ref()?.site_edit
+    }
+
     pub(crate) const fn is_idle(&self) -> bool {
         self.asked.is_none()
     }
@@ -498,7 +502,7 @@ impl Changes {
                 if let Some(asked) = &mut self.asked {
                     asked.proposed = Some(list);
                 }
-                let order = ListRequest { after: self.now.sequence, list };
+                let order = ListRequest { after: self.now.sequence, list, gives_up: None };
                 self.outputs.push_back(ChangeOutput::List(order));
             }
             Err(why) if why.passes() => self.record_status(ChangeProgress::Open(Some(why))),

@@ -3,7 +3,7 @@
 //!
 //! A leader keeps announcing itself to every member that does not follow it, so each side hears the
 //! other as soon as they are connected. A split brain lasts only if neither side has to stop
-//! (`forced_recovery/precedence.rs`), or if they have different `[group]` settings.
+//! (`history/rule.rs`), or if they have different `[group]` settings.
 
 use crate::event::{CatchUpFailure, Event};
 use crate::forced_recovery::precedence::{Activity, HistoryNotice};
@@ -66,8 +66,8 @@ pub struct Histories {
     /// The end of the longest log that a peer in this generation has announced.
     longest: Position,
     activity: Activity,
-    /// On a leader: the end of its term start, and how many commands it had applied up to there.
-    inherited: Option<(Position, u64)>,
+    /// On a leader: how many commands it had applied when its term opened.
+    inherited: Option<u64>,
     overlap: Option<Overlap>,
     reported: Option<Nanos>,
     /// The highest generation in any message, even if it has no entries yet.
@@ -93,11 +93,9 @@ impl Histories {
     }
 
     /// Only a leader can tell a new command from an old one. Its followers adopt its activity.
-    pub(crate) fn count_commands(&mut self, commands: u64, applied: Position) {
-        match &mut self.inherited {
-            Some((end, inherited)) if applied <= *end => *inherited = commands,
-            Some((_, inherited)) if commands > *inherited => self.activity = Activity::Serving,
-            _ => {}
+    pub(crate) fn count_commands(&mut self, commands: u64) {
+        if self.inherited.is_some_and(|inherited| commands > inherited) {
+            self.activity = Activity::Serving;
         }
     }
 
@@ -138,6 +136,11 @@ impl Histories {
         self.is_recent(now, at).then_some(why)
     }
 
+    /// The nodes that this one hears in another generation.
+    pub fn all_apart(&self, now: Nanos) -> impl Iterator<Item = NodeId> {
+        (0..NODES_MAX as u16).map(NodeId).filter(move |node| self.encountered(now, *node).is_some())
+    }
+
     /// A forced generation must be higher than this one.
     pub(crate) const fn highest(&self) -> Generation {
         self.highest
@@ -151,6 +154,11 @@ impl Histories {
 
     pub(crate) const fn hear_other_leader(&mut self, now: Nanos, notice: HistoryNotice) {
         self.other_leader = Some((notice, now));
+    }
+
+    /// `node` no longer leads another history.
+    pub(crate) fn forget_leader(&mut self, node: NodeId) {
+        self.other_leader.take_if(|(notice, _)| notice.leader == node);
     }
 
     /// The leader cannot continue this node's log.
@@ -168,7 +176,7 @@ impl Histories {
     pub(crate) fn on_core(&mut self, notification: &CoreToControl) {
         self.diverged = notification.diverged().unwrap_or(self.diverged);
         match *notification {
-            CoreToControl::Entered { leads: true, tail, .. } => self.inherited = Some((tail.0, 0)),
+            CoreToControl::Inherited(commands) => self.inherited = Some(commands),
             CoreToControl::Fenced { .. } => self.inherited = None,
             _ => {}
         }

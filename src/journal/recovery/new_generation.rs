@@ -22,6 +22,7 @@ use crate::segment::files::LogFiles;
 use crate::state::node_state::NodeStateStore;
 use crate::storage::{Disk, HotTier};
 use quorate_base::frame::Kind;
+use quorate_base::frame::history::Plan;
 use quorate_base::frame::lineage::UncertainTail;
 use quorate_base::frame::members::MemberList;
 use quorate_base::frame::payload::TermStart;
@@ -64,6 +65,22 @@ impl Opening<'_> {
     /// entries than the log has. It is `None` if they cannot commit without this node.
     pub fn append_after<D: Disk, H: HotTier>(
         &self,
+        log: (HotLog<H::Memory>, Option<Commit>),
+        disk: &D,
+        hot: &mut H,
+        recovery: &RecoverySettings,
+        store: &NodeStateStore<D::File>,
+        boot: Boot,
+    ) -> Result<InOrder, RecoveryError> {
+        self.append_planned(None, log, disk, hot, recovery, store, boot)
+    }
+
+    /// As [`Opening::append_after`], and records what an operator gives up.
+    #[doc(hidden)]
+    #[allow(clippy::too_many_arguments)] // those of the released method, and the plan
+    pub fn append_planned<D: Disk, H: HotTier>(
+        &self,
+        plan: Option<&Plan>,
         (mut log, known_commit): (HotLog<H::Memory>, Option<Commit>),
         disk: &D,
         hot: &mut H,
@@ -87,7 +104,8 @@ impl Opening<'_> {
             UncertainTail::after(sequence, end, log.tail())
         });
         let opening = [opening.as_bytes(), uncertain.as_slice().as_bytes()].concat();
-        let entries = [(Kind::TermStart, &opening[..]), (Kind::Membership, self.list.payload())];
+        let list = [self.list.payload(), plan.map(Plan::record).as_slice().as_flattened()].concat();
+        let entries = [(Kind::TermStart, &opening[..]), (Kind::Membership, &list[..])];
         for (kind, payload) in entries {
             if !log.room_for(payload.len()) {
                 let base = log.end_of_room();

@@ -5,6 +5,7 @@
 
 mod commands;
 mod fix_operations;
+mod history;
 mod limits;
 mod named;
 mod owned_names;
@@ -45,6 +46,7 @@ use quorate_base::frame::capacity::{LimitId, PerLimit};
 use quorate_base::frame::controls::{GroupControl, InForce, Who};
 use quorate_base::frame::fix_operation::Operation;
 use quorate_base::frame::held_calls::Decision;
+use quorate_base::frame::history::HistoryFacts;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Change, ChangeRecord, SessionCredential};
 use quorate_base::frame::levels::{
@@ -244,6 +246,8 @@ pub struct State<S> {
     controls: [Option<InForce>; GroupControl::COUNT],
     /// The member list, and its entry.
     members: (Sequence, MemberList),
+    /// It lacks the commands since the last other entry: see [`State::history`].
+    history: Box<HistoryFacts>,
     locations: Locations,
     schema: RecordedSchema,
     limits: Limits,
@@ -292,6 +296,7 @@ impl<S: Service> State<S> {
             term_started: Timestamp(0),
             controls: [None; GroupControl::COUNT],
             members: Default::default(),
+            history: Box::default(),
             locations: Locations::default(),
             version,
             upgraded: false,
@@ -325,6 +330,7 @@ impl<S: Service> State<S> {
             term_started: self.term_started,
             controls: self.controls,
             members: self.members,
+            history: self.history,
             locations: self.locations,
             schema: self.schema,
             limits: self.limits,
@@ -629,11 +635,12 @@ impl<S: Service> State<S> {
         payload: &[u8],
         other: &mut Outcome,
     ) -> Option<(SessionId, ClientSequence, Answer)> {
+        let before = self.time;
         let skip = self.start_entry(kind, header);
         if matches!(kind, Kind::Command | Kind::CommandBatch) {
             return self.command(kind, payload, skip, other);
         }
-        *other = self.apply_engine_entry(kind, header.term(), payload, skip);
+        *other = self.apply_engine_entry(kind, (header.term(), before), payload, skip);
         None
     }
     /// Advances the sequence and the time to an entry. Returns whether it is skipped.
@@ -661,10 +668,12 @@ impl<S: Service> State<S> {
     fn apply_engine_entry(
         &mut self,
         kind: Kind,
-        term: Term,
+        (term, time_before): (Term, Timestamp),
         payload: &[u8],
         skip: bool,
     ) -> Outcome {
+        let entry = self.stamp();
+        self.history.apply(kind, term, entry, time_before, payload);
         let _scope = LevelScope::enter(self.feature_level >= LEVEL_5);
         match kind {
             Kind::SessionOpen => self.open(payload, skip),
@@ -730,7 +739,8 @@ impl<S: Service> State<S> {
     /// service version u64 | controls | locations | schema (from version 8) | raised limits (from version 10) | sessions |
     /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
     /// waiting timer and names (from version 12) |
-    /// output and identities (from version 7) | service | state hash u64`. Of each control, in the order of their keys:
+    /// output and identities (from version 7) | history facts (from version 13) |
+    /// service | state hash u64`. Of each control, in the order of their keys:
     /// `value u64 (plus one; 0: not set yet) | sequence u64 | time u64 | who 32 bytes`.
     ///
     /// # Errors
@@ -789,6 +799,7 @@ impl<S: Service> State<S> {
             }
             self.identities().snapshot(writer)?;
         }
+        history::write(&self.history(), self.feature_level, writer)?;
         self.service.snapshot(writer)?;
         write_words(writer, &[self.state_hash()])
     }
@@ -896,6 +907,7 @@ impl<S: Service> State<S> {
         } else {
             self.identities = Identities::default();
         }
+        *self.history = history::read(self.feature_level, reader)?;
         self.update_allows_runs();
         self.update_type_rules();
         Ok(())

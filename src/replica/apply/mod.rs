@@ -248,6 +248,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             && applied >= leading.term_opened
         {
             (leading.opened, leading.opened_at) = (true, now.at);
+            self.notify_control(CoreToControl::Inherited(self.counters.commands_applied));
             self.open_outgoing();
             self.record_schema(now);
             self.state.sessions_mut().name_again();

@@ -18,6 +18,7 @@ use crate::core::{Core, Now, Work};
 use crate::leader::quorum::{Progress, majority};
 use crate::settings::{CoreSettings, PEERS_MAX, Peer};
 use quorate_base::frame::Kind;
+use quorate_base::frame::history::{Plan, Scope};
 use quorate_base::frame::members::{MemberList, MemberRole};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{CoreToControl, ListInForce, ListRequest, MemberProgress};
@@ -263,7 +264,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         let ListInForce { sequence, end, .. } = self.cluster.listed.now;
         if ready && order.after == sequence && end <= self.commit.0 {
-            self.append_entry(now, Kind::Membership, &[order.list.payload()]);
+            let plan = order.gives_up.zip(self.state.history().summary());
+            let plan = plan.map(|(seen, own)| Plan::new(Scope::Recovery, &own, &seen).record());
+            let parts = [order.list.payload(), plan.as_slice().as_flattened()];
+            self.append_entry(now, Kind::Membership, &parts);
             self.check_member_list();
         }
     }

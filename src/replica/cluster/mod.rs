@@ -4,6 +4,7 @@
 pub mod designated_primary;
 mod feature_level;
 pub mod fix_sessions;
+pub mod history;
 mod limits;
 mod locations;
 pub mod members;
@@ -13,6 +14,7 @@ pub mod settings;
 
 use self::feature_level::Levels;
 use self::fix_sessions::FixSessions;
+use self::history::HistoryReader;
 use self::limits::RaisedLimits;
 use self::locations::Placed;
 use self::members::Listed;
@@ -39,6 +41,7 @@ pub(super) struct ClusterConfig {
     limits: RaisedLimits,
     old_clients: OldClients,
     fix: FixSessions,
+    pub(super) history: Box<HistoryReader>,
 }
 
 impl ClusterConfig {
@@ -58,6 +61,7 @@ impl ClusterConfig {
             limits: RaisedLimits::new(settings, state),
             old_clients: OldClients::default(),
             fix: FixSessions::default(),
+            history: Box::default(),
         }
     }
 }

@@ -4,10 +4,12 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use quorate_base::frame::history::LastCommand;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::link::Recency;
 use quorate_base::text::escape;
 use quorate_base::types::{NodeId, Timestamp};
+use quorate_control::history::meetings::Comparison;
 use quorate_control::message::PreVoteReply;
 
 /// The argument of `recover plan`.
@@ -79,6 +81,23 @@ pub fn majority_warning(silent: &[u16]) -> String {
     )
 }
 
+/// A recovery gives up no later command, so a [`silent_majority`] must not take one.
+fn fencing_step(silent: &[u16]) -> String {
+    if silent.is_empty() {
+        return String::new();
+    }
+    let step = |node| {
+        format!(
+            "  on its host: systemctl disable --now quorate@node-{node}    or here: quorate member remove {node}\n"
+        )
+    };
+    format!(
+        "\nFence them. If they take one command before they hear this node, they may keep serving.\n\
+         Disable each node or, if you cannot reach its host, remove it as soon as this node leads:\n{}",
+        silent.iter().map(step).collect::<String>()
+    )
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct PlannedMember {
     pub node: u16,
@@ -113,6 +132,23 @@ impl PlannedMember {
 #[must_use]
 pub fn time_text(time: Timestamp) -> String {
     format!("{:.3}", jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default())
+}
+
+/// Says what each side holds since the fork. A log forgets old terms, so the numbers are upper bounds.
+pub(crate) fn comparison_text(comparison: &Comparison) -> String {
+    let Comparison { node, generation, own, theirs, shared } = comparison;
+    let text = |last: &LastCommand| match last.id.number.saturating_sub(*shared) {
+        0 => "no command of its own".to_owned(),
+        1 => format!("1 command of its own, from {}", time_text(last.time)),
+        count => {
+            format!("up to {count} commands of its own, the last from {}", time_text(last.time))
+        }
+    };
+    format!(
+        "this node has {}; node {node} in generation {generation} has {}",
+        text(own),
+        text(theirs)
+    )
 }
 
 impl fmt::Display for Plan {
@@ -153,6 +189,7 @@ impl fmt::Display for Plan {
             })?;
         }
         f.write_str(&majority_warning(&self.silent_majority))?;
+        f.write_str(&fencing_step(&self.silent_majority))?;
         let others = if self.members.iter().any(|member| member.rejoins) {
             "This node commits alone until those that vote again have caught up. The rest"
         } else {

@@ -294,6 +294,9 @@ objects! {
         incomplete: Option<String>,
         /// What an operator should do next about a lost quorum or another history. The text output ends with it, as `next`.
         next: Option<String>,
+        /// For each other history that this node hears, the commands that only one side has.
+        /// The text output has each as `since_fork`.
+        since_fork: Vec<String>,
         /// `quorate rejoin` would make this node follow a leader that it hears.
         can_rejoin: bool,
     }

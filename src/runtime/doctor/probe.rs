@@ -230,7 +230,9 @@ impl Prober {
         let socket = probe_socket::connected(from, to)?;
         let deadline = Instant::now() + self.timeout;
         let mut best = self.ask(&socket)?;
-        let lacks_one = |info: &NodeInfo| expected.iter().any(|node| !info.hears.contains(node));
+        let lacks_one = |info: &NodeInfo| {
+            expected.iter().any(|node| !info.hears.contains(node) && !info.apart.contains(node))
+        };
         while best.info().is_some_and(lacks_one) && Instant::now() < deadline {
             thread::sleep(RESEND);
             best = self.ask(&socket)?;

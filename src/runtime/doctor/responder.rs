@@ -21,6 +21,8 @@ pub(crate) struct NodeState {
     pub(crate) leader: Option<NodeId>,
     /// The members that respond.
     pub(crate) hears: Vec<NodeId>,
+    /// The nodes that it hears in another generation.
+    pub(crate) apart: Vec<NodeId>,
     pub(crate) tls: bool,
 }
 
@@ -79,8 +81,8 @@ impl Responder {
     ) -> Option<bool> {
         let (request, multicast) = (Request::parse(bytes)?, self.multicast);
         let info = || {
-            let NodeState { node, leader, hears, tls } = state();
-            NodeInfo { node, leader, hears, time_ns: wall_clock_ns(), multicast, tls }
+            let NodeState { node, leader, hears, apart, tls } = state();
+            NodeInfo { node, leader, hears, apart, time_ns: wall_clock_ns(), multicast, tls }
         };
         let (authentic, reply) = self.reply(now, request, credentials, info);
         if let Some(reply) = reply {

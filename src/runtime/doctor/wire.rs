@@ -52,6 +52,8 @@ pub(super) struct NodeInfo {
     pub(super) leader: Option<NodeId>,
     /// The members whose control messages it received in the last seconds.
     pub(super) hears: Vec<NodeId>,
+    /// The nodes that it hears in another generation.
+    pub(super) apart: Vec<NodeId>,
     /// Its wall clock, in nanoseconds since the Unix epoch.
     pub(super) time_ns: u64,
     /// The multicast group that it has joined.
@@ -100,6 +102,7 @@ pub(super) struct Answer {
     time: U64,
     node: U16,
     leader: U16,
+    /// A bit for each node in `hears`, and in the upper half for each in `apart`.
     hears: U32,
     multicast: MemberAddress,
     group_tag: U64,
@@ -175,6 +178,7 @@ impl Request {
         });
         let signer = keys.and_then(|keys| keys.signer(KeyKind::Group));
         let bit = |node: &NodeId| 1_u32.checked_shl(node.0.into()).unwrap_or(0);
+        let mask = |nodes: &[NodeId]| nodes.iter().fold(0_u32, |mask, node| mask | bit(node));
         let mut answer = Answer {
             prefix: ANSWER_PREFIX,
             group_key: signer.map_or(0, |key| key.id),
@@ -183,7 +187,7 @@ impl Request {
             time: info.time_ns.into(),
             node: info.node.0.into(),
             leader: info.leader.map_or(NODE_NONE, |leader| leader.0).into(),
-            hears: info.hears.iter().fold(0, |mask, node| mask | bit(node)).into(),
+            hears: (mask(&info.hears) | mask(&info.apart) << NODES_MAX).into(),
             multicast: info.multicast.map_or_else(MemberAddress::new_zeroed, Into::into),
             ..Answer::new_zeroed()
         };
@@ -213,11 +217,14 @@ impl Answer {
     }
 
     fn info(&self) -> NodeInfo {
-        let heard = (0..NODES_MAX as u16).filter(|node| (self.hears.get() >> node) & 1 != 0);
+        let nodes = |mask: u32| {
+            (0..NODES_MAX as u16).filter(|node| (mask >> node) & 1 != 0).map(NodeId).collect()
+        };
         NodeInfo {
             node: NodeId(self.node.get()),
             leader: Some(NodeId(self.leader.get())).filter(|leader| leader.0 != NODE_NONE),
-            hears: heard.map(NodeId).collect(),
+            hears: nodes(self.hears.get()),
+            apart: nodes(self.hears.get() >> NODES_MAX),
             time_ns: self.time.get(),
             multicast: Some(SocketAddr::from(self.multicast)).filter(|group| group.port() != 0),
             tls: self.flags & FLAG_TLS != 0,
@@ -246,6 +253,7 @@ pub(super) mod tests {
             node: NodeId(2),
             leader: Some(NodeId(0)),
             hears: vec![NodeId(0), NodeId(2), NodeId(15)],
+            apart: vec![NodeId(14)],
             time_ns: 123,
             multicast: Some("239.1.2.3:4000".parse().unwrap()),
             tls: true,

@@ -7,6 +7,7 @@ use super::survivors::survivors_list;
 use crate::host::machine::{Alone, Machine, Opened};
 use crate::world::plan::Plan;
 use crate::world::{Event, World};
+use quorate_base::frame::history::{self, Scope};
 use quorate_base::generations;
 use quorate_base::types::{Leadership, Nanos, NodeId, Term};
 use quorate_control::changes::MembershipChange;
@@ -18,6 +19,7 @@ use quorate_journal::storage::memory_disk::MemoryFile;
 use quorate_journal::{HeapMemory, HeapView};
 use quorate_replica::RoleState;
 use quorate_replica::alone::agreed;
+use quorate_replica::cluster::history::facts;
 use quorate_replica::members::in_force;
 
 /// The timeout of the request for that agreement, ns.
@@ -42,6 +44,16 @@ impl Machine {
         let (log, _) = self.settings(plan, 0).hot_log(&mut recovered);
         let applied = replay.replayed.at.before.position;
         let able = recovered.state.founded && !recovered.state.provisional;
+        let before = Some(in_force(&log, &state, applied).list).filter(|it| !it.is_empty());
+        let before = before.unwrap_or_else(|| self.settings(plan, 0).list);
+        let scope = match why {
+            Alone::Agreed => None,
+            Alone::Survivor => Some(Scope::of_recovery(&before, own, false)),
+            Alone::Confirmed { request, .. } => {
+                Some(Scope::of_recovery(&before, own, request.overwrite))
+            }
+            Alone::Overwrite => Some(Scope::Overwrite),
+        };
         let list = match why {
             Alone::Agreed => agreed(&log, &state, applied, own).filter(|_| able),
             Alone::Confirmed { tail, .. } if tail != recovered.tail.position => None,
@@ -68,12 +80,25 @@ impl Machine {
             let generation = next_generation(newest, rank);
             let term = Term(promised.term.max(written.term).0 + 1);
             let leadership = Leadership { generation, term };
-            let time = state.time();
+            let time = state.time().max(self.clock.wall(self.clock.world(now)));
+            let awaited = self.files.0.wait(promised).map(|it| it.seen()).unwrap_or_default();
+            let heard = self.modes.map(|it| it.seen).unwrap_or_default();
+            let seen = awaited.with_generations([promised.generation]).with(&heard);
+            let given_up = scope.zip(facts(&log, &state, applied).summary());
+            let given_up = given_up.map(|(scope, own)| history::Plan::new(scope, &own, &seen));
             let service_version = state.version_for_term(recovered.tail.sequence.0 == 0);
             let opening = Opening { leadership, leader: own, service_version, list: &list, time };
             self.opening = Some(Opened { generation, behind: recovered.tail, ends: Vec::new() });
             let log = (log, (!matches!(why, Alone::Agreed)).then_some(recovered.known_commit));
-            opening.append_after(log, &self.disk, &mut self.tier, settings, store, boot)?;
+            opening.append_planned(
+                given_up.as_ref(),
+                log,
+                &self.disk,
+                &mut self.tier,
+                settings,
+                store,
+                boot,
+            )?;
         } else {
             let mark = CleanMark { tail: recovered.tail, commit: recovered.known_commit };
             let stopped = store.update(|state| state.stop(mark, recovered.durable));

@@ -8,6 +8,7 @@ use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::{GroupControl, Who};
 use quorate_base::frame::fix_operation::{self, Operation};
 use quorate_base::frame::held_calls::Decision;
+use quorate_base::frame::history::Plan;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Action, Change, ChangeRecord, SessionCredential};
 use quorate_base::frame::locations::Record;
@@ -248,7 +249,11 @@ fn batch(payload: &[u8], mut decode: impl FnMut(&[u8]) -> Value) -> Option<Field
 
 fn membership(payload: &[u8]) -> Fields {
     let members = members_json(&MemberList::read(payload));
-    vec![("members", json!(members))]
+    let plan = Plan::read(payload).map(|Plan { scope, seen }| {
+        let generations: Vec<_> = seen.generations().map(|it| it.to_string()).collect();
+        ("plan", json!({ "scope": scope.name(), "generations": generations }))
+    });
+    [("members", json!(members))].into_iter().chain(plan).collect()
 }
 
 fn location(payload: &[u8]) -> Option<Fields> {

@@ -94,12 +94,47 @@ fn of_two_independent_recoveries_the_one_that_serves_goes_on_and_the_other_rejoi
         caller
     });
     group.start_node(1);
-    leader(&mut group);
+    commit(&group, 1);
     group.start_node(0);
     group.wait_for_event(0, "Q-1422");
     refused(&group, 0, "recover", &["--discard"], "nothing was changed");
     succeeds(&group, 0, "recover", &["--discard", "--yes"]);
     assert_eq!((leader(&mut group), lost_commands(&group, 0)), (1, 3));
+    group.settle();
+    group.stop_all();
+    group.replay_all().assert_holds(&kept);
+}
+
+/// Node 1 starts first, and has the higher generation. Neither is a reason to win.
+#[test]
+fn histories_that_both_have_commands_wait_until_a_recovery_chooses_one() {
+    let mut group = with_observer();
+    commit(&group, 1);
+    group.settle();
+    group.stop_all();
+    assert!(out(&group.run(1, "recover", &["--yes"])).contains("quorate member remove 0"));
+    let [_, kept] = [(1, 3), (0, 5)].map(|(node, commands)| {
+        group.start_node(node);
+        let caller = commit(&group, commands);
+        group.stop(node);
+        caller
+    });
+    group.start_node(1);
+    leader(&mut group);
+    group.start_node(0);
+    let has = |status: &Value, key, text| status["histories"][key].to_string().contains(text);
+    group.wait_until("both contest", |all| {
+        all.iter().all(|it| has(it, "next", "`quorate recover` on this node, if this history"))
+            && has(&all[0], "since_fork", "this node has up to 5 commands")
+    });
+    group.stop(0);
+    succeeds(&group, 0, "recover", &["--yes"]);
+    group.start_node(0);
+    group.wait_for_event(1, "Q-1182");
+    group.stop(1);
+    let plan = out(&group.run(1, "rejoin", &["--yes"]));
+    assert!(plan.contains("this node has up to 3 commands") && plan.contains("up to 5"), "{plan}");
+    group.start_node(1);
     group.settle();
     group.stop_all();
     group.replay_all().assert_holds(&kept);

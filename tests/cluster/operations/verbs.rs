@@ -40,14 +40,39 @@ fn late_master_waits_also_while_the_majority_is_down() {
     refused(&group, 0, "rejoin", &["--yes"], "may be the only copy");
     group.start_node(0);
     wait_for_advice(&mut group, 0, "only if the other history is lost");
-    (1..3).for_each(|node| group.start_node(node));
-    let leads = leader(&mut group);
     group.stop(0);
+    (1..3).for_each(|node| group.start_node(node));
+    // The two still wait for node 0 before their first election, and its member list has no vote for them.
+    group.wait_until("both answer", |all| all.len() == 2);
+    refused(&group, 0, "recover", &["--yes"], "stop its nodes first");
+    let leads = leader(&mut group);
     succeeds(&group, 0, "rejoin", &["--yes"]);
     group.start_node(0);
     group.wait_for_event(leads, "Q-1424");
     assert!(group.events(leads).contains("with 30 commands"));
     wait_until_whole(&mut group);
+    group.stop_all();
+    group.replay_all().assert_holds(&kept);
+}
+
+#[test]
+fn abandoned_restore_discards_no_later_command() {
+    let mut group =
+        Group::start(2, "echo", &[SMALL, STEADY, &["members.1.observer=true"]].concat());
+    group.settle();
+    group.stop_all();
+    let backup = group.path().join("backup").display().to_string();
+    succeeds(&group, 1, "backup", &["--to", &backup]);
+    succeeds(&group, 1, "recover", &["--from", &backup, "--yes"]);
+    group.start_node(0);
+    let kept = commit(&group, 3);
+    group.stop(0);
+    group.start_node(1);
+    leader(&mut group);
+    group.start_node(0);
+    wait_for_advice(&mut group, 1, "`quorate rejoin` on this node");
+    succeeds(&group, 1, "rejoin", &["--yes"]);
+    group.settle();
     group.stop_all();
     group.replay_all().assert_holds(&kept);
 }

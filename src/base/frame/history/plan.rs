@@ -27,6 +27,16 @@ pub enum Scope {
 }
 
 impl Scope {
+    /// Its name in tools.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Recovery => "recovery",
+            Self::TakeOver => "take-over",
+            Self::Overwrite => "overwrite",
+        }
+    }
+
     /// The scope of a recovery from the log of `own`, which has this member list.
     #[must_use]
     pub fn of_recovery(list: &MemberList, own: NodeId, overwrite: bool) -> Self {

@@ -175,6 +175,10 @@ fn control_port(local: &Local, peer: &Peer, seen: &Observed) -> Check {
     };
     let unheard_here = local.hears.as_ref().is_some_and(|hears| !hears.contains(&peer.node));
     match reply.info() {
+        Some(info) if local.running && info.apart.contains(&local.node) => {
+            let detail = format!("node {} has another history than node {}", peer.node, local.node);
+            Check::finding(NAME, detail, "follow the line `next` of `quorate status` on both nodes")
+        }
         Some(info) if local.running && !info.hears.contains(&local.node) => {
             deaf(peer.node, local.node)
         }

@@ -102,6 +102,12 @@ fn one_way_control_traffic_names_the_direction() {
 }
 
 #[test]
+fn another_history_is_not_blamed_on_the_network() {
+    let apart = with_info(NodeInfo { hears: vec![NodeId(2)], apart: vec![NodeId(0)], ..info() });
+    expect(&local(), &apart, &["finding control port: node 2 has another history"]);
+}
+
+#[test]
 fn another_node_or_group_at_the_address_is_the_only_finding() {
     let other = with_info(NodeInfo { node: NodeId(1), ..info() });
     expect(&local(), &other, &["finding peer: node 1 answers at 10.0.0.3:2"]);

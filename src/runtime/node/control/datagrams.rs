@@ -57,6 +57,7 @@ impl ControlThread {
             node: self.controller.members().own(),
             leader: self.monitor.view.leader(),
             hears: self.controller.election().present().collect(),
+            apart: self.controller.histories().all_apart(now).collect(),
             tls: self.security.has_certificate(),
         };
         let credentials = (self.group, self.security.keys.guard.keys());

@@ -6,6 +6,7 @@ use super::cluster::{limits, service_version, sites};
 use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
+use crate::admin::recovery::comparison_text;
 use crate::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
     VoterStatus,
@@ -151,7 +152,8 @@ impl ControlThread {
         let advice = self.controller.advice(now);
         Histories {
             can_rejoin: advice == Some(Advice::Rejoin),
-            next: advice.map(|advice| advice.to_string()),
+            next: self.controller.next_step(now),
+            since_fork: self.controller.comparisons(now).iter().map(comparison_text).collect(),
             incomplete: self.incomplete(now),
             diverged: members(&[Apart::Diverged, Apart::Abandoned]),
             other_generation: members(&[Apart::OtherGeneration, Apart::Abandoned]),

@@ -3,8 +3,10 @@
 //! The node keeps its term and vote. It becomes provisional, because it may discard entries that
 //! it acknowledged.
 
+use super::comparison::compare;
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
+use crate::admin::recovery::comparison_text;
 use crate::node::recovery::{divergence, restored_point};
 use crate::node::start::open::{Handles, Opened, boot, recovery};
 use crate::node::{NodeError, has_diverged, host};
@@ -15,6 +17,7 @@ use quorate_base::generations::Discarded;
 use quorate_base::link::Recency;
 use quorate_base::types::{NodeId, Position};
 use quorate_control::event::Event;
+use quorate_control::history::meetings::Comparison;
 use quorate_control::rejoin::{OverrideRefusal, may_give_up};
 use quorate_host::config::Settings;
 use quorate_host::environment::Host;
@@ -53,9 +56,17 @@ pub struct DiscardPlan {
     pub(super) abandons: bool,
     /// The log is of another history than the leader's, and is the longer one.
     is_longer: bool,
+    comparison: Option<Comparison>,
 }
 
 impl DiscardPlan {
+    /// What this node and the cluster each hold since their histories forked, if that is known.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn since_fork(&self) -> Option<String> {
+        self.comparison.as_ref().map(comparison_text)
+    }
+
     #[doc(hidden)]
     #[must_use]
     pub const fn is_longer(&self) -> bool {
@@ -92,14 +103,23 @@ pub fn look<S: Service>(
     let newest = led.map(|(node, pre_vote)| (pre_vote.recency, *node)).max();
     let other = newest.filter(|(log, _)| own.counter > 0 && log.last.generation != own);
     let unjoinable = other.filter(|(log, _)| !log.last.generation.outranks(own));
-    let all = all || own.is_abandoned();
+    // A node that waits for a later generation has not entered it, and so has no divergence point.
+    let waits = stopped.awaited.is_some_and(|it| it.rivalry.is_some()) && other != unjoinable;
+    let all = all || own.is_abandoned() || waits;
     let has_point = DivergencePoint::noted(&stopped.opened.disk).is_ok_and(|it| it.is_some());
     if let Some((_, node)) = unjoinable.filter(|_| !all && !has_point) {
         return Err(OverrideRefusal::OtherHistory(node).into());
     }
     let surplus = measure(settings, &stopped, all, || Ok(may_give_up(&said)?))?;
     let is_longer = other.is_some_and(|(log, _)| log.tail.0 < recovered.tail.position);
-    Ok(DiscardPlan { abandons: all && other.is_some(), is_longer: all && is_longer, ..surplus })
+    let rival = newest.filter(|(log, _)| log.last.generation != recovered.last.generation);
+    let comparison = rival.map_or(Ok(None), |(_, node)| compare(settings, &stopped, node))?;
+    Ok(DiscardPlan {
+        comparison,
+        abandons: all && other.is_some(),
+        is_longer: all && is_longer,
+        ..surplus
+    })
 }
 
 /// The least that a stopped node must discard to follow the leader that `witness` hears, whose log is
@@ -132,7 +152,8 @@ pub fn plan_rejoin<S: Service>(
         is_sound && point.is_some_and(|it| it.position > Position(0) && can_replay_to(it.position));
     let plan = measure(settings, &stopped, !keeps_start, || Ok(witness))?;
     let is_longer = plan.all && !is_same_history && theirs.tail.0 < recovered.tail.position;
-    Ok(Some(DiscardPlan { abandons: !has_entered, is_longer, ..plan }))
+    let comparison = if is_same_history { None } else { compare(settings, &stopped, witness)? };
+    Ok(Some(DiscardPlan { abandons: !has_entered, is_longer, comparison, ..plan }))
 }
 
 /// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
@@ -160,7 +181,17 @@ pub(super) fn measure(
         bound,
     )?;
     let promised_bytes = bound.min(tail.position).0.saturating_sub(at.position.0);
-    Ok(DiscardPlan { at, all, loss, by, promised_bytes, tail, abandons: false, is_longer: false })
+    Ok(DiscardPlan {
+        at,
+        all,
+        loss,
+        by,
+        promised_bytes,
+        tail,
+        abandons: false,
+        is_longer: false,
+        comparison: None,
+    })
 }
 
 /// Counts the entries between `from` and `tail`. Those below `bound` were acknowledged.

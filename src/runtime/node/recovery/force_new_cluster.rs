@@ -14,9 +14,10 @@ use crate::node::start::settings::{node_settings, state_limits};
 use crate::node::{NodeError, NodeOptions, host};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::Predecessor;
+use quorate_base::frame::history::{HistoryFacts, Plan, Scope, Seen};
 use quorate_base::frame::levels::LEVEL_4;
 use quorate_base::frame::members::{ListedMember, MemberList};
-use quorate_base::generations;
+use quorate_base::generations::{self, Wait};
 use quorate_base::link::Recency;
 use quorate_base::types::{
     Commit, Generation, Leadership, NodeId, Position, Tail, Term, Timestamp,
@@ -24,6 +25,7 @@ use quorate_base::types::{
 use quorate_control::disk::DiskState;
 use quorate_control::forced_recovery::former_voters;
 use quorate_control::forced_recovery::online::{is_only_voter, overwrite_list};
+use quorate_control::forced_recovery::rules::without_contestants;
 use quorate_control::message::PreVoteReply;
 use quorate_control::rejoin::{
     OverrideRefusal, alone, as_survivor, is_needed, may_overwrite, next_generation,
@@ -40,6 +42,7 @@ use quorate_machine::service::Service;
 use quorate_machine::session::State;
 use quorate_node::settings::voter_status;
 use quorate_replica::alone::agreed;
+use quorate_replica::cluster::history::facts;
 use quorate_replica::members::in_force;
 
 #[doc(hidden)]
@@ -156,7 +159,7 @@ pub fn survey_assuming<S: Service>(
     if overwrite {
         may_overwrite(&list, (own, standing), &said)?;
     } else {
-        is_needed(&list, (own, pre_vote), &said, astray)?;
+        is_needed(&list, (own, pre_vote), &stopped.counted(&said), astray)?;
     }
     let of = |node| said.iter().find(|(from, _)| *from == node).map(|(_, said)| *said);
     let members = list.members().map(|member| (*member, of(member.node()))).collect();
@@ -201,12 +204,15 @@ pub fn force_stopped<S: Service>(
         above = next_generation(above, 0);
     }
     let answers = survey.members.iter().filter_map(|(_, answer)| *answer);
-    let above = answers.map(|answer| answer.recency.last.generation).fold(above, Generation::max);
-    Ok(stopped.force(settings, &list, by, above, &mut events)?)
+    let heard = answers.map(|answer| answer.recency.last.generation);
+    let above = heard.clone().fold(above, Generation::max);
+    let scope = Scope::of_recovery(&stopped.list, settings.node.id, overwrite);
+    let plan = Plan { scope, seen: Seen::default().with_generations(heard) };
+    Ok(stopped.force(settings, &list, &plan, by, above, &mut events)?)
 }
 
-/// Starts a generation on a log that has just been restored. It overwrites the other members, and
-/// replaces every generation up to `highest`.
+/// Starts a generation on a log that has just been restored. It overwrites the other members, ranks
+/// above `highest`, and gives up what that generation holds now.
 ///
 /// # Errors
 /// [`ForcedRecoveryError`].
@@ -217,6 +223,27 @@ pub fn force_restored<S: Service>(
     highest: Generation,
     by: &str,
 ) -> Result<Generation, ForcedRecoveryError> {
+    force_restored_over(
+        settings,
+        service,
+        highest,
+        &Seen::default().with_generations([highest]),
+        by,
+    )
+}
+
+/// As [`force_restored`], and gives up what all the `seen` logs hold now.
+///
+/// # Errors
+/// [`ForcedRecoveryError`].
+#[doc(hidden)]
+pub fn force_restored_over<S: Service>(
+    settings: &Settings,
+    service: S,
+    highest: Generation,
+    seen: &Seen,
+    by: &str,
+) -> Result<Generation, ForcedRecoveryError> {
     let own = settings.node.id;
     let stopped = StoppedNode::open_or_create(&Host, settings, service, &Handles::new(), false)?;
     let list = overwrite_list(&stopped.list, &stopped.intended(settings), own)?;
@@ -224,7 +251,8 @@ pub fn force_restored<S: Service>(
         .map_err(host("cannot open events.jsonl"))?;
     // The others may have forced a generation without this node, and may not answer now.
     let above = next_generation(highest.max(stopped.highest_generation()), 0);
-    Ok(stopped.force(settings, &list, by, above, &mut events)?)
+    let plan = Plan { scope: Scope::Recovery, seen: *seen };
+    Ok(stopped.force(settings, &list, &plan, by, above, &mut events)?)
 }
 
 /// Starts a generation with this node as the only voter, if its log shows it as the designated
@@ -259,7 +287,7 @@ pub(crate) fn take_over<S: Service>(
     let rank = generations::automatic(settings.node.id, random_u64() as u32);
     let leadership = stopped.next_leadership(Generation::default(), rank);
     let behind = recovered.tail.sequence;
-    stopped.append(settings, leadership, &alone)?;
+    stopped.append(settings, leadership, &alone, None)?;
     events.solo_started(leadership.generation, behind);
     Ok(true)
 }
@@ -278,8 +306,9 @@ pub(crate) struct StoppedNode {
     service_version: u32,
     /// The feature level in use.
     level: u64,
-    /// The generation that the node has found serving, if it waits for an operator.
-    awaited: Option<Generation>,
+    /// Why the node waits for an operator.
+    pub(super) awaited: Option<Wait>,
+    pub(super) history: HistoryFacts,
 }
 
 impl StoppedNode {
@@ -339,9 +368,9 @@ impl StoppedNode {
         let level =
             node.levels(&level_markers(settings), &state).in_use().max(state.feature_level());
         let wait = read_wait(&opened.disk, opened.recovered.state.leadership);
-        let awaited =
-            wait.map_err(host("reading why the node waits"))?.map(|it| it.theirs.generation);
-        Ok(Self { opened, log, list, agreed, written, service_version, level, awaited })
+        let awaited = wait.map_err(host("reading why the node waits"))?;
+        let history = facts(&log, &state, applied);
+        Ok(Self { opened, log, list, agreed, written, service_version, level, awaited, history })
     }
 
     /// The member list with the voters from before any forced recovery.
@@ -372,6 +401,11 @@ impl StoppedNode {
         PreVoteReply { round: 0, hears, seen_leader, standing, recency, disk }
     }
 
+    /// The answers that can make a recovery on this node unnecessary.
+    pub(super) fn counted(&self, said: &[(NodeId, PreVoteReply)]) -> Vec<(NodeId, PreVoteReply)> {
+        without_contestants(said, &self.pre_vote(), self.awaited.is_some_and(|it| it.contests()))
+    }
+
     fn highest_generation(&self) -> Generation {
         let recovered = &self.opened.recovered;
         recovered
@@ -379,7 +413,7 @@ impl StoppedNode {
             .leadership
             .generation
             .max(recovered.last.generation)
-            .max(self.awaited.unwrap_or_default())
+            .max(self.awaited.map(|it| it.theirs.generation).unwrap_or_default())
     }
 
     /// The first leadership of a generation that is higher than this node's, and than `above`.
@@ -392,11 +426,12 @@ impl StoppedNode {
     }
 
     /// Opens a generation that is higher than `above`, and reports it. This node is the only voter
-    /// of `list`.
+    /// of `list`. What the node itself has stored is added to `plan`.
     pub(super) fn force(
         self,
         settings: &Settings,
         list: &MemberList,
+        plan: &Plan,
         by: &str,
         above: Generation,
         events: &mut EventSink,
@@ -406,7 +441,12 @@ impl StoppedNode {
         let leadership = self.next_leadership(above, rank);
         let (generation, entry) = (leadership.generation, recovered.tail.sequence);
         let list = if self.level < LEVEL_4 { *list } else { former_voters::mark(&self.list, list) };
-        self.append(settings, leadership, &list)?;
+        let awaited = self.awaited.map(|it| it.seen()).unwrap_or_default();
+        // A node whose history has ended is in the generation of the one that has replaced it.
+        let seen =
+            awaited.with_generations([recovered.state.leadership.generation]).with(&plan.seen);
+        let plan = self.history.summary().map(|own| Plan::new(plan.scope, &own, &seen));
+        self.append(settings, leadership, &list, plan.as_ref())?;
         events.new_cluster_forced(by, generation, entry);
         Ok(generation)
     }
@@ -425,6 +465,7 @@ impl StoppedNode {
         settings: &Settings,
         leadership: Leadership,
         list: &MemberList,
+        plan: Option<&Plan>,
     ) -> Result<(), NodeError> {
         let known_commit = self.agreed.is_none().then_some(self.opened.recovered.known_commit);
         let Self { opened, log, written, service_version, .. } = self;
@@ -433,8 +474,15 @@ impl StoppedNode {
         let leader = settings.node.id;
         let opening = Opening { leadership, leader, service_version, list, time };
         let log = (log, known_commit);
-        let ended =
-            opening.append_after(log, &disk, &mut hot, &recovery(settings), &store, boot()?);
+        let ended = opening.append_planned(
+            plan,
+            log,
+            &disk,
+            &mut hot,
+            &recovery(settings),
+            &store,
+            boot()?,
+        );
         let directory = settings.node.data_dir.clone();
         ended.map(drop).map_err(|error| NodeError::Recovery { directory, error })
     }

@@ -2,6 +2,7 @@
 //! a stopped node, and their marker files.
 
 pub mod accept_loss;
+mod comparison;
 pub mod discard;
 pub mod divergence;
 mod dry_run;

@@ -8,6 +8,7 @@ use crate::erased::{AnyEnvironment, AnyService};
 use crate::node::start::open::Handles;
 use crate::node::{NodeError, host};
 use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::history::{Plan, Scope};
 use quorate_base::frame::members::MemberList;
 use quorate_base::types::{Generation, NodeId, Position};
 use quorate_control::forced_recovery::online::{
@@ -43,8 +44,9 @@ impl Stopped<'_> {
     pub(crate) fn carry_out(&self, order: &Order) {
         let (action, result) = match order {
             Order::Recover { by, request, tail, above } => {
-                let result =
-                    self.force(by, *above, |node| self.confirm(node, *request, *tail, *above));
+                let result = self.force(by, *above, request.overwrite, |node| {
+                    self.confirm(node, *request, *tail, *above)
+                });
                 self.handles.forced.lock().progress = match &result {
                     Ok(generation) => Progress::Done { opened: generation.to_string() },
                     Err(error) => Progress::Failed { why: error.to_string() },
@@ -52,7 +54,7 @@ impl Stopped<'_> {
                 ("the confirmed recovery", result.map(drop))
             }
             Order::Overwrite { above } => {
-                let result = self.force(OVERWRITER, *above, |node| {
+                let result = self.force(OVERWRITER, *above, true, |node| {
                     let (intended, own) = (node.intended(self.settings), self.settings.node.id);
                     Ok(overwrite_list(&node.list, &intended, own).map_err(Refusal::Other)?)
                 });
@@ -85,12 +87,15 @@ impl Stopped<'_> {
         &self,
         by: &str,
         above: Generation,
+        overwrite: bool,
         decide: impl FnOnce(&StoppedNode) -> Result<MemberList, OrderError>,
     ) -> Result<Generation, OrderError> {
         let mut events = self.events()?;
         let node = self.open()?;
+        let scope = Scope::of_recovery(&node.list, self.settings.node.id, overwrite);
+        let plan = Plan { scope, seen: self.handles.forced.lock().modes.seen };
         match decide(&node) {
-            Ok(list) => Ok(node.force(self.settings, &list, by, above, &mut events)?),
+            Ok(list) => Ok(node.force(self.settings, &list, &plan, by, above, &mut events)?),
             Err(error) => {
                 node.close()?;
                 Err(error)
@@ -123,7 +128,7 @@ impl Stopped<'_> {
             always_follower: false,
             has_marks: true,
         };
-        Ok(recovery_list(&node.list, &survivor, &said, request)?)
+        Ok(recovery_list(&node.list, &survivor, &node.counted(&said), request)?)
     }
 
     /// Discards this node's divergent entries. `by` is the operator who asked for that, if any.

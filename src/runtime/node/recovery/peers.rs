@@ -114,6 +114,11 @@ impl Peers {
             .max_by_key(|(_, log)| *log)
     }
 
+    /// The generation of each log that has answered.
+    pub fn generations(&self) -> impl Iterator<Item = Generation> {
+        self.answers.iter().map(|(_, answer)| answer.recency.last.generation)
+    }
+
     fn is_silent(&self, node: NodeId) -> bool {
         node != self.own && self.answers.iter().all(|(from, _)| *from != node)
     }

@@ -22,6 +22,7 @@ use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::link::Recency;
 use quorate_base::types::{Leadership, Nanos, NodeId};
 use quorate_control::disk::DiskState;
+use quorate_control::history::statement::Statement;
 use quorate_control::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use quorate_control::rejoin::OverrideRefusal;
 use quorate_host::config::Settings;
@@ -48,9 +49,23 @@ struct Responses {
     opinions: Vec<(NodeId, PreVoteReply)>,
     /// The members from whose address any datagram came.
     alive: Vec<NodeId>,
+    /// The members whose last statement shows a history that has or is about to elect a leader.
+    healthy: Vec<NodeId>,
 }
 
 impl Responses {
+    /// Whether a member of another history may be about to elect a leader. Only its statement can
+    /// tell, because that history has its own member list.
+    fn needs_statement(&self, promised: Leadership) -> bool {
+        promised.generation.counter > 0
+            && self.healthy.is_empty()
+            && self.opinions.iter().all(|(_, it)| !it.hears)
+            && self.opinions.iter().any(|(_, it)| {
+                let is_other = it.recency.last.generation != promised.generation;
+                is_other && it.standing != VoterStatus::Stateless
+            })
+    }
+
     fn has_answered(&self, node: NodeId) -> bool {
         self.opinions.iter().any(|(from, _)| *from == node)
     }
@@ -150,7 +165,10 @@ fn canvass(
     let question = canvass.encode(group, &constants);
     let (begin, mut ask_at) = (Instant::now(), Instant::now());
     let (mut responses, mut buffer) = (Responses::default(), [0; 2048]);
-    while responses.opinions.len() < others.len() && begin.elapsed() < ASK_TIMEOUT {
+    let is_open = |responses: &Responses| {
+        responses.opinions.len() < others.len() || responses.needs_statement(promised)
+    };
+    while is_open(&responses) && begin.elapsed() < ASK_TIMEOUT {
         if Instant::now() >= ask_at {
             ask_at = Instant::now() + ASK_AGAIN;
             for member in others.iter().filter(|member| !responses.has_answered(member.node())) {
@@ -166,6 +184,12 @@ fn canvass(
             let now = Nanos(begin.elapsed().as_nanos() as u64);
             let is_listed = |node| sender == Some(node);
             let bytes = keys.admit(now, &mut buffer[..length], |_| false, is_listed);
+            if let Some((node, statement)) = bytes.and_then(|it| Statement::decode(it, group))
+                && is_listed(node)
+            {
+                responses.healthy.retain(|it| *it != node);
+                responses.healthy.extend(statement.is_healthy().then_some(node));
+            }
             let Some(Ok((said, _))) = bytes.map(|bytes| Envelope::decode(bytes, group)) else {
                 continue;
             };
@@ -188,6 +212,9 @@ fn canvass(
             responses.opinions.push((said.from, pre_vote));
         }
         thread::sleep(POLL);
+    }
+    for (node, pre_vote) in &mut responses.opinions {
+        pre_vote.hears |= responses.healthy.contains(node);
     }
     Ok(responses)
 }

@@ -97,7 +97,7 @@ impl Campaign {
         match advice {
             Advice::Rejoin => self.rejoin_node(node),
             Advice::RejoinMember(member) => self.rejoin_node(member.0.into()),
-            Advice::FindLeader | Advice::Start(_) => self.recover(node)?,
+            Advice::FindLeader | Advice::Choose | Advice::Start(_) => self.recover(node)?,
             Advice::Split { own, .. } => {
                 for node in 0..self.world.plan.nodes {
                     if checks::entered(&self.world.machines[node]) == Some(own.generation) {

@@ -277,7 +277,7 @@ export const ACTIONS = {
     return {
       title: `Make ${name} rejoin the cluster?`,
       text: "The node gives up the entries that the leader lacks, even acknowledged ones, or its whole log if it cannot tell which those are. It keeps a copy in quarantine/. This needs the role unsafe.",
-      report: histories.superseded ?? undefined,
+      report: [...histories.since_fork, histories.superseded ?? ""].join("\n").trim() || undefined,
       fields: [{ name: "name", label: `Type ${name} to confirm`, attributes: { required: true } }],
       confirm: "Discard and rejoin",
       dangerous: true,

@@ -108,7 +108,9 @@ function draw() {
     render(byId("banners"), banner(tone, text, actionButton("rejoin", "Rejoin")));
   } else if (!outage) {
     const cause = status.histories.incomplete ?? status.histories.superseded;
-    const detail = cause ? `The cause: ${cause}.` : "Restart the missing voters if you can.";
+    const forks = status.histories.since_fork.map((fork) => ` Since the fork, ${fork}.`).join("");
+    const next = status.histories.next ? ` Next: ${status.histories.next}.` : "";
+    const detail = cause ? `The cause: ${cause}.${forks}${next}` : "Restart the missing voters if you can.";
     const text = `${status.name} has no quorum, so it accepts no commands. ${detail}`;
     const remedy = takeOverButton(status) ?? actionButton("recover", "Allow solo");
     render(byId("banners"), !status.quorum && banner("error", text, remedy));

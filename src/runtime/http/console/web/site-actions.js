@@ -168,6 +168,7 @@ export const SITE_ACTIONS = {
       text: "Its members discard all entries that the active site lacks, even acknowledged ones, and then follow. It needs the role unsafe.",
       report: report([
         ["discard now", names(state, site.other_history)],
+        ["since the fork", state.status.histories.since_fork.join(". ") || "not known"],
         ["when they return", names(state, absent)],
         ["entries", "saved in quarantine/ and reported as Q-1122"],
       ]),
