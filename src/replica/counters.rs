@@ -102,6 +102,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(super) fn share_applied(&self) {
         let words = self.shared.words();
         words.applied.store(self.applied.0.0, Release);
+        words.founding_level.store(self.state.founding_level(), Relaxed);
         words.feature_level.store(self.state.feature_level(), Relaxed);
         words.applied_sequence.store(self.state.sequence().0, Release);
     }

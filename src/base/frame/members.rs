@@ -156,7 +156,8 @@ pub struct ListedMember {
     pub priority: u8,
     /// Bytes of its name.
     pub name_length: u8,
-    /// [`Solo`]; or, on an observer, marks of a forced generation: 4 rejoins, 8 overwritten, 16 former voter; 32 spare.
+    /// [`Solo`]; or, on an observer, marks of a forced generation: 4 rejoins, 8 overwritten, 16 former voter;
+    /// 32 spare; 64 tie-breaker.
     pub solo: u8,
     /// Of who may go on alone: for so many seconds the other one must have been gone; 0: [`SOLO_WAIT_S_DEFAULT`].
     pub solo_wait: U16,
@@ -181,6 +182,9 @@ impl ListedMember {
     pub const FORMER_VOTER: u8 = 16;
     /// In `solo`, from feature level 7: this observer never leads, and has lost its vote for that reason.
     pub const SPARE: u8 = 32;
+    /// In `solo`, from feature level 8: this member never leads, and votes only to break a tie.
+    #[doc(hidden)]
+    pub const TIE_BREAKER: u8 = 64;
 
     #[must_use]
     pub fn rejoins(&self) -> bool {

@@ -425,6 +425,8 @@ shared_words! {
     packs_runs,
     /// 1 once a run was found in the log before the snapshot from which the node started (maintenance).
     run_found,
+    /// The feature level at which the cluster began, or 0 if the log does not record it (core).
+    founding_level,
     /// Connected clients of older releases (core).
     old_client_count,
     /// The core's longest duty cycle since the start, in ns of CPU time (core).

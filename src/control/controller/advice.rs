@@ -248,7 +248,7 @@ impl fmt::Display for NextStep {
             }
             Advice::Incomplete(Incomplete { best: (Position(0), _), .. }) => f.write_str(
                 "`quorate recover --from DIR` on a stopped node, with an old data directory or a \
-                 backup",
+                 backup. Only for a new cluster, start every voter with node.bootstrap = true",
             ),
             Advice::Incomplete(Incomplete { best: (_, node), best_never_leads: true, .. }) => {
                 write!(

@@ -33,6 +33,7 @@ mod peers;
 mod precedence;
 mod requests;
 mod sites;
+mod tie_breakers;
 
 use core::sync::atomic::AtomicU64;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
@@ -62,7 +63,6 @@ use crate::forced_recovery::survivor::Recovery;
 use crate::history::meetings::Meetings;
 use crate::history::stance::{Cue, Stance};
 use crate::membership::changes::{ChangeOutput, Changes};
-use crate::membership::tie_breakers;
 use crate::message::{Envelope, VoterStatus};
 use crate::monitor::disk::{DiskSample, DiskSettings, DiskWatch};
 use crate::monitor::histories::Histories;
@@ -75,7 +75,7 @@ use crate::output::{Output, Outputs, Record, Report, Restart, Stop};
 use crate::sites::progress::Progress;
 use crate::sites::switch::Switch;
 use quorate_base::frame::levels::{
-    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, NAMES_LEVEL, SERVICE_LEVEL,
+    BACKLOG_LIMIT_LEVEL, LEVEL_4, LEVEL_5, LEVEL_6, NAMES_LEVEL, SERVICE_LEVEL,
 };
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::versions::VersionRange;
@@ -256,6 +256,7 @@ impl Controller {
             mutants,
         };
         controller.cue(&Cue::Time(now));
+        controller.election.set_never_bootstraps(settings.modes.never_bootstraps);
         controller.members.number_from(seed);
         controller.update_electorate(now);
         controller
@@ -545,14 +546,8 @@ impl Controller {
         let primary = self.members.pact(self.commit());
         let wait_s = primary.map_or(0, |primary| u64::from(primary.wait_s));
         self.election.agree(primary, (wait_s * self.primary_second_ns) << self.primary_doublings);
-        if leads && self.levels.in_use() >= LEVEL_7 && !self.is_switching_sites() {
-            let never_leads = |node| self.overwrite.says_it_never_leads(node);
-            let is_present = |node| self.election.is_present(node);
-            if let Some(change) =
-                tie_breakers::next_change(self.members.list(), never_leads, is_present)
-            {
-                self.members.adjust_tie_breakers(now, change);
-            }
+        if leads {
+            self.adjust_tie_breakers(now);
         }
         self.members.tick(now, leads);
         while let Some(output) = self.members.poll() {

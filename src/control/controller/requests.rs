@@ -11,11 +11,10 @@ use crate::forced_recovery::online::{Order, Refusal, Request, Survivor, is_only_
 use crate::forced_recovery::rules::{OverrideRefusal, as_survivor, next_generation};
 use crate::forced_recovery::survivor::Plan;
 use crate::membership::changes::{Changes, MembershipChange};
-use crate::membership::tie_breakers;
 use crate::message::PreVoteReply;
 use crate::output::Output;
 use quorate_base::frame::controls::{GroupControl, Who};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_7, OUTPUT_LEVEL};
+use quorate_base::frame::levels::{LEVEL_4, OUTPUT_LEVEL};
 use quorate_base::frame::members::ListedMember;
 use quorate_base::frame::skip::Resolution;
 use quorate_base::link::{ControlToCore, Durability};
@@ -89,18 +88,6 @@ impl Controller {
             }
             _ => None,
         }
-    }
-
-    /// Whether this change would make the quorum depend on a process that never leads.
-    #[must_use]
-    pub fn follower_needed_for_quorum(&self, request: &MembershipChange) -> bool {
-        let never_leads = |node| self.overwrite.never_leads(node);
-        let list = self.members.list();
-        let MembershipChange::Promote { node, .. } = *request else { return false };
-        never_leads(node)
-            && !list.votes(node)
-            && self.levels.in_use() >= LEVEL_7
-            && !tie_breakers::has_room(list, never_leads)
     }
 
     /// The leader whose process the driver should watch. There is none while older releases may be

@@ -5,12 +5,30 @@
 //! * A history begins only from empty logs, or from a log that an operator has put on a disk.
 //! * A stateless node stores that it follows a leader before it takes an entry. From then on it
 //!   neither votes nor campaigns until it is readmitted, because its log may be a part of the real one.
+//! * With `node.bootstrap` off, a node takes no part in a bootstrap from empty logs.
 
 use super::{Election, Mutant};
 use crate::message::{Message, PreVoteReply, VoterStatus};
+use quorate_base::link::Recency;
 use quorate_base::types::Leadership;
 
+/// Whether a stateless node may help to elect a candidate with this log, which may be itself. A
+/// restored log always gets the votes of empty nodes.
+#[doc(hidden)]
+#[must_use]
+pub fn may_bootstrap(never_bootstraps: bool, log: Recency) -> bool {
+    !never_bootstraps || log != Recency::default()
+}
+
 impl Election {
+    pub(crate) const fn set_never_bootstraps(&mut self, never_bootstraps: bool) {
+        self.never_bootstraps = never_bootstraps;
+    }
+
+    pub(super) fn refuses_bootstrap_from(&self, log: Recency) -> bool {
+        !self.is_founded() && !may_bootstrap(self.never_bootstraps, log)
+    }
+
     /// Whether this node is stateless, and has followed a leader.
     pub(crate) fn is_copying(&self) -> bool {
         self.voter_status == VoterStatus::Stateless && self.settings.left

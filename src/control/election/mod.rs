@@ -67,6 +67,7 @@ pub(crate) mod tests;
 use core::sync::atomic::Ordering::{Acquire, Relaxed};
 use std::collections::VecDeque;
 
+pub use self::bootstrap::may_bootstrap;
 pub(crate) use self::cluster_settings::NotLeading;
 pub use self::leader::TransferRefusal;
 pub use self::members::{ElectionSettings, Member};
@@ -250,6 +251,8 @@ pub struct Election {
     log_sync_not_before: Nanos,
     /// The bootstrap election that this node won, if any.
     bootstrapped_in: Option<Leadership>,
+    /// `node.bootstrap` is off.
+    never_bootstraps: bool,
     /// Votes that this process granted before it joined a cluster. A bootstrap winner may report late.
     given: Vec<(Leadership, NodeId)>,
     /// The target of the leadership transfer in progress.
@@ -322,6 +325,7 @@ impl Election {
             not_before: Nanos(0),
             log_sync_not_before: Nanos(0),
             bootstrapped_in: won.then_some(settings.promised),
+            never_bootstraps: false,
             given: Vec::new(),
             transfer_target: None,
             ending: false,
@@ -413,6 +417,12 @@ impl Election {
     #[must_use]
     pub fn is_present(&self, node: NodeId) -> bool {
         self.present().any(|present| present == node)
+    }
+
+    /// For how long this process has not heard a peer.
+    pub(crate) fn silence_ns(&self, now: Nanos, node: NodeId) -> u64 {
+        let heard = self.settings.index_of(node).and_then(|index| self.known[index].heard);
+        heard.or(self.started).map_or(0, |at| now.since(at))
     }
 
     /// The current term: the newest leadership that this node has made durable.

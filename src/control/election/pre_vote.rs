@@ -309,6 +309,7 @@ impl Election {
         // know that the cluster has continued.
         let (collect_ns, election_ns) = (self.collect_ns(), self.election_ns());
         let asks_all = self.voter_status == VoterStatus::Stateless || self.waits_for_observers();
+        let refuses_bootstrap = self.refuses_bootstrap_from(own.recency);
         // After `sync_log_from`, the pre-vote only makes a returning leader announce itself.
         let stands_by = self.has_sites && !self.is_electable();
         let Phase::PreCandidate(PreCandidate { responses, .. }) = &self.phase else { return };
@@ -344,6 +345,9 @@ impl Election {
             }
             Advice::SyncLog { .. } if mutants.has(Mutant::NoLeaderSync) => 0,
             Advice::SyncLog { from, recency } => return self.start_log_sync(now, from, recency),
+            Advice::Campaign { .. } if refuses_bootstrap => {
+                return self.report_cannot_campaign(true);
+            }
             Advice::Campaign { place } => place,
         };
         let turn_ns = election_ns / 4 * place as u64;

@@ -206,9 +206,12 @@ impl Election {
     /// Handles a vote request, which `intent` describes. `transfer` is set if the old leader asked the
     /// candidate to campaign.
     pub(super) fn on_vote_request(&mut self, now: Nanos, intent: Intent, transfer: bool) {
-        let Intent::Vote { candidate, leadership, instance, .. } = intent else { return };
+        let Intent::Vote { candidate, leadership, instance, recency, .. } = intent else { return };
         if self.is_busy() || self.phase == Phase::SyncingLog {
             return; // the candidate resends its request
+        }
+        if self.refuses_bootstrap_from(recency) {
+            return self.answer(candidate, false, instance);
         }
         match self.vote_request(now, candidate, leadership, transfer).screen() {
             Screening::Refuse => self.answer(candidate, false, instance),

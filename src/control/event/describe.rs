@@ -63,7 +63,7 @@ describe! { Event:
     Self::QuorumRegained => QUORUM_REACHED {} "this leader has a quorum";
     Self::MayNotLead { stateless } => NODE_RECOVERING { stateless: stateless }
         "this node {}; if there is no leader, start all voters to elect one",
-        if *stateless { "has no stored state, but other nodes do, or its own was set aside" }
+        if *stateless { "has no stored state, but other nodes do, or its own was set aside, or node.bootstrap is false" }
         else { "may have lost acknowledged entries" };
     Self::VoterKeptData { node } => NODE_RECOVERING { stateless: true, peer: node }
         "node {node} has kept its data, and this node is empty or restored, so no leader can be \

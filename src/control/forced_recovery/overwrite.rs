@@ -30,6 +30,8 @@ const SETTLE_NS_MIN: u64 = 5 * Nanos::SECOND;
 pub struct Modes {
     /// `DELTACONTROL_ALWAYS_SLAVE`.
     pub always_follower: bool,
+    /// `node.bootstrap` is off.
+    pub never_bootstraps: bool,
     /// The start-up overwrite may still act.
     pub armed: bool,
     /// The driver restarts the node, and carries out orders.

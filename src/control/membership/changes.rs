@@ -14,6 +14,7 @@ use core::net::SocketAddr;
 use std::collections::VecDeque;
 
 use crate::election::Member;
+use crate::membership::tie_breakers::{Adjustment, Promotion};
 use crate::membership::{Change, Held, Leader, Membership, Refusal};
 use crate::sites::edit::{self, SiteEdit};
 use quorate_base::frame::members::{
@@ -182,8 +183,8 @@ struct PendingChange {
     /// The leader started this request itself, to promote a returning node or to log addresses.
     automatic: bool,
     site_edit: Option<SiteEdit>,
-    /// A demoted node keeps its priority, and is marked as spare.
-    marks_spare: bool,
+    /// The node gets these marks from `tie_breakers`, and keeps its priority if it is demoted.
+    marks: Option<u8>,
     /// The commit position when this round of catching up began, and when the round ends.
     round: (Option<Commit>, Nanos),
 }
@@ -198,7 +199,7 @@ impl PendingChange {
             proposed: None,
             automatic,
             site_edit: None,
-            marks_spare: false,
+            marks: None,
             round,
         }
     }
@@ -391,6 +392,17 @@ impl Changes {
         self.asked.as_ref()?.site_edit
     }
 
+    /// Sets which kind of promotion the request that was just accepted is.
+    pub fn set_promotion(&mut self, promotion: Promotion) {
+        if let Some(asked) = &mut self.asked {
+            asked.marks = (promotion == Promotion::TieBreaker).then_some(ListedMember::TIE_BREAKER);
+        }
+    }
+
+    fn marks(&self) -> Option<u8> {
+        self.asked.as_ref()?.marks
+    }
+
     pub(crate) const fn is_idle(&self) -> bool {
         self.asked.is_none()
     }
@@ -560,13 +572,13 @@ impl Changes {
     }
 
     /// Starts a change from `tie_breakers`. One that fails leaves time for the other automatic ones.
-    pub(crate) fn adjust_tie_breakers(&mut self, now: Nanos, request: MembershipChange) {
+    pub(crate) fn adjust_tie_breakers(&mut self, now: Nanos, adjustment: Adjustment) {
         let (list, again_at) = self.adjusting;
         if self.asked.is_none() && (list != self.sequence() || now >= again_at) {
             self.adjusting = (self.sequence(), now.plus(2 * REJOIN_NS));
             self.asked = Some(PendingChange {
-                marks_spare: true,
-                ..PendingChange::new(now, request, REJOIN_NS, true)
+                marks: Some(adjustment.marks),
+                ..PendingChange::new(now, adjustment.change, REJOIN_NS, true)
             });
         }
     }
@@ -585,7 +597,10 @@ impl Changes {
         let leader =
             Leader { node: self.own, term_opened: known.term_opened, commit: known.commit };
         let held = Held { provisional: known.provisional, promised: known.promised };
-        let keeps_role = edit::keeps_role(self.list(), request);
+        let only_marks = self.marks().is_some()
+            && matches!(request, MembershipChange::Promote { node, .. }
+                if self.list().votes(*node));
+        let keeps_role = only_marks || edit::keeps_role(self.list(), request);
         let change = if keeps_role { Change::Readdress } else { request.change() };
         let after = self.lists().changed(leader, change, held);
         let after = after.map_err(ChangeRefusal::List)?;
@@ -690,18 +705,22 @@ impl Changes {
                     let record = record.with(role, member.priority);
                     match after_s.filter(|_| *node == member.node) {
                         Some(seconds) => record.may_go_on_after(seconds),
-                        None if record.solo == ListedMember::SPARE => record,
+                        None if record.solo & (ListedMember::SPARE | ListedMember::TIE_BREAKER)
+                            != 0 =>
+                        {
+                            record
+                        }
                         None => record.agreed(Solo::No),
                     }
                 }
                 MembershipChange::Promote { node, .. } if *node == member.node => {
-                    record.with(role, member.priority).agreed(Solo::No)
+                    let record = record.with(role, member.priority).agreed(Solo::No);
+                    ListedMember { solo: self.marks().unwrap_or(0), ..record }
                 }
-                MembershipChange::Demote(node)
-                    if *node == member.node && self.asked.is_some_and(|it| it.marks_spare) =>
-                {
-                    ListedMember { solo: ListedMember::SPARE, ..record.with(role, record.priority) }
-                }
+                MembershipChange::Demote(node) if *node == member.node => match self.marks() {
+                    Some(solo) => ListedMember { solo, ..record.with(role, record.priority) },
+                    None => record.with(role, member.priority),
+                },
                 _ => record.with(role, member.priority),
             });
         }

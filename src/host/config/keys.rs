@@ -349,6 +349,12 @@ pub const KEYS: &[Key] = &[
         "Unix socket for `quorate status` and the other admin commands.",
     ),
     key(
+        "node.bootstrap",
+        ValueKind::Flag,
+        Default::Flag(true),
+        "Let this node create an empty cluster when no voter has data. Set it to false after the first start, so that emptied hosts cannot begin a second history. An empty node still joins a cluster, or a node with a restored backup.",
+    ),
+    key(
         "node.pack_runs",
         ValueKind::Flag,
         Default::Flag(true),

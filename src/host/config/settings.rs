@@ -151,6 +151,8 @@ pub struct NodeSettings {
     pub pack_runs: bool,
     /// Whether this node, as leader, finalizes an upgrade as soon as it can.
     pub auto_finalize: bool,
+    /// Whether this node may help to create an empty cluster.
+    pub bootstrap: bool,
 }
 
 /// The `[keys]` section.

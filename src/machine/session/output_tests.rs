@@ -193,6 +193,17 @@ fn snapshot_remembers_whether_the_cluster_may_pack_runs() {
 }
 
 #[test]
+fn snapshot_tells_a_new_cluster_from_an_upgraded_one() {
+    for (began, recorded) in [(0, 0), (7, 0), (8, 8)] {
+        let mut log = Log::new(Reporter::default(), began);
+        log.apply(Kind::GroupSetting, LevelRecord::new(8, FIRST).as_bytes());
+        let mut copy = Log::new(Reporter::default(), 8);
+        copy.0.restore(&mut &log.image()[..]).unwrap();
+        assert_eq!([log.0.founding_level(), copy.0.founding_level()], [recorded; 2]);
+    }
+}
+
+#[test]
 fn level_4_continues_the_streams_and_survives_a_snapshot() {
     for (from, next) in [(0, "1 yes"), (3, "2 yes")] {
         let mut log = Log::new(Reporter::default(), from);

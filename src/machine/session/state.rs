@@ -240,6 +240,8 @@ pub struct State<S> {
     feature_level: u64,
     /// See [`State::allows_runs`]. It is not in snapshots or the state hash.
     allows_runs: bool,
+    /// See [`State::founding_level`].
+    founding_level: u64,
     sequence: Sequence,
     time: Timestamp,
     term_started: Timestamp,
@@ -291,6 +293,7 @@ impl<S: Service> State<S> {
             identities: Identities::default(),
             feature_level: 0,
             allows_runs: false,
+            founding_level: 0,
             sequence: Sequence(0),
             time: Timestamp(0),
             term_started: Timestamp(0),
@@ -325,6 +328,7 @@ impl<S: Service> State<S> {
             identities: self.identities,
             feature_level: self.feature_level,
             allows_runs: self.allows_runs,
+            founding_level: self.founding_level,
             sequence: self.sequence,
             time: self.time,
             term_started: self.term_started,
@@ -438,6 +442,13 @@ impl<S: Service> State<S> {
     #[inline]
     pub fn allows_runs(&self) -> bool {
         self.allows_runs
+    }
+    /// The feature level of the first entry, or 0 if that was below [`LEVEL_8`]. It tells a new
+    /// cluster from an upgraded one, which keeps the behaviour that its operators know.
+    #[doc(hidden)]
+    #[inline]
+    pub fn founding_level(&self) -> u64 {
+        self.founding_level
     }
     fn update_allows_runs(&mut self) {
         self.allows_runs |= self.feature_level >= LEVEL_5
@@ -724,7 +735,7 @@ impl<S: Service> State<S> {
                 hash.word(self.output.borrow().state_hash()).word(self.identities().state_hash());
         }
         if self.feature_level >= LEVEL_4 {
-            hash = hash.word(self.feature_level);
+            hash = hash.word(self.feature_level | self.founding_level << 32);
         }
         if self.sessions.holders_hash() != 0 {
             hash = hash.word(self.sessions.holders_hash());
@@ -736,7 +747,8 @@ impl<S: Service> State<S> {
         self.schema.add_to_hash(self.waiting_timer.add_to_hash(hash)).finish()
     }
     /// Writes all of it: `"QSTA" | version u32 | member list | reply_bytes_max u64 | sequence u64 | time u64 | term started u64 |
-    /// service version u64 | controls | locations | schema (from version 8) | raised limits (from version 10) | sessions |
+    /// service version u64 | controls | locations | schema (from version 8) | raised limits (from version 10) |
+    /// founding level (from version 13) | sessions |
     /// holders and command digests (from version 9) | orders (from version 11) | timers | events |
     /// waiting timer and names (from version 12) |
     /// output and identities (from version 7) | history facts (from version 13) |
@@ -779,6 +791,9 @@ impl<S: Service> State<S> {
         }
         if version >= VERSION_WITH_LIMITS {
             self.limits.snapshot(writer, self.feature_level)?;
+        }
+        if self.feature_level >= LEVEL_8 {
+            write_words(writer, &[self.founding_level])?;
         }
         self.sessions.snapshot(writer)?;
         if self.feature_level >= LEVEL_5 {
@@ -880,6 +895,9 @@ impl<S: Service> State<S> {
             PerLimit::default()
         };
         self.restore_limits(raised, checks_build)?;
+        [self.founding_level] =
+            if self.feature_level >= LEVEL_8 { read_words(reader)? } else { [0] };
+        require(self.founding_level <= self.feature_level, "founding level", self.founding_level)?;
         self.sessions.use_level(self.feature_level, &mut self.scratch);
         self.sessions.restore(reader)?;
         if self.feature_level >= LEVEL_5 {
@@ -1025,6 +1043,9 @@ impl<S: Service> State<S> {
     fn raise_level(&mut self, level: u64, generation: Generation) {
         let before = self.feature_level;
         self.feature_level = before.max(switched_level(level));
+        if self.sequence == Sequence(1) && self.feature_level >= LEVEL_8 {
+            self.founding_level = self.feature_level;
+        }
         self.select_limits_of_effects();
         if before < OUTPUT_LEVEL && self.feature_level >= OUTPUT_LEVEL {
             self.output.get_mut().start(self.sequence, generation);

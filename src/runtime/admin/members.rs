@@ -19,6 +19,9 @@ pub struct Members {
     pub from: String,
     /// The last change requested on this node.
     pub change: ChangeStatus,
+    /// The always-slave voters that would keep their votes if they were lost.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fixed_slave_voters: Vec<u16>,
 }
 
 /// A member with the data address that the node uses for it.

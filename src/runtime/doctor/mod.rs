@@ -14,6 +14,7 @@ mod report;
 mod responder;
 mod session_names;
 mod survey;
+mod voters;
 mod wire;
 
 use core::net::SocketAddr;
@@ -68,6 +69,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     if admin_answers {
         checks.extend(local::module_code(settings));
         checks.extend(session_names::check(settings));
+        checks.extend(voters::checks(settings));
     }
     let (keys_check, keys) = local::keys(settings);
     let (certificate_check, credentials) = local::certificate(settings, &members);

@@ -20,7 +20,7 @@ pub use self::CountersError as Trouble;
 /// The refresh interval of a watched display.
 const WATCH: Duration = Duration::from_secs(1);
 /// Gauges and other values that are not running totals, and so have no rate.
-const STATES: [&str; 35] = [
+const STATES: [&str; 36] = [
     "cut_epoch",
     "generation",
     "term",
@@ -50,6 +50,7 @@ const STATES: [&str; 35] = [
     "feature_level",
     "packs_runs",
     "run_found",
+    "founding_level",
     "old_client_count",
     "events_waiting",
     "calls_held",

@@ -3,6 +3,7 @@
 mod agreement;
 mod backup;
 mod bad_input;
+mod bootstrap;
 mod catch_up;
 mod certificates;
 mod clients;

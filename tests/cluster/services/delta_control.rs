@@ -77,6 +77,8 @@ fn always_slave_processes_never_lead_and_no_quorum_needs_them() {
     // Node 1 misses commands that only the tie-breaker still has when node 0 dies.
     start_with_profile(&mut group, 2, ALWAYS, &[]);
     group.settle();
+    group.wait_until("the tie-breaker votes", |all| all[2]["standing"] == "voter");
+    group.settle();
     group.stop(1);
     let caller = commit(&group, 20);
     group.kill(0);
@@ -86,10 +88,13 @@ fn always_slave_processes_never_lead_and_no_quorum_needs_them() {
     assert_eq!(leader(&mut group), 1);
     assert!(group.events_with(1, "Q-1118") > 0, "{}", group.told(1));
 
-    // Without the mode, node 3 gets its vote back.
+    // Without the mode, node 3 gets its vote back, and three main voters need no tie-breaker.
     group.start_node(0);
     group.start_node(3);
-    wait_until_whole(&mut group);
+    group.wait_until("the main nodes vote", |all| {
+        all[2]["standing"] == "observer" && all[3]["standing"] == "voter"
+    });
+    group.settle();
     group.stop_all();
     group.replay(1).assert_holds(&caller);
 }

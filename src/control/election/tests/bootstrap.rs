@@ -235,3 +235,23 @@ fn log_that_an_older_release_has_half_copied_begins_no_history() {
     rig.run(20_000);
     assert_eq!(rig.leaders, []);
 }
+
+#[test]
+fn one_voter_that_never_bootstraps_prevents_an_empty_cluster() {
+    for (voters, node) in [(1, 0), (3, 0), (3, 2)] {
+        let mut rig = Rig::blank(&vec![1; voters]);
+        rig.nodes[node].machine.set_never_bootstraps(true);
+        rig.run(8000);
+        assert_eq!(rig.leaders, [], "node {node} of {voters}");
+    }
+}
+
+#[test]
+fn voters_that_never_bootstrap_elect_a_restored_log() {
+    let mut rig = Rig::blank(&[1, 1, 1]);
+    rig.nodes[2].recency = recency(3, 640);
+    for node in &mut rig.nodes {
+        node.machine.set_never_bootstraps(true);
+    }
+    assert_eq!(rig.settle(), 2);
+}

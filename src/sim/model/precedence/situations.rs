@@ -1,10 +1,7 @@
 //! Situations that operators meet, each with the outcome that they expect.
 
-use quorate_base::frame::members::{ListedMember, MemberList, MemberRole};
 use quorate_base::generations::RestoredPoint;
-use quorate_base::types::{NodeId, Sequence};
-use quorate_control::changes::MembershipChange;
-use quorate_control::membership::tie_breakers::next_change;
+use quorate_base::types::Sequence;
 
 use super::Step::{Announce, Command, Elect, Receive, Restart};
 use super::{Meetings, Model, Origin, Step};
@@ -145,41 +142,4 @@ fn node_that_is_restored_to_a_point_follows_only_a_history_that_can_have_begun_t
     }
     let earlier = Origin::Restored.history().generation;
     assert!(RestoredPoint { ended: [earlier; 3], ..point }.excludes(earlier));
-}
-
-/// Five nodes change from any set of modes to any other.
-#[test]
-fn main_nodes_are_a_majority_without_the_always_slave_site_and_keep_their_tie_breakers() {
-    let member = |node| ListedMember::new(NodeId(node), MemberRole::Voter, 1, "");
-    for modes in (0..31_u32).flat_map(|before| (0..31).map(move |after| [before, after])) {
-        let mut list = MemberList::of((0..5).map(member)).unwrap();
-        for slaves in modes {
-            let mode = |node: NodeId| Some(slaves >> node.0 & 1 == 1);
-            // Only a leader changes the list.
-            if list.members().all(|it| !it.is_voter() || mode(it.node()) == Some(true)) {
-                continue;
-            }
-            for _ in 0..10 {
-                let Some(change) = next_change(&list, mode, |_| true) else { break };
-                list = list.map(|it| match change {
-                    _ if it.node() != change.node() => *it,
-                    MembershipChange::Demote(_) => ListedMember {
-                        solo: ListedMember::SPARE,
-                        ..it.with(MemberRole::Observer, 1)
-                    },
-                    _ => member(it.node().0),
-                });
-            }
-            let voters = |never| {
-                list.members().filter(|it| it.is_voter() && mode(it.node()) == Some(never)).count()
-                    as u32
-            };
-            let main = 5 - slaves.count_ones();
-            assert_eq!(
-                (voters(false), voters(true)),
-                (main, (5 - main).min(main - 1)),
-                "{modes:?}"
-            );
-        }
-    }
 }

@@ -35,8 +35,8 @@ pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Cont
     }
     if controller.follower_needed_for_quorum(&change) {
         return Err(Refusal::declined(
-            "this node runs with DELTACONTROL_ALWAYS_SLAVE=YES, and can vote only while the nodes \
-             without that mode are a majority; promote one of those first",
+            "this node runs with DELTACONTROL_ALWAYS_SLAVE=YES, and the cluster has no vote for \
+             another such node; leave it an observer, or restart it without that first",
         ));
     }
     let first_name = host.is_some() && list.hosts().next().is_none();
@@ -50,9 +50,11 @@ pub(crate) fn request(now: Nanos, request: &MemberRequest, controller: &mut Cont
         check_level(controller)?;
     }
     let wait_ns = request.wait_ms.min(WAIT_MS_MAX) * Nanos::MILLISECOND;
+    let promotion = controller.promotion(&change);
     let changes = controller.members_mut();
     let number = changes.ask(now, change, wait_ns).map_err(Refusal::declined)?;
     changes.set_host(host);
+    changes.set_promotion(promotion);
     if let Some(site) = site {
         changes.set_site_edit(SiteEdit::Assign(change.node(), site));
     }

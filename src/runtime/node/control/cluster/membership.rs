@@ -123,6 +123,7 @@ impl Membership {
             members: members.map(locate).collect(),
             from: if changes.is_logged() { "log" } else { "configuration" }.to_owned(),
             change: ChangeStatus { number, state, why: why.map(|why| why.to_string()) },
+            fixed_slave_voters: controller.fixed_slave_voters().map(|node| node.0).collect(),
         }
     }
 }

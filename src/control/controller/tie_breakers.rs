@@ -1,0 +1,52 @@
+//! Applies the rule for the votes of always-slave nodes to what this node has heard.
+
+use core::sync::atomic::Ordering::Relaxed;
+
+use super::Controller;
+use crate::membership::changes::MembershipChange;
+use crate::membership::tie_breakers::{Heard, Promotion, Votes};
+use quorate_base::frame::levels::LEVEL_7;
+use quorate_base::frame::members::ListedMember;
+use quorate_base::types::{Nanos, NodeId};
+
+impl Controller {
+    fn votes(&self) -> Votes<'_, impl Fn(NodeId) -> Heard> {
+        let founding_level = self.shared.words().founding_level.load(Relaxed);
+        Votes::new(self.members.list(), self.levels.in_use(), founding_level, |node| Heard {
+            never_leads: self.overwrite.says_it_never_leads(node),
+            is_present: self.election.is_present(node),
+            silence_ns: self.election.silence_ns(self.now, node),
+        })
+    }
+
+    pub(super) fn adjust_tie_breakers(&mut self, now: Nanos) {
+        if self.levels.in_use() < LEVEL_7 || self.is_switching_sites() {
+            return;
+        }
+        let Some(adjustment) = self.votes().next_change() else { return };
+        self.members.adjust_tie_breakers(now, adjustment);
+    }
+
+    /// A request that promotes nobody is ordinary.
+    #[must_use]
+    pub fn promotion(&self, request: &MembershipChange) -> Promotion {
+        match *request {
+            MembershipChange::Promote { node, .. } if self.levels.in_use() >= LEVEL_7 => {
+                self.votes().promotion(node)
+            }
+            _ => Promotion::Ordinary,
+        }
+    }
+
+    /// Whether this change would make an election depend on a process that never leads.
+    #[must_use]
+    pub fn follower_needed_for_quorum(&self, request: &MembershipChange) -> bool {
+        self.promotion(request) == Promotion::Refused
+    }
+
+    /// The always-slave voters that would keep their votes if they were lost.
+    pub fn fixed_slave_voters(&self) -> impl Iterator<Item = NodeId> {
+        let nodes = self.members.list().members().map(ListedMember::node);
+        nodes.filter(|node| self.votes().is_fixed(*node))
+    }
+}

@@ -1,0 +1,63 @@
+//! Advice on who may create the cluster, and who votes in it.
+
+use super::report::Check;
+use crate::admin::client::AdminClient;
+use crate::admin::members::Members;
+use crate::admin::protocol::Request;
+use crate::admin::status::Status;
+use quorate_host::config::Settings;
+
+/// The checks that need the running local node.
+pub(super) fn checks(settings: &Settings) -> impl Iterator<Item = Check> {
+    let node = AdminClient(&settings.node.admin_socket);
+    let status: Option<Status> = node.ask(&Request::Status).ok();
+    let members: Option<Members> = node.ask(&Request::Members).ok();
+    let bootstrap = status.and_then(|it| bootstrap(settings.node.bootstrap, it.sequence > 0));
+    let always_slave = members.and_then(|it| {
+        let voters = it.members.iter().filter(|it| it.member.role.as_deref() == Some("voter"));
+        always_slave(voters.count(), &it.fixed_slave_voters)
+    });
+    bootstrap.into_iter().chain(always_slave)
+}
+
+fn bootstrap(may_bootstrap: bool, has_entries: bool) -> Option<Check> {
+    const NAME: &str = "bootstrap";
+    if !may_bootstrap {
+        return Some(Check::good(NAME, "with an empty disk, this node creates no cluster"));
+    }
+    let detail = "if all voters start with empty disks, they create a second, empty cluster";
+    let fix = "set node.bootstrap = false on every node, now that the cluster exists";
+    has_entries.then(|| Check::note(NAME, detail, fix))
+}
+
+fn always_slave(voters: usize, fixed: &[u16]) -> Option<Check> {
+    let first = fixed.first()?;
+    let detail = format!(
+        "the always-slave nodes {fixed:?} keep their votes when they are lost, so a power loss on \
+         one more node can then stop the cluster"
+    );
+    let demote = "run `quorate member demote N` until no always-slave node votes";
+    let fix = if voters.saturating_sub(fixed.len()).is_multiple_of(2) {
+        format!(
+            "finalize the upgrade, {demote}, and then `quorate member promote {first}`, which makes \
+             it a tie-breaker that votes only while it answers"
+        )
+    } else {
+        format!("{demote}; the cluster then needs a majority of its main nodes")
+    };
+    Some(Check::note("always-slave voters", detail, fix))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tie_breaker_is_advised_only_beside_an_even_number_of_main_voters() {
+        let promotes =
+            |voters, fixed| Some(always_slave(voters, fixed)?.fix?.contains("promote 3"));
+        assert_eq!(promotes(5, &[3, 4]), Some(false));
+        assert_eq!(promotes(3, &[3]), Some(true));
+        assert_eq!(promotes(3, &[]), None);
+    }
+}
