@@ -6,9 +6,10 @@ use std::path::PathBuf;
 use serde_json::json;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS, EXIT_USAGE};
-use quorate_base::text::escape;
+use quorate_base::text::{escape, spelling};
 use quorate_host::config::{
-    ConfigErrors, Rule, Settings, reference_json, reference_markdown, settings_json, settings_toml,
+    ConfigErrors, Rule, SERVICES, Settings, reference_json, reference_markdown, settings_json,
+    settings_toml,
 };
 use quorate_host::subscription::capacity::Capacity;
 use quorate_io::disk::read_only::BesideDisk;
@@ -76,11 +77,8 @@ fn check(args: &FileArgs, program: &dyn Program) -> u8 {
     if let Ok(settings) = &result
         && let Err(refusal) = settings.admit_service(program.codec(&settings.group).name())
     {
-        // The stock program may check the file of another service, if the data proves that name.
-        let owner =
-            service_name::owner(&BesideDisk::new(&settings.node.data_dir), settings.group.id);
-        let is_proven = !is_custom() && owner.as_deref() == Some(settings.service_name());
-        if is_proven { &mut warnings } else { &mut errors }.push(refusal.to_string());
+        let is_foreign = !is_custom() && is_plausible_service(settings);
+        if is_foreign { &mut warnings } else { &mut errors }.push(refusal.to_string());
     }
     let code = match &result {
         Ok(_) if errors.is_empty() => EXIT_DONE,
@@ -124,6 +122,16 @@ fn check(args: &FileArgs, program: &dyn Program) -> u8 {
         }
         Ok(code)
     })
+}
+
+/// Whether `group.service` can name the service of another program. The node's data decides. Without
+/// data, only a near miss of a built-in name counts as a mistake.
+fn is_plausible_service(settings: &Settings) -> bool {
+    let name = settings.service_name();
+    match service_name::owner(&BesideDisk::new(&settings.node.data_dir), settings.group.id) {
+        Some(owner) => owner == name,
+        None => SERVICES.iter().all(|built_in| spelling::distance(name, built_in) > 1),
+    }
 }
 
 fn good(out: &mut dyn Write, settings: &Settings) -> io::Result<()> {

@@ -21,7 +21,8 @@ pub struct Capacity {
     pub subscribers: usize,
     /// All connections. Those that have not logged in may use the places of absent subscribers.
     pub connections: usize,
-    wanted: usize,
+    /// The value of `output.subscribers_max`.
+    pub wanted: usize,
     reserve: usize,
     files: usize,
 }

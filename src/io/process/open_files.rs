@@ -16,12 +16,9 @@ pub fn hard_limit() -> usize {
     limits().rlim_max as usize
 }
 
-/// Raises the soft limit to the hard limit if the program allows it, and returns the limit that is then in force.
+/// Raises the soft limit to the hard limit, and returns the limit that is then in force.
 #[allow(clippy::must_use_candidate)] // called for its effect
 pub fn raise_limit() -> usize {
-    if !super::host_process::may_tune() {
-        return limits().rlim_cur as usize;
-    }
     let hard = limits().rlim_max;
     let raised = libc::rlimit { rlim_cur: hard, rlim_max: hard };
     // SAFETY: the pointer is to a live structure, which the kernel only reads.

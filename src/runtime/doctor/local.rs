@@ -38,24 +38,44 @@ pub(super) fn host(settings: &Settings, tuning: bool) -> Vec<Check> {
     checks.collect()
 }
 
-/// Checks the limit of open files against `output.subscribers_max`, if the node has an output port.
-pub(super) fn subscribers(settings: &Settings) -> Option<Check> {
+/// The status of the node, if it answers.
+pub(super) fn status(settings: &Settings) -> Option<Status> {
+    serde_json::from_value(ask_value(&settings.node.admin_socket, "status").ok()?).ok()
+}
+
+/// Checks the room for subscribers against `output.subscribers_max`, if the node has an output port.
+pub(super) fn subscribers(settings: &Settings, status: Option<&Status>) -> Option<Check> {
     const NAME: &str = "subscribers";
     const FIX: &str = "raise `ulimit -Hn` (for a service: LimitNOFILE), or lower the setting";
-    let capacity = Capacity::expected(settings)?;
-    Some(match capacity.shortage() {
-        Some(detail) => Check::finding(NAME, detail, FIX),
-        None => Check::good(NAME, format!("enough open files for {}", capacity.subscribers)),
+    let expected = Capacity::expected(settings)?;
+    let wanted = expected.wanted as u64;
+    // A running node has its own limit of open files, which this shell's says nothing about.
+    let running = status.and_then(|status| status.subscribers.as_ref()).map(|it| it.limit);
+    Some(match (running, expected.shortage()) {
+        (Some(limit), _) if limit < wanted => Check::finding(
+            NAME,
+            format!(
+                "the running node accepts {limit} subscribers, but output.subscribers_max is {wanted}"
+            ),
+            format!(
+                "restart the node; unless the setting has changed since its start, first {FIX}"
+            ),
+        ),
+        (Some(limit), _) => Check::good(NAME, format!("the running node accepts {limit}")),
+        (None, Some(detail)) => Check::finding(NAME, detail, FIX),
+        (None, None) => Check::good(
+            NAME,
+            format!("enough open files for {wanted}, if the node has this shell's limit"),
+        ),
     })
 }
 
 /// Checks that the running node has the code that a failover would start.
-pub(super) fn module_code(settings: &Settings) -> Option<Check> {
+pub(super) fn module_code(settings: &Settings, status: Option<&Status>) -> Option<Check> {
     const NAME: &str = "module code";
     const FIX: &str = "remove that cause; the node's user must be able to fetch the commit, unless `repository` has it";
     settings.edge.drivers.as_ref()?;
-    let status = ask_value(&settings.node.admin_socket, "status").ok();
-    Some(match status.and_then(|status| serde_json::from_value::<Status>(status).ok()) {
+    Some(match status {
         Some(status) if status.missing_code.is_empty() => {
             Check::good(NAME, "no checkout has failed")
         }

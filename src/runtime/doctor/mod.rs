@@ -65,9 +65,10 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     let mut checks = local::host(settings, options.tuning);
     checks.push(cpu_quota::check(settings, admin_answers));
     checks.push(clock_sync::check(ClockSync::read()));
-    checks.extend(local::subscribers(settings));
+    let status = admin_answers.then(|| local::status(settings)).flatten();
+    checks.extend(local::subscribers(settings, status.as_ref()));
     if admin_answers {
-        checks.extend(local::module_code(settings));
+        checks.extend(local::module_code(settings, status.as_ref()));
         checks.extend(session_names::check(settings));
         checks.extend(voters::checks(settings));
     }

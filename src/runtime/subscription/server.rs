@@ -140,6 +140,9 @@ impl Server {
         let mold = mold.map_err(host("opening the socket of output.mold"))?;
         let (keys, checked) = (state.lock().keys.clone(), identities.read().registry.changed());
         state.lock().host_problem = capacity.shortage().filter(|_| listener.is_some());
+        let counters = Counters { limit: capacity.subscribers as u64, ..Counters::default() };
+        // The status must show the limit before this thread's first tick.
+        state.lock().counters.clone_from(&counters);
         Ok(Self {
             settings,
             capacity,
@@ -152,7 +155,7 @@ impl Server {
             tls: None,
             state,
             currency: Currency::default(),
-            counters: Counters { limit: capacity.subscribers as u64, ..Counters::default() },
+            counters,
             margins: Margins::open(&node.node.data_dir),
             shared,
             applied: 0,

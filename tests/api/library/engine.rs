@@ -20,7 +20,9 @@ use quorate::io::memory::hot_tier::told_tier;
 use quorate::io::process::cpu::thread_time_ns;
 use quorate::link::ThreadOf;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
-use quorate::runtime::{Ended, EngineBuilder, EngineError, ExecuteError, UdpClient, ask};
+use quorate::runtime::{
+    Ended, EngineBuilder, EngineError, ExecuteError, UdpClient, ask, ask_value,
+};
 use quorate::service::hash::Fingerprint;
 use quorate::service::{CloseReason, Context, Rejection, Reply, Role, Service};
 use quorate::types::{GroupId, Nanos, NodeId};
@@ -198,9 +200,9 @@ fn what_was_executed_is_there_after_a_stop_and_after_a_drop() {
     assert_eq!(add(&engine, 7).unwrap(), 12);
     let done = engine.execute(&8_u64.to_le_bytes(), PATIENCE).unwrap();
     assert_eq!(word(&done.reply), 20);
+    wait("the status shows it", || engine.status().applied_sequence >= done.sequence);
     let status = engine.status();
-    assert_eq!(status.role, Some(Role::Leader));
-    assert!(status.quorum && status.applied_sequence >= done.sequence, "{status:?}");
+    assert_eq!((status.role, status.quorum), (Some(Role::Leader), true));
     assert!(status.applied <= status.tail && status.tail.0 > 0, "{status:?}");
     let tier = told_tier(&data_dir).unwrap();
     assert!(tier.is_dir());
@@ -270,6 +272,31 @@ fn what_was_acknowledged_survives_the_kill_of_the_program() {
     // One more may have been under way.
     assert!((acknowledged..=acknowledged + 1).contains(&total), "{total}, not {acknowledged}");
     assert_eq!(engine.stop(), Ended::Orderly);
+}
+
+#[test]
+fn output_port_raises_the_soft_limit_of_open_files() {
+    // The limit belongs to the whole process, so the test runs again in one of its own.
+    let Some(path) = std::env::var_os(CHILD_VARIABLE) else {
+        let folder = Folder::new();
+        let output = Command::new("sh")
+            .args(["-c", "ulimit -Sn 256 && ulimit -Hn 1024 && exec \"$0\" \"$@\""])
+            .arg(std::env::current_exe().unwrap())
+            .args(["engine::output_port_raises_the_soft_limit", "--nocapture"])
+            .env(CHILD_VARIABLE, folder.0.path())
+            .output()
+            .unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("room for 300\n"), "{output:?}");
+        return;
+    };
+    let ports = Ports::reserve();
+    let engine = small(Engine::builder(Path::new(&path)))
+        .set("output.listen", &ports.address().to_string())
+        .set("output.subscribers_max", "300")
+        .open(Sum::default())
+        .unwrap();
+    let status = ask_value(&engine.settings().node.admin_socket, "status").unwrap();
+    println!("room for {}", status["subscribers"]["limit"]);
 }
 
 #[test]

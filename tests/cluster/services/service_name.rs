@@ -10,7 +10,7 @@ use quorate::service::Echo;
 use quorate::{Engine, EngineError};
 
 use super::example::{Example, LEDGER};
-use crate::group::{Folder, PATIENCE, err, out, quorate};
+use crate::group::{Folder, Group, PATIENCE, err, out, quorate};
 
 fn init(mut program: Command, args: &[&str]) -> (Folder, PathBuf) {
     let folder = Folder::new();
@@ -48,18 +48,31 @@ fn other_programs_refuse_the_files_before_there_is_data() {
         );
         assert!(!data.exists());
     }
+    let checked = LEDGER.command().args(["config", "check"]).arg(&book.1).output().unwrap();
+    assert_eq!(checked.status.code(), Some(1), "only the stock program checks other services");
     let engine = Engine::node_of(ConfigBuilder::new().file(&ledger.1)).open(Echo::new());
     assert!(matches!(engine, Err(EngineError::Config(_))));
 }
 
 #[test]
-fn config_check_refuses_a_service_that_the_program_lacks() {
-    let (_folder, file) = init(quorate(), &["--service", "book"]);
-    for (name, code) in [("book", 0), ("boook", 1)] {
+fn stock_config_check_warns_of_another_service_and_refuses_a_wrong_name() {
+    let group = Group::found(1, "book", &[]);
+    let file = group.nodes[0].file.clone();
+    let check = |name: &str| {
         let set = format!("--set=group.service={name}");
         let output = quorate().args(["config", "check", &set]).arg(&file).output().unwrap();
-        assert_eq!(output.status.code(), Some(code), "{}", err(&output));
+        let warns = out(&output).contains("use the program of that service");
+        (output.status.code().unwrap(), warns)
+    };
+    assert_eq!(check("book"), (0, false));
+    for name in ["ledger", "bookie"] {
+        assert_eq!(check(name), (0, true), "{name}");
     }
+    for name in ["boook", "ehco", "sequence"] {
+        assert_eq!(check(name), (1, false), "{name}");
+    }
+    let _running = group.start_all();
+    assert_eq!(check("ledger"), (1, false), "the data is that of the book");
 }
 
 #[test]

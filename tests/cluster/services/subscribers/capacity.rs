@@ -38,6 +38,9 @@ fn low_limit_of_open_files_is_raised_reported_and_kept_from_subscribers() {
     feed.group.start_node_as(0, limited(), &[]);
     let mut caller = feed.group.client("publisher");
     publish(&mut caller, [1], 8);
+    // This `doctor` has a higher limit than the node.
+    let report = out(&feed.group.run(0, "doctor", &[]));
+    assert!(report.contains("the running node accepts 48 subscribers, but"), "{report}");
     let [_, user, password] = feed.issue("alice");
     let request = login(&user, &password, "idle", 1);
     let _sockets: Vec<_> = (0..300).map(|_| feed.connect(0, &request)).collect();
