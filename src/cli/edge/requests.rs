@@ -10,7 +10,9 @@ use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_edge::Act;
 use quorate_host::config::units;
-use quorate_runtime::location_views::{Module, ModuleReport, ModuleStatus, Stored, view};
+use quorate_runtime::location_views::{
+    Module, ModuleReport, ModuleStatus, ProcessStatus, Stored, view,
+};
 use quorate_runtime::terminal::{complain, with_stdout};
 use quorate_runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
 use serde_json::{Map, Value, json};
@@ -261,14 +263,16 @@ fn tell(ends: &[(String, ClientEnd)], as_json: bool) -> u8 {
 
 /// Prints one line for each module, followed by its last line of output.
 pub(crate) fn print_modules(out: &mut dyn Write, modules: &[Value]) -> io::Result<()> {
-    for ModuleReport { module, how } in modules.iter().map(view::<ModuleReport<ModuleStatus>>) {
-        let how = how.unwrap_or_else(|| ModuleStatus {
-            state: "state unknown".into(),
-            ..ModuleStatus::default()
-        });
+    for ModuleReport { module, how } in modules.iter().map(view::<ModuleReport<ProcessStatus>>) {
+        let is_unmanaged = how.as_ref().is_some_and(|how| how.unmanaged_code);
+        let unknown = || ModuleStatus { state: "state unknown".into(), ..ModuleStatus::default() };
+        let how = how.map_or_else(unknown, |how| how.module);
         let mut parts = vec![how.state];
         if let Some(ms) = how.for_ms {
             parts.push(format!("for {} s, restarts {}", ms / 1000, how.restarts));
+        }
+        if is_unmanaged {
+            parts.push("unmanaged code (started without `repository`)".into());
         }
         for (name, text) in [("last exit", how.exit), ("status", how.says)] {
             if !text.is_empty() {

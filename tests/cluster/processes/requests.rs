@@ -90,10 +90,18 @@ fn wait_until(site: &mut Site, what: &str, is_so: impl Fn(&Value) -> bool) -> Va
     }
 }
 
+/// The status of all modules. `location status` waits one second for each, which a busy host can exceed.
+fn known_status(site: &mut Site) -> Value {
+    wait_until(site, "every state is known", |status| !state(status).contains(&"unknown"))
+}
+
+fn how(site: &mut Site, at: usize) -> Value {
+    known_status(site)[at]["how"].take()
+}
+
 /// The last line of a module.
 fn last(site: &mut Site, at: usize) -> String {
-    let lead = site.leader();
-    site.done(lead, &["status", "london"])[at]["how"]["line"].as_str().unwrap().to_owned()
+    how(site, at)["line"].as_str().unwrap().to_owned()
 }
 
 /// As an operator on any node: the exit code, and what is said.
@@ -159,7 +167,7 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     commit(&origin, "fifth");
     let (code, said) = order(&site, lead, &["pull", "london", "--reload"]);
     assert_eq!((code, said.contains("does not continue")), (1, true), "{said}");
-    let status = site.done(lead, &["status", "london"]);
+    let status = known_status(&mut site);
     assert_eq!(status[1]["how"]["restarts"], 1, "{status}");
     assert_eq!(site.done(lead, &["show", "london"])["commit"], *second);
     let (code, said) = order(&site, lead, &["reset", "london", &first, "--reload"]);
@@ -225,16 +233,22 @@ fn new_files_and_new_commits_reach_the_modules_of_an_edge() {
     wait_until(&mut site, "it has the code", |status| {
         status[1]["how"]["line"] == "begins as sixth at"
     });
+    assert_eq!(how(&mut site, 1)["unmanaged_code"], false);
 
-    // Nor does it on a host that names no repository, until the commit is cleared.
+    // A host that names no repository runs its installed code, and says so while a commit is recorded.
     let text = fs::read_to_string(&drivers).unwrap();
     fs::write(&drivers, text.replace("repository", "# repository")).unwrap();
     site.done(lead, &["edit", "london", "--commit", &first]);
-    let (code, said) = order(&site, lead, &["reload", "rules"]);
-    assert_eq!((code, said.contains("has no `repository`")), (1, true), "{said}");
+    site.done(lead, &["reload", "rules"]);
+    assert_eq!(last(&mut site, 1), "begins as sixth at");
+    eventually("the status names unmanaged code", || {
+        let (_, said) = order(&site, lead, &["status", "london"]);
+        if said.contains("unmanaged code") { Ok(()) } else { Err(said) }
+    });
     finds(&site, "has no `repository`");
     site.done(lead, &["edit", "london", "--commit", ""]);
     site.done(lead, &["reload", "rules"]);
+    assert_eq!(how(&mut site, 1)["unmanaged_code"], false);
 
     git(&theirs, &["remote", "set-url", "origin", "../code"]);
     fs::write(&drivers, &text).unwrap();
@@ -307,7 +321,7 @@ fn systems_stop_forget_and_are_listened_to_wherever_they_run() {
     for mut stop in stops {
         assert!(stop.wait().unwrap().success());
     }
-    let status = site.done(lead, &["status", "london"]);
+    let status = known_status(&mut site);
     assert_eq!(state(&status), ["stopped", "stopped"]);
     site.done(lead, &["take-over", "london"]);
     assert_eq!(order(&site, lead, &["start", "room"]).0, 0);
@@ -315,7 +329,7 @@ fn systems_stop_forget_and_are_listened_to_wherever_they_run() {
     assert_eq!(status[0]["how"]["line"], "begins as first at 10.0.0.9:23");
     site.done(lead, &["module", "edit", "rules", "--always", "true"]);
     assert_eq!(order(&site, lead, &["stop", "room"]), (0, "stopped\n".into()));
-    let status = site.done(lead, &["status", "london"]);
+    let status = known_status(&mut site);
     assert_eq!(state(&status), ["stopped", "up"], "one always runs");
     site.done(lead, &["restore", "london"]);
     site.until("the edge has it", edge_has);
@@ -405,7 +419,7 @@ fn a_module_reaches_its_own_location_while_the_link_is_down() {
         let taken = ask_value(&socket, &format!("task {order}")).unwrap();
         assert_eq!(taken["asked"], true, "{taken}");
     }
-    assert_eq!(state(&site.done(lead, &["status", "london"])), ["up", "up"], "asked after them");
+    assert_eq!(state(&known_status(&mut site)), ["up", "up"], "asked after them");
     site.cut(true);
     let folder = site.group.path().to_owned();
     let wait_for = |file: &str, what: &str| {

@@ -79,6 +79,17 @@ pub struct ModuleStatus {
     pub says: String,
 }
 
+/// The status of a module that is a process, with the origin of its code.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ProcessStatus {
+    #[serde(flatten)]
+    pub module: ModuleStatus,
+    /// The location has a recorded commit, but the process was started without a `repository`.
+    pub unmanaged_code: bool,
+}
+
 /// A supervisor's reply to an output request.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

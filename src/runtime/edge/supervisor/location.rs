@@ -78,9 +78,6 @@ impl Module {
         common: &SharedState,
     ) -> Result<(Driver, Option<File>), StartError> {
         let driver = Driver::find(common.options.drivers.as_deref(), &self.order.driver)?;
-        if !commit.is_empty() && driver.repository.is_none() {
-            return Err(StartError::NoRepository(commit.into()));
-        }
         // An invalid name has no checkout, and the empty path cannot be opened.
         let path = checkout_path(&common.options.folder, commit).unwrap_or_default();
         let moved = driver.clone().in_checkout(&path);

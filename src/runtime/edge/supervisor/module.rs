@@ -36,8 +36,6 @@ pub(super) enum StartError {
     NotOwner,
     #[error("the recorded commit {0} is not checked out on this host yet")]
     NoCode(String),
-    #[error("the location should run commit {0}, but this host's drivers file has no `repository`")]
-    NoRepository(String),
     #[error(transparent)]
     Drivers(#[from] DriversError),
     #[error("this program has no embedded driver {0:?}")]

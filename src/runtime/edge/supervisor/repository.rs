@@ -43,7 +43,7 @@ pub(super) enum GitError {
     NotForward(String),
     #[error(transparent)]
     Drivers(#[from] DriversError),
-    #[error("the drivers file has no `repository`")]
+    #[error("the drivers file has no `repository`, so this host's modules run unmanaged code")]
     NoRepository,
     #[error("no driver names the path of `repository`, so no module would use the checkout")]
     Unused,

@@ -13,7 +13,7 @@ use super::module::Requester;
 use super::output_buffer::cut;
 use super::process::SharedState;
 use super::repository::{PATCHED, checkout_path};
-use crate::edge::api::views::{ModuleStatus, to_json};
+use crate::edge::api::views::{ModuleStatus, ProcessStatus, to_json};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
 use quorate_edge::{Act, ModuleState};
@@ -95,13 +95,18 @@ impl LocationState {
     /// A module's status as JSON.
     fn status(&self, now: Nanos, id: &RecordId) -> String {
         let state = self.schedule.state(now, id).unwrap_or("waiting");
-        let module = self.modules.get(id).map(|module| ModuleStatus {
-            state: state.into(),
-            restarts: module.starts.saturating_sub(1),
-            for_ms: Some(now.since(module.since) / Nanos::MILLISECOND),
-            exit: cut(&module.exit, WORD_BYTES_MAX),
-            line: cut(module.said.last(), LINE_BYTES_MAX),
-            says: cut(&module.says, WORD_BYTES_MAX),
+        let has_commit = !self.schedule.want.commit.is_empty();
+        let module = self.modules.get(id).map(|module| ProcessStatus {
+            module: ModuleStatus {
+                state: state.into(),
+                restarts: module.starts.saturating_sub(1),
+                for_ms: Some(now.since(module.since) / Nanos::MILLISECOND),
+                exit: cut(&module.exit, WORD_BYTES_MAX),
+                line: cut(module.said.last(), LINE_BYTES_MAX),
+                says: cut(&module.says, WORD_BYTES_MAX),
+            },
+            unmanaged_code: has_commit
+                && matches!(&module.process, Process::Runs(_, it) if it.repository.is_none()),
         });
         to_json(&module).to_string()
     }
