@@ -12,20 +12,27 @@ type Record = [u64; 2];
 pub(super) struct Acknowledged {
     file: BufWriter<File>,
     count: u64,
+    last_entry: u64,
 }
 
 impl Acknowledged {
     pub(super) fn new() -> io::Result<Self> {
-        Ok(Self { file: BufWriter::new(tempfile::tempfile()?), count: 0 })
+        Ok(Self { file: BufWriter::new(tempfile::tempfile()?), count: 0, last_entry: 0 })
     }
 
     pub(super) fn count(&self) -> u64 {
         self.count
     }
 
+    /// The highest log entry that a reply has named.
+    pub(super) fn last_entry(&self) -> u64 {
+        self.last_entry
+    }
+
     /// Records a reply. No reply may follow an [`Acknowledged::audit`].
     pub(super) fn push(&mut self, command: u64, entry: u64) -> io::Result<()> {
         self.count += 1;
+        self.last_entry = self.last_entry.max(entry);
         self.file.write_all([command, entry].as_bytes())
     }
 

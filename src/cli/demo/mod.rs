@@ -189,7 +189,7 @@ fn demo(args: &Args, seed: u64, source: Source, stop: &AtomicBool) -> Result<Rep
     let statuses = group.settle(stop)?;
     group.stop()?;
     eprintln!("quorate: reading the logs of all nodes");
-    let verified = verify::verify(&group, &mut load)?;
+    let verified = verify::verify(&group, &statuses, &mut load)?;
     Ok(Report::new(args, seed, &load, &statuses, verified))
 }
 

@@ -10,6 +10,7 @@ use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_machine::service::BuiltIn;
 use quorate_machine::session::{Outcome, State};
 use quorate_runtime::state_limits;
+use quorate_runtime::status::Status;
 
 use super::group::Group;
 use super::load::Load;
@@ -36,10 +37,19 @@ struct LogSummary {
     duplicated: u64,
 }
 
-pub(super) fn verify(group: &Group, load: &mut Load) -> Result<Verified, Failure> {
+/// Compares the logs up to the last entry that is known to be committed, from the nodes' last
+/// `statuses` or from a reply. Later entries may rightly differ: the nodes stop one by one, and
+/// those that remain can elect a leader or expire a session.
+pub(super) fn verify(
+    group: &Group,
+    statuses: &[Status],
+    load: &mut Load,
+) -> Result<Verified, Failure> {
+    let applied = statuses.iter().map(|status| status.sequence);
+    let end = Sequence(applied.fold(load.acknowledged.last_entry(), u64::max));
     let mut summaries = Vec::new();
     for settings in group.settings() {
-        summaries.push(summarize(settings, load)?);
+        summaries.push(summarize(settings, end, load)?);
     }
     let first = &summaries[0];
     let mut differences = Vec::new();
@@ -67,8 +77,8 @@ pub(super) fn verify(group: &Group, load: &mut Load) -> Result<Verified, Failure
     })
 }
 
-/// Replays one log into a fresh state and looks for every acknowledged command.
-fn summarize(settings: &Settings, load: &mut Load) -> Result<LogSummary, Failure> {
+/// Replays one log up to entry `end` into a fresh state and looks for every acknowledged command.
+fn summarize(settings: &Settings, end: Sequence, load: &mut Load) -> Result<LogSummary, Failure> {
     let directory = &settings.node.data_dir;
     let fail = |error: &dyn core::fmt::Display| {
         Failure::failed(format!("{}: {error}", directory.display()))
@@ -79,7 +89,7 @@ fn summarize(settings: &Settings, load: &mut Load) -> Result<LogSummary, Failure
     let mut state = State::new(service, state_limits(settings));
     let mut audit = load.acknowledged.audit().map_err(|error| fail(&error))?;
     let (mut frames, mut chain) = (0, 0);
-    loop {
+    while state.sequence() < end {
         let found = match reader.next_frame() {
             Ok(Some(found)) => found,
             Ok(None) => break,

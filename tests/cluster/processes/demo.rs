@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use crate::group::{Folder, PATIENCE, err, market_data, out, quorate, send_signal};
+use crate::group::{Folder, PATIENCE, err, market_data, out, quorate, quorate_at, send_signal};
 use quorate::io::memory::hot_tier::MEMORY_DIRECTORY;
 use serde_json::Value;
 
@@ -93,6 +93,27 @@ fn demo_of_the_book_agrees() {
     let singles = report["one_at_a_time_us"]["count"].as_u64().unwrap();
     assert!((1..=1000).contains(&singles), "{report}");
     assert_eq!(report["in_flight"], 8192);
+}
+
+#[test]
+fn demo_agrees_although_the_last_nodes_to_stop_elect_a_leader() {
+    if !crate::programs::installed("strace") {
+        return;
+    }
+    let folder = Folder::new();
+    // This delays each of the demo's admin requests, as a busy host does.
+    let output = quorate_at(Path::new("strace"))
+        .args(["-qq", "-o/dev/null", "-etrace=connect", "-einject=connect:delay_enter=700000"])
+        .arg(quorate().get_program())
+        .args(["demo", "--commands", "50", "--json"])
+        .env("TMPDIR", folder.path())
+        .output()
+        .unwrap();
+    if err(&output).contains("ptrace(") {
+        return println!("SKIPPED: this user may not trace a process");
+    }
+    let report = report(&output);
+    assert!(report["agree"] == true && report["sequence"].as_u64() > Some(50), "{report}");
 }
 
 #[test]
