@@ -118,7 +118,9 @@ pub(crate) fn run(args: &Args) -> Outcome {
                 (true, false) => Request::Replace,
                 (true, true) => Request::ReplaceAndHold,
             };
-            apply_all(node, deadline, names, |name| issue(node, request, *name, &path(name)))
+            apply_all(node, deadline, names, |name| {
+                issue(node, deadline, request, *name, &path(name))
+            })
         }
         Action::Revoke { names, hold_names } => apply_all(node, deadline, names, |name| {
             let request = if *hold_names { Request::RevokeAndHold } else { Request::Revoke };
@@ -145,7 +147,7 @@ pub(crate) fn issue_one(
     let node = Admin(&deadline);
     wait_for_feature_level(node, &deadline)?;
     let request = if replace { Request::Replace } else { Request::Issue };
-    issue(node, request, name, path)?.wait(node, &deadline).inspect_err(|_| {
+    issue(node, &deadline, request, name, path)?.wait(node, &deadline).inspect_err(|_| {
         let _ = std::fs::remove_file(path); // a later run must not take it for a valid one
     })?;
     if replace {
@@ -156,6 +158,7 @@ pub(crate) fn issue_one(
 
 fn issue(
     node: Admin<'_>,
+    deadline: &Deadline,
     request: fn(IdentityName, Hex, Hex) -> Request,
     name: IdentityName,
     path: &std::path::Path,
@@ -163,7 +166,9 @@ fn issue(
     let DerivedCredential { id, key, file } = node.ask(&Request::DeriveCredential(name))?;
     let done = format!("issued {name}: {}", escape::path(path));
     let pending = Pending::send(node, request(name, id, key), name, None, done)?;
-    write_secret(path, &file)
+    // The wait is for the cluster. Syncing many files on a busy disk would use it up.
+    deadline
+        .excluding(|| write_secret(path, &file))
         .map_err(|error| Failure::failed(format!("{error}; issue {name} again with --replace")))?;
     Ok(pending)
 }
@@ -231,6 +236,8 @@ struct Pending {
     /// The request that shows whether the change has taken effect.
     show: Request,
     accepted: IdentityAccepted,
+    /// The first retry counts from here, so that the pauses of many dropped changes do not add up.
+    sent: Instant,
     /// The line to print.
     done: String,
 }
@@ -253,7 +260,13 @@ impl Pending {
             }
             (reply, _) => node.accept(reply)?,
         };
-        Ok(Self { change, show: Request::ShowIdentity(name, owner), accepted, done })
+        Ok(Self {
+            change,
+            show: Request::ShowIdentity(name, owner),
+            accepted,
+            sent: Instant::now(),
+            done,
+        })
     }
 
     /// The identity, if the change can end its credential.
@@ -268,7 +281,7 @@ impl Pending {
     }
 
     fn wait(&self, node: Admin<'_>, deadline: &Deadline) -> Result<(), Failure> {
-        let (begin, mut retry_at) = (Instant::now(), RETRY_INTERVAL);
+        let mut retry_at = self.sent + RETRY_INTERVAL;
         let mut cause = "the leader has no quorum or no log space".to_owned();
         loop {
             let shown: IdentityState = node.ask(&self.show)?;
@@ -291,8 +304,8 @@ impl Pending {
                     self.change
                 )));
             }
-            if begin.elapsed() >= retry_at {
-                retry_at = begin.elapsed() + RETRY_INTERVAL;
+            if Instant::now() >= retry_at {
+                retry_at = Instant::now() + RETRY_INTERVAL;
                 // The leader also refuses a change that it has applied before this node.
                 if let Err(refusal) = node.reply::<Accepted>(&self.change, Route::Leader)? {
                     cause = escape::text(&refusal.to_string()).into_owned();

@@ -40,10 +40,10 @@ impl Deadline {
         self.remaining().is_zero()
     }
 
-    /// Runs `prompt` without counting its time, which is the operator's.
-    pub fn excluding<T>(&self, prompt: impl FnOnce() -> T) -> T {
+    /// Runs local `work`, such as a prompt, without counting its time.
+    pub fn excluding<T>(&self, work: impl FnOnce() -> T) -> T {
         let begin = Instant::now();
-        let result = prompt();
+        let result = work();
         *self.start() += begin.elapsed();
         result
     }

@@ -299,10 +299,34 @@ fn credentials_survive_snapshots_and_key_rotation_and_are_not_stored() {
 }
 
 #[test]
+fn slow_disk_under_the_credentials_does_not_use_up_the_wait() {
+    if !crate::programs::installed("strace") {
+        return;
+    }
+    let group = Group::start(1, "echo", &[]);
+    ok(&issue(&group, 0, &["alice"]));
+    let output = crate::group::quorate_at(Path::new("strace"))
+        .args(["-qq", "-o/dev/null", "-etrace=fsync", "-einject=fsync:delay_enter=7500000:when=1"])
+        .arg(crate::group::quorate().get_program())
+        .args(["identity", "issue", "bob", "--wait", "5", "--config"])
+        .arg(&group.nodes[0].file)
+        .current_dir(group.path())
+        .output()
+        .unwrap();
+    if err(&output).contains("ptrace(") {
+        return println!("SKIPPED: this user may not trace a process");
+    }
+    assert!(ok(&output).starts_with("issued bob"));
+}
+
+#[test]
 fn invalid_requests_and_credentials_are_refused() {
     let group = Group::start(1, "echo", &[]);
     let names: Vec<_> = (0..260).map(|number| format!("trader{number}")).collect();
-    ok(&issue(&group, 0, &names.iter().map(String::as_str).collect::<Vec<_>>()));
+    // Each name takes three requests, and all names of a command share one wait.
+    for some in names.chunks(65) {
+        ok(&issue(&group, 0, &some.iter().map(String::as_str).collect::<Vec<_>>()));
+    }
     let listed: Value =
         serde_json::from_str(&ok(&identity(&group, 0, &["list", "--json"]))).unwrap();
     assert_eq!(listed["identities"].as_array().unwrap().len(), names.len());
