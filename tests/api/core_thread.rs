@@ -492,10 +492,17 @@ fn assert_only_listed_calls(loss: &str, more: impl FnOnce(&Group, &mut Generator
     }
     command.args(["-qq", "-y", "-o"]).arg(&trace).stderr(Stdio::piped());
     let mut strace = command.spawn().unwrap();
-    std::thread::sleep(std::time::Duration::from_millis(300));
-    if let Ok(Some(_)) = strace.try_wait() {
-        println!("SKIPPED: this user may not trace a process");
-        return;
+    let is_traced = |id| {
+        let status = fs::read_to_string(format!("/proc/self/task/{id}/status")).unwrap();
+        !status.contains("TracerPid:\t0\n")
+    };
+    // `strace` either attaches or exits.
+    while !threads("quorate-core").into_iter().all(is_traced) {
+        if let Ok(Some(_)) = strace.try_wait() {
+            println!("SKIPPED: this user may not trace a process");
+            return;
+        }
+        std::thread::sleep(std::time::Duration::from_millis(10));
     }
     send_orders(&mut client, &mut orders, 1_500);
     more(&group, &mut orders);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::{assert_only_transfers, start};
 use crate::group::{CALM, Caller, Group, PATIENCE, SMALL, STEADY, err, numbered, out};
 use quorate::client::ClientState;
 use quorate::runtime::ConnectOptions;
@@ -58,30 +59,33 @@ fn finish(mut group: Group, mut callers: Vec<Caller>) {
 
 #[test]
 fn the_leader_is_lost_and_a_client_that_knows_one_other_node_goes_on_with_the_next() {
-    let mut group = Group::start(3, "echo", &[SMALL, STEADY].concat());
-    assert_eq!(leader(&mut group), 0);
+    let mut group = start(3, "echo", &[SMALL, STEADY].concat());
+    let follower = (leader(&mut group) + 2) % 3;
     // It finds the leader through a node that is none, and again when that leader is gone.
-    let mut caller = through(&group, 2, "one address");
+    let mut caller = through(&group, follower, "one address");
     let session = caller.session();
     caller.load(100, 64);
     assert!(caller.host.client.counters().redirects >= 1, "it was sent to the leader");
+    // With these short timeouts, a busy host may have moved the lead.
+    let dead = (follower + 1) % 3;
+    group.lead(dead);
     (0..20).for_each(|number| {
         caller.send(&numbered(1 << 32 | number, 64));
     });
     caller.turn();
-    group.kill(0);
+    group.kill(dead);
     caller.drain();
-    assert_ne!(leader(&mut group), 0);
+    assert_ne!(leader(&mut group), dead);
     caller.load(100, 64);
     assert_eq!(caller.host.client.session(), Some(session));
-    group.start_node(0);
+    group.start_node(dead);
     group.settle();
     finish(group, vec![caller]);
 }
 
 #[test]
 fn a_client_finds_the_leader_through_every_node() {
-    let mut group = Group::start(3, "echo", SMALL);
+    let mut group = start(3, "echo", SMALL);
     let lead = leader(&mut group);
     let callers = (0..3).map(|node| {
         let mut caller = through(&group, node, "any");
@@ -98,7 +102,7 @@ fn a_client_finds_the_leader_through_every_node() {
 
 #[test]
 fn a_follower_is_lost_and_the_client_does_not_notice() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut group = start(3, "echo", &[SMALL, CALM].concat());
     let term = group.term();
     let mut caller = group.client("load");
     for dead in [1, 2] {
@@ -123,7 +127,7 @@ fn a_follower_is_lost_and_the_client_does_not_notice() {
 
 #[test]
 fn one_node_that_stands_still_again_and_again_stalls_nobody() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut group = start(3, "echo", &[SMALL, CALM].concat());
     let term = group.term();
     let mut caller = group.client("load");
     caller.load(50, 64);
@@ -142,7 +146,7 @@ fn one_node_that_stands_still_again_and_again_stalls_nobody() {
 /// Also checks: all nodes have the same numbers for the same commands.
 #[test]
 fn the_order_of_a_clients_commands_is_kept_when_the_leader_is_lost() {
-    let mut group = Group::start(3, "sequencer", &[SMALL, STEADY].concat());
+    let mut group = start(3, "sequencer", &[SMALL, STEADY].concat());
     let mut callers = vec![group.client("one"), group.client("two")];
     for round in 0..2 {
         for number in 0..200 {
@@ -211,13 +215,18 @@ impl Load {
     }
 }
 
-/// Hands the lead over; a target that has not caught up yet may be refused for a moment. Returns what the command printed.
-fn hand_over(group: &mut Group, from: usize, to: usize, how: &[&str]) -> String {
+/// Hands the lead over; a target that has not caught up yet may be refused for a moment. Returns what the command printed,
+/// or `None` if the target took over only after the command had given up.
+fn hand_over(group: &mut Group, from: usize, to: usize, how: &[&str]) -> Option<String> {
     let deadline = Instant::now() + PATIENCE;
     let printed = loop {
         let output = group.run(from, how[0], &how[1..]);
         if output.status.success() {
-            break out(&output);
+            break Some(out(&output));
+        }
+        if leader(group) == to {
+            assert!(group.events_with(from, "Q-1116") > 0, "a false failure: {}", err(&output));
+            break None;
         }
         assert!(Instant::now() < deadline, "from {from} to {to}: {}", err(&output));
         thread::sleep(Duration::from_millis(20));
@@ -228,7 +237,7 @@ fn hand_over(group: &mut Group, from: usize, to: usize, how: &[&str]) -> String 
 
 #[test]
 fn the_lead_goes_back_and_forth_three_times() {
-    let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
+    let mut group = start(2, "echo", &[SMALL, CALM].concat());
     let term = group.term();
     let mut caller = group.client("load");
     let session = caller.session();
@@ -241,13 +250,13 @@ fn the_lead_goes_back_and_forth_three_times() {
     }
     assert_eq!(caller.host.client.session(), Some(session));
     assert_in_order(&caller);
-    assert_eq!(group.term(), term + 6, "one leadership for each, and no other");
+    assert_only_transfers(&group, term, 6);
     finish(group, vec![caller]);
 }
 
 #[test]
 fn the_lead_goes_to_a_chosen_node_three_times() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut group = start(3, "echo", &[SMALL, CALM].concat());
     let term = group.term();
     let mut caller = group.client("load");
     for (from, to) in [(0, 2), (2, 1), (1, 0)] {
@@ -255,16 +264,17 @@ fn the_lead_goes_to_a_chosen_node_three_times() {
         // By its name; the node with the best place in the list is not asked.
         let how = ["transfer", "--to", &format!("node-{to}"), "--json"];
         let printed = hand_over(&mut group, from, to, &how);
-        assert!(printed.contains(&format!("\"leader\":{to}")), "{printed}");
+        let expected = format!("\"leader\":{to}");
+        assert!(printed.as_ref().is_none_or(|text| text.contains(&expected)), "{printed:?}");
     }
     caller.load(20, 64);
-    assert_eq!(group.term(), term + 3);
+    assert_only_transfers(&group, term, 3);
     finish(group, vec![caller]);
 }
 
 #[test]
 fn the_lead_is_handed_over_under_load_with_no_client_error() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut group = start(3, "echo", &[SMALL, CALM].concat());
     let loads = ["one", "two", "three"].map(|name| Load::start(&group, name));
     for (from, to) in [(0, 1), (1, 2), (2, 0), (0, 2), (2, 1), (1, 0)] {
         for load in &loads {
@@ -286,7 +296,7 @@ fn the_lead_is_handed_over_under_load_with_no_client_error() {
 
 #[test]
 fn sessions_and_unanswered_commands_survive_a_transfer() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut group = start(3, "echo", &[SMALL, CALM].concat());
     let mut callers: Vec<_> = (0..8).map(|n| group.client(&format!("client-{n}"))).collect();
     let sessions: Vec<_> = callers.iter().map(Caller::session).collect();
     for (from, to) in [(0, 1), (1, 2)] {
@@ -314,10 +324,11 @@ fn sessions_and_unanswered_commands_survive_a_transfer() {
 #[test]
 fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
     let set = ["members.2.priority=0", "members.4.observer=true"];
-    let mut group = Group::start(5, "echo", &[SMALL, CALM, &set].concat());
+    let mut group = start(5, "echo", &[SMALL, CALM, &set].concat());
     let mut caller = group.client("load");
     caller.load(50, 64);
     assert_eq!(leader(&mut group), 0);
+    let term = group.term();
     let refused = |group: &Group, node: usize, to: &str| {
         let output = group.run(node, "transfer", &["--to", to]);
         assert_eq!((output.status.code(), output.stdout.len()), (Some(1), 0), "{output:?}");
@@ -344,11 +355,14 @@ fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
     }
     caller.drain();
     let told = refused(&group, 0, "3");
-    assert!(told.contains("Q-1116") && told.contains("this node remains leader"), "{told}");
+    // Which reason it gives depends on how long the node has been silent by now.
+    let has_failed = told.contains("Q-1116")
+        && (told.contains("this node remains leader") || told.contains("bytes behind"));
+    assert!(has_failed || told.contains("node 3 is not following this leader"), "{told}");
     group.signal(3, "CONT");
     caller.load(20, 64);
     let status = group.status(0).unwrap();
-    assert_eq!((&status["role"], &status["term"]), (&"leader".into(), &1.into()));
+    assert_eq!((&status["role"], &status["term"]), (&"leader".into(), &term.into()));
     // One that does not run does not follow.
     group.kill(3);
     group.wait_until("it has left", |statuses| {

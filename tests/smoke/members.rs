@@ -1,5 +1,6 @@
 //! The member list changes while real nodes run.
 
+use super::start;
 use crate::group::{CALM, Group, SMALL, err, out};
 use serde_json::Value;
 
@@ -33,7 +34,7 @@ fn join(group: &mut Group) -> usize {
 
 #[test]
 fn a_group_of_three_grows_to_five_under_load_and_survives_two_losses() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut group = start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 500, 64);
     for node in [3, 4] {
@@ -73,7 +74,7 @@ fn a_group_of_three_grows_to_five_under_load_and_survives_two_losses() {
 /// Nobody has to wait for a time-out, whoever is asked.
 #[test]
 fn the_leader_itself_is_removed_and_hands_the_lead_over_first() {
-    let mut group = Group::start(4, "echo", &[SMALL, CALM].concat());
+    let mut group = start(4, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 50, 64);
     for asked_of_itself in [true, false] {
@@ -81,9 +82,16 @@ fn the_leader_itself_is_removed_and_hands_the_lead_over_first() {
         let running: Vec<_> = group.runs().collect();
         let other = running.into_iter().find(|node| *node != first).unwrap();
         let at = if asked_of_itself { first } else { other };
+        // The cluster's start may have needed a transfer too.
+        let earlier = group.events_with(first, "Q-1115");
         let output = group.run(at, "member", &["remove", &first.to_string()]);
         assert!(output.status.success(), "{}", err(&output));
-        assert_eq!(group.events_with(first, "Q-1115"), 1, "as planned: {}", group.events(first));
+        assert_eq!(
+            group.events_with(first, "Q-1115"),
+            earlier + 1,
+            "as planned: {}",
+            group.events(first)
+        );
         group.stop(first);
         caller.load(50, 64);
     }
@@ -97,7 +105,7 @@ fn the_leader_itself_is_removed_and_hands_the_lead_over_first() {
 #[test]
 fn a_node_that_is_removed_while_it_runs_is_told_so() {
     for transport in ["transport.kind=unicast", "transport.kind=auto"] {
-        let mut group = Group::start(3, "echo", &[SMALL, CALM, &[transport]].concat());
+        let mut group = start(3, "echo", &[SMALL, CALM, &[transport]].concat());
         let removed = (leader(&mut group) + 1) % 3;
         change(&mut group, &["remove", &removed.to_string()]);
         group.wait_until("it knows", |statuses| statuses[removed]["standing"] == "removed");
@@ -113,7 +121,7 @@ fn a_node_that_is_removed_while_it_runs_is_told_so() {
 
 #[test]
 fn a_dead_node_is_replaced_and_does_no_harm_when_it_comes_back() {
-    let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    let mut group = start(3, "echo", &[SMALL, CALM].concat());
     let mut caller = group.client("load");
     group.load(&mut caller, 100, 64);
     let leader = leader(&mut group);

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::{assert_only_transfers, start};
 use crate::group::{CALM, Caller, Group, PATIENCE, err, numbered};
 use serde_json::Value;
 
@@ -43,7 +44,8 @@ fn whole(statuses: &[Value]) -> bool {
 
 #[test]
 fn a_loaded_group_is_restarted_node_by_node_with_no_client_error() {
-    let mut group = Group::start(3, "echo", CALM);
+    let mut group = start(3, "echo", CALM);
+    let term = group.term();
     let callers = [group.client("one"), group.client("two")];
     let sessions = callers.each_ref().map(Caller::session);
     let stop = Arc::new(AtomicBool::new(false));
@@ -86,9 +88,8 @@ fn a_loaded_group_is_restarted_node_by_node_with_no_client_error() {
         assert_eq!(caller.host.client.session(), Some(session), "the session outlived all of it");
         caller.close();
     }
-    let statuses = group.settle();
-    let terms = statuses.iter().map(|status| status["term"].as_u64().unwrap()).max();
-    assert_eq!(terms, Some(1 + handed), "the lead changed as planned, and no other way");
+    group.settle();
+    assert_only_transfers(&group, term, handed);
     group.stop_all();
     let log = group.replay_all();
     for caller in &callers {

@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use super::{LASTING_SESSIONS, start};
 use crate::group::{Caller, Group, PATIENCE, SMALL, err, numbered, out};
 use serde_json::Value;
 
@@ -38,7 +39,7 @@ fn wait_for(group: &Group, node: usize, good: impl Fn(&[PathBuf]) -> bool) -> Ve
 
 #[test]
 fn a_node_that_starts_from_a_snapshot_has_the_same_state_and_says_so() {
-    let mut group = Group::start(3, "echo", &[SMALL, &["group.state_hash_interval=16"]].concat());
+    let mut group = start(3, "echo", &[SMALL, &["group.state_hash_interval=16"]].concat());
     let mut caller = group.client("one");
     caller.load(200, 300);
     group.settle();
@@ -65,7 +66,7 @@ fn a_node_that_starts_from_a_snapshot_has_the_same_state_and_says_so() {
 
 #[test]
 fn a_damaged_snapshot_is_kept_aside_and_the_node_starts_from_the_older_one() {
-    let mut group = Group::start(1, "book", SMALL);
+    let mut group = start(1, "book", SMALL);
     let mut caller = group.client("one");
     load_orders(&mut caller, 50);
     let older = snapshot(&group, 0);
@@ -102,7 +103,7 @@ fn load_orders(caller: &mut Caller, count: u64) {
 #[test]
 fn setting_snapshot_interval_bytes() {
     let set = [SMALL, &["snapshot.interval_bytes=65536"]].concat();
-    let mut group = Group::start(1, "echo", &set);
+    let mut group = start(1, "echo", &set);
     let mut caller = group.client("one");
     caller.load(300, 1000);
     let found = wait_for(&group, 0, |files| !files.is_empty());
@@ -111,7 +112,7 @@ fn setting_snapshot_interval_bytes() {
     // 0: none by itself.
     let set = [SMALL, &["snapshot.interval_bytes=0"]].concat();
     drop(group);
-    let mut group = Group::start(1, "echo", &set);
+    let mut group = start(1, "echo", &set);
     let mut caller = group.client("one");
     caller.load(300, 1000);
     snapshot(&group, 0);
@@ -122,7 +123,7 @@ fn setting_snapshot_interval_bytes() {
 #[test]
 fn setting_snapshot_kept() {
     let set = [SMALL, &["snapshot.kept=3"]].concat();
-    let mut group = Group::start(1, "echo", &set);
+    let mut group = start(1, "echo", &set);
     let mut caller = group.client("one");
     let mut taken = Vec::new();
     for _ in 0..5 {
@@ -143,7 +144,7 @@ fn setting_snapshot_bytes_per_second() {
     let took = |rate: &str| {
         let rate = format!("snapshot.bytes_per_second={rate}");
         let set = [SMALL, &[rate.as_str()]].concat();
-        let mut group = Group::start(1, "echo", &set);
+        let mut group = start(1, "echo", &set);
         let mut caller = group.client("one");
         caller.load(200, 1000);
         let begin = Instant::now();
@@ -159,7 +160,7 @@ fn setting_snapshot_bytes_per_second() {
 
 #[test]
 fn a_node_stops_in_order_while_it_writes_a_snapshot_of_several_blocks() {
-    let mut group = Group::found(1, "echo", SMALL);
+    let mut group = Group::found(1, "echo", &[SMALL, LASTING_SESSIONS].concat());
     group.start_node_with(0, &["snapshot.bytes_per_second=128KiB"]);
     group.settle();
     // The last reply of each session is part of the state.

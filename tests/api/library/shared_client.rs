@@ -109,6 +109,8 @@ fn idle_session_stays_open_until_the_last_handle_is_dropped() {
     let builder = Engine::builder(directory.path()).set("timing.session_timeout_max_ms", "3000");
     let engine = builder.open(Ledger::default()).unwrap();
     let client: Client<Ledger> = connect(&engine);
+    // The status can lag behind the reply that opened the session, but not behind a later one.
+    client.query(&1).wait().unwrap();
     let applied = engine.status().applied_sequence;
     std::thread::sleep(Duration::from_millis(4_500));
     assert_eq!((engine.status().sessions, engine.status().applied_sequence), (1, applied));
