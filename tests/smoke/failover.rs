@@ -355,7 +355,7 @@ fn wrong_targets_of_a_transfer_are_refused_by_name_and_nothing_changes() {
     }
     caller.drain();
     let told = refused(&group, 0, "3");
-    // Which reason it gives depends on how long the node has been silent by now.
+    // Which reason it gives depends on which of its timeouts ends first.
     let has_failed = told.contains("Q-1116")
         && (told.contains("this node remains leader") || told.contains("bytes behind"));
     assert!(has_failed || told.contains("node 3 is not following this leader"), "{told}");

@@ -67,6 +67,8 @@ fn a_target_that_dies_or_is_late_and_orders_that_overlap_cost_nothing_and_the_le
     let mut caller = group.client("load");
     caller.load(50, 64);
     assert_eq!(leader(&mut group), 0);
+    // A target that lags would fail for that reason instead.
+    group.settle();
     // It stands still while the leader waits for it, and meanwhile the lead is to go there once more.
     group.signal(1, "STOP");
     let outputs = thread::scope(|scope| {
