@@ -39,9 +39,9 @@ pub(crate) struct Args {
     node: NodeFlags,
     #[command(subcommand)]
     act: LocationAct,
-    /// Seconds to wait for a change to complete
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, global = true, value_parser = units::seconds)]
-    wait: u64,
+    /// Seconds to wait for a change to complete; 10 by default
+    #[arg(long, value_name = "SECONDS", global = true, value_parser = units::seconds)]
+    wait: Option<u64>,
     /// Print the result as JSON
     #[arg(long, global = true)]
     json: bool,
@@ -350,8 +350,21 @@ fn text(value: Option<&str>) -> Option<Value> {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let (target, _) = args.node.target_within(args.wait)?;
-    let caller = target.locations(Duration::from_secs(args.wait));
+    const WAIT_S: u64 = 10;
+
+    let wait_s = args.wait.unwrap_or(WAIT_S);
+    let limit_s = match &args.act {
+        // It runs until the operator ends it.
+        LocationAct::ModuleCommand(ModuleCommand::Debug { .. }) => None,
+        // These have their own timeout, which the default wait must not shorten.
+        LocationAct::ModuleCommand(_) => args.wait,
+        _ => Some(wait_s),
+    };
+    let target = match limit_s {
+        Some(limit_s) => args.node.target_within(limit_s)?.0,
+        None => args.node.target()?,
+    };
+    let caller = target.locations(Duration::from_secs(wait_s));
     let location = LocationFields::KIND;
     let told = match &args.act {
         LocationAct::List => caller.locations(""),

@@ -265,7 +265,8 @@ struct Listener(Child, Receiver<String>);
 impl Listener {
     fn of(site: &Site, node: usize) -> Self {
         let mut command = quorate();
-        command.args(["location", "debug", "lamp", "--config"]);
+        // It must go on listening after its wait.
+        command.args(["location", "debug", "lamp", "--wait=0", "--config"]);
         command.arg(&site.group.nodes[node].file).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut child = command.spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
@@ -371,6 +372,14 @@ fn call_within(system: &str, name: &str, method: &str, within_ms: u32) -> String
 fn modules_call_each_other_at_the_edge_and_across_the_link() {
     let mut site = site();
     let lead = site.leader();
+    // Meanwhile, a request that is never answered gets all its time, which exceeds the default wait.
+    let mut exec = quorate();
+    exec.args(["location", "exec", "lamp", "sleep", "--within-ms=13000", "--config"]);
+    exec.arg(&site.group.nodes[lead].file);
+    let unanswered = thread::spawn(move || {
+        let begin = Instant::now();
+        (exec.output().unwrap(), begin.elapsed())
+    });
     site.done(lead, &["create", "center"]);
     site.done(lead, &["system", "create", "office", "--location", "center"]);
     let clock = ["module", "create", "clock", "--system", "office", "--driver", "clock"];
@@ -403,6 +412,8 @@ fn modules_call_each_other_at_the_edge_and_across_the_link() {
         let (code, said) = order(&site, lead, &["exec", from, "call", &to]);
         assert_eq!((code, said.trim()), (0, end), "{from}: {to}");
     }
+    let (output, waited) = unanswered.join().unwrap();
+    assert!(waited >= Duration::from_secs(13), "{waited:?}: {output:?}");
 }
 
 #[test]
