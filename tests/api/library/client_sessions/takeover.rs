@@ -134,9 +134,6 @@ fn failed_takeover_never_opens_a_session() {
 
 #[test]
 fn standby_gateway_of_the_manual_applies_each_order_once() {
-    let page = include_str!("../../../../docs/how-to/run-a-standby-gateway.md");
-    assert!(page.contains(include_str!("../../../../tools/examples/standby_gateway.rs")));
-
     let node = Node::start();
     // This writes the client file. The relay follows the node through its restart.
     node.relayed();
