@@ -5,7 +5,7 @@ use crate::group::SMALL;
 
 const BACKUP: &str = "how-to/back-up-and-restore.md";
 const KEYS: &str = "how-to/keys-and-certificates.md";
-const KEYS_BY_HAND: &str = "reference/keys.md";
+const KEYS_BY_HAND: &str = "concepts/security.md";
 const LIMITS: &str = "how-to/raise-a-limit.md";
 const RECOVER: &str = "how-to/recover.md";
 
