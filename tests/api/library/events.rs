@@ -132,6 +132,32 @@ fn tracing_receives_events_and_a_blocked_subscriber_does_not_block_the_node() {
     drop(release);
 }
 
+/// The alerts whose runbooks have the remedies for these events. `cargo rules` checks the links.
+const RUNBOOKS: &[(&str, &[u16])] = &[
+    ("QuorateNoQuorum", &[1009]),
+    ("QuorateSplitBrain", &[1420]),
+    ("QuorateStateDisputed", &[1503]),
+    ("QuorateDiskLow", &[1160]),
+    ("QuorateDiskUnusable", &[1161, 1163, 1165]),
+    ("QuorateRetentionFailing", &[1151, 1152]),
+    ("QuorateSnapshotFailing", &[1132]),
+    ("QuorateCorruption", &[1131, 1170]),
+    ("QuorateSiteSwitchStalled", &[1462]),
+    ("QuorateOutputFailing", &[1320, 1321, 1322, 1326]),
+    ("QuorateSubscribersRefused", &[1330]),
+    ("QuorateMoldFailing", &[1331]),
+    ("QuorateFixThrottled", &[1563]),
+    ("QuorateFixMessagesLost", &[1543]),
+    ("QuorateTimerFailing", &[1501]),
+    ("QuorateCallFailed", &[1510]),
+    ("QuorateQueryPanicked", &[1500]),
+    ("QuorateSlowRequest", &[1506]),
+    ("QuorateConsumerStalled", &[1502]),
+    ("QuorateEventBacklog", &[1512]),
+    ("QuorateCallsHeld", &[1513]),
+    ("QuorateLocationIncident", &[1148]),
+];
+
 #[test]
 fn events_page_is_current() {
     let path = root().join("docs/reference/events.md");
@@ -141,7 +167,13 @@ fn events_page_is_current() {
     expected.push_str("| Code | Name | Severity | Meaning | Action |\n|---|---|---|---|---|\n");
     for info in EventCode::CATALOGUE {
         let (code, name, severity) = (info.code, info.name, info.severity);
-        let action = if info.action.is_empty() { "None." } else { info.action };
+        let action = match RUNBOOKS.iter().find(|(_, codes)| codes.contains(&code.number())) {
+            Some((alert, _)) => {
+                format!("See [{alert}](../how-to/respond-to-alerts.md#{}).", alert.to_lowercase())
+            }
+            None if info.action.is_empty() => "None.".to_owned(),
+            None => info.action.to_owned(),
+        };
         writeln!(expected, "| {code} | `{name}` | {severity} | {} | {action} |", info.meaning)
             .unwrap();
     }
