@@ -91,7 +91,8 @@ fn check_page(group: &Group, address: &str) {
     promtool(&["check", "metrics"], File::open(file).unwrap().into());
     let declared = page.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split(' ').next());
     let reference = read("docs/reference/metrics.md");
-    assert_eq!(metric_names(&reference), declared.collect(), "the reference lists every metric");
+    let (of_nodes, _) = reference.split_once("\n## FIX gateway metrics\n").unwrap();
+    assert_eq!(metric_names(of_nodes), declared.collect(), "the reference lists every metric");
 }
 
 fn check_dashboard_and_rules(prometheus: &Prometheus) {
