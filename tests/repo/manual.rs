@@ -1,5 +1,5 @@
 //! Every link in the manual resolves, including its anchor, and every page can be reached from the README.
-//! Every shipped alert has a runbook.
+//! Every shipped alert has a runbook, and the manual describes only the current release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,6 +13,14 @@ type Pages = BTreeMap<PathBuf, String>;
 const RUNBOOKS: &str = "docs/how-to/respond-to-alerts.md";
 /// That page in the built site, where Prometheus serves it.
 const RUNBOOKS_URL: &str = "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html";
+
+/// The pages that may name a release or a feature level. That on performance says which release was measured.
+const PAGES_WITH_HISTORY: [&str; 4] = [
+    "docs/how-to/upgrade.md",
+    "docs/internals",
+    "docs/reference/compatibility.md",
+    "docs/reference/performance.md",
+];
 
 #[test]
 fn links_and_anchors_resolve() {
@@ -70,6 +78,49 @@ fn every_alert_links_to_its_runbook() {
     let sections: BTreeSet<_> =
         prose(&page).filter_map(|(_, line)| line.strip_prefix("### ")).collect();
     assert_eq!(sections, alerts, "{RUNBOOKS} needs one section for each alert");
+}
+
+#[test]
+fn manual_describes_only_the_current_release() {
+    let mut found = Vec::new();
+    for (page, text) in manual() {
+        let is_at_the_top = page.components().count() == 1;
+        if !is_at_the_top && !PAGES_WITH_HISTORY.iter().any(|exempt| page.starts_with(exempt)) {
+            found.extend(
+                lines_with_history(&text).iter().map(|line| format!("{}:{line}", page.display())),
+            );
+        }
+    }
+    assert!(
+        found.is_empty(),
+        "these lines name a release or a feature level; move the fact to docs/reference/compatibility.md:\n{}",
+        found.join("\n")
+    );
+}
+
+#[test]
+fn releases_and_levels_are_found_only_in_prose() {
+    let page = "Before 0.1.4.\nFrom [level\n7](a.md)\n10.0.1.5, `a 0.1.6`, 0.1 s, a level of 3\n```\nlevel 8\n```\n";
+    assert_eq!(lines_with_history(page), [1, 3]);
+}
+
+/// The numbers of the lines that name a release or a feature level outside code.
+fn lines_with_history(text: &str) -> Vec<usize> {
+    let is_number = |text: &str| text.starts_with(|first: char| first.is_ascii_digit());
+    let mut found = Vec::new();
+    let mut follows_level = false;
+    for (number, line) in prose(text) {
+        for word in line.split('`').step_by(2).flat_map(str::split_whitespace) {
+            let word = word.trim_start_matches(['[', '(', '*']);
+            if word.strip_prefix("0.1.").is_some_and(is_number)
+                || (follows_level && is_number(word))
+            {
+                found.push(number);
+            }
+            follows_level = matches!(word, "level" | "Level" | "levels");
+        }
+    }
+    found
 }
 
 fn manual() -> Pages {
