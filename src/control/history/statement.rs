@@ -32,8 +32,8 @@ pub struct Statement {
     /// The sender would vote in its history, were it not for a contest.
     pub(crate) is_willing: bool,
     pub(crate) is_clean: bool,
-    pub(crate) contests: bool,
-    pub(crate) counts: bool,
+    pub contests: bool,
+    pub counts: bool,
     pub(crate) is_serving: bool,
     pub(crate) has_removed: bool,
     pub(crate) recalls: bool,

@@ -11,6 +11,7 @@ mod group;
 mod log;
 mod node_state;
 mod precedence;
+mod rivals;
 mod small;
 mod solo;
 mod sync;
