@@ -53,6 +53,7 @@ impl Machine {
                 Some(Scope::of_recovery(&before, own, request.overwrite))
             }
             Alone::Overwrite => Some(Scope::Overwrite),
+            Alone::Restored(_) => Some(Scope::Recovery),
         };
         let list = match why {
             Alone::Agreed => agreed(&log, &state, applied, own).filter(|_| able),
@@ -82,7 +83,10 @@ impl Machine {
             let leadership = Leadership { generation, term };
             let time = state.time().max(self.clock.wall(self.clock.world(now)));
             let awaited = self.files.0.wait(promised).map(|it| it.seen()).unwrap_or_default();
-            let heard = self.modes.map(|it| it.seen).unwrap_or_default();
+            let heard = match why {
+                Alone::Restored(seen) => seen,
+                _ => self.modes.map(|it| it.seen).unwrap_or_default(),
+            };
             let seen = awaited.with_generations([promised.generation]).with(&heard);
             let given_up = scope.zip(facts(&log, &state, applied).summary());
             let given_up = given_up.map(|(scope, own)| history::Plan::new(scope, &own, &seen));

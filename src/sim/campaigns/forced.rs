@@ -40,6 +40,13 @@ pub(crate) enum Overwriting {
     Opened(usize),
 }
 
+/// A node that has discarded its log without an operator, and the commands that it had applied.
+pub(crate) struct Overwritten {
+    pub(crate) node: usize,
+    pub(crate) leader: usize,
+    pub(crate) entries: Vec<u64>,
+}
+
 impl Plan {
     /// Whether the planted bug shows only in a run with a permanent quorum loss.
     #[doc(hidden)]
@@ -183,7 +190,12 @@ impl World {
                 self.lost().overwritten_by(node, entries);
             }
 
-            Order::Discard { ref by, conflict, .. } if by.is_some() || self.accepts_overwrites => {
+            Order::Discard { ref by, conflict, leader }
+                if by.is_some() || self.overwritten.is_some() =>
+            {
+                if let (None, Some(all)) = (by, &mut self.overwritten) {
+                    all.push(Overwritten { node, leader: leader.0.into(), entries });
+                }
                 self.machines[node].abandons = conflict == Conflict::OtherHistory;
                 return self.discard_log(node, None);
             }

@@ -125,7 +125,7 @@ pub(crate) fn survivors_list(
     let survivor =
         Survivor { node: own, pre_vote, astray, always_follower: false, has_marks: true };
     match why {
-        Alone::Overwrite => Ok(overwrite_list(&list, &configured(plan), own)?),
+        Alone::Overwrite | Alone::Restored(_) => Ok(overwrite_list(&list, &configured(plan), own)?),
         Alone::Confirmed { request, .. } => recovery_list(&list, &survivor, &[], request),
         _ => recovery_list(&list, &survivor, &[], Request { required: 1, overwrite: false }),
     }
@@ -208,6 +208,7 @@ impl World {
         if able.is_empty() {
             return Ok(());
         }
+        self.synchronise_clocks();
         let survivor = able[self.nemesis.random.below(able.len() as u64) as usize];
         let overwrites = self.nemesis.random.below(2) == 0;
         let online = !self.plan.observers[survivor] && self.nemesis.random.below(2) == 0;
@@ -217,6 +218,18 @@ impl World {
             self.approach_loss();
         }
         Ok(())
+    }
+
+    /// Undoes the clock steps. A plan with a slow clock gives up too little, and then the survivor
+    /// need not win. The model of rival histories covers that.
+    fn synchronise_clocks(&mut self) {
+        let processes = self.machines.iter().filter_map(|it| it.process.as_ref());
+        let logged = processes.map(|it| it.core.state().time());
+        let shown = self.machines.iter().map(|it| it.clock.wall(self.now));
+        let latest = logged.chain(shown).max().unwrap_or_default();
+        for Machine { clock, .. } in &mut self.machines {
+            clock.step_wall((latest.0 - clock.wall(self.now).0).cast_signed());
+        }
     }
 
     /// Begins the phase in a scenario: the other nodes are lost now, and return with their disks.

@@ -229,6 +229,8 @@ pub(crate) enum Alone {
     Confirmed { request: Request, tail: Position },
     /// The start-up overwrite.
     Overwrite,
+    /// `recover --from`, with the logs that it has read or heard of.
+    Restored(quorate_base::frame::history::Seen),
 }
 
 /// A generation that a node has opened.

@@ -176,6 +176,11 @@ impl SimClient {
         self.waiting.is_empty() && self.again.is_empty()
     }
 
+    /// The id of the last command that any instance has sent. Its high half is the client's number.
+    pub(crate) const fn last_command(&self) -> u64 {
+        (self.number as u64) << 32 | self.sent
+    }
+
     /// Redirects that the current instance has followed.
     pub(crate) fn redirects(&self) -> u64 {
         self.library.counters().redirects
@@ -420,7 +425,7 @@ impl SimClient {
             }
             return;
         }
-        let number = (self.number as u64) << 32 | (self.sent + 1);
+        let number = self.last_command() + 1;
         let length = 8 + self.random.below(plan.command_bytes_max as u64) as usize;
         if let Ok(sequence) = self.send(number, length) {
             self.sent += 1;

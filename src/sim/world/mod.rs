@@ -150,8 +150,8 @@ pub(crate) struct World {
     pub(crate) founders: u32,
     /// The state of the forced-recovery phase, after a permanent quorum loss.
     pub(crate) lost: Option<Lost>,
-    /// The operator recovers from backups, after which the other nodes discard entries by themselves.
-    pub(crate) accepts_overwrites: bool,
+    /// The discards that nodes have made by themselves, if the campaign judges them.
+    pub(crate) overwritten: Option<Vec<crate::campaigns::forced::Overwritten>>,
     /// The state of the group stop phase, once it has begun.
     pub(crate) group_end: Option<GroupEnd>,
     /// The state of the skip phase, once it has begun.
@@ -248,7 +248,7 @@ impl World {
             phase: Phase::Chaos,
             founders: 0,
             lost: None,
-            accepts_overwrites: false,
+            overwritten: None,
             group_end: None,
             skipping: None,
             agenda: Agenda::new(plan.nodes, plan.clients, plan.askers),

@@ -2,14 +2,16 @@
 //!
 //! The seed selects one of the stories in `stories.rs`. The nodes then restart in any order, also
 //! while the link fails again, and the operator finally lets the losing side rejoin. `checks.rs`
-//! lists the invariants. Every second seed has the operator of `operator.rs` in place of a story, or else
-//! the bank of `payments.rs`.
+//! lists the invariants. Every second seed has the operator of `operator.rs` or `abandoned.rs` in place
+//! of a story, or else the bank of `payments.rs`.
 
+mod abandoned;
 mod checks;
 mod leftovers;
 mod losses;
 mod operator;
 mod payments;
+mod plans;
 mod stories;
 
 use self::checks::Watch;
@@ -51,6 +53,9 @@ pub const HISTORY_STATES: &[&str] = &[
     "operator-recovered",
     "operator-recovered-from-backup",
     "operator-rejoined",
+    "recovery-abandoned",
+    "start-contested",
+    "start-decided",
     "advice-followed",
     "two-leaders",
     "client-kept-history",
@@ -128,6 +133,7 @@ impl Plan {
                 | Mutant::BootstrapFromCopy
                 | Mutant::ForgetWait
                 | Mutant::CallAfterLoss
+                | Mutant::ActivityDecides
         )
     }
 }
@@ -211,13 +217,15 @@ impl Campaign {
             return Ok(());
         }
         self.world.coverage.hit("two-leaders", 1);
+        // A client that has used a higher forced generation goes back only when it is restarted.
+        let mut entered =
+            losers.iter().filter_map(|node| checks::entered(&self.world.machines[*node]));
+        if entered.any(|other| other.is_forced() && other.outranks(winner)) {
+            return Ok(());
+        }
         self.attach_client(1, true);
         self.attach_client(0, false);
         self.require("a session", |it| it.world.clients[0].generation() == Some(winner))?;
-        let mut served = losers.iter().filter_map(|node| self.serves(*node));
-        if served.any(|other| other.is_forced() && other.outranks(winner)) {
-            return Ok(());
-        }
         self.confine_client(0, true);
         if self.random.below(2) == 0 {
             // The same program opens a new session.
@@ -423,7 +431,7 @@ impl Campaign {
             }
             match &mut self.losses {
                 _ if self.world.plan.pays => {}
-                Some(losses) => losses.look(&self.world)?,
+                Some(losses) => losses.look(&mut self.world)?,
                 None => self.watch.look(&self.world)?,
             }
         }

@@ -3,11 +3,12 @@
 //!
 //! `set-aside` is a new disk here, without its safeguards.
 
-use super::losses::Consent;
+use super::losses::{Consent, Losses};
 use super::{Campaign, Checked, MS, checks};
 use crate::check::Violation;
 use crate::faults::interruptions::Interrupt;
 use crate::host::machine::{Alone, GROUP, Part};
+use quorate_base::frame::history::Seen;
 use quorate_base::generations::RestoredPoint;
 use quorate_base::types::{Generation, Nanos, Sequence};
 use quorate_control::changes::MembershipChange;
@@ -22,7 +23,8 @@ const COMMANDS: usize = 30;
 const ROUNDS_MAX: usize = 200;
 
 /// A backup, and commands that it is known to hold.
-struct Backup {
+pub(super) struct Backup {
+    node: usize,
     disk: MemoryDisk,
     entries: Vec<u64>,
 }
@@ -30,7 +32,7 @@ struct Backup {
 impl Campaign {
     pub(super) fn operate(&mut self) -> Checked {
         self.world.checks.suspend();
-        self.world.accepts_overwrites = true;
+        self.world.overwritten = Some(Vec::new());
         self.world.faults.interruptions.when = Interrupt::Never;
         let mut backup = loop {
             match self.try_backup(0) {
@@ -38,11 +40,16 @@ impl Campaign {
                 None => self.wait(MS)?,
             }
         };
+        if self.world.plan.seed % 8 == 1 {
+            self.abandon_recoveries(&backup)?;
+            return self.clean_up(&backup);
+        }
         for _ in 0..COMMANDS {
             let node = self.random.below(self.world.plan.nodes as u64) as usize;
             match self.random.below(20) {
                 0 | 1 => self.world.crash(node),
-                2..=5 => self.start_all()?,
+                2..=4 => self.start_all()?,
+                5 => self.restart_all()?,
                 6 => self.replace_disk(node)?,
                 7 => self.replace_disks_in_turn(node)?,
                 8 | 9 => {
@@ -153,14 +160,16 @@ impl Campaign {
         if self.ask(node, |it, now| it.confirm_recovery(now, &plan.token, "")) == Some(Ok(())) {
             let kept = self.world.process(node).core.state().service().entries().to_vec();
             self.consent(Consent::Recovery(node), kept);
+            self.losses().plans.confirm(node, request.overwrite);
             self.world.coverage.hit("operator-recovered", 1);
         }
         Ok(())
     }
 
     /// `recover --from`, which is refused while it reaches a leader.
-    fn recover_from(&mut self, node: usize, backup: &Backup) -> Checked {
+    pub(super) fn recover_from(&mut self, node: usize, backup: &Backup) -> Checked {
         let known = checks::entered(&self.world.machines[node]).unwrap_or_default();
+        let replaced = self.losses().log_of(node);
         self.world.crash(node);
         let reached = self.side(self.apart >> node & 1 == 1);
         if reached.iter().any(|peer| self.serves(*peer).is_some()) {
@@ -168,10 +177,12 @@ impl Campaign {
         }
         self.note(&format!("recover from a backup on node {node}"));
         let answers = reached.iter().filter_map(|peer| checks::logged(&self.world.machines[*peer]));
-        let above = next_generation(answers.fold(known, Generation::max), 0);
+        let seen = Seen::default().with_generations(answers.chain([known]).chain(replaced));
+        let above = next_generation(seen.generations().fold(known, Generation::max), 0);
         self.write_backup(node, backup)?;
         self.world.machines[node].above = above;
-        self.world.machines[node].alone = Some(Alone::Overwrite);
+        self.world.machines[node].alone = Some(Alone::Restored(seen));
+        self.losses().plans.confirm(node, false);
         self.consent(Consent::Recovery(node), backup.entries.clone());
         self.world.coverage.hit("operator-recovered-from-backup", 1);
         self.world.start(node)
@@ -196,7 +207,8 @@ impl Campaign {
 
     fn write_backup(&mut self, node: usize, backup: &Backup) -> Checked {
         self.wipe(node);
-        self.losses.as_mut().expect("an operator acts").fill_disk(node);
+        self.losses().fill_disk(node);
+        self.losses().plans.copy_log(backup.node, node);
         let restoring = Restoring {
             group: GROUP,
             segment_bytes: self.world.plan.segment_bytes,
@@ -214,7 +226,7 @@ impl Campaign {
         let seen = core.observe();
         let entries =
             (seen.durable.0 >= seen.commit.0).then(|| core.state().service().entries().to_vec())?;
-        Some(Backup { disk: self.back_up(node).ok()?, entries })
+        Some(Backup { node, disk: self.back_up(node).ok()?, entries })
     }
 
     /// Each node's link is too slow for more than the start of the log.
@@ -242,11 +254,15 @@ impl Campaign {
 
     fn wipe(&mut self, node: usize) {
         self.world.wipe(node);
-        self.losses.as_mut().expect("an operator acts").empty_disk(node);
+        self.losses().empty_disk(node);
     }
 
-    fn consent(&mut self, consent: Consent, kept: Vec<u64>) {
-        self.losses.as_mut().expect("an operator acts").accept(consent, kept);
+    pub(super) const fn losses(&mut self) -> &mut Losses {
+        self.losses.as_mut().expect("an operator acts")
+    }
+
+    pub(super) fn consent(&mut self, consent: Consent, kept: Vec<u64>) {
+        self.losses().accept(consent, kept);
     }
 
     fn heal(&mut self) {
