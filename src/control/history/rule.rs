@@ -110,8 +110,14 @@ fn by_service(own: &Side, other: &Side) -> Verdict {
 impl Side {
     /// Whether it has the later plan, and has given up the last command of `other`.
     fn replaces(&self, other: &Self) -> bool {
-        self.log.planned > other.log.planned
+        self.lateness() > other.lateness()
             && self.findings.given_up_until.is_some_and(|until| other.log.last.time <= until)
+    }
+
+    /// A plan that names the other's generation came after it, whatever the clocks say. A stopped
+    /// node may know that generation without the time of its plan.
+    fn lateness(&self) -> impl Ord + use<> {
+        (self.findings.is_named, self.log.planned)
     }
 
     /// Whether it has every command of `other`.
@@ -125,6 +131,6 @@ impl Side {
     }
 
     fn rank(&self, other: &Self) -> impl Ord + use<> {
-        (self.log.planned, self.outvotes(other), Reverse(self.log.generation))
+        (self.lateness(), self.outvotes(other), Reverse(self.log.generation))
     }
 }

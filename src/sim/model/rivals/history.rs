@@ -44,13 +44,25 @@ impl Consent {
 #[derive(Clone, Hash, Debug, Default)]
 pub(super) struct Known {
     logs: Vec<Summary>,
+    generations: Vec<Generation>,
     branches: Vec<Branch>,
     pub(super) counter: u32,
 }
 
 impl Known {
+    pub(super) fn add_generation(&mut self, history: &History) {
+        if !self.generations.contains(&history.generation()) {
+            self.generations.push(history.generation());
+            self.add_branches(history);
+        }
+    }
+
     pub(super) fn add(&mut self, history: &History) {
         self.logs.extend(history.facts.summary().filter(|it| !self.logs.contains(it)));
+        self.add_branches(history);
+    }
+
+    fn add_branches(&mut self, history: &History) {
         self.branches.push(history.branch);
         self.branches.push(history.commands.last().map_or(history.root, |it| it.branch));
         self.branches.sort_unstable();
@@ -146,6 +158,7 @@ impl History {
         now: Moment,
     ) {
         let seen = known.logs.iter().fold(Seen::default(), Seen::with_log);
+        let seen = seen.with_generations(known.generations.iter().copied());
         let plan = self.facts.summary().map(|own| Plan::new(scope, &own, &seen));
         let mut known = known.clone();
         known.add(self);

@@ -92,6 +92,7 @@ impl Rivals {
                 Act::Recall(other),
                 Act::RecoverBeside(other),
             ]);
+            acts.extend((self.clock_error() > 0).then_some(Act::Poll(other)));
             acts.extend(self.has_late_notices.then_some(Act::Post(other)));
         }
         acts

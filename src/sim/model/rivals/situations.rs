@@ -3,7 +3,8 @@
 use super::Rivals;
 use super::checks::{meetings, winners};
 use super::world::Act::{
-    Bootstrap, Command, Elect, Fork, ForkBehind, GoSolo, Hear, LoseQuorum, Recall, Remove, Restart,
+    Bootstrap, Command, Elect, Fork, ForkBehind, GoSolo, Hear, LoseQuorum, Poll, Recall, Remove,
+    Restart,
 };
 use super::world::Verb::{Overwrite, Recover, RecoverFrom, Restore, TakeOver};
 use super::world::{Step, World};
@@ -17,7 +18,12 @@ const TAKEN_OVER: &[Step] = &[(B, Fork(TakeOver, A))];
 /// In every start order, exactly the sides `expected` continue.
 #[track_caller]
 fn continues(start: &[Step], rest: &[Step], expected: &[usize]) {
-    let model = Rivals::new(3, 0, 0);
+    continues_with_clocks([0; 3], start, rest, expected);
+}
+
+#[track_caller]
+fn continues_with_clocks(clocks: [u64; 3], start: &[Step], rest: &[Step], expected: &[usize]) {
+    let model = Rivals { clocks, ..Rivals::new(3, 0, 0) };
     let steps = start.iter().chain(rest);
     let world = steps.fold(World::new(&model), |world, step| world.after(&model, *step).unwrap());
     for result in meetings(&model, &world.sides) {
@@ -96,4 +102,9 @@ fn recall_of_a_site_gives_up_only_the_commands_before_it() {
     let recalled = &[(B, Bootstrap), (B, Command), (A, Hear(B)), (A, Recall(B))];
     continues(recalled, &[(A, Restart)], &[A]);
     continues(recalled, &[(B, Command)], &[A, B]);
+}
+
+#[test]
+fn overwrite_beats_a_recovery_that_it_names_whatever_the_clocks_say() {
+    continues_with_clocks([0, 1000, 0], RECOVERED, &[(A, Poll(B)), (A, Fork(Overwrite, A))], &[A]);
 }

@@ -36,6 +36,8 @@ pub(super) enum Act {
     Restart,
     LoseQuorum,
     Hear(usize),
+    /// Learns only that side's generation, which is all that a stopped node may know.
+    Poll(usize),
     /// Sends a notice that the network keeps for any time.
     Post(usize),
     /// Gets that notice.
@@ -115,6 +117,7 @@ impl World {
                 world.sides[name] = Side { has_quorum: false, ..self.sides[name].restarted() };
             }
             Act::Hear(other) => world.receive(model, &self.notice(other, name)),
+            Act::Poll(other) => world.sides[name].known.add_generation(&self.sides[other].history),
             Act::Post(other) => world.late = Some(self.notice(name, other)),
             Act::Receive => {
                 let notice = world.late.take_if(|it| it.to == name)?;
