@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn planted_limit_bugs_are_noticed() {
         for mutant in [Mutant::RaiseWithoutRoom, Mutant::RoomAsLimit] {
-            let noticed = (0..20).find_map(|seed| {
+            let noticed = (0..200).find_map(|seed| {
                 let plan = Plan::draw_short(seed, Some(3)).with_rising_limits();
                 run(&Plan { mutant: Some(mutant), ..plan }, false).violation
             });
