@@ -59,7 +59,12 @@ impl Election {
     /// candidates share such a generation, but must not reuse one that has had a leader.
     pub(super) fn is_proposal(&self, leadership: Leadership, message: Message) -> bool {
         let proposes = match message {
-            Message::Opinion(it) => it.standing == VoterStatus::Stateless && !it.seen_leader,
+            // A restored node can enter a leader's generation without ever following it.
+            Message::Opinion(it) => {
+                let has_had_leader =
+                    it.seen_leader || it.hears || leadership.generation.is_forced();
+                it.standing == VoterStatus::Stateless && !has_had_leader
+            }
             Message::VoteRequest { recency, .. } => recency.last.generation < leadership.generation,
             _ => false,
         };

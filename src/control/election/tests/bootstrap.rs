@@ -3,9 +3,9 @@
 use crate::election::rig::{Rig, recency, settings};
 use crate::election::{ElectionSettings, NodeId, Position, Tail};
 use crate::event::Event;
-use crate::message::{Message, VoterStatus};
+use crate::message::{Message, PreVoteReply, VoterStatus};
 use quorate_base::link::Recency;
-use quorate_base::types::Incarnation;
+use quorate_base::types::{Generation, Incarnation, Leadership, Term};
 
 /// Founder 1 is cut off before it receives an entry, and 0 and 2 commit. Node 2 is wiped. Node 1 campaigns with
 /// its empty log, gets the wiped node's vote, and restarts. With a vote for itself and an empty log, it resembles
@@ -254,4 +254,19 @@ fn voters_that_never_bootstrap_elect_a_restored_log() {
         node.machine.set_never_bootstraps(true);
     }
     assert_eq!(rig.settle(), 2);
+}
+
+#[test]
+fn generation_that_has_had_a_leader_is_no_proposal_for_a_bootstrap() {
+    let rig = Rig::blank(&[1, 1, 1]);
+    let node = &rig.nodes[0].machine;
+    let first = Generation { counter: 1, random: 5 };
+    let forced = Generation { counter: 3, random: 1 };
+    for (generation, hears, proposes) in
+        [(first, false, true), (first, true, false), (forced, false, false)]
+    {
+        let reply = PreVoteReply { hears, ..node.own_pre_vote_response(rig.now, 0) };
+        let leadership = Leadership { generation, term: Term(3) };
+        assert_eq!(node.is_proposal(leadership, Message::Opinion(reply)), proposes);
+    }
 }
