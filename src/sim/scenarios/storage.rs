@@ -127,7 +127,10 @@ fn a_node_that_was_behind_is_brought_up_and_follows() {
 
 #[test]
 fn a_follower_that_is_stuck_stops_nobody_and_is_back_at_once() {
-    let played = short_memory(3).at(1_000, Fault::Pause, 1, 1_500).play();
+    let mut script = short_memory(3).at(1_000, Fault::Pause, 1, 1_500);
+    // Jitter reorders the pieces of a catch-up, which TCP does not do, and each can cost a timeout.
+    script.plan.delay_ns = (45_000, 1);
+    let played = script.play();
     assert_eq!(played.leads().len(), 1);
     let (before, meanwhile) = (played.answered(500, 1_000), played.answered(1_500, 2_000));
     assert!(meanwhile * 10 > before * 9, "{before} before, {meanwhile} meanwhile");
