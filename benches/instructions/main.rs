@@ -1,5 +1,5 @@
 //! Counts the instructions and the copied bytes of the hottest operations, and compares them with
-//! `docs/internals/instruction-counts.md`.
+//! `docs/internals/measuring.md`.
 //!
 //! `cargo count` prints the counts. `--check` exits with 1 if one exceeds its documented value by more than 3 %, and `--plant 10`
 //! exits with 1 if a 10 % increase would go unnoticed. Counts depend on the compiler, so with another one nothing is compared.
@@ -31,7 +31,7 @@ const TOLERANCE_PERCENT: f64 = 3.0;
 /// Smaller changes are not printed.
 const TOLD_PERCENT: f64 = 1.0;
 /// The page with the figures.
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/instruction-counts.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/measuring.md");
 /// Begins the line of the page that names the compiler.
 const COUNTED_WITH: &str = "Counted with ";
 const USAGE: &str = "usage: cargo count [--check | --plant PERCENT | --run OPERATION TIMES]";

@@ -1,4 +1,4 @@
-//! Programs written against a release keep working, and the data that it stored opens. See docs/internals/compatibility-tests.md.
+//! Programs written against a release keep working, and the data that it stored opens. See docs/internals/testing.md.
 #![cfg(feature = "io")]
 #![allow(clippy::unwrap_used)] // a test that cannot go on has failed
 

@@ -52,10 +52,13 @@ fn missing_files_missing_anchors_and_orphans_are_found() {
 #[test]
 fn every_listed_behaviour_has_its_test() {
     let tests = super::source::sources(&["tests"]);
-    let rows = include_str!("../../docs/internals/behaviours.md")
+    let rows = include_str!("../../docs/internals/testing.md")
         .lines()
-        .filter(|line| line.starts_with("| "));
-    for row in rows.skip(1) {
+        .skip_while(|line| !line.starts_with("| System | Behaviour |"))
+        .take_while(|line| line.starts_with('|'));
+    let rows: Vec<_> = rows.skip(2).collect();
+    assert!(!rows.is_empty(), "the table of behaviours is missing");
+    for row in rows {
         let function = format!("fn {}()", row.split('`').nth(1).unwrap());
         assert!(tests.iter().any(|source| source.text.contains(&function)), "{row}");
     }

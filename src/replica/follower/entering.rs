@@ -2,7 +2,7 @@
 //!
 //! It establishes Raft's log matching property (§5.3) once, and the checksum chain then maintains it.
 //! The decisions use only the log and the stream receiver, without a network or a clock. They are
-//! model-checked (`docs/internals/model-checking.md`).
+//! model-checked (`docs/internals/testing.md`).
 //!
 //! # Invariants
 //!

@@ -5,7 +5,7 @@
 //! whose log may lack entries that the old generation committed. A node then keeps everything that it
 //! may have reported as committed: it refuses to follow, and waits for the operator.
 //!
-//! These rules are model-checked (`docs/internals/model-checking.md`).
+//! These rules are model-checked (`docs/internals/testing.md`).
 //!
 //! # Invariants
 //!

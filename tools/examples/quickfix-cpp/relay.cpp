@@ -1,5 +1,5 @@
 // Connects a QuickFIX C++ session to stdin and stdout. It takes the path of a settings file with
-// one session, and runs until stdin ends. The manual's page docs/internals/test-with-fix-engines.md
+// one session, and runs until stdin ends. The manual's page docs/internals/testing.md
 // describes the lines.
 
 #include <quickfix/Application.h>

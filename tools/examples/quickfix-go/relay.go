@@ -1,6 +1,6 @@
 // Relay connects a QuickFIX/Go session to stdin and stdout. It takes the path of a settings file
 // with one session, and runs until stdin ends. The manual's page
-// docs/internals/test-with-fix-engines.md describes the lines.
+// docs/internals/testing.md describes the lines.
 package main
 
 import (

@@ -19,7 +19,7 @@ import quickfix.field.PossResend;
 
 /**
  * Connects a QuickFIX/J session to stdin and stdout. The manual's page {@code
- * docs/internals/test-with-fix-engines.md} describes the lines.
+ * docs/internals/testing.md} describes the lines.
  */
 public final class Relay extends ApplicationAdapter {
   /** The session while it takes messages, and otherwise null. */
