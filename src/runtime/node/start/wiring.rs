@@ -229,7 +229,7 @@ pub(crate) fn wire(
     let of_core =
         (run_queue, SlowMonitor::new(Arc::clone(&core_thread.watch), batch_writer, schema));
     let durations = Arc::clone(&sync_thread.durations);
-    let control_thread = ControlThread {
+    let control_thread = Box::new(ControlThread {
         group: settings.group.id,
         controller,
         admin: Admin::new(
@@ -280,7 +280,7 @@ pub(crate) fn wire(
         stop: Arc::clone(&options.stop),
         ended,
         sleepers,
-    };
+    });
     Ok(Threads {
         core,
         allocator,

@@ -42,7 +42,9 @@ pub(crate) struct Threads {
     pub(crate) carrier: Option<CatchUpTransport<AnyDisk>>,
     pub(crate) server: Option<Server>,
     pub(crate) edges: Edges,
-    pub(crate) control_thread: ControlThread,
+    /// Boxed, because an unoptimised build copies this struct several times on the stack of the
+    /// thread that opens an engine, which may have only 2 MiB.
+    pub(crate) control_thread: Box<ControlThread>,
     pub(crate) sources: Sources,
     pub(crate) core_number: Arc<AtomicU32>,
     /// The lock of the data directory.
