@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::levels::Capability;
-use quorate_base::text::escape;
+use quorate_base::text::{counted, escape};
 use quorate_host::config::units;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::session_names::{CHOOSE_EXPIRY, INHERITED_FORGET};
@@ -52,7 +52,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
             let (target, deadline) = args.node.target_within(wait)?;
             let status = target.admin().finalize_upgrade(Duration::from_secs(wait))?;
             if Capability::OwnedNames.is_enabled_at(status.feature_level) {
-                warn_of_forgotten_names(&deadline);
+                warn_of_inherited_names(&deadline);
             }
             status
         }
@@ -68,14 +68,24 @@ pub(crate) fn run(args: &Args) -> Outcome {
 }
 
 /// The node may show the setting a moment after the leader has switched. `doctor` repeats the warning.
-fn warn_of_forgotten_names(deadline: &Deadline) {
+fn warn_of_inherited_names(deadline: &Deadline) {
     let mut setting = None;
+    let mut unowned = 0;
     deadline.poll_at_most(Duration::from_secs(2), Duration::from_millis(10), || {
-        setting = Admin(deadline).status().ok().and_then(|status| status.controls.expired_names);
+        let Ok(status) = Admin(deadline).status() else { return false };
+        unowned = status.session_names.unowned;
+        setting = status.controls.expired_names;
         setting.is_some()
     });
     if setting.is_some_and(|setting| setting.is_inherited()) {
         complain(&format!("warning: {INHERITED_FORGET}; {CHOOSE_EXPIRY}"));
+    }
+    if unowned > 0 {
+        complain(&format!(
+            "warning: the owner of {} is unknown; --hold-names protects such a name only once \
+             its client has opened it again. See `quorate names list`",
+            counted(unowned, "session name")
+        ));
     }
 }
 

@@ -67,6 +67,9 @@ fn held_names_stop_their_clients_until_an_operator_keeps_or_ends_them() {
         &run(&group, &format!("names keep alice user-0 --row {row}"), 1),
         "does not match the journal",
     );
+    let refusal = run(&group, &format!("names keep alice user-1 --row {row}"), 1);
+    assert_has(&refusal, "leave out --row");
+    assert_has(&refusal, "no name was kept");
     run(&group, &format!("names keep alice user-129 --row {row}"), 0);
     assert_has(&run(&group, "names end --idle-for 1h", 0), "ended 0 names");
     assert_has(&run(&group, "names end --idle-for 0", 0), "ended 1 name");

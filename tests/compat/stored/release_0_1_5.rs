@@ -6,7 +6,7 @@ use quorate::Client;
 use quorate::client::ClientConfig;
 
 use super::Fixture;
-use crate::group::PATIENCE;
+use crate::group::{PATIENCE, err};
 
 pub(super) const RELEASE: &str = "0876a41c";
 
@@ -15,7 +15,12 @@ fn check_before_and_after_finalizing(name: &str, check: impl Fn(&Fixture)) {
     for finalizes in [false, true] {
         let mut fixture = Fixture::unpack(RELEASE, name, &["node-0.toml"]).start();
         if finalizes {
-            fixture.stdout("upgrade finalize --config node-0.toml");
+            let warnings = err(&fixture.run("upgrade finalize --config node-0.toml"));
+            assert_eq!(
+                warnings.contains("owner of 2 session names"),
+                name == "names",
+                "{warnings}"
+            );
             fixture.stdout("snapshot --config node-0.toml");
             fixture.group.stop(0);
             assert_eq!(fixture.image_versions("node-0"), [12, 13]);

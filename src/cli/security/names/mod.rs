@@ -15,7 +15,7 @@ use quorate_host::config::units;
 use quorate_machine::service::IdentityName;
 use quorate_runtime::admin::protocol::Route;
 use quorate_runtime::admin::session_names::{ListedName, RowState, SessionName};
-use quorate_runtime::terminal::with_stdout;
+use quorate_runtime::terminal::{complain, with_stdout};
 use serde_json::json;
 
 use self::table::NameTable;
@@ -177,7 +177,10 @@ impl Keep {
         let credentials = earlier_credentials(table, self.identity)?;
         // All names are looked up first, so that a wrong one changes nothing.
         let rows = names.iter().map(|name| self.choose(table, name, &credentials));
-        for (row, name) in rows.collect::<Result<Vec<_>, _>>()?.into_iter().zip(names) {
+        let rows = rows.collect::<Result<Vec<_>, _>>().inspect_err(|_| {
+            complain(&"no name was kept, so do not end the suspended rows yet");
+        })?;
+        for (row, name) in rows.into_iter().zip(names) {
             let last = table.keep(row, self.identity, name)?.last;
             print_line(format!("kept {}: its last command is {last}", escape::text(&name.0)));
         }
@@ -194,9 +197,17 @@ impl Keep {
         let identity = self.identity;
         let shown = escape::quoted(&name.0);
         let current = table.find(Some(identity), name, None)?;
+        let found = earlier_rows(table, Some(identity), name, credentials)?;
         let earlier = match self.row {
+            // Another name's number would skip or repeat orders.
+            Some(id) if !found.is_empty() && found.iter().all(|row| row.row != id) => {
+                return Err(Failure::refused(format!(
+                    "the name {shown} has row {}, and not row {id}; leave out --row",
+                    ids(&found)
+                )));
+            }
             Some(id) => vec![table.row(id)?],
-            None => earlier_rows(table, Some(identity), name, credentials)?,
+            None => found,
         };
         match (&earlier[..], current) {
             ([], None) => Err(no_row(name)),
