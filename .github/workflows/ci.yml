@@ -30,7 +30,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
-      - run: .ci/run
+      - run: .ci/run --all
 
   oldest-rust:
     runs-on: ubuntu-24.04
