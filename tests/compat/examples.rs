@@ -54,8 +54,14 @@ fn library_flags() -> Vec<String> {
     let output = cargo.output().unwrap();
     assert!(output.status.success(), "{}", err(&output));
     let mut flags = BTreeSet::new();
+    let direct = direct_dependencies();
     for line in out(&output).lines() {
         let message: Value = serde_json::from_str(line).unwrap();
+        let package = message["package_id"].as_str().unwrap_or_default();
+        let is_direct = direct.iter().any(|ending| package.ends_with(ending));
+        if !is_direct && message["target"]["name"] != "quorate" {
+            continue;
+        }
         let files = message["filenames"].as_array().into_iter().flatten();
         let files = files.map(|file| Path::new(file.as_str().unwrap()));
         for file in files.filter(|file| file.extension().is_some_and(|it| it == "rlib")) {
@@ -65,6 +71,17 @@ fn library_flags() -> Vec<String> {
         }
     }
     flags.into_iter().collect()
+}
+
+/// The ending of each direct dependency's package id. The build has several versions of some crates.
+fn direct_dependencies() -> Vec<String> {
+    let mut cargo = programs::outside_cargo(env!("CARGO"));
+    cargo.current_dir(env!("CARGO_MANIFEST_DIR"));
+    cargo.args(["tree", "--package=quorate", "--depth=1", "--prefix=none", "--color=never"]);
+    let output = cargo.output().unwrap();
+    assert!(output.status.success(), "{}", err(&output));
+    let ending = |line: &str| format!("#{}", line.trim_end_matches(" (*)").replace(" v", "@"));
+    out(&output).lines().map(ending).collect()
 }
 
 /// Checks a program as `cargo check` does.

@@ -44,11 +44,16 @@ def upgraded_cluster(folder, fixture):
 
 @pytest.mark.parametrize(("fixture", "last_applied"), [("801528a2/backup-5.tar.gz", 0), ("0876a41c/backup-6.tar.gz", 1)])
 def test_expired_name_behaves_as_in_the_release_that_the_cluster_ran(tmp_path, fixture, last_applied):
+    def sessions():
+        return json.loads(run(tmp_path, "status", "--json"))["words"]["sessions"]
+
     def require_expiry():
-        if json.loads(run(tmp_path, "status", "--json"))["words"]["sessions"] > 0:
-            raise RuntimeError("a session is still open")
+        if sessions() > restored:
+            raise RuntimeError("the session is still open")
 
     with upgraded_cluster(tmp_path, fixture) as config:
+        # The sessions of the backup have long timeouts, and outlast the test.
+        restored = sessions()
         client, _ = quorate.Client.open_session(config, "gateway")
         with pytest.raises(ZeroDivisionError), client:
             client.execute(b"first journal")
