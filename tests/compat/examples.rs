@@ -89,6 +89,6 @@ fn check(folder: &Path, root: &str, libraries: &[String]) -> Output {
     let mut rustc = Command::new("rustc");
     rustc.current_dir(folder).arg(root).args(libraries);
     rustc.args(["--edition=2024", "--emit=metadata", "--cap-lints=allow"]);
-    rustc.args([r#"--cfg=feature="fix""#, r#"--cfg=feature="sim""#]);
+    rustc.args(["fix", "fix-sessions", "sim"].map(|name| format!("--cfg=feature={name:?}")));
     rustc.output().unwrap()
 }

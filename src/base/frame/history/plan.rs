@@ -98,7 +98,7 @@ impl Seen {
     }
 }
 
-/// See the [module](self).
+/// An operator's decision to give up commands.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct Plan {
     pub scope: Scope,
