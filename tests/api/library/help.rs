@@ -45,13 +45,13 @@ fn overview(program: &str) -> String {
         reference.split_once("\n| Task | Subcommands |\n|---|---|\n").unwrap();
     let mut text = description.to_owned();
     for row in rest.lines().take_while(|line| !line.is_empty()) {
-        let (task, references) = row.trim_start_matches("| ").split_once(" | ").unwrap();
+        let (task, subcommands) = row.trim_start_matches("| ").split_once(" | ").unwrap();
         writeln!(text, "\n### {task}\n").unwrap();
         for section in rest.split("\n### ").skip(1) {
             let mut lines = section.lines();
             let (_, name) = lines.next().unwrap().split_once(' ').unwrap();
             let outermost = name.split(' ').next().unwrap();
-            if references.contains(&format!("[`{outermost}`]")) {
+            if subcommands.contains(&format!("[`{outermost}`]")) {
                 let indent = "  ".repeat(name.matches(' ').count());
                 writeln!(text, "{indent}* `{name}`: {}", lines.nth(1).unwrap()).unwrap();
             }
