@@ -4,7 +4,7 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate::client::Credential;
-use quorate::frame::identities::{Change, SessionCredential};
+use quorate::frame::identities::{Change, ChangeRecord, SessionCredential};
 use quorate::service::identities::Identities;
 use quorate::stream::auth::proof::HelloProof;
 use quorate::types::{Sequence, SessionId, Timestamp};
@@ -21,7 +21,8 @@ fuzz_target!(|bytes: &[u8]| {
     let mut table = Identities::read(&mut &bytes[..]).unwrap_or_default();
     let (mut rest, mut entry) = (bytes, 0);
     while let Some((change, after)) = Change::read(rest) {
-        assert!(rest.starts_with(change.record().as_bytes()));
+        let record = change.record().with_held_names(ChangeRecord::holds_names(rest));
+        assert!(rest.starts_with(record.as_bytes()));
         (rest, entry) = (after, entry + 1);
         table.apply(&change, Sequence(entry), Timestamp(entry));
         table.open(SessionId(entry), change.name, change.id);
