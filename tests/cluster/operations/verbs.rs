@@ -10,9 +10,11 @@ fn three() -> Group {
 }
 
 fn wait_for_advice(group: &mut Group, node: usize, advice: &str) {
+    // Until a node has heard all others, it advises starting them, and mentions a recovery too.
+    let is_wanted = |next: &str| next.contains(advice) && !next.starts_with("start ");
     group.wait_until(advice, |all| {
-        all.iter()
-            .any(|it| it["node"] == node && it["histories"]["next"].to_string().contains(advice))
+        let own = all.iter().find(|it| it["node"] == node);
+        own.and_then(|it| it["histories"]["next"].as_str()).is_some_and(is_wanted)
     });
     let text = out(&group.run(node, "status", &[]));
     assert!(text.lines().last().unwrap().starts_with("next "), "{text}");

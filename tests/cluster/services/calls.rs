@@ -193,6 +193,8 @@ fn calls_after_a_restore_wait_for_the_operator_and_keep_their_order() {
     let mut bank = Bank::open(Duration::ZERO);
     let mut group = bank.cluster(1, SMALL);
     leader(&mut group);
+    // A backup needs a committed entry, and a node leads before it has one.
+    group.settle();
     group.stop(0);
     let backup = group.path().join("backup");
     let backup = backup.to_str().unwrap();
