@@ -227,7 +227,7 @@ impl Controller {
         }
         let is_outside =
             self.is_removed() || self.wait().is_some() || self.awaited_leader(now).is_some();
-        if core::mem::replace(&mut self.is_outside, is_outside) != is_outside {
+        if core::mem::replace(&mut self.core_refuses_reads, is_outside) != is_outside {
             self.outputs.push(Output::ToCore(ControlToCore::RefuseReads(is_outside)));
         }
         if self.levels.in_use() >= LEVEL_7

@@ -121,7 +121,7 @@ impl Controller {
         }
     }
 
-    /// What this node says to every peer.
+    /// The part of this node's statement that is the same for every peer.
     fn statement(&mut self, now: Nanos, log: &Summary) -> Statement {
         let list = self.members.list();
         let is_outvoted = |member: &&ListedMember| {
@@ -174,16 +174,16 @@ impl Controller {
         other.is_serving &= !theirs.contests;
         let can_join = generation.outranks(entered);
         let joins_any = entered.is_abandoned() || self.mutants.has(Mutant::HighestGenerationWins);
-        let has_left = own.log.generation != entered && !own.is_clean;
+        let has_old_log = own.log.generation != entered && !own.is_clean;
         match verdict(&side, &other) {
             _ if joins_any && can_join && theirs.is_healthy() => self.leave_for(now, generation),
             Verdict::End if can_join => self.leave_for(now, generation),
-            Verdict::End if !has_left || may_discard(&side, &other) => {
+            Verdict::End if !has_old_log || may_discard(&side, &other) => {
                 self.leave_for(now, entered.abandoned());
             }
-            // A node that has left has a log that says nothing about the generation that it is in.
+            // The log of an earlier generation is no evidence about the one that the node has entered.
             Verdict::GoOn | Verdict::End => {}
-            Verdict::Contest | Verdict::Yield if has_left => {}
+            Verdict::Contest | Verdict::Yield if has_old_log => {}
             waits @ (Verdict::Contest | Verdict::Yield) => {
                 let seen = Seen::default().with_log(&theirs.log);
                 let rivalry = Rivalry { contests: waits == Verdict::Contest, seen };
@@ -203,7 +203,10 @@ impl Controller {
 
     pub(super) fn leave_for(&mut self, now: Nanos, successor: Generation) {
         self.histories.leave();
-        self.election.leave_for(now, successor);
+        if self.election.can_leave_for(now, successor) {
+            self.cue(&Cue::End(successor));
+            self.election.enter_successor();
+        }
     }
 
     /// Applies the planted bugs.

@@ -188,8 +188,8 @@ pub struct Controller {
     /// The core has not sent the logged member list yet.
     awaits_members: bool,
     incomplete_report_at: Nanos,
-    /// The core has been told to refuse local reads.
-    is_outside: bool,
+    /// The last [`ControlToCore::RefuseReads`], so that only a change is sent.
+    core_refuses_reads: bool,
     primary_second_ns: u64,
     primary_doublings: u32,
     few_voters_report_at: Nanos,
@@ -246,7 +246,7 @@ impl Controller {
             awaits_members: settings.has_logged_members,
             incomplete_report_at: Nanos(0),
             ancestry: settings.ancestry,
-            is_outside: false,
+            core_refuses_reads: false,
             primary_second_ns: settings.primary_second_ns,
             primary_doublings: settings.primary_doublings,
             few_voters_report_at: Nanos(0),

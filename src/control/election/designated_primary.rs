@@ -41,7 +41,7 @@ impl Election {
         let able = self.voter_status == VoterStatus::Clean
             && self.is_electable()
             && !self.is_outlived()
-            && self.permit == super::Permit::Campaign;
+            && self.permit.right == super::Right::Campaign;
         let alone = !self.hears(now) && now.since(self.led_at) >= wait_ns;
         if may && able && alone && !asked && !self.is_busy() {
             self.solo.asked = true;

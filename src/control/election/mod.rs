@@ -71,7 +71,7 @@ pub use self::bootstrap::may_bootstrap;
 pub(crate) use self::cluster_settings::NotLeading;
 pub use self::leader::TransferRefusal;
 pub use self::members::{ElectionSettings, Member};
-pub(crate) use self::outsiders::Permit;
+pub(crate) use self::outsiders::{Permit, Right};
 pub use self::pre_vote::can_elect;
 pub use quorate_base::mutants::{Mutant, Mutants};
 
@@ -235,8 +235,6 @@ pub struct Election {
     seen_leader: bool,
     /// The observers may be a standby site, which can take over without the voters.
     has_sites: bool,
-    /// The highest generation that is known to supersede the one in which this node started.
-    successor: Generation,
     permit: Permit,
     /// The highest generation in any message.
     highest_heard: Generation,
@@ -314,8 +312,7 @@ impl Election {
             led_at: Nanos(0),
             seen_leader: false,
             has_sites: false,
-            successor: Generation::default(),
-            permit: Permit::Campaign,
+            permit: Permit::default(),
             highest_heard: Generation::default(),
             was_set_aside: false,
             left_with: None,

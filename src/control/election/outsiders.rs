@@ -13,13 +13,22 @@ use crate::event::{Event, IntruderReason, TransferFailure};
 use crate::message::{Envelope, Message, VoterStatus};
 use quorate_base::types::{Generation, Leadership, Nanos, NodeId, Term};
 
-/// The most that other histories let this node do. `history/stance.rs` decides it.
-#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
-pub(crate) enum Permit {
+/// The election's copy of the verdict about other histories. `history/stance.rs` decides it.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) struct Permit {
+    pub(crate) right: Right,
+    /// A node in a lower generation must enter this one, and neither votes nor campaigns until then.
+    pub(crate) successor: Generation,
+}
+
+/// The most that other histories let this node do.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
+pub(crate) enum Right {
     /// A leader steps down.
     Follow,
     /// A leader stays.
     Vote,
+    #[default]
     Campaign,
 }
 
@@ -63,14 +72,11 @@ impl Election {
         self.send(from, self.current_term, Message::Opinion(pre_vote));
     }
 
-    /// Makes this node leave its generation for `successor`. A voter without state has no history to
+    /// Whether this node can leave its generation for `successor`. A voter without state has no history to
     /// leave, and follows whichever leader announces itself.
-    pub(crate) fn leave_for(&mut self, now: Nanos, successor: Generation) {
+    pub(crate) fn can_leave_for(&self, now: Nanos, successor: Generation) -> bool {
         let serves_on = self.has(Mutant::OutliveSuccessor) && self.hears(now);
-        if (self.is_founded() || successor.is_abandoned()) && !serves_on {
-            self.successor = self.successor.max(successor);
-            self.enter_successor();
-        }
+        (self.is_founded() || successor.is_abandoned()) && !serves_on
     }
 
     pub(crate) const fn permit(&mut self, permit: Permit) {
@@ -78,7 +84,7 @@ impl Election {
     }
 
     pub(super) fn is_suspended(&self) -> bool {
-        self.permit == Permit::Follow
+        self.permit.right == Right::Follow
     }
 
     /// Whether this node may win no election until it has followed a leader, or an operator forces it.
@@ -89,18 +95,18 @@ impl Election {
     }
 
     /// Fences the core at the superseding generation, unless another fence or write must end first.
-    pub(super) fn enter_successor(&mut self) {
+    pub(crate) fn enter_successor(&mut self) {
         if self.is_outlived() && !self.is_busy() {
             self.fail_transfer(TransferFailure::LostQuorum);
             // Every leader of that generation has a higher term.
-            let leadership = Leadership { generation: self.successor, term: Term(0) };
+            let leadership = Leadership { generation: self.permit.successor, term: Term(0) };
             self.fence(Intent::Leave { leadership });
         }
     }
 
     /// Whether this node knows of a superseding generation that it has not entered yet.
     pub(crate) fn is_outlived(&self) -> bool {
-        self.successor > self.current_term.generation
+        self.permit.successor > self.current_term.generation
     }
 
     /// The generation that supersedes the history in this log, until this node has received

@@ -4,7 +4,7 @@
 //! Raft's randomised timeout as the main way to avoid split votes. Safety rests on `rules.rs` alone.
 
 use super::vote::CAMPAIGN_SPREAD_PARTS;
-use super::{Election, Intent, Member, Mutant, Mutants, Output, Permit, Phase, Reason};
+use super::{Election, Intent, Member, Mutant, Mutants, Output, Phase, Reason, Right};
 use crate::event::Event;
 use crate::message::{Envelope, Message, PreVoteReply, VoterStatus};
 use quorate_base::link::Recency;
@@ -302,7 +302,7 @@ impl Election {
         self.ask(now);
         let starting = self.is_group_start(now);
         let outlived = self.is_outlived()
-            || self.permit != Permit::Campaign
+            || self.permit.right != Right::Campaign
             || self.would_bootstrap_forced_generation();
         let own = self.own_pre_vote_response(now, self.round);
         // A node that could bootstrap, or needs no other vote, also waits for observers. One of them may

@@ -22,9 +22,9 @@ use quorate_base::types::{Generation, Nanos, NodeId};
 
 /// Time between two statements to one node.
 const REPEAT_NS: u64 = 50 * Nanos::MILLISECOND;
-/// The nodes of a history need this long to find out that they could elect a leader, and to say so.
+/// The nodes of a history need this long to find out that they could elect a leader, and to report it.
 pub const EXCHANGE_NS: u64 = 4 * REPEAT_NS;
-/// How long a statement says what its sender is doing now.
+/// How long a statement counts as its sender's current state.
 const CURRENT_NS: u64 = Nanos::SECOND;
 /// After this time, the core's answer counts as lost.
 const ANSWER_NS: u64 = 60 * Nanos::SECOND;
@@ -70,7 +70,7 @@ pub(crate) struct Sign {
     /// It has this node's `[group]` settings. Otherwise neither side can follow the other.
     pub(crate) is_compatible: bool,
     pub(crate) has_leader: bool,
-    /// Whether its log is too old to have the facts, if the message says so.
+    /// Whether its log is too old to have the facts; `None` if the message does not show that.
     pub(crate) lacks_facts: Option<bool>,
 }
 
@@ -81,7 +81,7 @@ struct Meeting {
     heard_at: Nanos,
     ask_at: Nanos,
     is_compatible: bool,
-    /// When it last said that it has a leader.
+    /// When the peer last reported a leader.
     led_at: Option<Nanos>,
     lacks_facts: bool,
     /// The last statement, and its time.
@@ -110,7 +110,7 @@ pub(crate) struct Meetings {
     question: Option<Question>,
     /// The generation of this node's log, if the core has just found no facts in it.
     without_facts: Option<Generation>,
-    /// By node id: the status of a member of this history that is willing to vote, and when it said so.
+    /// By node id: the status of a member of this history that is willing to vote, and the time of its statement.
     willing: [Option<(VoterStatus, Nanos)>; NODES_MAX],
     tell_members_at: Nanos,
 }

@@ -1,20 +1,28 @@
 //! Whether other histories let this node vote and lead: one state, and the table of its changes.
 //!
 //! The other history's silence ends no wait, because a restart or a broken link looks the same as an
-//! operator who has stopped it. A history that ends needs no state here: its nodes durably enter
-//! another generation.
+//! operator who has stopped it. The end of a history is not stored here: the election durably enters
+//! the successor, and the voter status then keeps the node out.
 
 use crate::controller::{Advice, Surplus};
-use crate::election::Permit;
+use crate::election::{Permit, Right};
 use crate::output::Record;
 use quorate_base::frame::history::Seen;
 use quorate_base::generations::{Rivalry, Wait};
-use quorate_base::types::{Leadership, Nanos, NodeId};
+use quorate_base::types::{Generation, Leadership, Nanos, NodeId};
 
 const STORE_AGAIN_NS: u64 = 10 * Nanos::SECOND;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+struct State {
+    restraint: Restraint,
+    /// The highest generation that supersedes the one in which this node started. It is independent
+    /// of the restraint, because a stored wait must hold until the node has durably entered it.
+    successor: Generation,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Restraint {
     Free,
     /// Another history may run, and there is no verdict yet.
     Listening {
@@ -42,6 +50,8 @@ pub(crate) enum Cue {
         wait: Wait,
         until: Nanos,
     },
+    /// A verdict ends the node's history in favour of this generation.
+    End(Generation),
     /// This member has spoken in the node's own generation.
     Member(NodeId),
     Time(Nanos),
@@ -51,7 +61,7 @@ pub(crate) enum Cue {
     Promised(Leadership),
 }
 
-impl State {
+impl Restraint {
     fn waiting(wait: &Wait, until: Nanos) -> Self {
         let wait = *wait;
         if wait.contests() {
@@ -60,12 +70,17 @@ impl State {
             Self::Yielded { wait, until }
         }
     }
+}
 
+impl State {
     /// The table. It has no wildcard, so a new state or cue does not compile without its rows.
     fn after(&self, cue: &Cue) -> Self {
-        use State::{Contesting, Free, Listening, Yielded};
-        let free_if = |ends| if ends { Free } else { *self };
-        match (*self, *cue) {
+        use Restraint::{Contesting, Free, Listening, Yielded};
+        let free_if = |ends| if ends { Free } else { self.restraint };
+        let restraint = match (self.restraint, *cue) {
+            (Free | Listening { .. } | Contesting { .. } | Yielded { .. }, Cue::End(successor)) => {
+                return Self { successor: successor.max(self.successor), ..*self };
+            }
             (Free, Cue::Listen { until }) => Listening { until },
             (Listening { until: old }, Cue::Listen { until }) => {
                 Listening { until: until.max(old) }
@@ -74,23 +89,28 @@ impl State {
             | (Contesting { until, .. } | Yielded { until, .. }, Cue::Follows(now)) => {
                 free_if(now >= until)
             }
-            (Free | Listening { .. }, Cue::Wait { wait, until }) => Self::waiting(&wait, until),
+            (Free | Listening { .. }, Cue::Wait { wait, until }) => {
+                Restraint::waiting(&wait, until)
+            }
             (
                 Contesting { wait: old, .. } | Yielded { wait: old, .. },
                 Cue::Wait { wait, until },
-            ) => Self::waiting(&renewed(&old, &wait), until),
+            ) => Restraint::waiting(&renewed(&old, &wait), until),
             (Yielded { wait, .. }, Cue::Member(node)) => {
                 free_if(is_for_failed_bootstrap(&wait, node))
             }
             (Contesting { wait, until } | Yielded { wait, until }, Cue::Promised(own)) => {
                 let stays = own.generation == wait.own.generation;
-                if stays { Self::waiting(&Wait { own, ..wait }, until) } else { Free }
+                if stays { Restraint::waiting(&Wait { own, ..wait }, until) } else { Free }
             }
             (Free, Cue::Time(_))
             | (Free | Listening { .. }, Cue::Follows(_) | Cue::Promised(_))
             | (Free | Listening { .. } | Contesting { .. }, Cue::Member(_))
-            | (Contesting { .. } | Yielded { .. }, Cue::Listen { .. } | Cue::Time(_)) => *self,
-        }
+            | (Contesting { .. } | Yielded { .. }, Cue::Listen { .. } | Cue::Time(_)) => {
+                self.restraint
+            }
+        };
+        Self { restraint, ..*self }
     }
 }
 
@@ -125,44 +145,46 @@ pub(crate) struct Stance {
 
 impl Stance {
     pub(crate) fn new(stored: Option<Wait>) -> Self {
-        let state = stored.map_or(State::Free, |wait| State::waiting(&wait, Nanos(0)));
+        let restraint = stored.map_or(Restraint::Free, |wait| Restraint::waiting(&wait, Nanos(0)));
+        let state = State { restraint, successor: Generation::default() };
         Self { state, stored, store_at: Nanos(0) }
     }
 
     /// Returns what the election may do from now on.
     pub(crate) fn handle(&mut self, cue: &Cue) -> Permit {
         self.state = self.state.after(cue);
-        match self.state {
-            State::Free => Permit::Campaign,
-            State::Listening { .. } => Permit::Vote,
-            State::Contesting { .. } | State::Yielded { .. } => Permit::Follow,
-        }
+        let right = match self.state.restraint {
+            Restraint::Free => Right::Campaign,
+            Restraint::Listening { .. } => Right::Vote,
+            Restraint::Contesting { .. } | Restraint::Yielded { .. } => Right::Follow,
+        };
+        Permit { right, successor: self.state.successor }
     }
 
     pub(crate) const fn wait(&self) -> Option<Wait> {
-        match self.state {
-            State::Free | State::Listening { .. } => None,
-            State::Contesting { wait, .. } | State::Yielded { wait, .. } => Some(wait),
+        match self.state.restraint {
+            Restraint::Free | Restraint::Listening { .. } => None,
+            Restraint::Contesting { wait, .. } | Restraint::Yielded { wait, .. } => Some(wait),
         }
     }
 
     pub(crate) const fn contests(&self) -> bool {
-        matches!(self.state, State::Contesting { .. })
+        matches!(self.state.restraint, Restraint::Contesting { .. })
     }
 
     pub(crate) const fn has_yielded(&self) -> bool {
-        matches!(self.state, State::Yielded { .. })
+        matches!(self.state.restraint, Restraint::Yielded { .. })
     }
 
     /// What an operator should do about this node's log. `can_rejoin`: it hears a leader to follow.
     pub(crate) const fn advice(&self, surplus: Surplus, can_rejoin: bool) -> Option<Advice> {
-        match (&self.state, surplus, can_rejoin) {
-            (State::Listening { .. }, _, false)
+        match (&self.state.restraint, surplus, can_rejoin) {
+            (Restraint::Listening { .. }, _, false)
             | (_, Surplus::None, _)
             | (_, Surplus::Unknown, true) => None,
             (_, Surplus::Found(_), true) => Some(Advice::Rejoin),
-            (State::Contesting { .. }, _, false) => Some(Advice::Choose),
-            (State::Free | State::Yielded { .. }, _, false) => Some(Advice::FindLeader),
+            (Restraint::Contesting { .. }, _, false) => Some(Advice::Choose),
+            (Restraint::Free | Restraint::Yielded { .. }, _, false) => Some(Advice::FindLeader),
         }
     }
 

@@ -7,7 +7,7 @@ use zerocopy::IntoBytes;
 use super::meetings::{Meetings, Sign};
 use super::stance::{Cue, Stance};
 use super::statement::Statement;
-use crate::election::Permit;
+use crate::election::{Permit, Right};
 use crate::forced_recovery::precedence::Nodes;
 use crate::output::Record;
 use quorate_base::frame::history::{Compared, Findings, Seen, Summary};
@@ -55,9 +55,21 @@ fn node_that_has_yielded_stores_that_and_never_contests_again() {
     }
     let Some(Record::Wait(Some(stored))) = stance.record(Nanos(2)) else { panic!("not stored") };
     assert!(!stored.contests() && stored.seen().generations().eq([1, 3, 4].map(generation)));
-    assert_eq!(stance.handle(&Cue::Time(Nanos(u64::MAX))), Permit::Follow);
-    assert_eq!(stance.handle(&Cue::Follows(Nanos(4))), Permit::Follow);
-    assert_eq!(stance.handle(&Cue::Follows(Nanos(5))), Permit::Campaign);
+    assert_eq!(stance.handle(&Cue::Time(Nanos(u64::MAX))).right, Right::Follow);
+    assert_eq!(stance.handle(&Cue::Follows(Nanos(4))).right, Right::Follow);
+    assert_eq!(stance.handle(&Cue::Follows(Nanos(5))).right, Right::Campaign);
+}
+
+#[test]
+fn ended_history_keeps_its_wait_until_the_highest_successor_is_entered() {
+    let mut stance = Stance::new(Some(wait(1, 64, false)));
+    let successor = generation(4);
+    stance.handle(&Cue::End(successor));
+    assert_eq!(stance.handle(&Cue::End(generation(3))), Permit { right: Right::Follow, successor });
+    assert!(stance.record(Nanos(1)).is_none());
+    let entered = Leadership { generation: successor, ..Leadership::default() };
+    assert_eq!(stance.handle(&Cue::Promised(entered)).right, Right::Campaign);
+    assert!(matches!(stance.record(Nanos(2)), Some(Record::Wait(None))));
 }
 
 #[test]

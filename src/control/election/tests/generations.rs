@@ -1,7 +1,7 @@
 //! Nodes that learn of a newer generation.
 
 use crate::election::rig::{Rig, TIMEOUT_NS, leadership, member, settings};
-use crate::election::{Election, ElectionSettings, Input, Output};
+use crate::election::{Election, ElectionSettings, Input, Output, Permit};
 use crate::event::Event;
 use crate::message::{Envelope, Message, VoterStatus};
 use quorate_base::frame::members::DesignatedPrimary;
@@ -41,6 +41,12 @@ fn answer(machine: &mut Election, now: Nanos, leadership: Leadership) -> Vec<Out
     core::iter::from_fn(|| machine.poll()).collect()
 }
 
+fn leave_for(machine: &mut Election, now: Nanos, successor: Generation) {
+    assert!(machine.can_leave_for(now, successor));
+    machine.permit(Permit { successor, ..Permit::default() });
+    machine.enter_successor();
+}
+
 fn drain(machine: &mut Election) -> Vec<Output> {
     core::iter::from_fn(|| machine.poll()).collect()
 }
@@ -51,7 +57,7 @@ fn leader_and_followers_leave_at_once_and_durably_for_a_successor() {
     rig.settle();
     let (now, entered) = (rig.now, Leadership { term: Term(0), ..newer() });
     for machine in rig.nodes.iter_mut().map(|node| &mut node.machine) {
-        machine.leave_for(now, entered.generation);
+        leave_for(machine, now, entered.generation);
         assert!(fences(&drain(machine), entered) && !machine.hears(now));
         let is_written = |output: &Output| match output {
             Output::Persist(state) => state.leadership == entered && !state.may_ack_memory,
@@ -72,7 +78,7 @@ fn successor_is_entered_after_a_write_that_was_in_progress() {
     let entered = Leadership { term: Term(0), ..newer() };
     machine.handle(BEGIN, Input::Tick);
     assert!(fences(&on_leader_announcement(&mut machine, BEGIN, 2, leadership(4)), leadership(4)));
-    machine.leave_for(BEGIN, entered.generation);
+    leave_for(&mut machine, BEGIN, entered.generation);
     assert!(!fences(&answer(&mut machine, BEGIN, leadership(4)), entered));
     machine.handle(BEGIN, Input::Persisted);
     assert!(fences(&drain(&mut machine), entered));
