@@ -137,8 +137,9 @@ impl fmt::Display for Obstacle {
                  theirs (NO_QUORUM); make sure that this client can reach the other members",
             ),
             Self::OlderHistory => f.write_str(
-                "the nodes that answer are in an older history than this client has seen; make sure \
-                 that it can reach the other members, or restart it if the cluster was restored",
+                "the nodes that serve are in an older history than this client has seen, so it \
+                 ignores them; make sure that it can reach the other members. If the cluster was \
+                 restored, or a recovery was given up, restart this client",
             ),
             Self::NoSpace => f.write_str("the leader has no space for its log (NO_SPACE)"),
             Self::Stopping => f.write_str("the node that answers is stopping or has halted"),

@@ -3,6 +3,8 @@
 
 mod carrier;
 mod delivery;
+#[cfg(test)]
+mod tests;
 
 use core::net::SocketAddr;
 
@@ -44,6 +46,8 @@ const POOL_CHUNK_BYTES: usize = 64 * 1024;
 const RECORDS_SPARE: usize = 4;
 /// How long a close waits for its acknowledgement. Without one, the session expires instead.
 const CLOSE_NS: u64 = Nanos::SECOND;
+/// How long an ignored answer shows that an older history runs. It spans several rounds of hellos.
+const OLDER_HISTORY_NS: u64 = 2 * Nanos::SECOND;
 
 #[derive(Clone, Debug)]
 #[allow(clippy::large_enum_variant)] // a client has one, and must not allocate when it starts a search
@@ -105,6 +109,8 @@ pub(super) struct Session {
     probes: Option<Probes>,
     pub(super) scout: Scout,
     pub(super) seen: SeenHistory,
+    /// Until this time, a missing quorum does not replace [`Obstacle::OlderHistory`].
+    older_history_until: Nanos,
     pub(super) counters: ClientCounters,
 }
 
@@ -152,6 +158,7 @@ impl Session {
             asked_at: None,
             scout: Scout::new(),
             seen: SeenHistory::default(),
+            older_history_until: Nanos(0),
             counters: ClientCounters::default(),
             settings,
         }
@@ -374,6 +381,7 @@ impl Session {
         let generation = header.leadership().generation;
         if !self.seen.allows(now, generation) && !reports_no_quorum(kind, body) {
             self.protocol.obstacle = Some(Obstacle::OlderHistory);
+            self.older_history_until = now.plus(OLDER_HISTORY_NS);
             return Some(Reaction::None);
         }
         search.on_answer(now);
@@ -448,6 +456,10 @@ impl Session {
                         }
                     }
                     Refused::ForNow(Some(reason)) => {
+                        // The nodes of a history that has yielded report no quorum, which would hide the cause.
+                        if reason == RefuseReason::NoQuorum && now < self.older_history_until {
+                            self.protocol.obstacle = Some(Obstacle::OlderHistory);
+                        }
                         self.hear_of_quorum(now, reason == RefuseReason::NoQuorum);
                         self.hear_of_space(now, reason == RefuseReason::NoSpace);
                     }
