@@ -7,6 +7,7 @@
 //!   history but the real one. That history keeps every command that it has acknowledged.
 //! * `keeps_serving`: no node of the real history leaves it, unless an operator replaces it.
 //! * `client_history`: a client never opens a session in an earlier history than it has used.
+//! * `accepted_loss`: the comparison that an operator sees before `rejoin` understates neither side.
 
 use core::sync::atomic::Ordering::Relaxed;
 use std::collections::BTreeSet;
@@ -16,6 +17,7 @@ use crate::check::Violation;
 use crate::host::machine::Machine;
 use crate::world::World;
 use crate::world::plan::Plan;
+use quorate_base::frame::history::LastCommand;
 use quorate_base::types::{Generation, Nanos, Position};
 use quorate_replica::RoleState;
 
@@ -37,6 +39,33 @@ pub(super) fn entered(machine: &Machine) -> Option<Generation> {
 /// The generation of a running node's last entry.
 pub(super) fn logged(machine: &Machine) -> Option<Generation> {
     Some(machine.process.as_ref()?.core.log().last_leadership().generation)
+}
+
+/// The commands that a node has applied, if `last` is the last of them.
+fn applied_through<'a>(machine: &'a Machine, last: &LastCommand) -> Option<BTreeSet<&'a u64>> {
+    let state = machine.process.as_ref()?.core.state();
+    (state.history().summary()?.last == *last).then(|| state.service().entries().iter().collect())
+}
+
+/// Checks what `rejoin` shows on `node` against the ledgers. It skips a comparison whose logs have
+/// grown since, or are not fully applied.
+pub(super) fn check_shown_loss(world: &mut World, node: usize) -> Checked {
+    let machine = &world.machines[node];
+    let Some(process) = &machine.process else { return Ok(()) };
+    for shown in process.controller.comparisons(machine.clock.local(world.now)) {
+        let peer = &world.machines[usize::from(shown.node.0)];
+        let Some(own) = applied_through(machine, &shown.own) else { continue };
+        let Some(theirs) = applied_through(peer, &shown.theirs) else { continue };
+        for (last, side, other) in [(shown.own, &own, &theirs), (shown.theirs, &theirs, &own)] {
+            let unique = side.difference(other).count() as u64;
+            if unique > last.id.number.saturating_sub(shown.shared) {
+                let text = format!("node {node} shows {shown:?}, but {unique} commands differ");
+                return Err(Violation::new("accepted_loss", text));
+            }
+        }
+        world.coverage.hit("rejoin-loss-shown", 1);
+    }
+    Ok(())
 }
 
 pub(super) struct Watch {

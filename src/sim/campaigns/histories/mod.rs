@@ -53,6 +53,7 @@ pub const HISTORY_STATES: &[&str] = &[
     "operator-recovered",
     "operator-recovered-from-backup",
     "operator-rejoined",
+    "rejoin-loss-shown",
     "recovery-abandoned",
     "start-contested",
     "start-decided",
@@ -302,6 +303,7 @@ impl Campaign {
                 return Err(Violation::liveness(format!("no rejoin: {}", self.world.describe())));
             }
             for node in 0..self.world.plan.nodes {
+                checks::check_shown_loss(&mut self.world, node)?;
                 let is_member = self.world.belongs(node);
                 let machine = &mut self.world.machines[node];
                 let local = machine.clock.local(self.world.now);

@@ -102,8 +102,8 @@ impl Campaign {
         };
         self.note(&format!("node {node} advises {advice:?}"));
         match advice {
-            Advice::Rejoin => self.rejoin_node(node),
-            Advice::RejoinMember(member) => self.rejoin_node(member.0.into()),
+            Advice::Rejoin => self.rejoin_node(node)?,
+            Advice::RejoinMember(member) => self.rejoin_node(member.0.into())?,
             Advice::FindLeader | Advice::Choose | Advice::Start(_) => self.recover(node)?,
             Advice::Split { own, .. } => {
                 for node in 0..self.world.plan.nodes {
@@ -140,10 +140,12 @@ impl Campaign {
         Some(answer)
     }
 
-    fn rejoin_node(&mut self, node: usize) {
+    fn rejoin_node(&mut self, node: usize) -> Checked {
+        checks::check_shown_loss(&mut self.world, node)?;
         if self.ask(node, |it, now| it.discard(now, false, "")) == Some(Ok(())) {
             self.world.coverage.hit("operator-rejoined", 1);
         }
+        Ok(())
     }
 
     fn recover(&mut self, node: usize) -> Checked {
