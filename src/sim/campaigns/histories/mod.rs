@@ -157,6 +157,7 @@ pub fn run_histories(plan: &Plan, text: bool) -> Outcome {
         watch: Watch::new(plan),
         apart: 0,
         choice: Choice::Recorded,
+        has_stranded_client: false,
     };
     let result = campaign.play();
     let mut world = campaign.world;
@@ -188,6 +189,8 @@ struct Campaign {
     apart: u32,
     /// What the operator's commands say about the two histories.
     choice: Choice,
+    /// Client 1 may have used a losing generation that is forced and higher, so it needs a restart.
+    has_stranded_client: bool,
 }
 
 impl Campaign {
@@ -218,15 +221,15 @@ impl Campaign {
             return Ok(());
         }
         self.world.coverage.hit("two-leaders", 1);
-        // A client that has used a higher forced generation goes back only when it is restarted.
         let mut entered =
             losers.iter().filter_map(|node| checks::entered(&self.world.machines[*node]));
-        if entered.any(|other| other.is_forced() && other.outranks(winner)) {
-            return Ok(());
-        }
+        self.has_stranded_client = entered.any(|other| other.is_forced() && other.outranks(winner));
         self.attach_client(1, true);
         self.attach_client(0, false);
         self.require("a session", |it| it.world.clients[0].generation() == Some(winner))?;
+        if self.has_stranded_client {
+            return Ok(());
+        }
         self.confine_client(0, true);
         if self.random.below(2) == 0 {
             // The same program opens a new session.
@@ -317,6 +320,9 @@ impl Campaign {
                 }
             }
             self.pause(100 * MS)?;
+        }
+        if self.has_stranded_client {
+            self.attach_client(1, false);
         }
         let answered: Vec<_> = self.world.clients.iter().map(|it| it.answered).collect();
         self.require("replies", |it| {
