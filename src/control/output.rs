@@ -7,6 +7,7 @@ use crate::catch_up::{CatchUpRequest, MatchAnswer};
 use crate::controller::Incomplete;
 use crate::datagram::Datagram;
 use crate::event::Event;
+use crate::history::meetings::Comparison;
 use quorate_base::frame::entry_id::EntryId;
 use quorate_base::frame::members::sites::SiteName;
 use quorate_base::frame::skip::Resolution;
@@ -82,6 +83,8 @@ pub enum Report {
         generation: Generation,
     },
     SplitBrainEnded,
+    /// This history serves, and another has commands that no plan has given up.
+    RivalHistory(Comparison),
     Superseded(Superseded),
     /// Every voter answers, but too few have a complete log.
     Incomplete(Incomplete),

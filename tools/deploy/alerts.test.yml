@@ -169,6 +169,20 @@ tests:
             exp_annotations:
               summary: "a hears a second cluster with another history. Stop one with quorate stop --cluster."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratesplitbrain"
+  - name: RivalHistory
+    interval: 10s
+    input_series:
+      - {series: 'quorate_rival_history{job="quorate",instance="a"}', values: 0x30 1x90}
+      - {series: 'quorate_rival_history{job="quorate",instance="b"}', values: 0x30 1x90}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: QuorateRivalHistory}
+      - eval_time: 12m
+        alertname: QuorateRivalHistory
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate}
+            exp_annotations:
+              summary: "quorate serves, but another history has commands that no recovery has given up. Compare them with quorate status."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoraterivalhistory"
   - name: TimerFailing
     interval: 10s
     input_series:

@@ -76,6 +76,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} hears a second cluster with another history. Stop one with quorate stop --cluster."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratesplitbrain"
+      - alert: QuorateRivalHistory
+        expr: max by (job) (quorate_rival_history) == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} serves, but another history has commands that no recovery has given up. Compare them with quorate status."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoraterivalhistory"
       - alert: QuorateTimerFailing
         expr: rate(quorate_timer_failures_total[1m]) > 0
         for: 2m

@@ -35,6 +35,7 @@ pub(super) fn run(
             if found.uncounted().is_some() {
                 object["incomplete"] = true.into();
             }
+            object["since_fork"] = found.since_fork().as_slice().into();
             object["done"] = done.into();
             writeln!(out, "{object}")?;
         } else if done {
@@ -50,7 +51,7 @@ pub(super) fn run(
 fn show(out: &mut dyn Write, settings: &Settings, found: &DiscardPlan) -> io::Result<()> {
     let (node, entry) = (settings.node.id, found.at.sequence);
     writeln!(out, "The cluster is running: node {} is in contact with the leader.\n", found.by)?;
-    super::discard_running::show_forks(out, found.since_fork().as_slice())?;
+    super::since_fork::show(out, found.since_fork().as_slice())?;
     if found.all {
         writeln!(out, "kept      nothing: node {node} fetches the whole log from the cluster")?;
     } else {

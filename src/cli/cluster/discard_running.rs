@@ -4,7 +4,6 @@ use std::io::{self, Write};
 use std::time::Duration;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
-use quorate_base::text::escape;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::recovery::SurplusState;
@@ -13,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::confirmation::Confirmation;
 use super::discard::LONGER_LOG;
+use super::since_fork;
 use crate::admin::Admin;
 use crate::failure::{Failure, Outcome};
 
@@ -53,9 +53,10 @@ pub(super) fn run(
     let status = node.status()?;
     let own = &status.identity;
     let all = all || found.is_whole_log;
+    let forks = if found.is_apart { since_fork::of_running(node, deadline) } else { Vec::new() };
     let agree = || {
         confirmation.ask(&own.name, |out| {
-            show_forks(out, &status.histories.since_fork)?;
+            since_fork::show(out, &forks)?;
             show(out, own.node, found, all)
         })
     };
@@ -71,7 +72,7 @@ pub(super) fn run(
     }
     Ok(with_stdout(|out| {
         if confirmation.json {
-            writeln!(out, "{}", json!({"all": all, "done": done}))?;
+            writeln!(out, "{}", json!({"all": all, "done": done, "since_fork": forks}))?;
         } else if done {
             writeln!(
                 out,
@@ -80,11 +81,6 @@ pub(super) fn run(
         }
         Ok(if done { EXIT_DONE } else { EXIT_FINDINGS })
     }))
-}
-
-/// Begins the plan of a rejoin with what each side holds.
-pub(super) fn show_forks(out: &mut dyn Write, since_fork: &[String]) -> io::Result<()> {
-    since_fork.iter().try_for_each(|it| writeln!(out, "Since the fork, {}.\n", escape::text(it)))
 }
 
 fn show(out: &mut dyn Write, node: u16, found: SurplusState, all: bool) -> io::Result<()> {

@@ -30,6 +30,7 @@ pub(crate) mod restart;
 pub(super) mod service_events;
 pub(crate) mod set;
 mod shell;
+pub(crate) mod since_fork;
 pub(crate) mod site;
 pub(crate) mod skip;
 mod start_deadline;

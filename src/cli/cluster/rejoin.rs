@@ -18,7 +18,7 @@ use quorate_runtime::terminal::complain;
 use serde_json::json;
 
 use super::confirmation::Confirmation;
-use super::{discard, discard_running, site};
+use super::{discard, discard_running, since_fork, site};
 use crate::admin::NodeFlags;
 use crate::data::restore::{Job, Purpose, SourceFlags};
 use crate::data::set_aside::{self, OldData};
@@ -65,8 +65,9 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     if let Some(from) = &args.from {
         let settings = target.local_settings("--from")?;
         let source = &SourceFlags::default();
-        return Job { settings, program, from, source, confirmation, purpose: Purpose::Rejoin }
-            .run();
+        let fork = since_fork::of_old_data(settings, program)?;
+        let purpose = Purpose::Rejoin { forks: fork.as_slice() };
+        return Job { settings, program, from, source, confirmation, purpose }.run();
     }
     if !target.runs(&deadline)? {
         return rejoin_stopped(target.local_settings("a stopped node")?, confirmation, program);

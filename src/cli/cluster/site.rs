@@ -132,7 +132,7 @@ impl Caller<'_> {
             Action::TakeOver { assume_down, yes } => {
                 self.take_over(assume_down, *yes, &mut object)?
             }
-            Action::Rejoin { name, yes } => self.rejoin(*name, *yes)?,
+            Action::Rejoin { name, yes } => self.rejoin(*name, *yes, &mut object)?,
             Action::Rename { old, new } => {
                 self.node
                     .commit_change(&Request::RenameSite(*old, *new), self.deadline.remaining())?;
@@ -256,26 +256,39 @@ impl Caller<'_> {
         Ok(agreed)
     }
 
-    /// Returns whether the operator has agreed.
-    fn rejoin(&self, lost: SiteName, yes: bool) -> Result<bool, Failure> {
+    /// Returns whether the operator has agreed. Puts what each side holds into `object`.
+    fn rejoin(&self, lost: SiteName, yes: bool, object: &mut Value) -> Result<bool, Failure> {
         let name = lost.as_str();
-        let since_fork = self.node.status()?.histories.since_fork;
+        let sites = self.sites()?;
+        let may_rejoin =
+            |site: &Site| site.state == Site::STANDBY || !site.other_history.is_empty();
+        let Some(site) = sites.iter().find(|site| site.name == name && may_rejoin(site)) else {
+            return Err(Failure::refused(format!(
+                "this node knows no standby site {name}; run the command at the site that took over"
+            )));
+        };
+        let forks = if site.other_history.is_empty() {
+            Vec::new()
+        } else {
+            super::since_fork::of_running(self.node, self.deadline)
+        };
+        object["since_fork"] = json!(forks);
+        let silent: Vec<_> =
+            site.members.iter().filter(|it| !site.reachable.contains(it)).collect();
         let plan = |out: &mut dyn Write| {
-            super::discard_running::show_forks(out, &since_fork)?;
+            super::since_fork::show(out, &forks)?;
+            if !silent.is_empty() {
+                writeln!(
+                    out,
+                    "The nodes {silent:?} do not answer, so their logs were not compared.\n"
+                )?;
+            }
             writeln!(
                 out,
                 "The members of site {name} will discard all entries that the leader lacks, \
                  even acknowledged ones.\nEach saves them in quarantine/ and reports them (Q-1122)."
             )
         };
-        let sites = self.sites()?;
-        let may_rejoin =
-            |site: &Site| site.state == Site::STANDBY || !site.other_history.is_empty();
-        if !sites.iter().any(|site| site.name == name && may_rejoin(site)) {
-            return Err(Failure::refused(format!(
-                "this node knows no standby site {name}; run the command at the site that took over"
-            )));
-        }
         if !self.agrees(yes, name, plan)? {
             return Ok(false);
         }

@@ -35,6 +35,7 @@ pub(crate) use super::restore_purpose::Purpose;
 use super::restore_purpose::Sequel;
 use super::set_aside::{OldData, move_data, state_in};
 use crate::cluster::confirmation::Confirmation;
+use crate::cluster::since_fork;
 use crate::failure::{Failure, Outcome, print_line, with_output};
 use crate::flags::ConfigFlags;
 use crate::program::Program;
@@ -219,7 +220,11 @@ impl Job<'_> {
             plan.undone.members = None;
             plan.contents.skips.clear();
         }
-        let planned = restore_plan::to_json(&plan, old.as_ref().map(|old| old.folder.as_path()));
+        let mut planned =
+            restore_plan::to_json(&plan, old.as_ref().map(|old| old.folder.as_path()));
+        if let Purpose::Rejoin { forks } = self.purpose {
+            planned["since_fork"] = json!(forks);
+        }
         if !confirm(self, &plan, old.as_ref(), &sequel)? {
             if self.confirmation.json {
                 print_line(json!({ "done": false, "plan": planned }));
@@ -306,7 +311,7 @@ fn confirm(
         && revival.generation.is_some()
         && !job.source.point.names_a_point()
     {
-        if matches!(job.purpose, Purpose::Rejoin) {
+        if matches!(job.purpose, Purpose::Rejoin { .. }) {
             return Err(Failure::refused(revival).hint("use a newer backup, or leave out --from"));
         }
         return Err(Failure::refused(revival).hint(format_args!(
@@ -329,6 +334,9 @@ fn confirm(
         complain(&"warning: this node did not vote at that point, so it cannot start the cluster");
     }
     job.confirmation.ask(&settings.own().name, |out| {
+        if let Purpose::Rejoin { forks } = job.purpose {
+            since_fork::show(out, forks)?;
+        }
         let moves = old.map(|old| old.describe(settings));
         match (sequel, moves) {
             // The cluster keeps what this node drops.

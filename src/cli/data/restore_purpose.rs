@@ -10,7 +10,7 @@ use quorate_io::disk::files::{DiskError, FileDisk};
 use quorate_io::net::peer::Peer;
 use quorate_journal::state::history_notes::store_wait;
 use quorate_runtime::admin::calls::HOLD_NOTICE;
-use quorate_runtime::admin::recovery::majority_warning;
+use quorate_runtime::admin::recovery::{fencing_step, majority_warning};
 use quorate_runtime::node::recovery::peers::Peers;
 use quorate_runtime::node::survivor::force_restored_over;
 use quorate_runtime::terminal::complain;
@@ -25,8 +25,8 @@ use crate::failure::Failure;
 pub(crate) enum Purpose<'a> {
     /// `recover --from`. The operator states that the members in `down` do not run.
     Recover { down: &'a [u16] },
-    /// `rejoin --from`.
-    Rejoin,
+    /// `rejoin --from`, with what the node's old data and the cluster each hold since they forked.
+    Rejoin { forks: &'a [String] },
     /// `restore`, which serves both purposes.
     Unstated,
 }
@@ -69,7 +69,9 @@ impl Sequel {
                     ))),
                 }
             }
-            Purpose::Rejoin => follows(ask(None)?).ok_or_else(|| Failure::refused(NO_LEADER)),
+            Purpose::Rejoin { .. } => {
+                follows(ask(None)?).ok_or_else(|| Failure::refused(NO_LEADER))
+            }
             Purpose::Unstated if job.source.as_new_group.is_some() => Ok(Self::Open),
             Purpose::Unstated => {
                 let warn = |why: &Failure| {
@@ -112,12 +114,14 @@ impl Sequel {
                     };
                     writeln!(out, "overwrites node {node}, which holds {theirs}")?;
                 }
+                let silent = peers.silent_majority();
                 writeln!(
                     out,
-                    "{}\nThe cluster loses every later entry, including those that these sources lack. \
-                     The other nodes move\nthem to quarantine/ when they hear this one. It commits alone \
-                     until they have caught up.",
-                    majority_warning(&peers.silent_majority())
+                    "{}{}\nThe cluster loses every later entry, including those that these \
+                     sources lack. The other nodes move\nthem to quarantine/ when they hear this \
+                     one. It commits alone until they have caught up.",
+                    majority_warning(&silent),
+                    fencing_step(&silent)
                 )
             }
             Self::Open => writeln!(

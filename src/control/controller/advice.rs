@@ -3,8 +3,10 @@
 use core::fmt;
 
 use super::{Controller, Surplus};
+use crate::history::meetings::Comparison;
 use crate::membership::changes::MembershipChange;
 use crate::message::VoterStatus;
+use crate::monitor::disk::DiskState;
 use crate::output::Report;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::generations::Holding;
@@ -53,9 +55,9 @@ enum Recover {
     Here,
     /// The program does not restart its node.
     Stopped,
-    /// The designated primary, or a member that never leads, may have more.
+    /// The designated primary, a member that never leads, or a later generation may have more.
     Overwriting,
-    /// This member has a longer log.
+    /// This member has a newer log.
     On(NodeId),
     /// This node has no log, or never leads.
     Elsewhere,
@@ -66,6 +68,8 @@ struct NextStep {
     advice: Advice,
     recover: Recover,
     is_supervised: bool,
+    /// The node refuses to restart for a command while its disk is full or stalled.
+    has_bad_disk: bool,
 }
 
 impl Controller {
@@ -74,7 +78,9 @@ impl Controller {
     pub fn next_step(&self, now: Nanos) -> Option<String> {
         let advice = self.advice(now)?;
         let is_supervised = self.overwrite.modes().supervised;
-        Some(NextStep { advice, recover: self.how_to_recover(now), is_supervised }.to_string())
+        let has_bad_disk = self.election.disk() >= DiskState::Full;
+        let recover = self.how_to_recover(now);
+        Some(NextStep { advice, recover, is_supervised, has_bad_disk }.to_string())
     }
 
     fn how_to_recover(&self, now: Nanos) -> Recover {
@@ -84,16 +90,53 @@ impl Controller {
         let logs =
             fellows.filter_map(|node| Some((self.histories.announced(now, node)?.holds, node)));
         let longer = logs.max().filter(|(end, _)| *end > self.tail()).map(|(_, node)| node);
-        if let Some(node) = longer.filter(|node| !self.overwrite.never_leads(*node)) {
+        let later = self.member_of_later_generation(now);
+        let newer = later.or(longer);
+        // A recovery on that member would continue the history that the operator rejects.
+        let is_rejected = later.is_some() && self.surplus() != Surplus::None;
+        if let Some(node) = newer.filter(|node| !is_rejected && !self.overwrite.never_leads(*node))
+        {
             Recover::On(node)
         } else if self.overwrite.never_leads(self.own) || self.tail() == Position(0) {
             Recover::Elsewhere
-        } else if longer.is_some() || list.pact().is_some_and(|it| it.other == self.own) {
+        } else if newer.is_some() || list.pact().is_some_and(|it| it.other == self.own) {
             Recover::Overwriting
         } else if self.overwrite.modes().supervised {
             Recover::Here
         } else {
             Recover::Stopped
+        }
+    }
+
+    /// Such a log makes a plain recovery refuse, unless that ends a contest.
+    fn member_of_later_generation(&self, now: Nanos) -> Option<NodeId> {
+        let others = self.comparisons(now).into_iter().filter(|it| !self.has_removed(it.node));
+        let latest = others.max_by_key(|it| it.generation)?;
+        (latest.generation > self.log_generation() && !self.stance.contests())
+            .then_some(latest.node)
+    }
+
+    /// A history that waits while this one serves, although no operator has given up its commands.
+    #[must_use]
+    pub fn rival_history(&self, now: Nanos) -> Option<Comparison> {
+        let serves = self.view.quorum() && self.speaks_for().is_some();
+        // A split brain has its own alarm.
+        if !serves || self.histories.rival().is_some() {
+            return None;
+        }
+        self.comparisons(now).into_iter().find(Comparison::is_rival)
+    }
+
+    /// The first report waits, because a node whose commands were never committed joins by itself.
+    pub(super) fn report_rival(&mut self, now: Nanos) {
+        let Some(rival) = self.rival_history(now) else {
+            self.rival_report_at = None;
+            return;
+        };
+        let due = self.rival_report_at.get_or_insert(now.plus(self.histories.memory_ns()));
+        if now >= *due {
+            *due = now.plus(REPORT_NS);
+            self.outputs.report(Report::RivalHistory(rival));
         }
     }
 
@@ -216,6 +259,17 @@ impl fmt::Display for Recover {
 impl fmt::Display for NextStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let recover = self.recover;
+        let may_restart = matches!(
+            self.advice,
+            Advice::Rejoin
+                | Advice::Choose
+                | Advice::FindLeader
+                | Advice::Start(_)
+                | Advice::Incomplete(_)
+        );
+        if may_restart && self.has_bad_disk {
+            f.write_str("free space on this node's disk, or repair it. Then ")?;
+        }
         match &self.advice {
             Advice::Rejoin if !self.is_supervised => f.write_str(
                 "stop this node and run `quorate rejoin`, if the leader's history is the real one",
@@ -270,6 +324,50 @@ impl fmt::Display for NextStep {
                 write!(f, "`quorate recover` on node {node}")
             }
             Advice::Promote(node) => write!(f, "`quorate member promote {node}`"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_step_begins_with_what_the_node_needs_to_accept_the_command() {
+        for (advice, recover, is_supervised, has_bad_disk, start) in [
+            (Advice::Rejoin, Recover::Here, true, false, "`quorate rejoin` on this node"),
+            (
+                Advice::Rejoin,
+                Recover::Stopped,
+                false,
+                false,
+                "stop this node and run `quorate rejoin`",
+            ),
+            (
+                Advice::Choose,
+                Recover::Stopped,
+                false,
+                false,
+                "stop this node and run `quorate recover`,",
+            ),
+            (
+                Advice::FindLeader,
+                Recover::Elsewhere,
+                true,
+                false,
+                "`quorate recover` on a node that has",
+            ),
+            (Advice::Rejoin, Recover::Here, true, true, "free space"),
+            (
+                Advice::RejoinMember(NodeId(2)),
+                Recover::Here,
+                true,
+                true,
+                "`quorate rejoin` on node 2",
+            ),
+        ] {
+            let text = NextStep { advice, recover, is_supervised, has_bad_disk }.to_string();
+            assert!(text.starts_with(start), "{text}");
         }
     }
 }

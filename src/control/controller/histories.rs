@@ -29,11 +29,11 @@ pub enum Surplus {
     Found(Conflict),
 }
 
-/// Why a member would not obey `rejoin --site`.
+/// Why a member keeps `rejoin --site` from being accepted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Resistance {
     Leads,
-    /// It has the longer log, or was forced after this history began.
+    /// It has more to lose than this history, or was forced after this one began.
     MayBeNewer,
 }
 
@@ -100,7 +100,11 @@ impl Controller {
     /// Whether a discard would give up a longer log than that of another history's leader.
     #[must_use]
     pub fn has_longer_log(&self, now: Nanos) -> bool {
-        self.awaited_leader(now).is_some_and(|it| it.log.end < self.tail())
+        self.awaited_leader(now).is_some_and(|leader| {
+            let facts =
+                self.comparisons(now).into_iter().find(|it| it.generation == leader.log.generation);
+            leader.log.end < self.tail() && facts.is_none_or(|it| it.has_own_commands())
+        })
     }
 
     /// Discards the entries that keep this node from following, or with `all` its whole log. The
@@ -116,7 +120,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Why a member in another history would not leave it if this node's list recalled it.
+    /// Why a member in another history must not be recalled by this node's list.
     #[must_use]
     pub fn resistance(&self, now: Nanos, node: NodeId) -> Option<Resistance> {
         let theirs = self.histories.encountered(now, node)?;
@@ -127,7 +131,14 @@ impl Controller {
             Some(Resistance::Leads)
         } else {
             let is_later = theirs.generation.is_forced() && theirs.generation.counter > own.counter;
-            (is_later || theirs.end >= self.tail()).then_some(Resistance::MayBeNewer)
+            let facts =
+                self.comparisons(now).into_iter().find(|it| it.generation == theirs.generation);
+            let may_be_real = match facts {
+                Some(it) => it.is_rival() && (is_later || it.theirs.id.number > it.own.id.number),
+                // The member applies the older rule, and would not obey.
+                None => is_later || theirs.end >= self.tail(),
+            };
+            may_be_real.then_some(Resistance::MayBeNewer)
         }
     }
 

@@ -84,6 +84,7 @@ impl Controller {
     }
 
     pub(super) fn on_compared(&mut self, now: Nanos, mut answer: Compared) {
+        self.report_rival(now);
         if self.mutants.has(Mutant::ActivityDecides) {
             answer = Compared::NoFacts(self.log_generation());
         }

@@ -188,6 +188,7 @@ pub struct Controller {
     /// The core has not sent the logged member list yet.
     awaits_members: bool,
     incomplete_report_at: Nanos,
+    rival_report_at: Option<Nanos>,
     /// The last [`ControlToCore::RefuseReads`], so that only a change is sent.
     core_refuses_reads: bool,
     primary_second_ns: u64,
@@ -245,6 +246,7 @@ impl Controller {
             has_refused_log: false,
             awaits_members: settings.has_logged_members,
             incomplete_report_at: Nanos(0),
+            rival_report_at: None,
             ancestry: settings.ancestry,
             core_refuses_reads: false,
             primary_second_ns: settings.primary_second_ns,

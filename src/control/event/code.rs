@@ -501,6 +501,9 @@ catalogue! {
     1424 MEMBER_DISCARDED Warning
         "On the leader: a member has discarded entries in order to follow this history. The event counts them and their commands."
         "Print them on that member with `quorate log loss`, and reconcile them with the clients.",
+    1425 RIVAL_HISTORY Error
+        "This history serves, but a node of another one has commands that it lacks, and that no recovery has given up. Repeated every minute."
+        "Run `quorate status`, which shows what each side holds, and decide which history is the real one.",
     1460 SITE_SWITCH_BEGUN Info
         "A site switch has begun."
         "",

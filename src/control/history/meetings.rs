@@ -43,6 +43,10 @@ pub struct Comparison {
     pub theirs: LastCommand,
     /// This many commands are known to be in both logs.
     pub shared: u64,
+    /// A plan in the other log has given up `own`.
+    pub is_own_given_up: bool,
+    /// A plan in this log has given up `theirs`.
+    pub is_theirs_given_up: bool,
 }
 
 impl Comparison {
@@ -53,7 +57,20 @@ impl Comparison {
             own: own.last,
             theirs: theirs.log.last,
             shared: findings.shared.max(theirs.findings.shared),
+            is_own_given_up: Some(own.last.time) <= theirs.findings.given_up_until,
+            is_theirs_given_up: Some(theirs.log.last.time) <= findings.given_up_until,
         }
+    }
+
+    /// Whether this log may have commands that the other lacks.
+    #[must_use]
+    pub const fn has_own_commands(&self) -> bool {
+        self.own.id.number > self.shared
+    }
+
+    /// Whether the other log has commands that this one lacks, and that no plan has given up.
+    pub(crate) const fn is_rival(&self) -> bool {
+        self.theirs.id.number > self.shared && !self.is_theirs_given_up
     }
 
     /// `None` unless the statement of `node` is about the log that has these facts.

@@ -82,7 +82,8 @@ pub fn majority_warning(silent: &[u16]) -> String {
 }
 
 /// A recovery gives up no later command, so a [`silent_majority`] must not take one.
-fn fencing_step(silent: &[u16]) -> String {
+#[must_use]
+pub fn fencing_step(silent: &[u16]) -> String {
     if silent.is_empty() {
         return String::new();
     }
@@ -92,7 +93,8 @@ fn fencing_step(silent: &[u16]) -> String {
         )
     };
     format!(
-        "\nFence them. If they take one command before they hear this node, they may keep serving.\n\
+        "\nIf they take one command before they hear this node, they may keep serving.\n\
+         Fence them, unless they will start only once this node leads and they can reach it.\n\
          Disable each node or, if you cannot reach its host, remove it as soon as this node leads:\n{}",
         silent.iter().map(step).collect::<String>()
     )
@@ -134,20 +136,28 @@ pub fn time_text(time: Timestamp) -> String {
     format!("{:.3}", jiff::Timestamp::from_nanosecond(time.0.into()).unwrap_or_default())
 }
 
+/// Stands for a comparison if a log is unreadable or below feature level 8, or a node does not answer.
+pub const NOT_COMPARED: &str =
+    "either side may have taken commands that the other lacks; the logs could not be compared";
+
 /// Says what each side holds since the fork. A log forgets old terms, so the numbers are upper bounds.
 pub(crate) fn comparison_text(comparison: &Comparison) -> String {
-    let Comparison { node, generation, own, theirs, shared } = comparison;
-    let text = |last: &LastCommand| match last.id.number.saturating_sub(*shared) {
+    let Comparison { node, generation, own, theirs, shared, .. } = comparison;
+    let note = |is_given_up| if is_given_up { ", which a recovery has given up" } else { "" };
+    let text = |last: &LastCommand, fate: &str| match last.id.number.saturating_sub(*shared) {
         0 => "no command of its own".to_owned(),
-        1 => format!("1 command of its own, from {}", time_text(last.time)),
+        1 => format!("1 command of its own, from {}{fate}", time_text(last.time)),
         count => {
-            format!("up to {count} commands of its own, the last from {}", time_text(last.time))
+            format!(
+                "up to {count} commands of its own, the last from {}{fate}",
+                time_text(last.time)
+            )
         }
     };
     format!(
         "this node has {}; node {node} in generation {generation} has {}",
-        text(own),
-        text(theirs)
+        text(own, note(comparison.is_own_given_up)),
+        text(theirs, note(comparison.is_theirs_given_up))
     )
 }
 

@@ -287,6 +287,8 @@ objects! {
         other_generation: Vec<u16>,
         /// A node of a second history that also has a leader. The text output then has a line `SPLIT`.
         split_brain: Option<u16>,
+        /// While this history serves, a node of another one with commands that no recovery has given up.
+        rival: Option<u16>,
         /// Why this node has stopped serving its history. Unless the node has diverged, the text output then starts
         /// with `SUPERSEDED`.
         superseded: Option<String>,

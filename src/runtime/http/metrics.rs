@@ -159,6 +159,11 @@ fn consensus(page: &mut Page, status: &Status) {
         .flag(status.standing == VoterStatus::Diverged);
     page.metric("split_brain", "1 if two generations have a leader.")
         .flag(status.histories.split_brain.is_some());
+    page.metric(
+        "rival_history",
+        "1 if this history serves, and another has commands that no recovery has given up.",
+    )
+    .flag(status.histories.rival.is_some());
     page.metric("term", "The current term.").value(status.term);
     page.metric("elections_total", "New terms that the node has taken part in, won or not.")
         .value(status.elections.terms);

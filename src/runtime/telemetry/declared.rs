@@ -153,6 +153,9 @@ events! {
         "split brain: node {peer} is in generation {generation}, which has its own leader; run \
          `quorate stop --cluster` on one side, and choose a history";
     split_brain_ended() => SPLIT_BRAIN_ENDED "this node no longer hears two leaders";
+    rival_history(peer: NodeId, generation: Generation; since_fork: Text<'_>) => RIVAL_HISTORY
+        "another history has commands that no recovery has given up, and may be the real one. \
+         Since the fork, {since_fork}";
     history_superseded(generation: Generation; why: Text<'_>) => HISTORY_SUPERSEDED "{why}";
     logs_incomplete(; what: Text<'_>) => LOGS_INCOMPLETE
         "{what}; `quorate status` names the next command";

@@ -136,6 +136,7 @@ fn tracing_receives_events_and_a_blocked_subscriber_does_not_block_the_node() {
 const RUNBOOKS: &[(&str, &[u16])] = &[
     ("QuorateNoQuorum", &[1009]),
     ("QuorateSplitBrain", &[1420]),
+    ("QuorateRivalHistory", &[1425]),
     ("QuorateStateDisputed", &[1503]),
     ("QuorateDiskLow", &[1160]),
     ("QuorateDiskUnusable", &[1161, 1163, 1165]),

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use zerocopy::IntoBytes;
 
 use super::thread::ControlThread;
+use crate::admin::recovery::comparison_text;
 use crate::erased::AnyControl;
 use crate::node::catch_up::transport::TransferCommand;
 use quorate_base::generations::{Discarded, Superseded};
@@ -115,6 +116,9 @@ impl ControlThread {
             Report::FewVoters { voters, configured } => events.few_voters(voters, configured),
             Report::SplitBrain { node, generation } => events.split_brain(node, generation),
             Report::SplitBrainEnded => events.split_brain_ended(),
+            Report::RivalHistory(it) => {
+                events.rival_history(it.node, it.generation, &comparison_text(&it));
+            }
             Report::Incomplete(what) => events.logs_incomplete(&what),
             Report::MemberDiscarded { node, discarded } => {
                 let Discarded { generation, first, last, commands, is_whole_log } = discarded;

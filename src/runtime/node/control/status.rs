@@ -158,6 +158,7 @@ impl ControlThread {
             diverged: members(&[Apart::Diverged, Apart::Abandoned]),
             other_generation: members(&[Apart::OtherGeneration, Apart::Abandoned]),
             superseded: self.controller.superseded().map(|why| why.to_string()),
+            rival: self.controller.rival_history(now).map(|it| it.node.0),
             split_brain: histories.rival().map(|rival| rival.node.0),
         }
     }

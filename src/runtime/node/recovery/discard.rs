@@ -6,7 +6,7 @@
 use super::comparison::compare;
 use super::force_new_cluster::{ForcedRecoveryError, StoppedNode};
 use super::poll::ask_peers;
-use crate::admin::recovery::comparison_text;
+use crate::admin::recovery::{NOT_COMPARED, comparison_text};
 use crate::node::recovery::{divergence, restored_point};
 use crate::node::start::open::{Handles, Opened, boot, recovery};
 use crate::node::{NodeError, has_diverged, host};
@@ -56,15 +56,24 @@ pub struct DiscardPlan {
     pub(super) abandons: bool,
     /// The log is of another history than the leader's, and is the longer one.
     is_longer: bool,
-    comparison: Option<Comparison>,
+    since_fork: Option<String>,
 }
 
 impl DiscardPlan {
-    /// What this node and the cluster each hold since their histories forked, if that is known.
+    /// What this node and the cluster each hold since their histories forked, if they have.
     #[doc(hidden)]
     #[must_use]
     pub fn since_fork(&self) -> Option<String> {
-        self.comparison.as_ref().map(comparison_text)
+        self.since_fork.clone()
+    }
+
+    /// The plan of a node whose log is of another history than the cluster's.
+    fn forked(self, comparison: Option<&Comparison>) -> Self {
+        Self {
+            since_fork: Some(comparison.map_or_else(|| NOT_COMPARED.to_owned(), comparison_text)),
+            is_longer: self.is_longer && comparison.is_none_or(Comparison::has_own_commands),
+            ..self
+        }
     }
 
     #[doc(hidden)]
@@ -113,13 +122,10 @@ pub fn look<S: Service>(
     let surplus = measure(settings, &stopped, all, || Ok(may_give_up(&said)?))?;
     let is_longer = other.is_some_and(|(log, _)| log.tail.0 < recovered.tail.position);
     let rival = newest.filter(|(log, _)| log.last.generation != recovered.last.generation);
-    let comparison = rival.map_or(Ok(None), |(_, node)| compare(settings, &stopped, node))?;
-    Ok(DiscardPlan {
-        comparison,
-        abandons: all && other.is_some(),
-        is_longer: all && is_longer,
-        ..surplus
-    })
+    let plan =
+        DiscardPlan { abandons: all && other.is_some(), is_longer: all && is_longer, ..surplus };
+    let Some((_, node)) = rival else { return Ok(plan) };
+    Ok(plan.forked(compare(settings, &stopped, node)?.as_ref()))
 }
 
 /// The least that a stopped node must discard to follow the leader that `witness` hears, whose log is
@@ -152,8 +158,11 @@ pub fn plan_rejoin<S: Service>(
         is_sound && point.is_some_and(|it| it.position > Position(0) && can_replay_to(it.position));
     let plan = measure(settings, &stopped, !keeps_start, || Ok(witness))?;
     let is_longer = plan.all && !is_same_history && theirs.tail.0 < recovered.tail.position;
-    let comparison = if is_same_history { None } else { compare(settings, &stopped, witness)? };
-    Ok(Some(DiscardPlan { abandons: !has_entered, is_longer, comparison, ..plan }))
+    let plan = DiscardPlan { abandons: !has_entered, is_longer, ..plan };
+    if is_same_history || recovered.tail.position == Position(0) {
+        return Ok(Some(plan));
+    }
+    Ok(Some(plan.forked(compare(settings, &stopped, witness)?.as_ref())))
 }
 
 /// Finds what `stopped` would discard. `witness` names a member that is in contact with a leader.
@@ -190,7 +199,7 @@ pub(super) fn measure(
         tail,
         abandons: false,
         is_longer: false,
-        comparison: None,
+        since_fork: None,
     })
 }
 

@@ -13,6 +13,7 @@ use crate::node::start::settings::node_settings;
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::link::Recency;
 use quorate_base::types::{Generation, Leadership, NodeId, Position};
+use quorate_control::forced_recovery::former_voters;
 use quorate_control::message::{PreVoteReply, VoterStatus};
 use quorate_host::config::Settings;
 use quorate_host::environment::Host;
@@ -125,7 +126,11 @@ impl Peers {
 
     #[must_use]
     pub fn silent_majority(&self) -> Vec<u16> {
-        silent_majority(self.list.members(), |node| self.is_silent(node))
+        let among =
+            |list: &MemberList| silent_majority(list.members(), |node| self.is_silent(node));
+        let silent = among(&self.list);
+        // After an earlier try, the others may not know that they have lost their votes.
+        if silent.is_empty() { among(&former_voters::restored(&self.list)) } else { silent }
     }
 
     /// Looks for a log that reaches `end` in `generation`.

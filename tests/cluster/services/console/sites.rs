@@ -60,6 +60,7 @@ fn operator_switches_takes_over_and_rejoins_with_a_plan_for_each() {
     succeeds(&served.group, 1, "recover", &["--yes"]);
     served.group.start_node(1);
     served.group.start_node_with(0, &[&listen]);
+    browser.wait_for("#banners", "until it rejoins. Since the fork, this node has 1 command");
     browser.click(&button("#banners", "rejoin"));
     browser.fill("dialog [name=name]", "node-0");
     confirm(&browser, "node-0 follows the leader");

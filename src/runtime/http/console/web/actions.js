@@ -274,10 +274,11 @@ export const ACTIONS = {
   },
 
   rejoin({ status: { name, histories } }) {
+    const forks = histories.since_fork.map((fork) => `Since the fork, ${fork}.`).join("\n");
     return {
       title: `Make ${name} rejoin the cluster?`,
       text: "The node gives up the entries that the leader lacks, even acknowledged ones, or its whole log if it cannot tell which those are. It keeps a copy in quarantine/. This needs the role unsafe.",
-      report: [...histories.since_fork, histories.superseded ?? ""].join("\n").trim() || undefined,
+      report: [forks || "The logs could not be compared.", histories.superseded ?? ""].join("\n").trim(),
       fields: [{ name: "name", label: `Type ${name} to confirm`, attributes: { required: true } }],
       confirm: "Discard and rejoin",
       dangerous: true,

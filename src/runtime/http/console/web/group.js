@@ -23,6 +23,7 @@ export function nameOf({ members }, node) {
 export function health({ status, members, locations }) {
   if (!members.some(({ node }) => node === status.node)) return ["warning", "Removed"];
   if (status.histories.split_brain !== null) return ["error", "Split brain"];
+  if (status.histories.rival !== null) return ["error", "Rival history"];
   if (status.histories.can_rejoin) return ["error", "Diverged"];
   if (!status.quorum) return ["error", "No quorum"];
   if (Array.isArray(locations) && locations.some(({ in_charge }) => in_charge.incidents > 0)) {

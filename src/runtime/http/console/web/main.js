@@ -101,17 +101,22 @@ function draw() {
   const { status, operator } = shown;
   /** @type {[Tone, string]} */
   const [tone, condition] = outage ? ["error", "Disconnected"] : health(shown);
+  const forks = status.histories.since_fork.map((fork) => ` Since the fork, ${fork}.`).join("");
+  const next = status.histories.next ? ` Next: ${status.histories.next}.` : "";
   if (condition === "Removed") {
     render(byId("banners"), banner(tone, `${status.name} is no longer a member. Open the console of another node.`));
   } else if (condition === "Diverged") {
-    const text = `${status.name} has another history than the cluster, and serves nothing until it rejoins.`;
+    const text = `${status.name} has another history than the cluster, and serves nothing until it rejoins.${forks}${next}`;
     render(byId("banners"), banner(tone, text, actionButton("rejoin", "Rejoin")));
+  } else if (condition === "Split brain") {
+    render(byId("banners"), banner(tone, `Two histories of the cluster both accept commands.${forks}${next}`));
+  } else if (condition === "Rival history") {
+    const text = "Another history has commands that no recovery has given up, and may be the real one.";
+    render(byId("banners"), banner(tone, `${text}${forks}${next}`));
   } else if (!outage) {
     const cause = status.histories.incomplete ?? status.histories.superseded;
-    const forks = status.histories.since_fork.map((fork) => ` Since the fork, ${fork}.`).join("");
-    const next = status.histories.next ? ` Next: ${status.histories.next}.` : "";
-    const detail = cause ? `The cause: ${cause}.${forks}${next}` : "Restart the missing voters if you can.";
-    const text = `${status.name} has no quorum, so it accepts no commands. ${detail}`;
+    const detail = cause ? `The cause: ${cause}.` : "Restart the missing voters if you can.";
+    const text = `${status.name} has no quorum, so it accepts no commands. ${detail}${forks}${next}`;
     const remedy = takeOverButton(status) ?? actionButton("recover", "Allow solo");
     render(byId("banners"), !status.quorum && banner("error", text, remedy));
   }

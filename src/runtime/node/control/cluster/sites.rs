@@ -96,7 +96,7 @@ pub(crate) fn rejoin(now: Nanos, site: SiteName, controller: &mut Controller) ->
              and run `quorate rejoin` on each"
         ))),
         Some((Resistance::MayBeNewer, node)) => Err(Refusal::Declined(format!(
-            "node {node} of site {site} has a separate history with a longer log or a later \
+            "node {node} of site {site} has a separate history with more data or a later \
              recovery, which may be the real one; `quorate status` there compares them. To give it \
              up, run `quorate rejoin` on that node. To keep it, stop this site and run `quorate \
              recover` there"
