@@ -17,7 +17,7 @@ use quorate_runtime::admin::recovery::{
 };
 use quorate_runtime::node::giving_up::look;
 use quorate_runtime::node::survivor::{
-    ForcedRecoveryError, Survey, force_stopped, survey_assuming,
+    ForcedRecoveryError, Survey, force_stopped, survey_with_forks,
 };
 use quorate_runtime::terminal::with_stdout;
 use serde_json::json;
@@ -139,13 +139,14 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
 
     check_may_lead(args, settings)?;
     let service = || program.service(&settings.group);
-    let found = match survey_assuming(settings, service(), args.overwrite, &args.assume_down) {
+    let surveyed = survey_with_forks(settings, service(), args.overwrite, &args.assume_down);
+    let (found, since_fork) = match surveyed {
         Err(error) if lacks_synced_entries(&error) && accept_loss::applies(settings, program) => {
             return accept_loss::run(settings, confirmation, program);
         }
         found => found?,
     };
-    let plan = plan_of(settings, &found);
+    let plan = plan_of(settings, &found, since_fork);
     let force = || force_stopped(settings, service(), &found, &Peer::own().name(), args.overwrite);
     let opened = agree(&plan)?.then(force).transpose()?.map(|generation| generation.to_string());
     Ok(report(args, &plan, opened.as_deref(), "start this node, and it becomes leader"))
@@ -189,7 +190,7 @@ fn report(args: &Args, plan: &Plan, opened: Option<&str>, next: &str) -> u8 {
     })
 }
 
-fn plan_of(settings: &Settings, found: &Survey) -> Plan {
+fn plan_of(settings: &Settings, found: &Survey, since_fork: Vec<String>) -> Plan {
     let members = found.members.iter();
     let members = members.map(|(member, reply)| PlannedMember::new(member, *reply, found.recency));
     let is_silent = |node| {
@@ -206,5 +207,6 @@ fn plan_of(settings: &Settings, found: &Survey) -> Plan {
         written: time_text(found.written),
         commit: found.commit.0.0,
         members: members.collect(),
+        since_fork,
     }
 }

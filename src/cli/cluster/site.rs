@@ -310,8 +310,9 @@ fn show(out: &mut dyn Write, site: &Site, plan: &Plan) -> io::Result<()> {
         "Site {name} would become the active site, led by node {}.\n\n\
          kept      the newest log of the nodes that answer, up to entry {entry}\n\
          lost      later entries: at worst, every command and revocation acknowledged since {time}\n\
-         holds     {HOLD_NOTICE}\n",
-        plan.node
+         {}holds     {HOLD_NOTICE}\n",
+        plan.node,
+        plan.fork_rows()
     )?;
     for member in plan.members.iter().filter(|member| member.node != plan.node) {
         let state = match (member.answers, member.rejoins) {

@@ -106,7 +106,7 @@ impl Sequel {
                  and its nodes can\nkeep running."
             ),
             Self::Leads(peers) => {
-                if let Some((node, log)) = peers.newest() {
+                if let Some((node, log)) = peers.newest().filter(|(_, log)| log.tail.0.0 > 0) {
                     let theirs = Holding {
                         generation: log.last.generation,
                         end: log.tail.0,

@@ -55,11 +55,13 @@ enum Recover {
     Here,
     /// The program does not restart its node.
     Stopped,
-    /// The designated primary, a member that never leads, or a later generation may have more.
+    /// The designated primary or a later generation may have more.
     Overwriting,
     /// This member has a newer log.
     On(NodeId),
-    /// This node has no log, or never leads.
+    /// This member is always a slave, and no other that answers has as much.
+    Slave(NodeId),
+    /// This node has no log.
     Elsewhere,
 }
 
@@ -89,7 +91,11 @@ impl Controller {
         let fellows = nodes.filter(|node| self.histories.apart(now, *node).is_none());
         let logs =
             fellows.filter_map(|node| Some((self.histories.announced(now, node)?.holds, node)));
-        let longer = logs.max().filter(|(end, _)| *end > self.tail()).map(|(_, node)| node);
+        // Of two equal logs, the one on a node that may lead is better.
+        let rank = |(end, node): &(Position, NodeId)| (*end, !self.overwrite.never_leads(*node));
+        let own = rank(&(self.tail(), self.own));
+        let best = logs.max_by_key(rank).filter(|log| log.0 > Position(0) && rank(log) > own);
+        let longer = best.map(|(_, node)| node);
         let later = self.member_of_later_generation(now);
         let newer = later.or(longer);
         // A recovery on that member would continue the history that the operator rejects.
@@ -97,9 +103,13 @@ impl Controller {
         if let Some(node) = newer.filter(|node| !is_rejected && !self.overwrite.never_leads(*node))
         {
             Recover::On(node)
-        } else if self.overwrite.never_leads(self.own) || self.tail() == Position(0) {
+        } else if let Some(node) = newer.filter(|_| !is_rejected) {
+            Recover::Slave(node)
+        } else if self.tail() == Position(0) {
             Recover::Elsewhere
-        } else if newer.is_some() || list.pact().is_some_and(|it| it.other == self.own) {
+        } else if self.overwrite.never_leads(self.own) {
+            Recover::Slave(self.own)
+        } else if is_rejected || list.pact().is_some_and(|it| it.other == self.own) {
             Recover::Overwriting
         } else if self.overwrite.modes().supervised {
             Recover::Here
@@ -162,6 +172,9 @@ impl Controller {
                 return self.incomplete(now).map(Advice::Incomplete);
             }
             return Some(Advice::Start(silent));
+        }
+        if let Some(rival) = self.rival_history(now).filter(|it| !self.has_removed(it.node)) {
+            return Some(Advice::RejoinMember(rival.node));
         }
         members.find_map(|member| {
             let node = member.node();
@@ -249,6 +262,10 @@ impl fmt::Display for Recover {
                 "stop this node and run `quorate recover --overwrite`, although another log may be newer",
             ),
             Self::On(node) => write!(f, "`quorate recover` on node {node}"),
+            Self::Slave(node) => write!(
+                f,
+                "restart node {node} without DELTACONTROL_ALWAYS_SLAVE, and run `quorate recover` there"
+            ),
             Self::Elsewhere => f.write_str(
                 "`quorate recover` on a node that has this history's log and may lead, or with `--from DIR`",
             ),

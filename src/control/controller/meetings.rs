@@ -21,7 +21,10 @@ impl Controller {
     /// What this node holds, beside each other history that it hears.
     #[must_use]
     pub fn comparisons(&self, now: Nanos) -> Vec<Comparison> {
-        self.meetings.comparisons(now)
+        let mut all = self.meetings.comparisons(now);
+        // A meeting outlasts the moment at which this node joins the other side.
+        all.retain(|it| it.generation != self.log_generation());
+        all
     }
 
     /// The only way in which another history restricts the election.

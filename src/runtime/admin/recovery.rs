@@ -57,6 +57,9 @@ pub struct Plan {
     /// The voters that do not answer, if they are a majority.
     #[serde(default)]
     pub silent_majority: Vec<u16>,
+    /// What each side holds, for each other history that would lose commands.
+    #[serde(default)]
+    pub since_fork: Vec<String>,
 }
 
 /// The voters that do not answer, if they are a majority of those among `members`.
@@ -161,6 +164,29 @@ pub(crate) fn comparison_text(comparison: &Comparison) -> String {
     )
 }
 
+/// Makes [`Plan::since_fork`]. `has_met_another`: the node knows that another history exists.
+pub(crate) fn lost_forks(comparisons: &[Comparison], has_met_another: bool) -> Vec<String> {
+    if has_met_another && comparisons.is_empty() {
+        return vec![NOT_COMPARED.to_owned()];
+    }
+    comparisons.iter().filter(|it| it.theirs.id.number > it.shared).map(comparison_text).collect()
+}
+
+impl Plan {
+    /// The rows about other histories, whose commands may be older than [`Plan::written`].
+    #[must_use]
+    pub fn fork_rows(&self) -> String {
+        let row = |fork: &String| {
+            format!(
+                "ALSO LOST another history's own commands, even those before that time.\n          \
+                 Since the fork, {}\n",
+                escape::text(fork)
+            )
+        };
+        self.since_fork.iter().map(row).collect()
+    }
+}
+
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { node, entry, position, commit, .. } = self;
@@ -176,6 +202,7 @@ impl fmt::Display for Plan {
             "lost      entries that other nodes committed after entry {entry}: at worst, everything \
              acknowledged since {time}"
         )?;
+        f.write_str(&self.fork_rows())?;
         writeln!(f, "holds     {}\n", super::calls::HOLD_NOTICE)?;
         for member in &self.members {
             write!(f, "node {:<4} {:<16} ", member.node, escape::text(&member.name))?;
@@ -184,10 +211,7 @@ impl fmt::Display for Plan {
                     write!(f, "this node: becomes the only voter and the leader")?;
                 }
                 Some(tail) if member.newer => {
-                    write!(
-                        f,
-                        "answers; its NEWER log, up to position {tail}, will be overwritten"
-                    )?;
+                    write!(f, "answers; its NEWER log, up to position {tail}, is given up")?;
                 }
                 Some(tail) => write!(f, "answers; its log ends at position {tail}")?,
                 None => write!(f, "no answer: down, or only cut off from this node")?,

@@ -1,10 +1,10 @@
-//! Advice on who may create the cluster, and who votes in it.
+//! Advice on who may create the cluster, who votes in it, and which history it has.
 
 use super::report::Check;
 use crate::admin::client::AdminClient;
 use crate::admin::members::Members;
 use crate::admin::protocol::Request;
-use crate::admin::status::Status;
+use crate::admin::status::{Histories, Status};
 use quorate_host::config::Settings;
 
 /// The checks that need the running local node.
@@ -12,12 +12,22 @@ pub(super) fn checks(settings: &Settings) -> impl Iterator<Item = Check> {
     let node = AdminClient(&settings.node.admin_socket);
     let status: Option<Status> = node.ask(&Request::Status).ok();
     let members: Option<Members> = node.ask(&Request::Members).ok();
+    let history = status.as_ref().and_then(|it| history(&it.histories));
     let bootstrap = status.and_then(|it| bootstrap(settings.node.bootstrap, it.sequence > 0));
     let always_slave = members.and_then(|it| {
         let voters = it.members.iter().filter(|it| it.member.role.as_deref() == Some("voter"));
         always_slave(voters.count(), &it.fixed_slave_voters)
     });
-    bootstrap.into_iter().chain(always_slave)
+    history.into_iter().chain(bootstrap).chain(always_slave)
+}
+
+/// Only a note, because scripts rely on the exit code to describe the host and its network.
+fn history(histories: &Histories) -> Option<Check> {
+    let fork = histories.since_fork.first().map(|it| format!("since the fork, {it}"));
+    let diverged = histories.can_rejoin.then_some("this node's log has diverged from the leader's");
+    let causes = [&histories.incomplete, &fork, &histories.superseded];
+    let detail = causes.into_iter().find_map(Option::as_deref).or(diverged)?;
+    Some(Check::note("history", detail, histories.next.as_deref()?))
 }
 
 fn bootstrap(may_bootstrap: bool, has_entries: bool) -> Option<Check> {

@@ -72,6 +72,7 @@ fn unfenced_host_that_serves_raises_an_alert_and_each_plan_counts_both_sides() {
 
     let counts = ["this node has up to 3 commands", "has up to 5 commands"];
     wait_for_plan(&group, 1, "rejoin", &["--json"], &counts);
+    wait_for_plan(&group, 1, "doctor", &[], &counts);
     group.stop(1);
     wait_for_plan(&group, 1, "rejoin", &["--from", &backup], &counts);
     fs::write(group.data(1).join("snapshots/.awaited-history"), "damaged").unwrap();
@@ -112,13 +113,14 @@ fn status_names_the_recovery_that_is_accepted() {
     commit(&group, 1);
     group.settle();
     group.stop(1);
-    commit(&group, 30);
+    commit(&group, 100);
     group.stop(0);
     (1..3).for_each(|node| group.start_node(node));
     wait_for(&mut group, 2, "next", "impossible, `quorate recover` on node 1");
     wait_for(&mut group, 1, "next", "impossible, `quorate recover` on this node");
     succeeds(&group, 1, "recover", &["--yes"]);
-    group.settle();
+    commit(&group, 2);
+    assert!(group.settle()[1]["histories"]["since_fork"][0].is_null(), "node 2 has joined");
 
     // The operator has accepted the loss of these commands, so they raise no alert.
     group.start_node(0);
@@ -132,7 +134,10 @@ fn status_names_the_recovery_that_is_accepted() {
     group.stop(1);
     wait_for(&mut group, 0, "next", "stop this node and run `quorate recover --overwrite`");
     wait_for(&mut group, 2, "next", "start node 1");
+    let lost = ["ALSO LOST", "has up to 2 commands"];
+    wait_for_plan(&group, 0, "recover", &["--overwrite"], &lost);
     group.stop(0);
+    wait_for_plan(&group, 0, "recover", &["--overwrite"], &lost);
     succeeds(&group, 0, "recover", &["--overwrite", "--yes"]);
 }
 

@@ -132,6 +132,7 @@ fn commands_that_need_a_leader_work_once_always_slave_is_removed() {
         unload; settle 2; crash 0 1
 
         again $mode; eventually refuses 'restart it without that first' quorate recover --yes
+        advised() { [[ $(quorate status) = *'restart node 2 without DELTACONTROL_ALWAYS_SLAVE'* ]]; }; eventually advised
         quorate stop; refuses 'remove that setting first' env $mode quorate recover --yes
         start 2; eventually quorate status; eventually quorate recover --yes; settle 2; load
     "#;

@@ -1,5 +1,6 @@
 //! Asks a running member what its history and a stopped node's hold since they forked.
 
+use std::cmp::Reverse;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -15,11 +16,26 @@ use crate::node::{NodeError, NodeOptions};
 use quorate_base::types::{Nanos, NodeId};
 use quorate_control::history::meetings::Comparison;
 use quorate_control::history::statement::Statement;
+use quorate_control::message::PreVoteReply;
 use quorate_host::config::Settings;
 use quorate_host::environment::{ControlNetwork, Host};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const ASK_AGAIN: Duration = Duration::from_millis(50);
+
+/// Compares with the newest log of each other generation among the answers.
+pub(super) fn compare_all(
+    settings: &Settings,
+    stopped: &StoppedNode,
+    said: &[(NodeId, PreVoteReply)],
+) -> Result<Vec<Comparison>, NodeError> {
+    let own = stopped.opened.recovered.last.generation;
+    let mut logs: Vec<_> = said.iter().map(|(node, it)| (*node, it.recency)).collect();
+    logs.retain(|(_, log)| log.last.generation != own && log.last.generation.counter > 0);
+    logs.sort_by_key(|(_, log)| Reverse(*log));
+    logs.dedup_by_key(|(_, log)| log.last.generation);
+    logs.iter().filter_map(|(node, _)| compare(settings, stopped, *node).transpose()).collect()
+}
 
 /// `None` if either log lacks the history facts, or `member` is not listed or does not answer.
 pub(super) fn compare(

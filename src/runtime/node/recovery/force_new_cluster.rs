@@ -3,8 +3,10 @@
 //! Two entries are appended to its log: the start of a term in the new generation, and the new
 //! member list. After a crash, the next start finds both and leads, or undoes the recovery.
 
+use super::comparison::compare_all;
 use super::dry_run::DryRun;
 use super::poll::ask_peers;
+use crate::admin::recovery::lost_forks;
 use crate::erased::{AnyEnvironment, AnyMemory};
 use crate::node::control::cluster::feature_level::level_markers;
 use crate::node::control::cluster::membership::configured;
@@ -145,6 +147,20 @@ pub fn survey_assuming<S: Service>(
     overwrite: bool,
     down: &[u16],
 ) -> Result<Survey, ForcedRecoveryError> {
+    survey_with_forks(settings, service, overwrite, down).map(|(found, _)| found)
+}
+
+/// As [`survey_assuming`], and describes each other history that would lose commands.
+///
+/// # Errors
+/// As for [`survey`].
+#[doc(hidden)]
+pub fn survey_with_forks<S: Service>(
+    settings: &Settings,
+    service: S,
+    overwrite: bool,
+    down: &[u16],
+) -> Result<(Survey, Vec<String>), ForcedRecoveryError> {
     let name = service.name().to_owned();
     let stopped = StoppedNode::inspect(settings, service)?;
     let recovered = &stopped.opened.recovered;
@@ -163,7 +179,11 @@ pub fn survey_assuming<S: Service>(
     }
     let of = |node| said.iter().find(|(from, _)| *from == node).map(|(_, said)| *said);
     let members = list.members().map(|member| (*member, of(member.node()))).collect();
-    Ok(Survey { generation, tail, recency, written, commit, members })
+    let has_met_another = stopped.awaited.is_some()
+        || (recovered.state.left && promised.generation != generation)
+        || said.iter().any(|(_, it)| it.recency.last.generation > generation);
+    let forks = lost_forks(&compare_all(settings, &stopped, &said)?, has_met_another);
+    Ok((Survey { generation, tail, recency, written, commit, members }, forks))
 }
 
 /// Starts a generation with this node as the only voter, and returns it. `by` names the operator.

@@ -18,6 +18,7 @@ import { lagOf } from "./sites.js";
  * @property {number} entry
  * @property {string} written
  * @property {{node: number, name: string, answers: boolean, rejoins: boolean}[]} members
+ * @property {string[]} since_fork
  */
 
 const WAIT_S = 60;
@@ -103,6 +104,7 @@ function confirmTakeOver(name, plan) {
       ["kept", `the newest log that answers, up to entry ${plan.entry}`],
       ["lost", "at worst, every command acknowledged since"],
       ["", plan.written],
+      ...plan.since_fork.map((fork) => ["also lost", `another history's own commands: ${fork}`]),
       ...rows,
     ]),
     confirm: "Take over",

@@ -7,12 +7,13 @@ use super::address_book::AddressBook;
 use crate::admin::protocol::response::OfferedPlan;
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::admin::recovery::{
-    Plan, PlanRequest, PlannedMember, Progress, SurplusState, silent_majority, time_text,
+    Plan, PlanRequest, PlannedMember, Progress, SurplusState, lost_forks, silent_majority,
+    time_text,
 };
 use crate::node::recovery::force_new_cluster::ForcedRecoveryError;
 use crate::node::recovery::forced_state::SharedForced;
 use crate::node::recovery::poll::{PortProbe, check_silent};
-use quorate_base::frame::members::{ListedMember, MemberList};
+use quorate_base::frame::members::ListedMember;
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::SharedWords;
 use quorate_base::types::{Nanos, NodeId, Timestamp};
@@ -101,7 +102,7 @@ impl RecoveryHandler {
         let probe =
             self.check_silent(&plan, &request.down, addresses).map_err(Refusal::declined)?;
         self.state.lock().assumed_down.clone_from(&request.down);
-        let plan = self.describe(&plan, controller.members().list(), words);
+        let plan = self.describe(now, &plan, controller, words);
         if is_take_over {
             self.take_over_token = Some(plan.token.clone());
         }
@@ -159,11 +160,13 @@ impl RecoveryHandler {
 
     fn describe(
         &self,
+        now: Nanos,
         plan: &survivor::Plan,
-        before: &MemberList,
+        controller: &Controller,
         words: &SharedWords,
     ) -> OfferedPlan {
         let survivor::Plan { token, members, answers, log } = plan;
+        let before = controller.members().list();
         let planned = |member: &ListedMember| {
             let reply = answers.iter().find(|(from, _)| *from == member.node());
             PlannedMember::new(member, reply.map(|(_, pre_vote)| *pre_vote), *log)
@@ -178,6 +181,7 @@ impl RecoveryHandler {
             written: time_text(Timestamp(words.cluster_time.load(Ordering::Relaxed))),
             commit: words.commit.load(Ordering::Relaxed),
             members: members.members().map(planned).collect(),
+            since_fork: lost_forks(&controller.comparisons(now), controller.superseded().is_some()),
             silent_majority: silent_majority(before.members(), |node| {
                 node != self.own && answers.iter().all(|(from, _)| *from != node)
             }),
