@@ -7,6 +7,7 @@ use std::path::Path;
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
 use quorate_io::disk::read_only::BesideDisk;
+use quorate_io::memory::available::available_bytes;
 use quorate_io::memory::hot_tier::free_bytes;
 use quorate_journal::backup::Manifest;
 use quorate_journal::output::OUTPUT_FOLDER;
@@ -78,7 +79,7 @@ fn disk(dir: &Path, needed: u64, reserve: u64, advice: &str) -> Result<(), Failu
 /// Checks that there is memory for `nodes` more nodes of `each` bytes.
 pub(super) fn memory(nodes: u64, each: u64) -> Result<(), Failure> {
     let needed = nodes.saturating_mul(each);
-    match available_memory(&|path| fs::read_to_string(path).ok()) {
+    match available_bytes() {
         Some(available) if available < needed => Err(Failure::refused(format_args!(
             "the drill needs {} MiB more memory, {} MiB for each node, but only {} MiB are \
              available; use another host, or run fewer nodes with --nodes 1",
@@ -90,51 +91,9 @@ pub(super) fn memory(nodes: u64, each: u64) -> Result<(), Failure> {
     }
 }
 
-/// The bytes that the host and this process's cgroups can still give. `read` returns a file's text.
-fn available_memory(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
-    let field = |path: &Path, name: &str| -> Option<u64> {
-        let text = read(path)?;
-        text.lines()
-            .find_map(|line| line.strip_prefix(name))?
-            .split_whitespace()
-            .next()?
-            .parse()
-            .ok()
-    };
-    let of_host = field(Path::new("/proc/meminfo"), "MemAvailable:").map(|kib| kib * 1024);
-    let groups = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
-    let own = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    let of_groups = Path::new(own).ancestors().filter_map(|group| {
-        let folder = Path::new("/sys/fs/cgroup").join(group);
-        // Not `memory.current`, which includes page cache that the kernel can drop.
-        let used = |name| field(&folder.join("memory.stat"), name).unwrap_or(0);
-        Some(field(&folder.join("memory.max"), "")?.saturating_sub(used("anon ") + used("shmem ")))
-    });
-    of_groups.chain(of_host).min()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn available_memory_is_the_least_of_the_host_and_the_cgroups() {
-        let with_limit = |limit: &str| {
-            available_memory(&|path| {
-                let text = match path.to_str()? {
-                    "/proc/meminfo" => "MemTotal:  9 kB\nMemAvailable:   4 kB\n",
-                    "/proc/self/cgroup" => "0::/a/b\n",
-                    "/sys/fs/cgroup/a/b/memory.max" => "max\n",
-                    "/sys/fs/cgroup/a/memory.max" => limit,
-                    "/sys/fs/cgroup/a/memory.stat" => "anon 100\nfile 900\nshmem 20\n",
-                    _ => return None,
-                };
-                Some(text.to_owned())
-            })
-        };
-        assert_eq!(with_limit("max\n"), Some(4096));
-        assert_eq!(with_limit("1000\n"), Some(880));
-    }
 
     #[test]
     fn nodes_that_do_not_fit_into_memory_are_refused() {

@@ -1,5 +1,6 @@
 //! Mapped memory: the hot tier of the log, and the page of counters that tools read.
 
+pub mod available;
 pub mod bus_error;
 pub mod heap;
 pub mod hot_tier;

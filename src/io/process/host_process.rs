@@ -15,7 +15,8 @@ static MAY_TUNE: AtomicBool = AtomicBool::new(false);
 /// Lets the engines and gateways that start later change the whole process, as `quorate::main` does.
 ///
 /// They then tune glibc's `malloc` so that the core thread takes no page faults, and return free memory to
-/// the system after each snapshot. The program's own allocations of several MiB may become slower.
+/// the system after a snapshot if memory is short. The program's own allocations of several MiB may become
+/// slower.
 pub fn allow_process_tuning() {
     MAY_TUNE.store(true, Ordering::Relaxed);
 }
