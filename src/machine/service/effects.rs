@@ -168,6 +168,12 @@ impl<'a> Context<'a> {
     pub fn publish_rejection(&self, stream: StreamName, message: &[u8]) -> Result<(), Rejection> {
         self.output.map_or(Ok(()), |output| output.borrow_mut().publish_rejection(stream, message))
     }
+    /// Borrows the output streams, which a context without an engine may lack.
+    #[cfg(feature = "typed")]
+    #[inline(always)]
+    pub(crate) fn borrow_output(&self) -> Option<core::cell::RefMut<'_, Output>> {
+        self.output.map(RefCell::borrow_mut)
+    }
     /// Discards the timers, events and messages of a command so far, so that it can be applied again.
     #[cfg(feature = "typed")]
     #[doc(hidden)]

@@ -440,7 +440,7 @@ impl<'a> Reply<'a> {
         Ok(place)
     }
     #[inline]
-    fn extend(&mut self, length: usize) -> Result<&mut [u8], Rejection> {
+    pub(crate) fn extend(&mut self, length: usize) -> Result<&mut [u8], Rejection> {
         let end = self.length.checked_add(length).filter(|&end| end <= self.buffer.len());
         let Some(end) = end else { return Err(self.overflow(length)) };
         let start = core::mem::replace(&mut self.length, end);

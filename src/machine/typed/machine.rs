@@ -11,13 +11,14 @@ use super::schema::build::{Build, faults_in_use};
 use super::schema::{Types, may_publish, registry, schema};
 use super::{Limit, Message, Replicated};
 use crate::service::fix_acceptor::FixAcceptor;
+use crate::service::output::Output;
 use crate::service::schema::{BuildSchema, TypeFaults};
 use crate::service::{
     Capacity, CloseReason, Context, MessageKind, QueryContext, Rejection, Reply, Service,
     StreamName, TextForm,
 };
 use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
-use quorate_base::limits::{EVENT_BYTES_MAX, MESSAGE_BYTES_MAX, NESTING_MAX};
+use quorate_base::limits::{EVENT_BYTES_MAX, NESTING_MAX};
 use quorate_base::types::Timestamp;
 
 /// The rejection code of a [`Machine::Error`]. The reply holds the encoded error.
@@ -197,19 +198,25 @@ impl<'a, M: Machine> Cx<'a, M> {
     /// [`Rejection::WRONG_STREAM_TYPE`]. With a [`TypedStream`](super::TypedStream), that mistake does
     /// not compile.
     pub fn publish(&mut self, stream: StreamName, message: &impl Message) {
-        let publish = |()| with_encoded(message, |bytes| self.context.publish(stream, bytes));
+        let publish = |()| match self.context.borrow_output() {
+            Some(mut output) => output.encode(stream, encoder(message)),
+            None => Output::encode_nowhere(encoder(message)),
+        };
         self.record(self.check_type(stream, message).and_then(publish));
     }
 
     /// Publishes a message only if the command is rejected. See [`Context::publish_rejection`].
     pub fn publish_rejection(&mut self, stream: StreamName, message: &impl Message) {
-        let publish =
-            |()| with_encoded(message, |bytes| self.context.publish_rejection(stream, bytes));
+        let publish = |()| match self.context.borrow_output() {
+            Some(mut output) => output.encode_rejection(stream, encoder(message)),
+            None => Output::encode_nowhere(encoder(message)),
+        };
         self.record(self.check_type(stream, message).and_then(publish));
     }
 
+    #[inline]
     fn check_type<T: Message>(&self, stream: StreamName, _: &T) -> Result<(), Rejection> {
-        let is_right = self.context.with_type_rules(|rules| may_publish::<M, T>(rules, stream));
+        let is_right = may_publish::<M, T>(self.context, stream);
         if is_right { Ok(()) } else { Err(Rejection::WRONG_STREAM_TYPE) }
     }
 
@@ -390,7 +397,9 @@ fn encode(message: &impl Message, reply: &mut Reply<'_>) -> Result<(), Rejection
         }
         #[inline(always)]
         fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-            self.0.write(bytes).map_err(|_| ErrorKind::WriteZero.into())
+            let place = self.0.extend(bytes.len()).map_err(|_| ErrorKind::WriteZero)?;
+            copy(bytes, place);
+            Ok(())
         }
         fn flush(&mut self) -> io::Result<()> {
             Ok(())
@@ -398,6 +407,34 @@ fn encode(message: &impl Message, reply: &mut Reply<'_>) -> Result<(), Rejection
     }
 
     message.encode(Sink(reply)).map_err(|_| Rejection::REPLY_TOO_LONG)
+}
+
+/// Copies between slices of one length. For a varint, a call of `memcpy` would cost more than the copy.
+#[cfg_attr(not(debug_assertions), inline(always))]
+fn copy(from: &[u8], to: &mut [u8]) {
+    let length = from.len();
+    if (1..4).contains(&length) {
+        to[0] = from[0];
+        to[length / 2] = from[length / 2];
+        to[length - 1] = from[length - 1];
+    } else if (4..8).contains(&length) {
+        copy_ends::<4>(from, to);
+    } else if (8..=16).contains(&length) {
+        copy_ends::<8>(from, to);
+    } else {
+        to.copy_from_slice(from);
+    }
+}
+
+/// Copies the first and the last `BYTES`, which may overlap.
+#[inline(always)]
+fn copy_ends<const BYTES: usize>(from: &[u8], to: &mut [u8]) {
+    if let Some((from, to)) = from.first_chunk::<BYTES>().zip(to.first_chunk_mut()) {
+        *to = *from;
+    }
+    if let Some((from, to)) = from.last_chunk::<BYTES>().zip(to.last_chunk_mut()) {
+        *to = *from;
+    }
 }
 
 /// Like [`encode`], and measures a message that does not fit, for the client's error.
@@ -431,25 +468,14 @@ fn encode_reply(message: impl Message, reply: &mut Reply<'_>) -> Result<(), Reje
     })
 }
 
-/// Encodes a message on the stack and passes it to `publish`. Most messages fit a small buffer,
-/// which is cheaper to initialize.
-fn with_encoded(
-    message: &impl Message,
-    publish: impl Fn(&[u8]) -> Result<(), Rejection>,
-) -> Result<(), Rejection> {
-    #[inline(never)]
-    fn attempt<const BYTES: usize>(
-        message: &impl Message,
-        publish: &impl Fn(&[u8]) -> Result<(), Rejection>,
-    ) -> Option<Result<(), Rejection>> {
-        let mut buffer = [0; BYTES];
-        let mut bytes = Reply::new(&mut buffer);
-        encode(message, &mut bytes).ok().map(|()| publish(bytes.written()))
+/// Returns a function that encodes a published message into a buffer, and returns its length.
+#[inline]
+fn encoder(message: &impl Message) -> impl FnOnce(&mut [u8]) -> Result<usize, Rejection> {
+    move |buffer| {
+        let mut bytes = Reply::new(buffer);
+        encode(message, &mut bytes).map_err(|_| Rejection::MESSAGE_TOO_LONG)?;
+        Ok(bytes.length())
     }
-
-    attempt::<256>(message, &publish)
-        .or_else(|| attempt::<MESSAGE_BYTES_MAX>(message, &publish))
-        .unwrap_or(Err(Rejection::MESSAGE_TOO_LONG))
 }
 
 /// The text form of a machine's messages.

@@ -38,7 +38,6 @@ trait LikeTable<K, V>: Sized {
     fn release(&mut self) {
         self.take();
     }
-    fn expect(&mut self, _additional: usize) {}
     fn merged(&self) -> btree_map::Iter<'_, K, V>;
 }
 
@@ -48,6 +47,47 @@ impl<K, V> LikeTable<K, V> for BTreeMap<K, V> {
     }
     fn merged(&self) -> btree_map::Iter<'_, K, V> {
         self.iter()
+    }
+}
+
+trait Load {
+    /// Fills an empty store from a snapshot. The count alone must not decide how much is allocated.
+    fn load(&mut self, count: usize, decoder: &mut Decoder<'_>) -> io::Result<()>;
+}
+
+impl<K: Value + Ord + Hash, V: Value> Load for Table<K, V> {
+    fn load(&mut self, count: usize, decoder: &mut Decoder<'_>) -> io::Result<()> {
+        let mut batch = Vec::new();
+        let mut room = 0;
+        for read in 1..=count {
+            batch.push(decoder.take::<(K, V)>()?);
+            if batch.len() < RESTORE_BATCH && read < count {
+                continue;
+            }
+            if read > room {
+                room = count.min(read.saturating_mul(32));
+                self.expect(room - self.len());
+            }
+            for (key, value) in batch.drain(..) {
+                self.insert(key, value);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<K: Value + Ord, V: Value> Load for BTreeMap<K, V> {
+    /// A tree that is built at once has full nodes. Together with the list, it takes about as much
+    /// memory as the half-full nodes that single insertions leave.
+    fn load(&mut self, count: usize, decoder: &mut Decoder<'_>) -> io::Result<()> {
+        let entries: Vec<(K, V)> = (0..count).map(|_| decoder.take()).collect::<Result<_, _>>()?;
+        if entries.is_sorted_by(|one, next| one.0 < next.0) {
+            *self = Self::from_iter(entries);
+        } else {
+            // This build orders the keys differently. Of two equal keys, the first must stay.
+            self.extend(entries);
+        }
+        Ok(())
     }
 }
 
@@ -438,21 +478,8 @@ macro_rules! map {
                 self.entries.release();
                 let read = reader.map_or(Ok(()), |reader| {
                     let mut decoder = Decoder::of::<Vec<(K, V)>>(reader)?;
-                    let (count, mut batch, mut room) = (decoder.take::<usize>()?, Vec::new(), 0);
-                    for read in 1..=count {
-                        batch.push(decoder.take::<(K, V)>()?);
-                        if batch.len() < RESTORE_BATCH && read < count {
-                            continue;
-                        }
-                        if read > room {
-                            // The count alone must not decide how much is allocated.
-                            room = count.min(read.saturating_mul(32));
-                            self.entries.expect(room - self.entries.len());
-                        }
-                        for (key, value) in batch.drain(..) {
-                            self.entries.insert(key, value);
-                        }
-                    }
+                    let count = decoder.take()?;
+                    self.entries.load(count, &mut decoder)?;
                     decoder.finish()
                 });
                 let hashes = self.entries.iter().map(|entry| hash(&entry));

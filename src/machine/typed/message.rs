@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use zerocopy::{FromBytes, Immutable, IntoBytes};
 
+use super::decoding::Input;
 use super::schema::{Shape, Types};
 
 /// A value that a client and a [`Machine`](super::Machine) exchange.
@@ -58,9 +59,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Message for T {
     }
     #[inline]
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let mut decoder = postcard::Deserializer::from_bytes(bytes);
-        match Self::deserialize(&mut decoder) {
-            Ok(value) if matches!(decoder.finalize(), Ok([])) => Some(value),
+        let mut input = Input(bytes);
+        match Self::deserialize(&mut input) {
+            Ok(value) if input.0.is_empty() => Some(value),
             _ => None,
         }
     }

@@ -50,6 +50,7 @@ mod cell;
 mod changed;
 mod chunks;
 mod cleared;
+mod decoding;
 mod encoded;
 mod engine_types;
 mod hasher;

@@ -7,6 +7,7 @@
 use core::borrow::Borrow;
 use core::cmp::Reverse;
 use core::hash::{BuildHasher, Hash};
+use core::sync::atomic::{AtomicU64, Ordering};
 
 use hashbrown::{HashTable, hash_table};
 
@@ -15,6 +16,8 @@ use super::key_hasher::KeyHasher;
 
 /// The directory uses the hash from this bit on. A part uses its lowest bits and its highest seven.
 const DIRECTORY_SHIFT: u32 = 24;
+/// The bits of a hash below those of the directory.
+const BUCKET_BITS: u64 = (1 << DIRECTORY_SHIFT) - 1;
 /// The directory stops doubling at this many slots for each part. Only a `Hash` that gives many keys
 /// the same value gets there, and no split could separate those.
 const SLOTS_PER_PART_MAX: usize = 16;
@@ -37,6 +40,21 @@ pub(super) struct Table<K, V> {
     parts: Vec<Part<K, V>>,
     /// The room for entries that the service has asked for.
     reserved: usize,
+    found: Found,
+}
+
+/// Where the last lookup found its key, or 0: the hash, with the bucket in its [`BUCKET_BITS`]. A
+/// service often writes the entry that it has just read.
+///
+/// The key in that bucket is compared before use, so no change of the table needs to reset this. It is
+/// atomic only so that a map stays `Sync`.
+#[derive(Default)]
+struct Found(AtomicU64);
+
+impl Clone for Found {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
 }
 
 #[derive(Clone)]
@@ -56,6 +74,7 @@ impl<K, V> Default for Table<K, V> {
             mask: 0,
             parts: Vec::new(),
             reserved: 0,
+            found: Found::default(),
         }
     }
 }
@@ -117,7 +136,10 @@ impl<K: Ord + Hash, V> Table<K, V> {
         K: Borrow<Q>,
     {
         let hash = self.hasher.hash_one(key);
-        let (key, value) = self.part(hash).find(hash, |(stored, _)| stored.borrow() == key)?;
+        let part = self.part(hash);
+        let bucket = part.find_bucket_index(hash, |(stored, _)| stored.borrow() == key)?;
+        let (key, value) = part.get_bucket(bucket)?;
+        self.found.0.store(hash & !BUCKET_BITS | bucket as u64, Ordering::Relaxed);
         Some((key, value))
     }
 
@@ -127,8 +149,19 @@ impl<K: Ord + Hash, V> Table<K, V> {
         Some(&mut self.part_mut(hash).0.find_mut(hash, |(stored, _)| stored == key)?.1)
     }
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(super) fn entry(&mut self, key: K) -> Entry<'_, K, V> {
+        let found = core::mem::take(self.found.0.get_mut());
+        let bucket = (found & BUCKET_BITS) as usize;
+        if found != 0 && self.part(found).get_bucket(bucket).is_some_and(|it| it.0 == key) {
+            let entry = self.part_mut(found).0.get_bucket_mut(bucket);
+            return Entry::Occupied(Occupied(entry.expect("the bucket has the key")));
+        }
+        self.search(key)
+    }
+
+    #[inline]
+    fn search(&mut self, key: K) -> Entry<'_, K, V> {
         let (hasher, hash) = (self.hasher, self.hasher.hash_one(&key));
         let part = self.part(hash);
         if part.len() == part.capacity() {

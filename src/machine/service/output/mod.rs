@@ -5,17 +5,19 @@
 //! Inside a run, the messages of earlier entries stay in front of them, so that the core can hand
 //! them all to the output store at once.
 
+mod buffer;
 mod counters;
 mod history;
 mod lineage;
 mod recorder;
 #[cfg(test)]
 mod tests;
+#[cfg(feature = "typed")]
+mod typed;
 
 use std::io::{self, Read, Write};
 
-use zerocopy::IntoBytes;
-
+use self::buffer::Buffer;
 use self::counters::Counters;
 pub use self::history::Cut;
 use self::history::History;
@@ -89,11 +91,14 @@ pub struct Output {
     /// The number of streams before the first of those entries.
     known_streams: usize,
     /// The messages of those entries, and from `entry_start` on those of the current one.
-    messages: Reserved<u8>,
+    messages: Buffer,
     entry_start: usize,
     /// The stream and length of each message to publish if the transaction is rolled back.
     rejections: Reserved<(StreamName, usize)>,
     rejection_bytes: Reserved<u8>,
+    /// The types and the stream that passed the last check. No result depends on it.
+    #[cfg(feature = "typed")]
+    fitting: Option<(core::any::TypeId, StreamName)>,
 }
 
 impl Default for Output {
@@ -109,10 +114,12 @@ impl Default for Output {
             is_used: false,
             entry: 0,
             known_streams: 0,
-            messages: Reserved::new(COLLECTED_BYTES_MAX + ENTRY_OUTPUT_BYTES_MAX),
+            messages: Buffer::reserved(),
             entry_start: 0,
             rejections: Reserved::new(REJECTION_MESSAGES_MAX),
             rejection_bytes: Reserved::new(REJECTION_BYTES_MAX),
+            #[cfg(feature = "typed")]
+            fitting: None,
         }
     }
 }
@@ -126,7 +133,7 @@ impl Output {
 
     /// The messages of the entry that was applied last, in the order of publication.
     pub fn messages(&self) -> impl Iterator<Item = Message<'_>> {
-        collected::messages(&self.messages.0[self.entry_start..]).map(|(header, bytes)| {
+        collected::messages(&self.messages.as_slice()[self.entry_start..]).map(|(header, bytes)| {
             let (index, number) = (header.index.get(), header.number.get());
             Message { stream: self.counters.name(index), index, number, bytes }
         })
@@ -136,14 +143,14 @@ impl Output {
     #[inline]
     #[must_use]
     pub fn entry_bytes(&self) -> usize {
-        self.messages.0.len().wrapping_sub(self.entry_start)
+        self.messages.len().wrapping_sub(self.entry_start)
     }
 
     /// The messages since [`Output::start_entry`], in the layout of [`collected`].
     #[inline]
     #[must_use]
     pub fn collected(&self) -> &[u8] {
-        &self.messages.0
+        self.messages.as_slice()
     }
 
     /// The first entry of [`Output::collected`], if the current one is `last`.
@@ -224,7 +231,7 @@ impl Output {
 
     #[inline(never)]
     fn clear_entries(&mut self) {
-        self.messages.0.clear();
+        self.messages.truncate(0);
         (self.is_used, self.entry, self.known_streams) = (false, 0, self.counters.count());
         self.begin_transaction();
     }
@@ -232,7 +239,7 @@ impl Output {
     /// Whether more than `room` bytes are collected.
     #[inline(always)]
     pub(crate) fn exceeds(&self, room: usize) -> bool {
-        self.is_used && self.messages.0.len() > room
+        self.is_used && self.messages.len() > room
     }
 
     /// Starts the next entry of the same frame, and keeps the messages so far. They must not
@@ -248,7 +255,7 @@ impl Output {
     #[inline(always)]
     fn begin_transaction(&mut self) {
         self.before = (self.digest, self.counters.count());
-        self.entry_start = self.messages.0.len();
+        self.entry_start = self.messages.len();
         self.forget_rejections();
     }
 
@@ -256,24 +263,34 @@ impl Output {
     /// much shorter.
     #[inline(always)]
     pub(super) fn publish(&mut self, stream: StreamName, bytes: &[u8]) -> Result<(), Rejection> {
-        let is_usual = self.counters.is_selected(&stream)
-            && bytes.len() <= MESSAGE_BYTES_MAX
-            && self.has_space_for(bytes.len());
-        if !is_usual && !self.select(stream, bytes.len())? {
-            return Ok(());
+        if self.admit(stream, bytes.len())? {
+            let header = self.next_header(bytes.len());
+            self.messages.push(&header).copy_from_slice(bytes);
+            self.digest = chain(self.digest, &header, bytes);
         }
+        Ok(())
+    }
+
+    /// As [`Output::select`], but quick for a further message on the selected stream.
+    #[inline(always)]
+    fn admit(&mut self, stream: StreamName, length: usize) -> Result<bool, Rejection> {
+        let is_usual = self.counters.is_selected(&stream)
+            && length <= MESSAGE_BYTES_MAX
+            && self.has_space_for(length);
+        if is_usual { Ok(true) } else { self.select(stream, length) }
+    }
+
+    /// Numbers a message on the selected stream.
+    #[inline(always)]
+    fn next_header(&mut self, length: usize) -> Header {
         let (index, number) = self.counters.advance();
-        let header = Header {
+        self.is_used = true;
+        Header {
             index: index.into(),
-            length: (bytes.len() as u16).into(),
+            length: (length as u16).into(),
             entry: self.entry.into(),
             number: number.into(),
-        };
-        self.is_used = true;
-        self.messages.0.extend_from_slice(header.as_bytes());
-        self.messages.0.extend_from_slice(bytes);
-        self.digest = Fingerprint::new(self.digest ^ u64::from(index)).bytes(bytes).finish();
-        Ok(())
+        }
     }
 
     #[inline(always)]
@@ -333,12 +350,12 @@ impl Output {
             return;
         }
         let (digest, streams) = self.before;
-        for (header, _) in collected::messages(&self.messages.0[self.entry_start..]) {
+        for (header, _) in collected::messages(&self.messages.as_slice()[self.entry_start..]) {
             self.counters.undo_advance(header.index.get());
         }
         self.counters.truncate(streams);
         self.digest = digest;
-        self.messages.0.truncate(self.entry_start);
+        self.messages.truncate(self.entry_start);
         let bytes = core::mem::take(&mut self.rejection_bytes);
         let mut rest = &bytes.0[..];
         for at in 0..self.rejections.0.len() {
@@ -383,6 +400,12 @@ impl Output {
         self.clear_entries();
         self.history.restore(reader, self.counters.count())
     }
+}
+
+/// Adds a message to the running hash.
+#[inline(always)]
+fn chain(digest: u64, header: &Header, bytes: &[u8]) -> u64 {
+    Fingerprint::new(digest ^ u64::from(header.index.get())).bytes(bytes).finish()
 }
 
 fn check(stream: StreamName, length: usize) -> Result<(), Rejection> {

@@ -10,8 +10,8 @@ use super::cache::Cache;
 use super::compare::plain;
 use super::limits::Limits;
 use super::{Schema, Shape, Types, printable, short};
-use crate::service::StreamName;
-use crate::service::schema::{RecordedLimits, TypeRules};
+use crate::service::schema::RecordedLimits;
+use crate::service::{Context, StreamName};
 use crate::typed::{Machine, Message};
 
 const NAME_BYTES: usize = size_of::<StreamName>();
@@ -84,12 +84,19 @@ fn halves(name: &[u8; NAME_BYTES]) -> [u128; 2] {
 /// Whether `M` may publish a `T` on `stream`. The declarations that the log has recorded decide, so
 /// that builds with different declarations agree.
 #[inline]
-pub(crate) fn may_publish<M: Machine, T: Message>(rules: &TypeRules, stream: StreamName) -> bool {
-    rules.are_relaxed
-        || match &rules.limits {
-            None => fits_own::<M, T>(stream),
-            Some(limits) => fits_recorded::<M, T>(&**limits, stream),
-        }
+pub(crate) fn may_publish<M: Machine, T: Message>(
+    context: &Context<'_>,
+    stream: StreamName,
+) -> bool {
+    let check = || fits_own::<M, T>(stream);
+    context.with_type_rules(|rules| match &rules.limits {
+        _ if rules.are_relaxed => true,
+        Some(limits) => fits_recorded::<M, T>(&**limits, stream),
+        None => match context.borrow_output() {
+            Some(mut output) => output.fits(TypeId::of::<(M, T)>(), stream, check),
+            None => check(),
+        },
+    })
 }
 
 /// Whether the subscribers of `stream` read a `T` as what it is, or `M` declares no type for it.

@@ -196,3 +196,63 @@ fn snapshot_of_many_pieces_and_of_items_above_a_piece_is_one_value() {
     queue.pop_front();
     assert_snapshot(&queue, &(1_u64, &texts[1..]));
 }
+
+#[test]
+fn insert_reuses_the_place_that_get_found_unless_another_key_has_it() {
+    #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    struct Key(u64);
+    impl Hash for Key {
+        fn hash<H: Hasher>(&self, hasher: &mut H) {
+            WORK.set(WORK.get() + 1);
+            self.0.hash(hasher);
+        }
+    }
+    let mut map = Map::default();
+    for key in 0..4_000 {
+        map.insert(Key(key), 0);
+        assert_eq!(map.get(&Key(key)), Some(&0));
+        WORK.set(0);
+        map.insert(Key(key), key);
+        assert_eq!(WORK.get(), 0);
+        // This leaves the place of another key for the next round.
+        assert_eq!(map.get(&Key(key / 2)), Some(&(key / 2)));
+    }
+    assert!(map.contains_key(&Key(7)));
+    map.remove(&Key(7));
+    map.insert(Key(7), 7);
+    assert!(map.contains_key(&Key(8)));
+    map.reserve(20_000);
+    map.insert(Key(8), 8);
+    assert!(map.values().copied().eq(0..4_000));
+}
+
+#[test]
+fn ordered_map_is_restored_without_searching_and_also_from_another_order() {
+    use std::cmp::{Ordering, Reverse};
+
+    #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+    struct Key(u64);
+    impl Ord for Key {
+        fn cmp(&self, other: &Self) -> Ordering {
+            WORK.set(WORK.get() + 1);
+            self.0.cmp(&other.0)
+        }
+    }
+    impl PartialOrd for Key {
+        fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+            Some(self.cmp(other))
+        }
+    }
+    let mut map = OrderedMap::default();
+    map.extend((0..1_000).map(|key| (Key(key), key)));
+    let hash = map.state_hash();
+    let mut snapshot = Vec::new();
+    map.snapshot(&mut snapshot).unwrap();
+    WORK.set(0);
+    map.restore(Some(&mut &snapshot[..])).unwrap();
+    assert!(WORK.get() < 3_000, "{} comparisons", WORK.get());
+    let mut reversed = OrderedMap::<Reverse<u64>, u64>::default();
+    reversed.restore(Some(&mut &snapshot[..])).unwrap();
+    assert!(reversed.values().rev().eq(map.values()));
+    assert_eq!([map.state_hash(), reversed.state_hash()], [hash; 2]);
+}

@@ -64,6 +64,48 @@ fn message_of_another_type_is_rejected_and_the_same_type_in_a_wrapper_is_not() {
 }
 
 #[test]
+fn accepted_message_lets_no_other_type_or_stream_pass() {
+    let mut node = Node::<Venue>::new();
+    for [right, wrong] in [[4_u8, 0], [7, 3], [8, 2], [8, 3]] {
+        let results = [right, right, wrong, wrong].map(|case| node.send(&case));
+        assert_eq!(results, [Some(Ok(())), Some(Ok(())), WRONG, WRONG]);
+    }
+}
+
+#[test]
+fn message_that_is_encoded_in_place_has_the_bytes_and_the_hash_of_a_copied_one() {
+    fn message(length: usize) -> (u64, String) {
+        (u64::MAX >> (length % 64), ('a'..='z').cycle().take(length).collect())
+    }
+    machine!(InPlace { unused: Cell<u8> } (usize, u8), |_, cx, command| {
+        let message = message(command.0);
+        (0..command.1).for_each(|_| cx.publish(TRADES.name(), &message));
+    });
+    machine!(Copied { unused: Cell<u8> } (usize, u8), |_, cx, command| {
+        let bytes = postcard::to_stdvec(&message(command.0)).unwrap();
+        for _ in 0..command.1 {
+            let result = crate::service::Context::publish(cx, TRADES.name(), &bytes);
+            cx.record(result);
+        }
+    });
+    let mut in_place = Node::<InPlace>::new();
+    let mut copied = Node::<Copied>::new();
+    let limits = [
+        ((32_764_usize, 2_u8), Ok(())),
+        ((32_765, 1), Err(Rejection::MESSAGE_TOO_LONG)),
+        ((32_764, 129), Err(Rejection::OUTPUT_FULL)),
+    ];
+    for (command, result) in limits.into_iter().chain((0..64).map(|length| ((length, 2), Ok(())))) {
+        assert_eq!([in_place.send(&command), copied.send(&command)], [Some(result); 2]);
+        assert!(
+            in_place.state.output().collected() == copied.state.output().collected(),
+            "{command:?}"
+        );
+        assert_eq!(in_place.state.output().state_hash(), copied.state.output().state_hash());
+    }
+}
+
+#[test]
 fn stream_type_is_not_enforced_where_an_earlier_build_would_disagree() {
     assert_eq!(Node::<Venue>::at_level(LEVEL_4).send(&0_u8), Some(Ok(())));
     let mut node = Node::<Venue>::new();
