@@ -236,6 +236,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     }
 
     #[cold]
+    #[inline(never)]
     fn housekeeping(&mut self, now: Now) {
         self.counters_due = now.at.plus(COUNTERS_INTERVAL_NS);
         self.retire_segments();

@@ -242,19 +242,26 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Opens the term once its term start is applied. The state then includes every entry of earlier
     /// terms, so new sessions and queries can be served (Raft §8).
+    #[inline]
     fn open_for_clients(&mut self, now: Now, applied: Position) {
         if let Work::Leader(leading) = &mut self.work
             && !leading.opened
             && applied >= leading.term_opened
         {
             (leading.opened, leading.opened_at) = (true, now.at);
-            self.notify_control(CoreToControl::Inherited(self.counters.commands_applied));
-            self.open_outgoing();
-            self.record_schema(now);
-            self.state.sessions_mut().name_again();
-            while let Some((from, hello)) = self.clients.early.take() {
-                self.on_hello(now, from, &hello);
-            }
+            self.on_term_opened(now);
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn on_term_opened(&mut self, now: Now) {
+        self.notify_control(CoreToControl::Inherited(self.counters.commands_applied));
+        self.open_outgoing();
+        self.record_schema(now);
+        self.state.sessions_mut().name_again();
+        while let Some((from, hello)) = self.clients.early.take() {
+            self.on_hello(now, from, &hello);
         }
     }
 }

@@ -727,18 +727,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let opened = matches!(&self.work, Work::Leader(leading) if leading.opened);
         if now.at >= self.clients.expiry_at && opened && !transfer_target {
-            self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
-            self.expire_session(now);
-            let unanswered = self.clients.unanswered.take();
-            if let Some(channel) = self.clients.channels.take_silent_blocker(now.at, unanswered) {
-                self.disconnect(now, channel);
-            }
-            self.record_earlier_orders(now);
-            if self.state.sessions().is_short_of_reply_space() {
-                self.release_replies(now);
-            }
+            self.check_sessions(now);
         }
         work
+    }
+
+    /// The periodic part of serving clients. It is not inlined, so that other duty cycles do not pay for it.
+    #[cold]
+    #[inline(never)]
+    fn check_sessions(&mut self, now: Now) {
+        self.clients.expiry_at = now.at.plus(EXPIRY_INTERVAL_NS);
+        self.expire_session(now);
+        let unanswered = self.clients.unanswered.take();
+        if let Some(channel) = self.clients.channels.take_silent_blocker(now.at, unanswered) {
+            self.disconnect(now, channel);
+        }
+        self.record_earlier_orders(now);
+        if self.state.sessions().is_short_of_reply_space() {
+            self.release_replies(now);
+        }
     }
 
     /// Closes a channel, but not its session. The client answers the refusal with a hello.

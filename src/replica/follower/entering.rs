@@ -11,6 +11,8 @@
 //! * The log is truncated only at a confirmed match point, and only if `truncation_rule::judge` allows it.
 //! * Stream data is stored, verified, acknowledged and committed only in the `Streaming` state.
 
+use core::ops::Range;
+
 use super::matching::{self, Verdict};
 use super::truncation_rule::{self, LogComparison, PossiblyCommitted};
 use quorate_base::frame::Predecessor;
@@ -240,33 +242,46 @@ impl Entering {
             return None; // no segment is ready; a NAK will request the bytes again
         }
         if pads && to > receiver.window_end() && bytes.len() > FRAME_HEADER_BYTES {
-            return self.place_in_two(now, arrived, receiver, log);
+            return Some(Self::place_in_two(now, from..to, bytes, repair, receiver, log));
         }
-        Some(receiver.on_data(now, from, to, repair, |missing_from, missing_to| {
-            let missing_to = missing_to.min(end);
-            if missing_from < missing_to {
-                let start = missing_from.since(from) as usize;
-                let stop = missing_to.since(from) as usize;
-                log.place(missing_from, &bytes[start..stop]);
-            }
+        Some(receiver.on_data(now, from, to, repair, |start, stop| {
+            Self::copy_missing(from, bytes, start..stop, log);
         }))
+    }
+
+    /// Copies the part of `bytes` that is in `missing`. The bytes start at `from`.
+    #[inline(always)]
+    fn copy_missing<M: SegmentMemory>(
+        from: Position,
+        bytes: &[u8],
+        missing: Range<Position>,
+        log: &mut HotLog<M>,
+    ) {
+        let start = missing.start.since(from) as usize;
+        let stop = bytes.len().min(missing.end.since(from) as usize);
+        if start < stop {
+            log.place(missing.start, &bytes[start..stop]);
+        }
     }
 
     /// Places the frames before a padding frame first, because they move the window over the padding.
     /// A repair as large as the window would otherwise be dropped every time.
+    ///
+    /// It does not call `place`, which is inlined only while it has a single caller.
     #[cold]
     #[inline(never)]
     fn place_in_two<M: SegmentMemory>(
-        self,
         now: Nanos,
-        arrived: Arrived<'_>,
+        span: Range<Position>,
+        bytes: &[u8],
+        repair: bool,
         receiver: &mut Receiver,
         log: &mut HotLog<M>,
-    ) -> Option<DataOutcome> {
-        let (frames, padding) = arrived.bytes.split_at(arrived.bytes.len() - FRAME_HEADER_BYTES);
-        self.place(now, Arrived { bytes: frames, pads: false, ..arrived }, receiver, log)?;
-        let from = arrived.from.plus(frames.len() as u64);
-        self.place(now, Arrived { from, bytes: padding, ..arrived }, receiver, log)
+    ) -> DataOutcome {
+        let padding = span.start.plus((bytes.len() - FRAME_HEADER_BYTES) as u64);
+        let mut copy = |start, stop| Self::copy_missing(span.start, bytes, start..stop, log);
+        receiver.on_data(now, span.start, padding, repair, &mut copy);
+        receiver.on_data(now, padding, span.end, repair, &mut copy)
     }
 
     /// Verifies up to `frames_max` frames of the contiguous received bytes, and advances the tail.
