@@ -153,6 +153,8 @@ pub struct MappedHotTier {
     /// The most recently created segment, if it is a recycled spare that has not been opened yet.
     /// It is already mapped.
     wiped: Option<(Position, (MappedMemory, MappedView))>,
+    /// The new segment that has not been opened yet, and how many of its first bytes are in huge pages.
+    huge: Option<(Position, u64)>,
     /// Declared after `spares`, so that the tier stays locked until they have been removed.
     lock: Held,
     /// See [`Place::claim`].
@@ -191,6 +193,7 @@ impl MappedHotTier {
             id,
             new,
             wiped: None,
+            huge: None,
             lock: Held(lock),
             _claim: claim,
         };
@@ -237,6 +240,32 @@ impl MappedHotTier {
     }
 }
 
+/// Creates the file of a segment. Also returns how many of its first bytes are allocated already.
+fn create_file(owner: Owner, path: &Path, bytes: u64) -> io::Result<(File, u64)> {
+    let file = owner.create(File::options().read(true).write(true), path, 0o600)?;
+    overwrite_in_place(&file);
+    file.set_len(bytes)?;
+    let huge_bytes = if is_in_memory(&file) {
+        huge_pages::allocate(&file, bytes as usize).unwrap_or(0)
+    } else {
+        0
+    };
+    Ok((file, huge_bytes as u64))
+}
+
+fn write_zeros(file: &File, offset: u64, end: u64) -> io::Result<()> {
+    let is_hurried = !background::is_entered() && is_in_memory(file);
+    let most = if is_hurried { ZEROES.len() } else { SMALL_BLOCK_BYTES };
+    let mut at = offset;
+    while at < end {
+        let block = (end - at).min(most as u64);
+        file.write_all_at(&ZEROES[..block as usize], at)?;
+        at += block;
+        background::give_way();
+    }
+    Ok(())
+}
+
 impl HotTier for MappedHotTier {
     type Memory = MappedMemory;
     type View = MappedView;
@@ -245,17 +274,26 @@ impl HotTier for MappedHotTier {
         if self.take_spare(base, self.segment_bytes) {
             return Ok(());
         }
-        let file =
-            self.owner.create(File::options().read(true).write(true), &self.path(base), 0o600)?;
-        overwrite_in_place(&file);
-        file.set_len(self.file_bytes())?;
-        if is_in_memory(&file) {
-            let _ = huge_pages::allocate(&file, self.file_bytes() as usize); // `populate` allocates the rest
-        }
+        let (_, huge_bytes) = create_file(self.owner, &self.path(base), self.file_bytes())?;
+        self.huge = Some((base, huge_bytes));
         Ok(())
     }
     fn reuse(&mut self, base: Position) -> bool {
         self.take_spare(base, size_of::<u32>() as u64)
+    }
+    fn prepare_spare(&mut self, segments: u64) {
+        /// Nodes that start later may need the same file system, so it must have room for this many segments.
+        const FREE_SEGMENTS_MIN: u64 = 32;
+        let bytes = self.file_bytes();
+        let has_room =
+            free_bytes(&self.directory).is_ok_and(|free| free / bytes >= FREE_SEGMENTS_MIN);
+        if has_room && self.spares.allocated() < segments {
+            self.spares.add(|path| {
+                let (file, huge_bytes) = create_file(self.owner, path, bytes)?;
+                write_zeros(&file, huge_bytes, bytes)?;
+                map_segment(&file, self.segment_bytes).map(|(_, view)| view)
+            });
+        }
     }
     fn populate(&mut self, base: Position, offset: u64, length: u64) -> io::Result<()> {
         let end = offset.checked_add(length).filter(|&end| end <= self.file_bytes());
@@ -264,16 +302,8 @@ impl HotTier for MappedHotTier {
             return Ok(());
         }
         let file = self.open_file(base)?;
-        let is_hurried = !background::is_entered() && is_in_memory(&file);
-        let most = if is_hurried { ZEROES.len() } else { SMALL_BLOCK_BYTES };
-        let mut at = offset;
-        while at < end {
-            let block = (end - at).min(most as u64);
-            file.write_all_at(&ZEROES[..block as usize], at)?;
-            at += block;
-            background::give_way();
-        }
-        Ok(())
+        let huge_bytes = self.huge.filter(|(of, _)| *of == base).map_or(0, |(_, bytes)| bytes);
+        write_zeros(&file, offset.max(huge_bytes), end)
     }
 
     fn open(&mut self, base: Position) -> io::Result<(MappedMemory, MappedView)> {
@@ -284,6 +314,7 @@ impl HotTier for MappedHotTier {
                 "the file size does not match group.segment_bytes",
             ));
         }
+        self.huge = None;
         let wiped = self.take_wiped(base);
         let (memory, view) = wiped.map_or_else(|| map_segment(&file, self.segment_bytes), Ok)?;
         // A copy-on-write file from an earlier version is replaced, not recycled.

@@ -56,8 +56,9 @@ impl AlignedMap {
 }
 
 /// Allocates huge pages for an empty file of `length` bytes on a memory file system. It stops at the first
-/// refusal, because each attempt may make the kernel compact its memory.
-pub(super) fn allocate(file: &File, length: usize) -> io::Result<()> {
+/// refusal, because each attempt may make the kernel compact its memory. Returns how many of the
+/// first bytes are now allocated and zero.
+pub(super) fn allocate(file: &File, length: usize) -> io::Result<usize> {
     let map = AlignedMap::new(file, length)?;
     for offset in (0..length / HUGE_PAGE_BYTES).map(|page| page * HUGE_PAGE_BYTES) {
         background::give_way();
@@ -69,5 +70,5 @@ pub(super) fn allocate(file: &File, length: usize) -> io::Result<()> {
             return Err(io::Error::last_os_error());
         }
     }
-    Ok(())
+    Ok(length - length % HUGE_PAGE_BYTES)
 }

@@ -8,8 +8,8 @@
 //! Readers in other processes may still have the file open. Its header page is zeroed first, and
 //! they check that page after each read.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use super::mapping::{MappedMemory, MappedView, Retired, Watched};
 use quorate_base::types::Position;
@@ -56,6 +56,18 @@ impl Spares {
     /// Whether a spare is no longer in use by any other thread.
     pub(super) fn has_free(&self) -> bool {
         self.slots.iter().any(|slot| slot.held.as_ref().is_some_and(Retired::is_last))
+    }
+
+    /// Adds a spare that `create` makes at the given path, unless there is one. After a failure the
+    /// segment is created when it is needed, which reports the error if it lasts.
+    pub(super) fn add(&mut self, create: impl FnOnce(&Path) -> io::Result<MappedView>) {
+        let [slot @ Slot { held: None, .. }, Slot { held: None, .. }] = &mut self.slots else {
+            return;
+        };
+        match create(&slot.path) {
+            Ok(view) => slot.held = view.watch().retire(),
+            Err(_) => slot.clear(),
+        }
     }
 
     /// Renames the segment file at `path` to a spare. Returns false, and leaves the file in place,
@@ -152,6 +164,20 @@ mod tests {
 
     fn spares(directory: &Path) -> usize {
         SPARE_NAMES.iter().filter(|name| directory.join(name).exists()).count()
+    }
+
+    #[test]
+    fn prepared_spare_becomes_the_next_segment() {
+        let data = TestDirectory::new("prepared-spare");
+        let mut tier = open(&data);
+        let _held = used(&mut tier, 0);
+        tier.prepare_spare(1);
+        assert_eq!(spares(tier.directory()), 0, "the tier has enough segments");
+        tier.prepare_spare(2);
+        assert_eq!(tier.list().unwrap(), [Position(0)]);
+        let spare = fs::File::open(tier.directory().join(SPARE_NAMES[0])).unwrap();
+        assert!(same(&spare, &used(&mut tier, 1).1));
+        assert_eq!(spares(tier.directory()), 0);
     }
 
     #[test]

@@ -223,6 +223,13 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
         work + self.advance(now)
     }
 
+    /// Creates the hot segment that a load would need before the core has retired one. Call it once, when idle.
+    #[doc(hidden)]
+    pub fn prepare_spare(&mut self) {
+        // Besides those ahead, a growing log holds the current segment and the previous one.
+        self.hot.prepare_spare(self.settings.segments_ahead + 2);
+    }
+
     /// When [`SegmentAllocator::step`] should be called even if nothing happens.
     #[must_use]
     pub fn deadline(&self) -> Option<Nanos> {

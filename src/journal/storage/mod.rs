@@ -73,6 +73,9 @@ pub trait HotTier {
     fn reuse(&mut self, _base: Position) -> bool {
         false
     }
+    /// Creates a segment for later reuse, if the tier holds fewer than `segments` and has ample room.
+    #[doc(hidden)]
+    fn prepare_spare(&mut self, _segments: u64) {}
     /// Allocates and zeroes `length` bytes from `offset`, which counts the header page.
     ///
     /// # Errors

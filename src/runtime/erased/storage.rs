@@ -35,6 +35,7 @@ macro_rules! forward_tier {
         forward! { &mut self:
             fn create(base: Position) -> io::Result<()>;
             fn reuse(base: Position) -> bool;
+            fn prepare_spare(segments: u64);
             fn populate(base: Position, offset: u64, length: u64) -> io::Result<()>;
             fn remove(base: Position) -> io::Result<()>;
             fn recreate_if_removed() -> bool;

@@ -278,6 +278,7 @@ impl SegmentAllocatorThread {
     /// Runs until the node ends.
     pub(crate) fn run(self, mut allocator: SegmentAllocator<AnyDisk, impl HotTier>) {
         let mut quiet: u32 = 0;
+        let mut wants_spare = true;
         let mut cycles = Cycles::new(ThreadOf::Keeper);
         while !self.ended.load(Ordering::Acquire) {
             let now = self.clock.now();
@@ -295,6 +296,10 @@ impl SegmentAllocatorThread {
                 quiet = 0;
                 self.core_waker.wake();
                 continue;
+            }
+            // On this thread, so that a start does not wait for it.
+            if !allocator.is_blocked() && core::mem::take(&mut wants_spare) {
+                allocator.prepare_spare();
             }
             quiet = quiet.saturating_add(1);
             let longest =
