@@ -16,6 +16,7 @@ mod memory;
 mod numbering;
 mod operations;
 mod orders;
+mod payments;
 mod transfers;
 
 use std::collections::BTreeMap;
@@ -87,14 +88,18 @@ fn compare(planted: u64, good: &dyn Fn(f64) -> bool) -> Result<bool, String> {
     let compiler = compiler();
     println!("{COUNTED_WITH}{compiler}.\n\n| Operation | Instructions | Work |\n|---|---:|---|");
     let (mut all_good, mut changes) = (true, Vec::new());
+    // A new operation is reported last, so that the whole table is there to be copied.
+    let mut missing = None;
     for operation in all_operations() {
         if operation.name == COPYING[0].name {
             println!("\n| Operation | Copied bytes | Work |\n|---|---:|---|");
         }
         let count = operation.count(planted)?;
         println!("| `{}` | {count:.0} | {} |", operation.name, operation.what);
-        let before = known.counts.get(operation.name);
-        let before = before.ok_or_else(|| format!("{PAGE} has no row `{}`", operation.name))?;
+        let Some(before) = known.counts.get(operation.name) else {
+            missing = Some(operation.name);
+            continue;
+        };
         let growth = (count / before - 1.0) * 100.0;
         if known.compiler == compiler {
             all_good &= good(growth);
@@ -116,7 +121,7 @@ fn compare(planted: u64, good: &dyn Fn(f64) -> bool) -> Result<bool, String> {
             "*** more than {TOLERANCE_PERCENT} % slower. If that is intended, copy these rows into {PAGE} and explain it in the commit"
         );
     }
-    Ok(all_good)
+    missing.map_or(Ok(all_good), |name| Err(format!("{PAGE} has no row `{name}`")))
 }
 
 /// What the page says.

@@ -20,7 +20,7 @@ use zerocopy::{FromZeros, IntoBytes};
 use crate::group::{COMMAND_BYTES, Group, Party, through_gateway};
 use crate::memory::{Memory, log};
 use crate::numbering::Numbering;
-use crate::{counted, orders, transfers};
+use crate::{counted, orders, payments, transfers};
 
 /// Something that a node does again and again.
 pub(crate) struct Operation {
@@ -76,6 +76,12 @@ pub(crate) const OPERATIONS: &[Operation] = &[
         what: "The same on the typed layer, with `zerocopy` messages",
         times: 20_000,
         run: transfers::typed_transfer,
+    },
+    Operation {
+        name: "payment",
+        what: "Apply and publish a transfer in a session, with `serde` messages and a `Map`",
+        times: 20_000,
+        run: payments::pay,
     },
     Operation {
         name: "hash, 1,000",
