@@ -324,6 +324,16 @@ fn edge_says_that_its_cluster_is_unreachable_and_keeps_trying() {
     site.until_edge_prints("in charge of the location");
 }
 
+/// An edge that fell behind the node's retention would start a new copy instead of trimming its own.
+fn wait_for_newest_segment(site: &Location, copy: &Path) {
+    const SEGMENT_BYTES: u64 = 131_072;
+    let base = (site.group.word(0, "commit") - 1) / SEGMENT_BYTES * SEGMENT_BYTES;
+    let segment = copy.join(format!("{base:016x}.qlog"));
+    eventually("the newest segment", || {
+        segment.exists().then_some(()).ok_or_else(|| site.edge_output())
+    });
+}
+
 #[test]
 fn late_edge_has_the_state_and_keeps_it_while_its_copy_is_trimmed() {
     let set = [SMALL, &["snapshot.interval_bytes=262144", "retention.size_bytes=524288"]].concat();
@@ -333,10 +343,17 @@ fn late_edge_has_the_state_and_keeps_it_while_its_copy_is_trimmed() {
     site.create_london();
     let mut accounts = 0_u64;
     let mut open_more = |site: &Location| {
+        // An account adds about nine bytes to the log, so large rejected commands fill the segments.
+        let mut filler = site.group.client("filler");
+        for _ in 0..48 {
+            filler.send(&[0xFF; 4000]);
+        }
+        filler.drain();
+        filler.close();
         let open = |account| json!({"Open": {"account": account, "balance": 42}}).to_string();
-        let commands: Vec<_> = (accounts..accounts + 4000).map(open).collect();
-        LEDGER.ok(&site.group, 0, &["send"], &commands.join("\n"));
-        accounts += 4000;
+        let commands: Vec<_> = (accounts..accounts + 1000).map(open).collect();
+        LEDGER.ok(&site.group, 0, &["send", "--timeout", "40"], &commands.join("\n"));
+        accounts += 1000;
         accounts - 1
     };
     let oldest = |folder: &Path| {
@@ -350,6 +367,9 @@ fn late_edge_has_the_state_and_keeps_it_while_its_copy_is_trimmed() {
         let segment = oldest(&folder);
         let last = eventually("a deletion", || {
             let last = open_more(&site);
+            if folder == copy {
+                wait_for_newest_segment(&site, &copy);
+            }
             if segment.exists() { Err(site.edge_output()) } else { Ok(last) }
         });
         site.start_edge(quorate());

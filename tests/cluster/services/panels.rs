@@ -1,9 +1,10 @@
 //! Browser panels: the HTTPS API of a node and of an edge, and the example page.
 
 use std::fs;
+use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
@@ -101,6 +102,24 @@ impl Room {
         answer
     }
 
+    /// The module ignores these calls, so they pile up even on a slow host. The edge stays busy afterwards.
+    fn assert_edge_refuses_a_flood(&self, token: &str) {
+        let call = json!({"module": "light", "method": "ignore", "within_ms": 25_000});
+        let mut curl = self.curl(token);
+        curl.args(["--parallel", "--parallel-immediate", "--no-buffer", "-d", &call.to_string()]);
+        curl.arg(format!("https://{}/location/exec?[1-100]", self.edge));
+        let mut flood = curl.stdout(Stdio::piped()).spawn().unwrap();
+        let mut answers = Vec::new();
+        let is_refused = BufReader::new(flood.stdout.as_mut().unwrap())
+            .lines()
+            .map_while(Result::ok)
+            .inspect(|line| answers.push(line.clone()))
+            .any(|line| line.contains("too many requests"));
+        flood.kill().unwrap();
+        flood.wait().unwrap();
+        assert!(is_refused, "{answers:#?}");
+    }
+
     fn until(&self, server: &str, token: &str, key: &str, wanted: &str) -> Value {
         eventually(wanted, || {
             let answer = self.ask(
@@ -152,18 +171,10 @@ fn both_sides_name_the_owner_and_proxy_within_one_location() {
     assert_eq!(room.ask(&room.edge, "/panel/", &token, &Value::Null)["code"], "404");
     let long = json!({"module": "light", "method": "on", "text": "x".repeat(2049)});
     assert_eq!(room.ask(&room.edge, "/location/exec", &token, &long)["code"], "400");
-    eventually("the rate limit", || {
-        let url = format!("https://{}/location/status?[1-150]", room.edge);
-        let said = out(&room
-            .curl(&setup)
-            .args(["--parallel", "--parallel-immediate", &url])
-            .output()
-            .unwrap());
-        if said.contains("too many requests") { Ok(()) } else { Err(said) }
-    });
     room.site.done("client revoke london setup");
     room.until(&room.node, &setup, "code", "401");
     room.until(&room.edge, &setup, "code", "401");
+    room.assert_edge_refuses_a_flood(&token);
 
     // Neither the call in flight nor the next one waits for its timeout.
     room.site.signal_edge("STOP");
