@@ -223,7 +223,6 @@ impl Group {
     /// Starts all its nodes, and returns the one that they elect.
     pub(crate) fn start_and_elect(&mut self) -> usize {
         (0..self.nodes.len()).for_each(|node| self.start_node(node));
-        let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
         let statuses = self.wait_until("the group is whole", |statuses| {
             statuses.iter().all(|status| status["role"] != "none") && statuses.iter().any(leads)
         });
@@ -531,12 +530,21 @@ fn answer_of<T>(node: usize, request: impl Fn() -> Option<T>) -> T {
     }
 }
 
+/// Whether a node leads a quorum, and has applied an entry. A new cluster has a leader before it has a committed entry.
+pub(crate) fn leads(status: &Value) -> bool {
+    status["role"] == "leader"
+        && status["quorum"] == true
+        && status["positions"]["applied"].as_u64() > Some(0)
+}
+
 /// Whether nodes that said this of themselves have applied all that any of them has, and it is on their disks.
 pub(crate) fn applied_the_same(statuses: &[Value]) -> bool {
     let position = |status: &Value, name: &str| status["positions"][name].as_u64();
     let tail = statuses.iter().filter_map(|status| position(status, "tail")).max();
+    // The first leader has its role before it has appended anything, and empty logs are equal too.
     statuses.iter().all(|status| {
         status["role"] != "none"
+            && tail > Some(0)
             && position(status, "applied") == tail
             && position(status, "durable") == tail
     })

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::group::{Group, PATIENCE, SMALL, err, out, quorate};
+use crate::group::{Group, PATIENCE, SMALL, err, leads, out, quorate};
 
 const MODULE: &str = r#"
 update=none
@@ -99,7 +99,7 @@ impl Location {
     /// Waits until all running nodes have the same leader, and sends further commands to it.
     pub(crate) fn wait_for_leader(&mut self) -> usize {
         let statuses = self.group.wait_until("all follow one leader", |statuses| {
-            statuses.iter().any(|status| status["role"] == "leader" && status["quorum"] == true)
+            statuses.iter().any(leads)
                 && statuses.iter().all(|status| status["leader"] == statuses[0]["leader"])
         });
         let at = statuses.iter().position(|status| status["role"] == "leader").unwrap();

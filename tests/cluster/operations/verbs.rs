@@ -37,6 +37,12 @@ fn late_master_waits_also_while_the_majority_is_down() {
     wait_for_advice(&mut group, 1, "`quorate rejoin` on node 0");
     let text = out(&group.run(0, "status", &[]));
     assert!(text.contains("holds generation 1.") && text.contains("holds generation 2."), "{text}");
+    // The advice comes before the stored verdict. A follower also stores a wait for a moment, if it meets
+    // node 0 before its leader has announced the new commands.
+    let waits = [0, 1, 2].map(|node| group.data(node).join("snapshots/.awaited-history"));
+    group.wait_until("only node 0 has stored a wait", |_| {
+        waits.iter().map(|file| file.exists()).eq([true, false, false])
+    });
     group.stop_all();
 
     refused(&group, 0, "rejoin", &["--yes"], "may be the only copy");

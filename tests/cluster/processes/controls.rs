@@ -128,6 +128,8 @@ fn every_control_holds_where_it_is_given_and_nowhere_else() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
     let lead = leader(&mut group);
     let other = (lead + 1) % 3;
+    // A node lists this setting only once its core has reported the first entry's feature level.
+    wait_for(&mut group, "expired_names", "keep");
     let shown = out(&group.run(lead, "set", &["--json"]));
     let shown: Value = serde_json::from_str(&shown).unwrap();
     let mut all = shown.as_object().unwrap().clone();

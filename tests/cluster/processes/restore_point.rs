@@ -149,6 +149,7 @@ fn restore_sets_the_old_data_aside_and_a_second_one_does_not_bring_it_back() {
 #[test]
 fn node_that_is_restored_alone_refuses_to_join_and_a_complete_restore_holds() {
     let mut group = Group::start(3, "echo", &[SMALL, CALM].concat());
+    group.settle();
     let backup = back_up(&group, "backup");
     let mut caller = group.client("trader");
     let point = caller.call(b"good").sequence.to_string();
@@ -200,6 +201,7 @@ fn nodes_follow_again_after_a_point_that_splits_a_frame() {
         Vec::new()
     })
     .start_all();
+    group.settle();
     let backup = back_up(&group, "backup");
     let mut caller = group.client("trader");
     let whole = caller.call(b"alone").sequence;

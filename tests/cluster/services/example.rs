@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::sync::Once;
 
-use crate::group::{Group, err, out, quorate_at};
+use crate::group::{Group, err, leads, out, quorate_at};
 
 /// An example program that is built on `quorate::main`.
 #[derive(Clone, Copy)]
@@ -57,8 +57,7 @@ impl Example {
         let mut group = self.found(nodes, set);
         (0..nodes.into()).for_each(|node| self.start_node(&mut group, node));
         group.wait_until("the group has a leader", |statuses| {
-            statuses.iter().all(|status| status["role"] != "none")
-                && statuses.iter().any(|status| status["quorum"] == true)
+            statuses.iter().all(|status| status["role"] != "none") && statuses.iter().any(leads)
         });
         group
     }

@@ -2,14 +2,13 @@
 
 use serde_json::Value;
 
-use crate::group::{Caller, Group, err};
+use crate::group::{Caller, Group, applied_the_same, err, leads};
 
 /// A short leader timeout, for nodes that return after a forced recovery only to report that they
 /// have diverged. On a busy host it is too short for a node that must lead or vote.
 pub(crate) const SOON: &[&str] = &["timing.leader_timeout_ms=300"];
 
 pub(crate) fn leader(group: &mut Group) -> usize {
-    let leads = |status: &Value| status["role"] == "leader" && status["quorum"] == true;
     let statuses = group.wait_until("a node leads", |statuses| statuses.iter().any(leads));
     statuses.iter().find(|status| leads(status)).unwrap()["node"].as_u64().unwrap() as usize
 }
@@ -20,11 +19,12 @@ pub(crate) fn wait_without_quorum(group: &mut Group) {
 
 /// Waits until all running nodes are voters with the same log.
 pub(crate) fn wait_until_whole(group: &mut Group) {
-    group.wait_until("all vote in one generation", |all| {
+    // A node that leaves its generation shows the new one just before it loses its vote. It has no role then.
+    group.wait_until("all vote in one generation, with one log", |all| {
         let same = |status: &Value| status["generation"] == all[0]["generation"];
         all.iter().all(|status| status["standing"] == "voter" && same(status))
+            && applied_the_same(all)
     });
-    group.settle();
 }
 
 /// Commits `count` commands in a session of their own.
