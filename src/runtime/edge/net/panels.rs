@@ -196,3 +196,40 @@ impl Panels {
 fn elsewhere() -> RequestEnd {
     RequestEnd::Offline("this server cannot pass the request to the owner; ask another".into())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::edge::net::secret::LocationSecret;
+
+    #[test]
+    fn credential_over_its_rate_is_refused_until_the_next_second() {
+        let secret = LocationSecret::new([1; 32]).unwrap();
+        let mut hello = ClientHello {
+            location: RecordId::new("london").unwrap(),
+            name: RecordId::new("panel").unwrap(),
+            until_s: u64::MAX,
+            changes: false,
+            key: secret.public(),
+            voucher: [0; 64],
+            proof: [0; 64],
+        };
+        hello.voucher = secret.sign(SignaturePurpose::Voucher, &hello.vouched());
+        hello.proof = secret.sign(SignaturePurpose::Panel, &hello.vouched());
+        let view = PanelView { side: Side::Edge, owner: None, is_owner: true, silent_ns: None };
+        let from = IpAddr::from([127, 0, 0, 1]);
+        let mut panels = Panels::default();
+        let mut ask = |now| {
+            let (reply, answer) = oneshot::channel();
+            panels.tick(now);
+            panels.begin(LinkId(1), PanelRequest { hello, from, call: None, reply });
+            panels.admit(now, LinkId(1), &[secret.public()], view);
+            answer.try_recv().unwrap()
+        };
+        for _ in 0..REQUESTS_PER_SECOND {
+            assert!(matches!(ask(Nanos(0)), PanelReply::Served(..)));
+        }
+        assert!(matches!(ask(Nanos(Nanos::SECOND - 1)), PanelReply::Busy));
+        assert!(matches!(ask(Nanos(Nanos::SECOND)), PanelReply::Served(..)));
+    }
+}
