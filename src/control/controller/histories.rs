@@ -222,7 +222,10 @@ impl Controller {
         let is_led = self.election.hears(now) && !self.election.is_outlived();
         if is_led && self.stance.wait().is_none() {
             self.histories.raise_activity(Activity::Idle);
-            self.histories.count_commands(self.shared.words().commands_applied.load(Relaxed));
+            if self.histories.count_commands(self.shared.words().commands_applied.load(Relaxed)) {
+                // Until the followers know this, they would store a wait for any rival that starts.
+                self.election.announce_soon();
+            }
         }
         self.cue(&Cue::Promised(self.election.promised()));
         if is_led && !self.election.leads() {

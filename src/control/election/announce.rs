@@ -56,6 +56,11 @@ impl Election {
         }
     }
 
+    /// Sends the periodic announcement with the next tick.
+    pub(crate) const fn announce_soon(&mut self) {
+        self.announce_at = Nanos(0);
+    }
+
     /// Records a peer's announcement.
     pub(super) fn on_announce(&mut self, index: usize, leadership: Leadership, announce: Announce) {
         let current = self.current();

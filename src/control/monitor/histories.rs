@@ -93,10 +93,10 @@ impl Histories {
     }
 
     /// Only a leader can tell a new command from an old one. Its followers adopt its activity.
-    pub(crate) fn count_commands(&mut self, commands: u64) {
-        if self.inherited.is_some_and(|inherited| commands > inherited) {
-            self.activity = Activity::Serving;
-        }
+    /// Returns whether the history has just begun to serve.
+    pub(crate) fn count_commands(&mut self, commands: u64) -> bool {
+        self.inherited.is_some_and(|inherited| commands > inherited)
+            && core::mem::replace(&mut self.activity, Activity::Serving) != Activity::Serving
     }
 
     /// This node leaves its history.

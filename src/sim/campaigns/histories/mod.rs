@@ -446,3 +446,30 @@ impl Campaign {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn serving_nodes(world: &World) -> usize {
+        let processes = world.machines.iter().filter_map(|machine| machine.process.as_ref());
+        processes.filter(|it| it.controller.histories().activity() == Activity::Serving).count()
+    }
+
+    #[test]
+    fn followers_learn_of_the_first_command_before_the_periodic_announcement() {
+        for seed in [1, 3, 5] {
+            let plan = Plan { loss: 0, ..Plan::for_histories(seed) };
+            let mut world = World::new(&plan, false);
+            world.begin();
+            world.phase = Phase::Calm;
+            for (nodes, within_ns) in [(1, AGREE_NS), (plan.nodes, 50 * MS)] {
+                let deadline = world.now.plus(within_ns);
+                while serving_nodes(&world) < nodes {
+                    assert!(world.now < deadline, "seed {seed}: {}", world.describe());
+                    world.play().unwrap();
+                }
+            }
+        }
+    }
+}
