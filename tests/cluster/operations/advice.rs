@@ -61,6 +61,7 @@ fn unfenced_host_that_serves_raises_an_alert_and_each_plan_counts_both_sides() {
             }
         });
     };
+    let blamed = group.events_with(0, "Q-1204");
     group.start_node(1);
     group.wait_for_event(0, "Q-1425");
     wait_for_gauge(1);
@@ -69,6 +70,7 @@ fn unfenced_host_that_serves_raises_an_alert_and_each_plan_counts_both_sides() {
         browser.wait_for("#banners", "may be the real one. Since the fork, this node has up to 5");
     }
     assert_eq!(group.events_with(1, "Q-1425"), 0);
+    assert_eq!(group.events_with(0, "Q-1204"), blamed, "no firewall is to blame");
 
     let counts = ["this node has up to 3 commands", "has up to 5 commands"];
     wait_for_plan(&group, 1, "rejoin", &["--json"], &counts);
@@ -134,6 +136,9 @@ fn status_names_the_recovery_that_is_accepted() {
     group.stop(1);
     wait_for(&mut group, 0, "next", "stop this node and run `quorate recover --overwrite`");
     wait_for(&mut group, 2, "next", "start node 1");
+    group.wait_until("no rejoin is offered", |all| {
+        !all[0]["diverged"].to_string().contains("rejoin")
+    });
     let lost = ["ALSO LOST", "has up to 2 commands"];
     wait_for_plan(&group, 0, "recover", &["--overwrite"], &lost);
     group.stop(0);
@@ -143,7 +148,8 @@ fn status_names_the_recovery_that_is_accepted() {
 
 #[test]
 fn commands_and_not_bytes_decide_whether_a_site_rejoins() {
-    let mut group = Group::start(2, "echo", &[SMALL, STEADY, SITES].concat());
+    let mut group =
+        Group::start(2, "echo", &[SMALL, STEADY, SITES, &["threads.idle=park"]].concat());
     let mut caller = group.client("large");
     caller.load(8, 2000);
     caller.close();

@@ -18,6 +18,7 @@ use quorate_base::generations::Superseded;
 use quorate_base::link::{CoreRole, Layout, SharedWords};
 use quorate_base::types::{Generation, Nanos};
 use quorate_control::controller::Advice;
+use quorate_control::event::Event;
 use quorate_control::message;
 use quorate_control::monitor::histories::Apart;
 use quorate_host::line_writer::LineWriter;
@@ -123,6 +124,14 @@ impl ControlThread {
         // A node that was restored beside a running cluster waits only for its leader.
         let waits = self.controller.wait().is_some_and(|wait| wait.own.generation.counter > 0);
         let (code, text) = match (self.monitor.view.divergence(), why) {
+            // The event's own advice holds only while the other history has a leader.
+            (Some(Event::KeepsLog { sequence, .. }), _) if !self.monitor.view.quorum() => {
+                let text = format!(
+                    "the cluster continued without this node's entries after {sequence}. The line \
+                     `next` of `quorate status` says how to go on"
+                );
+                (EventCode::GENERATION_CONFLICT, text)
+            }
             (Some(event), _) => (event.event_code(), event.text().to_string()),
             (None, Some(why @ Superseded::Restored { .. })) => {
                 (EventCode::RESTORE_UNDONE, why.to_string())

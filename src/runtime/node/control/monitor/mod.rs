@@ -96,7 +96,7 @@ impl Monitor {
         self.health.lag.look(election.leads(), self.view.quorum(), words);
         self.health.lacks_space = election.lacks_space();
         self.latency.record_commits(now, election.leads(), words);
-        self.network.report_changes(now, words, addresses, events);
+        self.network.report_changes(now, words, addresses, controller.histories(), events);
         NetworkMonitor::share_absent_voters(words, election, controller.members());
     }
 }

@@ -13,6 +13,7 @@ use quorate_base::link::{FollowerWords, SharedWords};
 use quorate_base::types::{Leadership, Nanos, NodeId};
 use quorate_control::changes::Changes;
 use quorate_control::election::Election;
+use quorate_control::monitor::histories::Histories;
 use quorate_host::config::{Settings, TransportKind};
 use quorate_io::net::udp::kernel_drops;
 use quorate_stream::transport::datagram::{REFUSE_BOOTSTRAPPING, STATUS_ENTERING};
@@ -101,6 +102,7 @@ impl NetworkMonitor {
         now: Nanos,
         words: &SharedWords,
         addresses: &AddressBook,
+        histories: &Histories,
         events: &mut EventSink,
     ) {
         let step_ns = now.since(core::mem::replace(&mut self.checked_at, now)).min(STEP_NS_MAX);
@@ -125,7 +127,7 @@ impl NetworkMonitor {
             let stuck = streams && unmoved && verified < load(&words.verified);
             if receives && !stuck {
                 (member.starved_ns, member.starvation_reported) = (0, false);
-            } else if answers {
+            } else if answers && histories.apart(now, node).is_none() {
                 member.starved_ns += step_ns;
                 self.report_starvation(&mut member, node, events);
             } else {
