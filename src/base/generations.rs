@@ -209,8 +209,9 @@ impl fmt::Display for Superseded {
             Self::Waits { leader, theirs, own } => write!(
                 f,
                 "this node waits, because it has found another history of the cluster serving. \
-                 That history, led by node {leader}, holds {theirs}. This node holds {own}. The \
-                 line `next` of `quorate status` says how to choose"
+                 That history, led by node {leader}, holds {theirs}. This node holds {own}. To \
+                 keep this node's history, stop the nodes of the other. Either way, follow the line \
+                 `next` of `quorate status`"
             ),
             Self::Contests { node, theirs, own } => write!(
                 f,
