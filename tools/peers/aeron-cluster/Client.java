@@ -34,6 +34,9 @@ final class Client {
     /** How long an open loop that has fallen behind goes on after its end. */
     private static final long OVERTIME_NS = TimeUnit.MILLISECONDS.toNanos(250);
     private static final long PATIENCE_NS = TimeUnit.SECONDS.toNanos(60);
+    /** A waiting client sends a keep-alive this often, which shows the leader that a command before it was lost. */
+    private static final long KEEP_ALIVE_NS =
+        TimeUnit.MICROSECONDS.toNanos(Long.getLong("peer.keep.alive.us", Long.MAX_VALUE));
     /** The failover load is 1,000 commands a second, as in {@code quorate-bench failover}. */
     private static final long INTERVAL_NS = TimeUnit.MILLISECONDS.toNanos(1);
     /** Replies that one leader must give before it is killed, and its successor afterwards. */
@@ -252,8 +255,13 @@ final class Client {
 
     private void drain() {
         long begin = System.nanoTime();
+        long lastSend = begin;
         while (answered < sent) {
             check(begin);
+            if (System.nanoTime() - lastSend >= KEEP_ALIVE_NS) {
+                cluster.sendKeepAlive();
+                lastSend = System.nanoTime();
+            }
             poll();
         }
     }

@@ -1,5 +1,6 @@
 //! Three Aeron Cluster members and a client, each in its own JVM.
 
+use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, UdpSocket};
@@ -12,6 +13,7 @@ use std::time::Duration;
 use serde_json::Value;
 
 use crate::hosts::{OwnedHosts, address};
+use crate::loss::LossyHost;
 use crate::settings::{MEMORY_DIR, Settings, Syncing};
 use crate::tuning::Tuning;
 
@@ -69,10 +71,10 @@ impl Java {
         self.class_path.rsplit('/').next().unwrap_or_default().trim_end_matches(".jar")
     }
 
-    /// Starts a JVM on a numbered host, or on loopback. Only its archive goes into `data`.
+    /// Starts a JVM in a network namespace, or in this one. Only its archive goes into `data`.
     fn start(
         &self,
-        host: Option<(&OwnedHosts, usize)>,
+        namespace: Option<String>,
         data: &Path,
         properties: &[String],
         class: &str,
@@ -86,13 +88,8 @@ impl Java {
         };
         let (writer, errors) =
             create().map_err(|error: io::Error| format!("{}: {error}", dir.display()))?;
-        let mut command = Command::new(if host.is_some() { "ip" } else { "java" });
-        if let Some((hosts, number)) = host {
-            command.args(["netns", "exec", &hosts.name(number), "java"]);
-        }
-        let own = host.map_or(Ipv4Addr::LOCALHOST.to_string(), |(_, number)| address(number));
+        let mut command = command_in(namespace, "java");
         command.args(JVM_OPTIONS).args(properties.iter().map(|property| format!("-D{property}")));
-        command.arg(format!("-Dpeer.address={own}"));
         command.arg(format!("-Dpeer.archive={}", archive.display()));
         command.args(["-cp", &self.class_path, class]);
         command.arg(&dir).args(arguments);
@@ -210,8 +207,14 @@ impl Cluster {
                 Syncing::All => true,
             };
             let sync = SYNC.into_iter().filter(|_| syncs).map(String::from);
-            let options: Vec<_> = sync.chain(options.iter().cloned()).collect();
-            java.start(hosts.as_ref().zip(Some(host)), &settings.dir, &options, class, arguments)
+            let mut options: Vec<_> = sync.chain(options.iter().cloned()).collect();
+            let own = if hosts.is_some() { address(host) } else { Ipv4Addr::LOCALHOST.to_string() };
+            options.push(format!("peer.address={own}"));
+            let namespace = hosts.as_ref().map(|hosts| hosts.name(host));
+            let namespace = namespace.or_else(|| settings.lossy.as_ref().map(LossyHost::name));
+            let is_off_disk = settings.leader_disk && !syncs;
+            let data = if is_off_disk { Path::new(MEMORY_DIR) } else { &settings.dir };
+            java.start(namespace, data, &options, class, arguments)
         };
         let each = || endpoints.chunks(ENDPOINTS).enumerate();
         let list: Vec<_> = each().map(|(id, own)| format!("{id},{}", own.join(","))).collect();
@@ -256,10 +259,9 @@ impl Cluster {
             }
         }
         // On a disk, the deletion would slow the next measurement's syncs.
-        if !self.syncs {
-            let purged = self.members.iter().try_for_each(Jvm::purge);
-            purged.map_err(|error| format!("cannot delete Aeron's log: {error}"))?;
-        }
+        let may_purge = |member: &&Jvm| !self.syncs || member.archive.starts_with(MEMORY_DIR);
+        let purged = self.members.iter().filter(may_purge).try_for_each(Jvm::purge);
+        purged.map_err(|error| format!("cannot delete Aeron's log: {error}"))?;
         Ok(result)
     }
 
@@ -290,7 +292,15 @@ fn taskset(arguments: &[&str]) -> Result<(), String> {
     Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
-fn unique_name() -> String {
+/// A command that runs in a network namespace, or in this one.
+pub(crate) fn command_in(namespace: Option<String>, program: impl AsRef<OsStr>) -> Command {
+    let Some(namespace) = namespace else { return Command::new(program) };
+    let mut command = Command::new("ip");
+    command.args(["netns", "exec", &namespace]).arg(program);
+    command
+}
+
+pub(crate) fn unique_name() -> String {
     static NUMBER: AtomicUsize = AtomicUsize::new(0);
     format!("quorate-aeron-{}-{}", process::id(), NUMBER.fetch_add(1, Ordering::Relaxed))
 }

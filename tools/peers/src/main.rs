@@ -9,6 +9,7 @@ mod cluster;
 #[allow(dead_code)] // no path is cut here
 mod hosts;
 mod load;
+mod loss;
 mod results;
 mod settings;
 #[path = "../../../src/tools/bench/svg.rs"]
@@ -24,6 +25,7 @@ use serde_json::{Value, json};
 
 use cluster::{Cluster, Java};
 use load::Load;
+use loss::LossyHost;
 use results::Results;
 use settings::{Settings, Syncing};
 use trials::{Candidate, choose, drop_losers};
@@ -68,6 +70,7 @@ fn run(settings: &Settings) -> Result<bool, String> {
     results.save()?;
     compare_speed(settings, &java, &mut results)?;
     compare_failover(settings, &java, &mut results)?;
+    results.lost_percent = settings.lossy.as_ref().map(LossyHost::lost_percent).transpose()?;
     results.is_complete = true;
     print!("{results}");
     if settings.json {
@@ -159,7 +162,7 @@ fn compare_failover(settings: &Settings, java: &Java, results: &mut Results) -> 
 /// Returns the report of `quorate-bench`, or null if it failed.
 fn quorate(settings: &Settings, line: &str, results: &mut Results) -> Value {
     let mut doubts = Vec::new();
-    let report = settings.bench.run(&settings.dir, line, &mut doubts);
+    let report = settings.bench.run(settings, line, &mut doubts);
     let report = report.map_err(|why| doubts.push(why)).unwrap_or_default();
     doubts.into_iter().for_each(|why| results.doubt(why));
     report

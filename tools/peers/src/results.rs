@@ -13,6 +13,8 @@ pub(crate) struct Results {
     pub(crate) doubts: Vec<String>,
     /// All rounds have been measured.
     pub(crate) is_complete: bool,
+    /// The share of the datagrams that `--loss` has dropped.
+    pub(crate) lost_percent: Option<f64>,
     out: Option<PathBuf>,
     settings: Value,
     trials: Vec<Value>,
@@ -32,7 +34,16 @@ impl Figure {
     /// The medians of Quorate's values, of Aeron's, and of the ratio within each round.
     fn medians(&self) -> [Option<f64>; 3] {
         let [own, other] = [0, 1].map(|who| median(self.rounds.iter().map(|round| round[who])));
-        [own, other, median(self.rounds.iter().map(|&[own, other]| Some(own? / other?)))]
+        [own, other, median(self.ratios())]
+    }
+
+    fn ratios(&self) -> impl Iterator<Item = Option<f64>> {
+        self.rounds.iter().map(|&[own, other]| Some(own? / other?))
+    }
+
+    /// The lowest and the highest ratio of a round.
+    fn range(&self) -> [Option<f64>; 2] {
+        [f64::min, f64::max].map(|pick| self.ratios().flatten().reduce(pick))
     }
 }
 
@@ -54,12 +65,14 @@ impl Results {
             "gather_us": settings.gather_us,
             "namespaces": settings.namespaces,
             "gro": settings.gro,
+            "leader_disk": settings.leader_disk,
             "properties": settings.properties,
             "dir": settings.dir.to_string_lossy(),
         });
         Self {
             doubts: Vec::new(),
             is_complete: false,
+            lost_percent: None,
             out,
             settings,
             trials: Vec::new(),
@@ -117,12 +130,12 @@ impl Results {
         let Self { doubts, is_complete, settings, trials, figures, .. } = self;
         let mut report = json!({
             "valid": doubts.is_empty(), "why": doubts, "complete": is_complete,
-            "settings": settings, "trials": trials,
+            "settings": settings, "trials": trials, "lost_percent": self.lost_percent,
         });
         for figure in figures {
             let [own, other, ratio] = figure.medians();
             report[&figure.key] = json!({
-                "quorate": own, "aeron": other, "ratio": ratio,
+                "quorate": own, "aeron": other, "ratio": ratio, "ratio_range": figure.range(),
                 "configuration": figure.configuration, "client": figure.client,
                 "rounds": figure.rounds,
             });
@@ -136,10 +149,16 @@ impl fmt::Display for Results {
         writeln!(f, "Quorate and Aeron Cluster: three members over UDP")?;
         writeln!(f, "settings: {}", self.settings)?;
         self.trials.iter().try_for_each(|trial| writeln!(f, "trial: {trial}"))?;
-        writeln!(f, "{:<34}{:>14}{:>14}{:>14}  configuration", "", "quorate", "aeron", "ratio")?;
+        if let Some(percent) = self.lost_percent {
+            writeln!(f, "lost: {percent:.3} % of the datagrams")?;
+        }
+        let headings = ["quorate", "aeron", "ratio", "lowest", "highest"];
+        let headings = headings.map(|heading| format!("{heading:>14}")).concat();
+        writeln!(f, "{:<34}{headings}  configuration", "")?;
         for figure in &self.figures {
             write!(f, "{:<34}", figure.key)?;
-            for (value, digits) in figure.medians().into_iter().zip([1, 1, 3]) {
+            let values = figure.medians().into_iter().chain(figure.range());
+            for (value, digits) in values.zip([1, 1, 3, 3, 3]) {
                 f.write_str(&cell(value, digits))?;
             }
             writeln!(f, "  {}, {}", figure.configuration, figure.client)?;

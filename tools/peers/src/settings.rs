@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use crate::bench::Bench;
 use crate::load::Load;
+use crate::loss::LossyHost;
 use crate::tuning::{TUNINGS, Tuning};
 
 /// Aeron's term buffers are always here, like Quorate's hot tier.
@@ -14,19 +15,23 @@ pub(crate) const SESSIONS: u64 = 4;
 
 const RATES: [u64; 6] = [10_000, 50_000, 100_000, 250_000, 500_000, 1_000_000];
 const SIZES: [u64; 5] = [32, 128, 288, 1024, 4096];
-const SWITCHES: [&str; 5] = ["--json", "--sync", "--sync-leader", "--namespaces", "--gro"];
+const SWITCHES: [&str; 6] =
+    ["--json", "--sync", "--sync-leader", "--leader-disk", "--namespaces", "--gro"];
 
 const USAGE: &str = "usage: aeron-cluster [OPTIONS]
        aeron-cluster --draw REPORT    print the chart of `curve` in a saved report.json
   --loads NAMES           measure these, separated by commas [default: all]
   --rates N,N,...         commands per second of `curve` [default: 10000,50000,100000,250000,500000,1000000]
+  --sizes N,N,...         bytes in a command of `sizes` [default: 32,128,288,1024,4096]
   --rounds N              rounds of latency and throughput [default: 7]
-  --kills N               rounds of failover; 0, --sync-leader and --namespaces skip them [default: 7]
+  --kills N               rounds of failover; 0, --sync-leader, --loss and --namespaces skip them [default: 7]
   --seconds S             length of each measurement [default: 0.5]
   --warm-up S             seconds of load before a new Aeron cluster is measured [default: 10]
   --deep N                commands in flight for `deep` and `packed` [default: 16384]
   --sync                  sync the log on every member of both systems
   --sync-leader           sync the log on the leader alone, as Quorate does by default
+  --leader-disk           as --sync-leader, with the followers' logs in memory, so the leader has the disk alone
+  --loss PERCENT          drop this share of all UDP datagrams, in a new network namespace; needs root and nftables
   --namespaces            use network namespaces with 1,500-byte links; needs root, and skips `curve`
   --gro                   as --namespaces, and receivers join packets as network cards do; needs ethtool
   --configuration NAMES   try these, separated by commas, and use the best [default: all]
@@ -46,7 +51,7 @@ loads:
   throughput      commands per second with 1,024 in flight
   deep            the same with --deep in flight
   curve           latency at each of --rates, from the time at which each command was due
-  sizes           commands of 32, 128, 288, 1,024 and 4,096 bytes per second
+  sizes           commands of each of --sizes per second
   large           commands of 64 KiB per second
   packed          as deep, but Aeron's client packs 32 commands into each message";
 
@@ -85,6 +90,10 @@ pub(crate) struct Settings {
     pub(crate) json: bool,
     pub(crate) deep: u64,
     pub(crate) syncing: Syncing,
+    /// Only the leader's log is in `dir`.
+    pub(crate) leader_disk: bool,
+    /// Where everything runs under `--loss`.
+    pub(crate) lossy: Option<LossyHost>,
     pub(crate) namespaces: bool,
     pub(crate) gro: bool,
     pub(crate) tunings: Vec<&'static Tuning>,
@@ -100,6 +109,8 @@ impl Settings {
         let (mut trials, mut trial_ms, mut gather_us, mut out) = (3, 300, vec![0, 50, 100], None);
         let (mut tunings, mut properties) = (TUNINGS.iter().collect(), Vec::new());
         let (mut names, mut rates) = (None, RATES.to_vec());
+        let mut sizes = SIZES.to_vec();
+        let mut lost_per_million = None;
         let mut switches = [false; SWITCHES.len()];
         while let Some(flag) = words.next() {
             if let Some(index) = SWITCHES.iter().position(|name| *name == flag) {
@@ -120,6 +131,8 @@ impl Settings {
             match flag.as_str() {
                 "--loads" => names = Some(value),
                 "--rates" => rates = list(1000.0..=10_000_000.0)?,
+                "--sizes" => sizes = list(8.0..=4096.0)?,
+                "--loss" => lost_per_million = Some(number(0.0..=20.0, 1e4)?),
                 "--rounds" => rounds = number(1.0..=1000.0, 1.0)?,
                 "--kills" => kills = number(0.0..=1000.0, 1.0)?,
                 "--seconds" => turn_ms = number(0.05..=60.0, 1e3)?,
@@ -139,20 +152,26 @@ impl Settings {
                 _ => return Err(format!("{flag} {value} is not valid\n{}", usage())),
             }
         }
-        let [json, all_sync, leader_syncs, namespaces, gro] = switches;
+        let [json, all_sync, leader_syncs, leader_disk, namespaces, gro] = switches;
         let namespaces = namespaces || gro;
+        let leader_syncs = leader_syncs || leader_disk;
+        if namespaces && lost_per_million.is_some() {
+            return Err("--loss does not work with --namespaces or --gro".to_owned());
+        }
         let syncing = match (all_sync, leader_syncs) {
             (false, false) => Syncing::Nobody,
             (false, true) => Syncing::Leader,
             (true, false) => Syncing::All,
-            (true, true) => return Err("--sync and --sync-leader exclude each other".to_owned()),
+            (true, true) => {
+                return Err("--sync excludes --sync-leader and --leader-disk".to_owned());
+            }
         };
         let default_dir = if syncing == Syncing::Nobody { MEMORY_DIR } else { "/var/tmp" };
         let cpus = core_affinity::get_core_ids().ok_or("cannot read the allowed CPUs")?;
         Ok(Self {
-            loads: loads(names.as_deref(), &rates, namespaces)?,
+            loads: loads(names.as_deref(), &rates, &sizes, namespaces)?,
             rounds,
-            kills: if namespaces || leader_syncs { 0 } else { kills },
+            kills: if namespaces || leader_syncs || lost_per_million.is_some() { 0 } else { kills },
             turn_ms,
             warm_up_ms,
             trials,
@@ -165,6 +184,8 @@ impl Settings {
             json,
             deep,
             syncing,
+            leader_disk,
+            lossy: lost_per_million.map(LossyHost::create).transpose()?,
             namespaces,
             gro,
             tunings,
@@ -175,7 +196,12 @@ impl Settings {
 }
 
 /// The loads of `--loads`, each once.
-fn loads(names: Option<&str>, rates: &[u64], namespaces: bool) -> Result<Vec<Load>, String> {
+fn loads(
+    names: Option<&str>,
+    rates: &[u64],
+    sizes: &[u64],
+    namespaces: bool,
+) -> Result<Vec<Load>, String> {
     let mut loads = Vec::new();
     for name in names.unwrap_or("steady,single,throughput,deep,curve,sizes,large,packed").split(',')
     {
@@ -187,7 +213,7 @@ fn loads(names: Option<&str>, rates: &[u64], namespaces: bool) -> Result<Vec<Loa
             "curve" if !namespaces => rates.iter().copied().map(Load::Rate).collect(),
             "curve" if names.is_none() => Vec::new(),
             "curve" => return Err("--loads curve does not work with --namespaces".to_owned()),
-            "sizes" => SIZES.map(Load::Size).to_vec(),
+            "sizes" => sizes.iter().copied().map(Load::Size).collect(),
             "large" => vec![Load::Large],
             "packed" => vec![Load::Packed],
             _ => return Err(format!("--loads {name} is not valid\n{}", usage())),

@@ -33,6 +33,19 @@ const DRAINING: &[&str] = &[
     "aeron.cluster.log.fragment.limit=16384",
     "aeron.archive.file.io.max.length=2m",
 ];
+/// Shortens the waits of a repair. A unicast NAK and a retransmission have no delay to remove, and the driver's heartbeat,
+/// which reveals the loss of a stream's last datagram, is fixed at 100 ms.
+const REPAIR: &[&str] = &[
+    // The log has several destinations, so its receivers delay their NAKs as for multicast, by default for up to 10 ms.
+    "aeron.nak.multicast.max.backoff=100us",
+    "aeron.nak.multicast.group.size=2",
+    "aeron.retransmit.unicast.linger=200us",
+    "aeron.send.to.status.poll.ratio=1",
+    "peer.keep.alive.us=1000",
+];
+/// These repeat lost positions sooner, but cost CPU time.
+const HEARTBEATS: &[&str] =
+    &["aeron.cluster.leader.heartbeat.interval=1ms", "aeron.rcv.status.message.timeout=10ms"];
 
 /// The configuration for failover, which merged members cannot do.
 pub(crate) const FAILOVER: Tuning = Tuning {
@@ -43,7 +56,7 @@ pub(crate) const FAILOVER: Tuning = Tuning {
 };
 
 /// The candidates. Aeron's default of seven busy threads per member needs many more cores.
-pub(crate) static TUNINGS: [Tuning; 8] = [
+pub(crate) static TUNINGS: [Tuning; 10] = [
     Tuning {
         name: "shared",
         description: "one thread each for driver, archive, consensus module and service",
@@ -91,5 +104,17 @@ pub(crate) static TUNINGS: [Tuning; 8] = [
         description: "as draining, with datagrams that fit a 1,500-byte link",
         merges: true,
         properties: &[INVOKER, BATCHING, DRAINING, &["peer.mtu=1472"]],
+    },
+    Tuning {
+        name: "repair",
+        description: "as draining, with short NAK timers, and keep-alives from a waiting client",
+        merges: true,
+        properties: &[INVOKER, BATCHING, JUMBO, DRAINING, REPAIR],
+    },
+    Tuning {
+        name: "heartbeats",
+        description: "as repair, with a heartbeat from the leader every millisecond",
+        merges: true,
+        properties: &[INVOKER, BATCHING, JUMBO, DRAINING, REPAIR, HEARTBEATS],
     },
 ];
