@@ -17,7 +17,6 @@ mod output_rebuild;
 #[cfg(test)]
 mod tests;
 
-use core::cell::Cell;
 use core::sync::atomic::Ordering;
 use std::collections::VecDeque;
 use std::io;
@@ -43,8 +42,6 @@ use quorate_machine::session::{Checkpoint, State, StateLimits};
 
 /// Bytes of the log applied in one step.
 const STEP_BYTES: u64 = 1024 * 1024;
-/// The entries between two chances to yield. Each reads the clock, which costs as much as a short entry.
-const YIELD_ENTRIES: u64 = 32;
 /// Delay before a failed snapshot is retried, ns.
 const RETRY_NS: u64 = 10 * Nanos::SECOND;
 
@@ -131,8 +128,6 @@ pub struct Snapshotter<D, S> {
     output: OutputFloor,
     rebuilds: Rebuilds<S>,
     progress: Arc<Progress>,
-    /// See [`Snapshotter::yield_with`].
-    offer_cpu: fn(),
 }
 
 /// A snapshot in progress: `state` is being replayed from `at` to `goal`.
@@ -181,7 +176,6 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             output: OutputFloor::default(),
             rebuilds: Rebuilds::default(),
             progress: Arc::default(),
-            offer_cpu: || {},
         })
     }
 
@@ -199,12 +193,6 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// entry must be in `skipped` before the core skips it.
     pub fn follow_core(&mut self, skipped: Arc<Mutex<Skipped>>) {
         self.skipped = Some(skipped);
-    }
-
-    /// Makes the replay call `offer_cpu` after every few entries, also inside a run.
-    #[doc(hidden)]
-    pub fn yield_with(&mut self, offer_cpu: fn()) {
-        self.offer_cpu = offer_cpu;
     }
 
     /// How far the log has been replayed: the position of the snapshot in progress, or else of the newest one.
@@ -407,14 +395,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let start = work.from;
         let applied = work.state.sequence();
         work.confirmations.tell(work.state.sessions_mut(), applied);
-        let entries = Cell::new(0_u64);
-        let on_entry = |end: Position| {
-            self.progress.advance(end.since(start));
-            entries.set(entries.get().wrapping_add(1));
-            if entries.get().is_multiple_of(YIELD_ENTRIES) {
-                (self.offer_cpu)();
-            }
-        };
+        let on_entry = |end: Position| self.progress.advance(end.since(start));
         let (watch, state) = (Watch::NOTHING.reporting(&on_entry), &mut work.state);
         let at = self.log().apply_watched(work.at, work.goal, STEP_BYTES, watch, state, |_, _| {});
         work.at = at.map_err(|failure| match work.state.stopped() {

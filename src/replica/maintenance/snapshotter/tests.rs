@@ -563,15 +563,3 @@ fn replay_omits_confirmed_replies_and_is_repeated_if_the_log_does_not_release_th
         assert_eq!(state.state_hash(), world.hash_of_the_log());
     }
 }
-
-#[test]
-fn replay_offers_the_cpu_between_the_entries_of_one_step() {
-    thread_local!(static OFFERS: Cell<u64> = const { Cell::new(0) });
-    let mut world = World::new();
-    world.commands(3 * YIELD_ENTRIES);
-    let mut worker = world.worker(0, 1);
-    worker.yield_with(|| OFFERS.set(OFFERS.get() + 1));
-    worker.ask(1);
-    assert!(matches!(run(&mut worker)[..], [SnapshotEvent::Taken { .. }]));
-    assert_eq!(OFFERS.get(), 3);
-}

@@ -176,7 +176,6 @@ impl SnapshotThread {
         let mut pace = Pace::new(self.bytes_per_second, &ended);
         let mut slow = Pace::new(self.scrub.bytes_per_second(), &ended);
         let mut cycles = Cycles::new(ThreadOf::Snapshot);
-        self.machine.yield_with(background::give_way);
         while !ended.load(Ordering::Acquire) {
             let began = clock.now();
             let asked = self.asked.load(Ordering::Acquire);
