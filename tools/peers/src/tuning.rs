@@ -36,7 +36,7 @@ const DRAINING: &[&str] = &[
 /// Shortens the waits of a repair. A unicast NAK and a retransmission have no delay to remove, and the driver's heartbeat,
 /// which reveals the loss of a stream's last datagram, is fixed at 100 ms.
 const REPAIR: &[&str] = &[
-    // The log has several destinations, so its receivers delay their NAKs as for multicast, by default for up to 10 ms.
+    // The log has several destinations, so its receivers may delay their NAKs as for multicast.
     "aeron.nak.multicast.max.backoff=100us",
     "aeron.nak.multicast.group.size=2",
     "aeron.retransmit.unicast.linger=200us",
