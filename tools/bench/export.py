@@ -2,7 +2,7 @@
 """Compares the rows a second of `quorate-export` with those of COPY, in alternating rounds.
 
 It starts three nodes of the `payments` example and a PostgreSQL server. Run it with a Python that has the
-package `quorate[postgres]`. docs/how-to/benchmark.md explains the figures.
+package `quorate[postgres]`. docs/internals/measuring.md explains the figures.
 """
 
 import argparse

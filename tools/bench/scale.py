@@ -2,7 +2,7 @@
 """Loads millions of accounts into three nodes of the `payments` example, with default timeouts.
 
 At each size it takes snapshots, restarts a follower and runs a report. At the end it replaces a
-follower. It exits with 1 if there was an election. docs/how-to/benchmark.md explains the figures.
+follower. It exits with 1 if there was an election. docs/internals/measuring.md explains the figures.
 """
 
 import argparse
