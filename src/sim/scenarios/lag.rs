@@ -59,7 +59,10 @@ fn stall_notice_lets_all_nodes_apply_a_long_command_at_once() {
     let mut script = Script::of(3);
     script.plan.clients = 1;
     script.plan.in_flight = 1;
-    let mut stage = slowed(&script, 600, ALL);
+    let mut stage = script.serving();
+    // Otherwise the followers' first slow command is one that the leader has applied already.
+    stage.until_so(|stage| (1..3).all(|node| applied(stage, node) == applied(stage, 0))).unwrap();
+    stage.world.faults.slow_commands = Some(SlowCommands { every: 1, ns: 600 * MS, nodes: ALL });
     stage.until_so(|stage| stage.process(0).applying.is_some()).unwrap();
     stage.run(120).unwrap();
     assert!(stage.world.coverage.of("stall-notice") > 0);
