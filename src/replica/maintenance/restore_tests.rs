@@ -736,6 +736,28 @@ fn plan_reports_that_it_brings_back_what_a_later_generation_discarded() {
 }
 
 #[test]
+fn second_restore_names_the_point_of_the_first_even_inside_a_run() {
+    let mut history = History::new(1);
+    history.send(&[9; 4], None);
+    history.commit();
+    let backup = history.backup();
+    let points = SESSION..=history.last();
+    for first in points.clone() {
+        let disk = MemoryDisk::new();
+        write(&plan(&backup, &[], entry(first), GROUP).unwrap(), &disk).unwrap();
+        let sources = [Source { name: "restored".to_owned(), disk }];
+        for second in points.clone() {
+            let plan = plan(&backup, &sources, entry(second), GROUP).unwrap();
+            let after = plan.undone.revival.map(|it| it.after.0);
+            assert_eq!(after, (second > first).then_some(first), "{first}, then {second}");
+            for flaw in &plan.log.flaws {
+                assert!(flaw.to_string().contains(&format!("after entry {first} ")), "{flaw}");
+            }
+        }
+    }
+}
+
+#[test]
 fn clock_step_near_the_point_is_reported() {
     let (mut history, backup) = three_segments();
     let (early, before) = (history.time - 100, history.time);

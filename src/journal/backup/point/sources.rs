@@ -10,12 +10,12 @@ use std::{fmt, io};
 use crate::backup::{BackupError, Flaw, Manifest, failed};
 use crate::segment::file::{file_bytes, seal_base};
 use crate::segment::header::{HeaderError, SegmentHeader};
-use crate::segment::reader::{FileBytes, FrameWalker, follow_chain};
+use crate::segment::reader::{FileBytes, Found, FrameWalker, follow_chain};
 use crate::segment::sync_marker::Seal;
 use crate::state::node_state::NODE_STATE_NAME;
 use crate::state::recorded_end::newest_state;
 use crate::storage::{Disk, DurableFile, parse_segment_name, segment_name};
-use quorate_base::frame::Predecessor;
+use quorate_base::frame::{Predecessor, run};
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::{Generation, Position, Sequence, Term};
 
@@ -239,16 +239,16 @@ impl<'a, D: Disk> JoinedLog<'a, D> {
         manifest: &Manifest,
         before: Predecessor,
     ) -> Candidate<D::File> {
-        let shared = shared_end(&best, &other, manifest.segment_bytes, before);
+        let (shared, last_shared) = shared_end(&best, &other, manifest.segment_bytes, before);
         let prefers_other = other.end != shared
             && shared.position >= manifest.end.position
             && (best.end == shared || other.rank(shared.position) > best.rank(shared.position));
         let (mut winner, loser) = if prefers_other { (other, best) } else { (best, other) };
         if loser.committed > shared.position {
             let what = format!(
-                "after entry {} it has another history, of generation {}; the restore follows \
-                 generation {}",
-                shared.sequence, loser.generation, winner.generation
+                "after entry {last_shared} it has another history, of generation {}; the restore \
+                 follows generation {}",
+                loser.generation, winner.generation
             );
             self.flaws.push(Flaw::new(&loser.name, what));
         }
@@ -305,26 +305,45 @@ fn open<D: Disk>(
     }
 }
 
-/// The end of the last frame that two copies of the segment after `before` have in common.
+/// The end of the last frame that two copies of the segment after `before` have in common, and
+/// their last common entry.
 fn shared_end<F: DurableFile>(
     one: &Candidate<F>,
     other: &Candidate<F>,
     segment_bytes: u64,
     before: Predecessor,
-) -> Predecessor {
+) -> (Predecessor, Sequence) {
     if one.end == other.end {
-        return one.end;
+        return (one.end, one.end.sequence);
     }
-    let (base, limit) = (before.position, one.end.position.min(other.end.position));
-    let mut walkers = [one, other]
+    let base = before.position;
+    let [mut in_one, mut in_other] = [one, other]
         .map(|copy| FrameWalker::new(FileBytes { base, file: &copy.file }, segment_bytes, before));
     loop {
-        let shared = walkers[0].before();
-        let both_go_on = walkers.iter_mut().all(|it| matches!(it.next_frame(limit), Ok(Some(_))));
-        if !both_go_on || walkers[0].before() != walkers[1].before() {
-            return shared;
+        let shared = in_one.before();
+        match (in_one.next_frame(one.end.position), in_other.next_frame(other.end.position)) {
+            (Ok(Some(left)), Ok(Some(right))) if left.header == right.header => {}
+            (Ok(Some(left)), Ok(Some(right))) => {
+                return (shared, last_shared_in(&left, &right).unwrap_or(shared.sequence));
+            }
+            _ => return (shared, shared.sequence),
         }
     }
+}
+
+/// The last entry that two frames at one position share. They can differ and still share entries,
+/// because a restore shortens the run that holds its point.
+pub(super) fn last_shared_in(one: &Found<'_>, other: &Found<'_>) -> Option<Sequence> {
+    let origin = |Found { header, .. }: &Found<'_>| {
+        (header.kind(), header.term(), header.timestamp(), header.first_sequence())
+    };
+    if origin(one) != origin(other) {
+        return None;
+    }
+    let theirs = run::commands(&other.header, other.payload);
+    let pairs = run::commands(&one.header, one.payload).zip(theirs);
+    let shared = pairs.take_while(|(left, right)| left == right).count();
+    Some(Sequence(one.header.first_sequence().0 + shared.checked_sub(1)? as u64))
 }
 
 impl<D: Disk> Disk for JoinedLog<'_, D> {

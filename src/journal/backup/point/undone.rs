@@ -6,6 +6,7 @@
 use core::fmt;
 
 use super::decisions::{Decision, Decisions};
+use super::sources::last_shared_in;
 use super::{Contents, Entry, JoinedLog, Source};
 use crate::backup::{BackupError, Manifest, failed};
 use crate::recovery::members_in_snapshot;
@@ -222,9 +223,8 @@ impl<D: Disk> Kept<'_, '_, D> {
             if found.position == base {
                 trace.generation = header.generation;
             }
-            let is_shared = own.as_mut().is_some_and(|own| {
-                matches!(own.next_frame(end.position), Ok(Some(it)) if it.header == found.header)
-            });
+            let own_frame = own.as_mut().and_then(|own| own.next_frame(end.position).ok()?);
+            let is_shared = own_frame.as_ref().is_some_and(|it| it.header == found.header);
             let is_kept = if base < self.backup.first {
                 let of_frame = found.leadership(trace.generation).map(|it| it.generation);
                 let of_frame = of_frame.unwrap_or(trace.generation);
@@ -233,7 +233,11 @@ impl<D: Disk> Kept<'_, '_, D> {
                 is_shared
             };
             if !is_kept && before.sequence < kept.sequence {
-                trace.differs_after.get_or_insert(before.sequence);
+                let inside = own_frame.and_then(|it| last_shared_in(&it, &found));
+                let after = inside.unwrap_or(before.sequence);
+                if after < kept.sequence {
+                    trace.differs_after.get_or_insert(after);
+                }
             }
             before = before.after(&found.header);
             if found.header.kind() == Some(Kind::Padding) {
