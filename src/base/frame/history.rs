@@ -17,8 +17,9 @@ use super::Kind;
 use super::levels::Capability;
 use super::lineage::Stamp;
 use super::output::{LevelRecord, SETTING_FEATURE_LEVEL};
-use super::payload::{GroupSetting, TermStart};
+use super::payload::{GroupSetting, TermStart, batch_items};
 use crate::generations::is_automatic;
+use crate::limits::COMMAND_PREFIX_BYTES;
 use crate::types::{Generation, NodeId, Sequence, Term, Timestamp, split_mix};
 
 /// How many earlier terms with commands are remembered.
@@ -253,7 +254,7 @@ impl HistoryFacts {
         self.through = last.sequence;
     }
 
-    /// Applies a frame that holds no commands. `before` is the cluster time before it.
+    /// Applies a frame of any kind but [`Kind::Command`]. `before` is the cluster time before it.
     #[inline]
     pub fn apply(
         &mut self,
@@ -273,7 +274,18 @@ impl HistoryFacts {
         if matches!(kind, Kind::TermStart | Kind::Membership | Kind::GroupSetting) {
             self.apply_record(kind, term, entry, payload);
         }
+        if kind == Kind::CommandBatch {
+            self.add_batch(payload, entry.time);
+        }
         self.through = entry.sequence;
+    }
+
+    fn add_batch(&mut self, payload: &[u8], time: Timestamp) {
+        let count = batch_items(payload.get(COMMAND_PREFIX_BYTES..).unwrap_or_default()).count();
+        // A leader appends empty batches by itself, to release stored replies.
+        if count > 0 && self.term != 0 {
+            self.add_commands(count as u64, time);
+        }
     }
 
     #[cold]

@@ -649,6 +649,9 @@ impl<S: Service> State<S> {
         let before = self.time;
         let skip = self.start_entry(kind, header);
         if matches!(kind, Kind::Command | Kind::CommandBatch) {
+            if kind == Kind::CommandBatch {
+                self.count_batch(header.term(), before, payload);
+            }
             return self.command(kind, payload, skip, other);
         }
         *other = self.apply_engine_entry(kind, (header.term(), before), payload, skip);

@@ -329,6 +329,22 @@ fn a_failing_batch_leaves_no_trace() {
 }
 
 #[test]
+fn history_counts_each_command_of_a_batch_and_ignores_an_empty_one() {
+    use quorate_base::frame::{levels::LEVEL_8, output::LevelRecord};
+    let mut log = Log::new(Echo::new(), SessionLimits::default());
+    let generation = quorate_base::types::Generation { counter: 1, random: 7 };
+    log.entry(Kind::GroupSetting, LevelRecord::new(LEVEL_8, generation).as_bytes());
+    let who = opened(log.open(1));
+    log.command(who, 1, 0, b"one");
+    log.send(Kind::CommandBatch, who, 2, 1, &batch(&[b"two", b"", b"four"]));
+    log.command(who, 3, 1, b"five");
+    log.time = 2000;
+    log.send(Kind::CommandBatch, who, 3, 2, &[]);
+    let last = log.state.history().summary().unwrap().last;
+    assert_eq!((last.id.number, last.time), (5, Timestamp(1000)));
+}
+
+#[test]
 fn one_nonce_opens_one_session_and_a_full_table_says_so() {
     let mut log = Log::new(Echo::new(), SMALL);
     let first = opened(log.open(7));

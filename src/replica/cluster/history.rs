@@ -62,7 +62,7 @@ impl HistoryReader {
             let entry = Stamp { sequence: header.sequence(), time };
             match header.kind() {
                 None | Some(Kind::Padding) => continue,
-                Some(Kind::Command | Kind::CommandBatch) => self.facts.advance(entry),
+                Some(Kind::Command) => self.facts.advance(entry),
                 Some(kind) => self.facts.apply(kind, header.term(), entry, self.time, payload),
             }
             self.time = time;

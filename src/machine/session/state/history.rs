@@ -9,8 +9,10 @@ use super::State;
 use crate::service::Service;
 use crate::service::hash::Fingerprint;
 use crate::service::image::{read_words, require, write_words};
+use quorate_base::frame::Kind;
 use quorate_base::frame::history::HistoryFacts;
 use quorate_base::frame::levels::Capability;
+use quorate_base::types::{Term, Timestamp};
 
 impl<S: Service> State<S> {
     /// The facts of the applied entries.
@@ -19,6 +21,14 @@ impl<S: Service> State<S> {
         let mut facts = HistoryFacts::clone(&self.history);
         facts.advance(self.stamp());
         facts
+    }
+
+    /// `before` is the cluster time before the current entry.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn count_batch(&mut self, term: Term, before: Timestamp, payload: &[u8]) {
+        let entry = self.stamp();
+        self.history.apply(Kind::CommandBatch, term, entry, before, payload);
     }
 }
 
