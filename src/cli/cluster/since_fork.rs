@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
 use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::recovery::NOT_COMPARED;
+use quorate_runtime::admin::recovery::{NOT_COMPARED, is_current};
 use quorate_runtime::node::giving_up::plan_rejoin;
 use quorate_runtime::node::recovery::peers::Peers;
 
@@ -24,11 +24,11 @@ pub(super) fn of_running(node: Admin<'_>, deadline: &Deadline) -> Vec<String> {
     let mut forks = Vec::new();
     let ask = || {
         forks = node.status().map(|status| status.histories.since_fork).unwrap_or_default();
-        !forks.is_empty()
+        forks.iter().any(|it| is_current(it))
     };
     // Below feature level 8 no answer comes, and that must not use up `--wait`.
-    let is_known = deadline.excluding(|| deadline.poll_at_most(COMPARE_TIME, POLL_INTERVAL, ask));
-    if is_known { forks } else { vec![NOT_COMPARED.to_owned()] }
+    deadline.excluding(|| deadline.poll_at_most(COMPARE_TIME, POLL_INTERVAL, ask));
+    if forks.is_empty() { vec![NOT_COMPARED.to_owned()] } else { forks }
 }
 
 /// Compares the data that a backup would replace. `None` if there is none, or it has not forked.

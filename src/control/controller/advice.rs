@@ -85,6 +85,12 @@ impl Controller {
         Some(NextStep { advice, recover, is_supervised, has_bad_disk }.to_string())
     }
 
+    /// Whether this node can restart itself, which a recovery or a discard needs while it runs.
+    #[must_use]
+    pub fn can_restart(&self) -> bool {
+        self.overwrite.modes().supervised && self.election.disk() < DiskState::Full
+    }
+
     fn how_to_recover(&self, now: Nanos) -> Recover {
         let list = self.members.list();
         let nodes = list.members().map(ListedMember::node);

@@ -27,6 +27,12 @@ impl Controller {
         all
     }
 
+    /// The last [`Controller::comparisons`] since this node started, even with nodes that are now silent.
+    #[must_use]
+    pub fn last_comparisons(&self) -> Vec<Comparison> {
+        self.meetings.last_comparisons(self.log_generation())
+    }
+
     /// The only way in which another history restricts the election.
     pub(super) fn cue(&mut self, cue: &Cue) {
         self.election.permit(self.stance.handle(cue));

@@ -130,6 +130,9 @@ pub(crate) struct Meetings {
     /// By node id: the status of a member of this history that is willing to vote, and the time of its statement.
     willing: [Option<(VoterStatus, Nanos)>; NODES_MAX],
     tell_members_at: Nanos,
+    /// By node id: the last comparison, and the generation of this node's log then. It outlasts the
+    /// meeting, and decides nothing.
+    last: [Option<(Comparison, Generation)>; NODES_MAX],
 }
 
 impl Meetings {
@@ -226,6 +229,9 @@ impl Meetings {
         meeting.may_discard = has_stopped && may_discard(&own.side(&theirs), &theirs.side(own));
         meeting.comparison =
             Some(Comparison::new(&own.log, own.findings, question.peer.0, &theirs));
+        if let Some(last) = self.last.get_mut(usize::from(question.peer.0.0)) {
+            *last = meeting.comparison.map(|it| (it, own.log.generation));
+        }
         Some(theirs)
     }
 
@@ -283,10 +289,13 @@ impl Meetings {
 
     /// For each other generation, the comparison with the node that has the most commands.
     pub(crate) fn comparisons(&self, now: Nanos) -> Vec<Comparison> {
-        let mut all: Vec<_> = self.current(now).filter_map(|(.., it)| it.comparison).collect();
-        all.sort_by_key(|it| (it.generation, core::cmp::Reverse(it.theirs.id.number), it.node));
-        all.dedup_by_key(|it| it.generation);
-        all
+        longest_of_each(self.current(now).filter_map(|(.., it)| it.comparison))
+    }
+
+    /// The same for the nodes that a log of generation `own` has ever been compared with.
+    pub(crate) fn last_comparisons(&self, own: Generation) -> Vec<Comparison> {
+        let of_this_log = self.last.iter().flatten().filter(|(_, then)| *then == own);
+        longest_of_each(of_this_log.map(|(comparison, _)| *comparison))
     }
 
     fn current(&self, now: Nanos) -> impl Iterator<Item = (NodeId, Statement, &Meeting)> {
@@ -313,4 +322,11 @@ impl Meetings {
         meeting.heard_at = now;
         Some(meeting)
     }
+}
+
+fn longest_of_each(comparisons: impl Iterator<Item = Comparison>) -> Vec<Comparison> {
+    let mut all: Vec<_> = comparisons.collect();
+    all.sort_by_key(|it| (it.generation, core::cmp::Reverse(it.theirs.id.number), it.node));
+    all.dedup_by_key(|it| it.generation);
+    all
 }

@@ -143,6 +143,23 @@ pub fn time_text(time: Timestamp) -> String {
 pub const NOT_COMPARED: &str =
     "either side may have taken commands that the other lacks; the logs could not be compared";
 
+/// Ends a comparison with a node that has fallen silent.
+const OUTDATED: &str = "; that was at their last contact, and either side may have more now";
+
+/// Whether a line of `since_fork` comes from a node that still answers.
+#[must_use]
+pub fn is_current(fork: &str) -> bool {
+    fork != NOT_COMPARED && !fork.ends_with(OUTDATED)
+}
+
+/// Stands for the comparisons while no node of another history answers. It is never empty.
+pub(crate) fn outdated_forks(last: &[Comparison]) -> Vec<String> {
+    if last.is_empty() {
+        return vec![NOT_COMPARED.to_owned()];
+    }
+    last.iter().map(|it| comparison_text(it) + OUTDATED).collect()
+}
+
 /// Says what each side holds since the fork. A log forgets old terms, so the numbers are upper bounds.
 pub(crate) fn comparison_text(comparison: &Comparison) -> String {
     let Comparison { node, generation, own, theirs, shared, .. } = comparison;

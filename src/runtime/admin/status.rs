@@ -297,10 +297,13 @@ objects! {
         /// What an operator should do next about a lost quorum or another history. The text output ends with it, as `next`.
         next: Option<String>,
         /// For each other history that this node hears, the commands that only one side has.
+        /// While none answers and `next` would give one up, this has the last comparison, or says that there is none.
         /// The text output has each as `since_fork`.
         since_fork: Vec<String>,
         /// `quorate rejoin` would make this node follow a leader that it hears.
         can_rejoin: bool,
+        /// The node can restart itself, so `recover` and `rejoin` work while it runs. Otherwise the console does not offer them.
+        can_restart: bool,
     }
 
     struct SlowRequests {

@@ -4,6 +4,7 @@ use super::report::Check;
 use crate::admin::client::AdminClient;
 use crate::admin::members::Members;
 use crate::admin::protocol::Request;
+use crate::admin::recovery::NOT_COMPARED;
 use crate::admin::status::{Histories, Status};
 use quorate_host::config::Settings;
 
@@ -23,7 +24,8 @@ pub(super) fn checks(settings: &Settings) -> impl Iterator<Item = Check> {
 
 /// Only a note, because scripts rely on the exit code to describe the host and its network.
 fn history(histories: &Histories) -> Option<Check> {
-    let fork = histories.since_fork.first().map(|it| format!("since the fork, {it}"));
+    let compared = histories.since_fork.first().filter(|it| *it != NOT_COMPARED);
+    let fork = compared.map(|it| format!("since the fork, {it}"));
     let diverged = histories.can_rejoin.then_some("this node's log has diverged from the leader's");
     let causes = [&histories.incomplete, &fork, &histories.superseded];
     let detail = causes.into_iter().find_map(Option::as_deref).or(diverged)?;

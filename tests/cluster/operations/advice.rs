@@ -2,6 +2,10 @@
 
 use std::fs;
 
+use quorate::runtime::config::ConfigBuilder;
+use quorate::runtime::{Node, NodeOptions};
+use quorate::service::Echo;
+
 use crate::browser::{Browser, http, poll};
 use crate::group::{Group, SMALL, STEADY, out};
 use crate::services::forced::{commit, leader, lost_commands, refused, succeeds};
@@ -87,6 +91,29 @@ fn unfenced_host_that_serves_raises_an_alert_and_each_plan_counts_both_sides() {
     group.replay_all().assert_holds(&kept);
 }
 
+/// Runs the waiting node 0 in this process, where nothing restarts it.
+fn check_console_without_supervisor(group: &mut Group) {
+    let address = group.free_address();
+    let layers = ConfigBuilder::new().file(&group.nodes[0].file);
+    let settings = layers.flag("test", "http.listen", &address).check().unwrap();
+    let options = NodeOptions { quiet: true, ..NodeOptions::default() };
+    let node = Node::start(&settings, Echo::new(), options).unwrap();
+    wait_for_plan(
+        group,
+        0,
+        "status",
+        &["--json"],
+        &["\"can_rejoin\":true", "\"can_restart\":false"],
+    );
+    if let Some(browser) = Browser::start(group.free_address()) {
+        browser.open(&format!("http://{address}/"));
+        browser.wait_for("#banners", "stop this node and run `quorate rejoin`");
+        assert_eq!(browser.text("#banners button"), "");
+    }
+    node.stop();
+    let _ = node.wait();
+}
+
 #[test]
 fn stopped_node_that_waits_for_a_later_generation_discards_without_the_flag_all() {
     let mut group = stopped(2, &OBSERVERS[..1]);
@@ -98,6 +125,7 @@ fn stopped_node_that_waits_for_a_later_generation_discards_without_the_flag_all(
     let record = group.data(0).join("snapshots/.awaited-history");
     group.wait_until("the wait is stored", |_| record.exists());
     group.stop(0);
+    check_console_without_supervisor(&mut group);
     let parts = ["this node has up to 3 commands", "has up to 5 commands", "kept      nothing"];
     wait_for_plan(&group, 0, "recover", &["--discard"], &parts);
     succeeds(&group, 0, "recover", &["--discard", "--yes"]);
@@ -105,6 +133,28 @@ fn stopped_node_that_waits_for_a_later_generation_discards_without_the_flag_all(
     group.settle();
     group.stop_all();
     group.replay_all().assert_holds(&kept);
+}
+
+#[test]
+fn waiting_node_shows_the_last_comparison_while_the_other_side_is_down() {
+    let mut group = stopped(2, &OBSERVERS[..1]);
+    succeeds(&group, 1, "recover", &["--yes"]);
+    commit_alone(&mut group, 0, 3);
+    group.start_node(1);
+    commit(&group, 5);
+    group.start_node(0);
+    wait_for(&mut group, 0, "since_fork", "has up to 5 commands");
+    let record = group.data(0).join("snapshots/.awaited-history");
+    group.wait_until("the wait is stored", |_| record.exists());
+    group.stop(1);
+    let parts = ["has up to 3 commands", "has up to 5 commands", "at their last contact"];
+    wait_for(&mut group, 0, "next", "only if the other history is lost");
+    wait_for_plan(&group, 0, "status", &[], &parts);
+    wait_for_plan(&group, 0, "recover", &[], &parts);
+    wait_for(&mut group, 0, "can_restart", "true");
+    group.stop(0);
+    group.start_node(0);
+    wait_for(&mut group, 0, "since_fork", "could not be compared");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use super::cluster::{limits, service_version, sites};
 use super::storage::disk_health;
 use super::subscribers::SubscriberHandler;
 use super::thread::ControlThread;
-use crate::admin::recovery::comparison_text;
+use crate::admin::recovery::{comparison_text, outdated_forks};
 use crate::admin::status::{
     Divergence, Durability, EventOutput, EventOutputs, Histories, Positions, Role, Status,
     VoterStatus,
@@ -162,7 +162,8 @@ impl ControlThread {
         Histories {
             can_rejoin: advice == Some(Advice::Rejoin),
             next: self.controller.next_step(now),
-            since_fork: self.controller.comparisons(now).iter().map(comparison_text).collect(),
+            since_fork: self.since_fork(now, advice.as_ref()),
+            can_restart: self.controller.can_restart(),
             incomplete: self.incomplete(now),
             diverged: members(&[Apart::Diverged, Apart::Abandoned]),
             other_generation: members(&[Apart::OtherGeneration, Apart::Abandoned]),
@@ -170,6 +171,25 @@ impl ControlThread {
             rival: self.controller.rival_history(now).map(|it| it.node.0),
             split_brain: histories.rival().map(|rival| rival.node.0),
         }
+    }
+
+    /// Advice that gives up a history always comes with what is known about both sides.
+    fn since_fork(&self, now: Nanos, advice: Option<&Advice>) -> Vec<String> {
+        let current = self.controller.comparisons(now);
+        let gives_up = matches!(
+            advice,
+            Some(
+                Advice::Rejoin
+                    | Advice::RejoinMember(_)
+                    | Advice::FindLeader
+                    | Advice::Choose
+                    | Advice::Split { .. }
+            )
+        );
+        if current.is_empty() && gives_up {
+            return outdated_forks(&self.controller.last_comparisons());
+        }
+        current.iter().map(comparison_text).collect()
     }
 
     fn incomplete(&self, now: Nanos) -> Option<String> {

@@ -17,7 +17,7 @@
  * @property {number | null} leader
  * @property {boolean} quorum
  * @property {string} generation
- * @property {{split_brain: number | null, rival: number | null, superseded: string | null, incomplete: string | null, next: string | null, since_fork: string[], can_rejoin: boolean}} histories
+ * @property {{split_brain: number | null, rival: number | null, superseded: string | null, incomplete: string | null, next: string | null, since_fork: string[], can_rejoin: boolean, can_restart: boolean}} histories
  * @property {number} term
  * @property {string} since
  * @property {number} sequence

@@ -107,7 +107,7 @@ function draw() {
     render(byId("banners"), banner(tone, `${status.name} is no longer a member. Open the console of another node.`));
   } else if (condition === "Diverged") {
     const text = `${status.name} has another history than the cluster, and serves nothing until it rejoins.${forks}${next}`;
-    render(byId("banners"), banner(tone, text, actionButton("rejoin", "Rejoin")));
+    render(byId("banners"), banner(tone, text, status.histories.can_restart ? actionButton("rejoin", "Rejoin") : undefined));
   } else if (condition === "Split brain") {
     render(byId("banners"), banner(tone, `Two histories of the cluster both accept commands.${forks}${next}`));
   } else if (condition === "Rival history") {
@@ -117,7 +117,8 @@ function draw() {
     const cause = status.histories.incomplete ?? status.histories.superseded;
     const detail = cause ? `The cause: ${cause}.` : "Restart the missing voters if you can.";
     const text = `${status.name} has no quorum, so it accepts no commands. ${detail}${forks}${next}`;
-    const remedy = takeOverButton(status) ?? actionButton("recover", "Allow solo");
+    const solo = status.histories.can_restart ? actionButton("recover", "Allow solo") : undefined;
+    const remedy = takeOverButton(status) ?? solo;
     render(byId("banners"), !status.quorum && banner("error", text, remedy));
   }
   document.title = `${condition} · ${status.group_name} · Quorate`;

@@ -15,9 +15,9 @@ export const lagOf = ({ lag_entries: lag }) =>
  * @param {import("./api.js").Status} status
  * @returns {HTMLElement | undefined}
  */
-export function takeOverButton({ node, quorum, sites }) {
+export function takeOverButton({ node, quorum, sites, histories }) {
   const own = sites.find(({ members }) => members.includes(node));
-  if (quorum || !own || own.state === "active") return undefined;
+  if (quorum || !histories.can_restart || !own || own.state === "active") return undefined;
   return actionButton("takeOverSite", "Take over", own.name);
 }
 

@@ -7,8 +7,8 @@ use super::address_book::AddressBook;
 use crate::admin::protocol::response::OfferedPlan;
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::admin::recovery::{
-    Plan, PlanRequest, PlannedMember, Progress, SurplusState, lost_forks, silent_majority,
-    time_text,
+    Plan, PlanRequest, PlannedMember, Progress, SurplusState, lost_forks, outdated_forks,
+    silent_majority, time_text,
 };
 use crate::node::recovery::force_new_cluster::ForcedRecoveryError;
 use crate::node::recovery::forced_state::SharedForced;
@@ -172,6 +172,12 @@ impl RecoveryHandler {
             PlannedMember::new(member, reply.map(|(_, pre_vote)| *pre_vote), *log)
                 .rejoining(member.rejoins())
         };
+        let current = controller.comparisons(now);
+        let since_fork = if current.is_empty() && controller.superseded().is_some() {
+            outdated_forks(&controller.last_comparisons())
+        } else {
+            lost_forks(&current, false)
+        };
         let plan = Plan {
             node: self.own.0,
             name: self.name.clone(),
@@ -181,7 +187,7 @@ impl RecoveryHandler {
             written: time_text(Timestamp(words.cluster_time.load(Ordering::Relaxed))),
             commit: words.commit.load(Ordering::Relaxed),
             members: members.members().map(planned).collect(),
-            since_fork: lost_forks(&controller.comparisons(now), controller.superseded().is_some()),
+            since_fork,
             silent_majority: silent_majority(before.members(), |node| {
                 node != self.own && answers.iter().all(|(from, _)| *from != node)
             }),
