@@ -94,9 +94,12 @@ impl Controller {
     fn how_to_recover(&self, now: Nanos) -> Recover {
         let list = self.members.list();
         let nodes = list.members().map(ListedMember::node);
-        let fellows = nodes.filter(|node| self.histories.apart(now, *node).is_none());
-        let logs =
-            fellows.filter_map(|node| Some((self.histories.announced(now, node)?.holds, node)));
+        let end_of = |node| match self.histories.apart(now, node) {
+            None => self.histories.announced(now, node).map(|it| it.holds),
+            // It may have diverged from the same leader as this node.
+            Some(_) => self.meetings.end_of_member(now, node),
+        };
+        let logs = nodes.filter_map(|node| Some((end_of(node)?, node)));
         // Of two equal logs, the one on a node that may lead is better.
         let rank = |(end, node): &(Position, NodeId)| (*end, !self.overwrite.never_leads(*node));
         let own = rank(&(self.tail(), self.own));

@@ -18,7 +18,7 @@ use crate::monitor::disk::DiskState;
 use quorate_base::frame::history::{Compared, Findings, HistoryFacts, LastCommand, Seen, Summary};
 use quorate_base::limits::NODES_MAX;
 use quorate_base::link::{ControlToCore, Recency};
-use quorate_base::types::{Generation, Nanos, NodeId};
+use quorate_base::types::{Generation, Nanos, NodeId, Position};
 
 /// Time between two statements to one node.
 const REPEAT_NS: u64 = 50 * Nanos::MILLISECOND;
@@ -129,6 +129,8 @@ pub(crate) struct Meetings {
     without_facts: Option<Generation>,
     /// By node id: the status of a member of this history that is willing to vote, and the time of its statement.
     willing: [Option<(VoterStatus, Nanos)>; NODES_MAX],
+    /// By node id: where the log of a member of this history ends, and the time of its statement.
+    ends: [Option<(Position, Nanos)>; NODES_MAX],
     tell_members_at: Nanos,
     /// By node id: the last comparison, and the generation of this node's log then. It outlasts the
     /// meeting, and decides nothing.
@@ -171,6 +173,15 @@ impl Meetings {
         if let Some(willing) = self.willing.get_mut(usize::from(node.0)) {
             *willing = statement.is_willing.then_some((status, now));
         }
+        if let Some(end) = self.ends.get_mut(usize::from(node.0)) {
+            *end = Some((statement.end, now));
+        }
+    }
+
+    /// Where a member's log ends, if it has just stated that the log is of this node's generation.
+    pub(crate) fn end_of_member(&self, now: Nanos, node: NodeId) -> Option<Position> {
+        let (end, at) = (*self.ends.get(usize::from(node.0))?)?;
+        (now.since(at) <= CURRENT_NS).then_some(end)
     }
 
     /// Whether the members that are willing to vote could elect a leader.

@@ -197,6 +197,26 @@ fn status_names_the_recovery_that_is_accepted() {
 }
 
 #[test]
+fn diverged_node_points_to_the_diverged_member_with_the_longer_log() {
+    let mut group = stopped(3, OBSERVERS);
+    (0..2).for_each(|node| group.start_node(node));
+    commit(&group, 1);
+    group.settle();
+    group.stop(1);
+    commit(&group, 1);
+    group.stop(0);
+    succeeds(&group, 2, "recover", &["--yes"]);
+    group.start_node(2);
+    commit(&group, 1);
+    for node in 0..2 {
+        group.start_node(node);
+        group.wait_for_event(node, "Q-1182");
+    }
+    group.stop(2);
+    wait_for(&mut group, 1, "next", "`quorate recover` on node 0");
+}
+
+#[test]
 fn commands_and_not_bytes_decide_whether_a_site_rejoins() {
     let mut group =
         Group::start(2, "echo", &[SMALL, STEADY, SITES, &["threads.idle=park"]].concat());
