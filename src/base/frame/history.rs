@@ -26,6 +26,8 @@ use crate::types::{Generation, NodeId, Sequence, Term, Timestamp, split_mix};
 const TERMS_KEPT: usize = 64;
 /// How many generations that plans have named are remembered.
 const NAMED_KEPT: usize = 32;
+/// How many branch points a summary has. No more fit into a control datagram.
+const FORKS_KEPT: usize = 4;
 const FOREVER: Timestamp = Timestamp(u64::MAX);
 
 /// Identifies a log's commands up to one of them.
@@ -59,12 +61,12 @@ pub struct Summary {
     /// The time of the newest plan, or 0.
     pub planned: Timestamp,
     pub last: LastCommand,
-    /// The last command before `branch` began.
-    pub inherited: CommandId,
+    /// The last command before each of the latest branches began, newest first.
+    pub inherited: [CommandId; FORKS_KEPT],
 }
 
 impl Summary {
-    pub const WORDS: usize = 11;
+    pub const WORDS: usize = 9 + 2 * FORKS_KEPT;
 
     /// Stays the same while [`Findings`] about this history stay true, also under load.
     #[must_use]
@@ -74,7 +76,7 @@ impl Summary {
 
     #[must_use]
     pub fn to_words(&self) -> [u64; Self::WORDS] {
-        [
+        let head = [
             self.generation.to_u64(),
             self.branch.to_u64(),
             self.root.to_u64(),
@@ -84,9 +86,10 @@ impl Summary {
             self.last.time.0,
             self.last.branch.to_u64(),
             self.last.branch_began.0,
-            self.inherited.term,
-            self.inherited.number,
-        ]
+        ];
+        let forks = self.inherited.iter().flat_map(|it| [it.term, it.number]);
+        let mut words = head.into_iter().chain(forks);
+        core::array::from_fn(|_| words.next().unwrap_or_default())
     }
 
     /// Takes the words of [`Summary::to_words`] from `next`.
@@ -102,7 +105,7 @@ impl Summary {
                 branch: Generation::from_u64(next()),
                 branch_began: Timestamp(next()),
             },
-            inherited: CommandId { term: next(), number: next() },
+            inherited: core::array::from_fn(|_| CommandId { term: next(), number: next() }),
         }
     }
 }
@@ -188,7 +191,7 @@ impl HistoryFacts {
         let current = until(other.generation).max(until(other.branch));
         let overwritten = (other.last.branch_began < self.overwrote).then_some(FOREVER);
         Findings {
-            shared: shared(other.last.id).max(shared(other.inherited)),
+            shared: other.inherited.into_iter().map(shared).fold(shared(other.last.id), u64::max),
             given_up_until: until(other.last.branch).max(current).max(overwritten),
             is_named: current.is_some(),
         }
@@ -205,7 +208,11 @@ impl HistoryFacts {
         self.term = hash(&[generation.to_u64(), term.0.into(), entry.sequence.0, entry.time.0]) | 1;
         if generation != self.summary.generation && !is_automatic {
             self.summary.branch = generation;
-            self.summary.inherited = self.summary.last.id;
+            // Repeated attempts at one recovery must not displace the earlier points.
+            if self.summary.inherited[0] != self.summary.last.id {
+                self.summary.inherited.rotate_right(1);
+                self.summary.inherited[0] = self.summary.last.id;
+            }
             self.branch_began = entry.time;
         }
         self.summary.generation = generation;

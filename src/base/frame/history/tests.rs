@@ -47,6 +47,20 @@ fn logs_share_the_commands_before_their_fork_until_that_term_is_forgotten() {
 }
 
 #[test]
+fn fork_is_found_after_further_recoveries_on_one_side() {
+    let mut old = with_commands(5);
+    old.start_term(generation(1), Term(2), stamp(7), false);
+    old.add_commands(1, Timestamp(80));
+    let mut new = with_commands(3);
+    for recovery in 1..=FORKS_KEPT as u32 {
+        new.start_term(generation(2 * recovery), Term(1), stamp(5), false);
+        new.start_term(generation(2 * recovery + 1), Term(1), stamp(6), false);
+        new.add_commands(9, Timestamp(70));
+        assert_eq!(old.about(&new.summary).shared, 3, "recovery {recovery}");
+    }
+}
+
+#[test]
 fn plan_gives_up_what_its_scope_says_even_with_a_slow_clock() {
     let old = with_commands(5).summary;
     let unnamed = |began| {
