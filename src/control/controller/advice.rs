@@ -349,7 +349,11 @@ impl fmt::Display for NextStep {
             Advice::Incomplete(Incomplete { best: (_, node), .. }) => {
                 write!(f, "`quorate recover` on node {node}")
             }
-            Advice::Promote(node) => write!(f, "`quorate member promote {node}`"),
+            // A node that still replays its log has not yet found out whether it can follow.
+            Advice::Promote(node) => write!(
+                f,
+                "`quorate member promote {node}`, once `quorate health --synced` succeeds on that node"
+            ),
         }
     }
 }
