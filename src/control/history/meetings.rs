@@ -180,7 +180,8 @@ impl Meetings {
 
     /// Where a member's log ends, if it has just stated that the log is of this node's generation.
     pub(crate) fn end_of_member(&self, now: Nanos, node: NodeId) -> Option<Position> {
-        let (end, at) = (*self.ends.get(usize::from(node.0))?)?;
+        let stated = *self.ends.get(usize::from(node.0))?;
+        let (end, at) = stated?;
         (now.since(at) <= CURRENT_NS).then_some(end)
     }
 
