@@ -5,7 +5,7 @@ use core::fmt;
 use quorate_base::limits::NODES_MAX;
 use quorate_stream::transport::datagram::{
     REFUSE_BAD_CREDENTIAL, REFUSE_BAD_KEY, REFUSE_BOOTSTRAPPING, REFUSE_NAMES_SUSPENDED,
-    REFUSE_NO_IDENTITY_KEY, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
+    REFUSE_NO_IDENTITY_KEY, REFUSE_OVERLOADED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
 };
 
 /// Why the nodes refuse to open or resume a session. The client keeps trying, except after
@@ -48,6 +48,8 @@ pub enum Obstacle {
     /// The identity's credential was replaced with `--hold-names`, and an operator has yet to keep
     /// this session name or to end the suspended ones.
     NamesSuspended,
+    /// The leader opens the session once it has applied a backlog of commands.
+    Overloaded,
 }
 
 impl Obstacle {
@@ -61,6 +63,7 @@ impl Obstacle {
             }
             REFUSE_BAD_CREDENTIAL => return Some(Self::BadCredential),
             REFUSE_NO_IDENTITY_KEY => return Some(Self::NoIdentityKey),
+            REFUSE_OVERLOADED => return Some(Self::Overloaded),
             _ => {}
         }
         let (absent, bootstrapping) = (detail as u16, detail & REFUSE_BOOTSTRAPPING != 0);
@@ -141,6 +144,7 @@ impl fmt::Display for Obstacle {
                  ignores them; make sure that it can reach the other members. If the cluster was \
                  restored, or a recovery was given up, restart this client",
             ),
+Self::Overloaded => f.write_str("the leader is overloaded, and has not opened the session yet"),
             Self::NoSpace => f.write_str("the leader has no space for its log (NO_SPACE)"),
             Self::Stopping => f.write_str("the node that answers is stopping or has halted"),
         }

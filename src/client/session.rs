@@ -430,6 +430,9 @@ impl Session {
                     self.protocol.on_refusal(refuse, stamp, wants_close, &mut self.random);
                 search.epoch = self.protocol.epoch;
                 match refused {
+                    Refused::ForNow(None) if Obstacle::of(refuse) == Some(Obstacle::Overloaded) => {
+                        self.hear_of_quorum(now, false);
+                    }
                     Refused::NotOurs | Refused::ForNow(None) => return None,
                     Refused::Replaced => {
                         self.protocol.note_replaced(header.leadership());

@@ -153,6 +153,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Publishes the counters of the service's queries, timers and events.
     pub(super) fn publish_service_counters(&self) {
         let (words, effects) = (self.shared.words(), self.state.effects());
+        words.overloaded.store(self.is_overloaded().into(), Relaxed);
+        words.session_in_flight_limit.store(self.pipeline_depth(), Relaxed);
         words.query_panics.store(self.serving.queries.panics, Relaxed);
         words.timers_pending.store(effects.timers.count() as u64, Relaxed);
         let failures = self.state.timer_failures();

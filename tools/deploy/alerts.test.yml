@@ -882,6 +882,19 @@ tests:
             exp_annotations:
               summary: "Session names wait for an operator on a. Run quorate names keep or quorate names end."
               runbook: "/user/manual/how-to/respond-to-alerts.html#quoratenamessuspended"
+  - name: A burst passes, and an overload lasts
+    interval: 10s
+    input_series:
+      - {series: 'quorate_overloaded{job="quorate",instance="a"}', values: 0x8 1x1 0x4 1x24}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: QuorateOverloaded}
+      - eval_time: 5m
+        alertname: QuorateOverloaded
+        exp_alerts:
+          - exp_labels: {severity: warning, job: quorate, instance: a}
+            exp_annotations:
+              summary: "Clients send more commands than the service of a applies."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quorateoverloaded"
   - name: Calls pile up, and are held
     interval: 10s
     input_series:

@@ -108,6 +108,12 @@ groups:
         annotations:
           summary: "The {{ $labels.kind }} {{ $labels.request }} stalled {{ $labels.instance }} for {{ $value }} s. See event Q-1506."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateslowrequest"
+      - alert: QuorateOverloaded
+        expr: avg_over_time(quorate_overloaded[2m]) > 0.5
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients send more commands than the service of {{ $labels.instance }} applies."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateoverloaded"
       - alert: QuorateConsumerStalled
         expr: sum without (code) (increase(quorate_events_total{code="Q-1502"}[3m])) > 0
         labels: {severity: warning}

@@ -70,6 +70,8 @@ pub const LEVEL_8: u64 = 8;
 pub enum Capability {
     /// Session names have owners, and operators can keep or end them.
     OwnedNames,
+    /// A leader answers a hello that waits behind a backlog.
+    OverloadNotice,
     /// Stored facts decide which of two histories continues.
     HistoryFacts,
     /// The member list marks the always-slave node that breaks ties.
@@ -82,7 +84,10 @@ impl Capability {
     #[inline]
     pub const fn level(self) -> u64 {
         match self {
-            Self::OwnedNames | Self::HistoryFacts | Self::MarkedTieBreaker => LEVEL_8,
+            Self::OwnedNames
+            | Self::OverloadNotice
+            | Self::HistoryFacts
+            | Self::MarkedTieBreaker => LEVEL_8,
         }
     }
 

@@ -449,6 +449,10 @@ shared_words! {
     rejected_result,
     /// Its rejection code (core).
     rejected_result_code,
+    /// 1 while the leader is offered more commands than its service applies (core).
+    overloaded,
+    /// The most commands that a session may have unanswered, if its client asks for that many (core).
+    session_in_flight_limit,
     /// Calls that wait for an operator after a recovery (core).
     calls_held,
     /// 1 while a session or the timers wait for room in the queue of service events (core).

@@ -231,6 +231,9 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
     for name in COUNTERS {
         line(out, name, &status.counter(name).to_string())?;
     }
+    if status.counter("overloaded") != 0 {
+        line(out, "overloaded", "yes (sessions take turns)")?;
+    }
     line(out, "disk", &status.disk.state)?;
     print_clock(out, &status.clock)?;
     super::set::print_settings(out, settings)?;
@@ -243,7 +246,13 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
         let (limit, room) = (capacity.limit, capacity.room);
         let used = capacity.used.map_or_else(String::new, |used| format!("{used} used, "));
         let key = format!("limit_{}", escape::text(&capacity.name));
-        line(out, &key, &format!("{limit} ({used}room for {room})"))?;
+        // The highest setting lets a client ask for more.
+        let depth = status.counter("session_in_flight_limit");
+        if capacity.name == "session_in_flight_max" && depth > limit {
+            line(out, &key, &format!("{depth} (set to {limit}, room for {depth})"))?;
+        } else {
+            line(out, &key, &format!("{limit} ({used}room for {room})"))?;
+        }
     }
     if let Some(upgrade) = &status.upgrade
         && matches!(upgrade.state, UpgradeState::NotFinalized | UpgradeState::Finalizing)

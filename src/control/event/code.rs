@@ -553,6 +553,9 @@ catalogue! {
     1513 CALLS_HELD Error
         "A recovery may have lost entries, so calls wait for an operator. Repeated each minute."
         "Compare `quorate calls list` with the other system, and answer, drop or release each call.",
+    1535 OVERLOADED Warning
+        "For 5 s, the leader has been offered more commands than its service applies. Repeated each minute."
+        "Send less, or make the commands cheaper.",
     1540 FIX_LOGGED_ON Info
         "A counterparty logged on. FIX events appear only on a gateway's stderr."
         "",

@@ -181,7 +181,10 @@ fn no_leader(state: ClientState, waited_ns: u64) -> String {
         ClientState::Closed(CloseCause::SessionLost) => {
             "the session has expired or was closed".to_owned()
         }
-        _ => format!("no leader answered in {millis} ms; check that the nodes are running"),
+        _ => format!(
+            "no leader answered in {millis} ms, or it was too busy to open the session; check \
+             that the nodes are running"
+        ),
     }
 }
 

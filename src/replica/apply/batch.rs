@@ -107,6 +107,13 @@ impl Batch {
         self.slowest.get().ns
     }
 
+    /// The time of a batch that has ended, unless it was no longer than a step should be.
+    #[inline(always)]
+    pub(super) fn slow_ns(&self) -> Option<u64> {
+        let ns = self.looked.get().0.0.wrapping_sub(self.ends_at).wrapping_add(BATCH_NS);
+        (ns > STEP_NS).then_some(ns)
+    }
+
     /// Returns the number of entries of the next step.
     #[cold]
     fn after_slow(&self, step: Step, now: Nanos) -> u64 {

@@ -199,7 +199,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             }
         }
         let slowest_ns = batch.end(&mut self.applier.timing, self.state.sequence());
-        self.rest_after(now, slowest_ns);
+        if let Some(ns) = batch.slow_ns() {
+            self.note_slow_batch(ns);
+            self.rest_after(now, slowest_ns);
+        }
         self.counters.commands_applied += commands;
         assert!(applied > 0, "committed entries are held until they are applied");
         self.state.verify(at, chain);

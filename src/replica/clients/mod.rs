@@ -55,9 +55,10 @@ use super::counters::Counters;
 use super::leader::held_commands::HeldCommands;
 use super::leader::quorum;
 use super::leader::unapplied;
+use super::leader::waiting::Unread;
 use super::settings::CoreSettings;
 use quorate_base::frame::Kind;
-use quorate_base::frame::levels::{LEVEL_5, RUNS_LEVEL};
+use quorate_base::frame::levels::{Capability, LEVEL_5, RUNS_LEVEL};
 use quorate_base::frame::payload::SessionOpen;
 use quorate_base::limits::{
     CHANNEL_WINDOW_BYTES_MAX, LANE_MESSAGE_BYTES_MAX, PIPELINE_MAX, REPLY_BYTES_MAX,
@@ -79,7 +80,8 @@ use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSet
 use quorate_stream::transport::datagram::{
     ChannelHeader, DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody,
     REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_NAME_KEPT, REFUSE_NAMES_SUSPENDED,
-    REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason, WELCOME_HAS_TIMEOUT, WelcomeBody,
+    REFUSE_OVERLOADED, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
+    WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
 use quorate_stream::transport::network::{Destination, Network};
 
@@ -194,6 +196,7 @@ pub(super) struct Ingress {
     pub(super) events_due: Option<u64>,
     /// When the client was last told that its commands still wait.
     pub(super) reassured_at: Nanos,
+    pub(super) unread: Unread,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -453,7 +456,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let waiting = self.clients.hellos.iter_mut().find(|known| known.nonce == pending.nonce);
         if let Some(known) = waiting {
             *known = pending;
-            return;
+            return self.report_overload(now, &pending);
         }
         let sessions = self.state.sessions();
         let opening = self.clients.hellos.iter().filter(|hello| hello.opens).count();
@@ -486,6 +489,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         self.clients.hellos.push_back(hello);
         true
+    }
+
+    /// Explains why a repeated hello still waits. A gateway knows from its own channel that there is a leader.
+    fn report_overload(&mut self, now: Now, hello: &PendingHello) {
+        if self.is_overloaded()
+            && matches!(hello.from, Origin::Address(_))
+            && Capability::OverloadNotice.is_enabled_at(self.state.feature_level())
+        {
+            self.refuse_claim(now, hello.from, hello.nonce, REFUSE_OVERLOADED, 0, 0);
+        }
     }
 
     fn refuse_for_lack_of_room(&mut self, now: Now, hello: &PendingHello, is_log_full: bool) {

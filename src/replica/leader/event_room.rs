@@ -2,16 +2,16 @@
 //!
 //! A channel whose next command must wait leaves the ready list, so that it delays no other channel.
 
-use std::collections::VecDeque;
-
 use super::event_shares::{Queue, Sender, Shares};
 use super::held_commands::HeldCommands;
+use super::waiting::WaitingList;
 use crate::core::{Core, Now, Work};
+use crate::waits::Cause;
 use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
 use quorate_base::types::{ClientSequence, Nanos, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
-use quorate_stream::channel::message::{AnswerHeader, AnswerKind, RequestKind};
+use quorate_stream::channel::message::{AnswerKind, RequestKind};
 use quorate_stream::channel::table::ChannelIndex;
 use quorate_stream::transport::network::Network;
 
@@ -19,8 +19,6 @@ use quorate_stream::transport::network::Network;
 const LOOKS: usize = 64;
 /// While a sender waits, an idle leader looks for room this often, ns.
 const CHECK_NS: u64 = Nanos::MILLISECOND;
-/// A waiting client hears this often that it is not forgotten. It would reconnect after a second, ns.
-const REASSURE_NS: u64 = 250 * Nanos::MILLISECOND;
 
 #[derive(Debug)]
 pub(super) struct EventRoom {
@@ -29,9 +27,7 @@ pub(super) struct EventRoom {
     open_end: u64,
     /// The entry of the newest command. The end of the log will not do, because results keep moving it.
     sent_end: u64,
-    waiting: VecDeque<ChannelIndex>,
-    /// By channel: it is in `waiting`.
-    is_waiting: Box<[bool]>,
+    waiting: WaitingList,
     pub(super) timers_wait: bool,
 }
 
@@ -41,8 +37,7 @@ impl EventRoom {
             shares: Shares::default(),
             open_end: u64::MAX,
             sent_end: 0,
-            waiting: VecDeque::with_capacity(channels),
-            is_waiting: vec![false; channels].into(),
+            waiting: WaitingList::new(channels),
             timers_wait: false,
         }
     }
@@ -97,12 +92,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// their client, which sends them again.
     #[cold]
     pub(super) fn waiting_would_crowd_out(&self) -> bool {
-        let [input, _] = self.clients.channels.pools();
-        self.as_leader.event_room.shares.is_crowded()
-            && input.free_count() < input.chunk_count() / 2
+        self.as_leader.event_room.shares.is_crowded() && self.is_short_of_input_memory()
     }
 
-    fn sent_in_flight(&self) -> u64 {
+    pub(super) fn sent_in_flight(&self) -> u64 {
         self.as_leader.event_room.sent_end.saturating_sub(self.state.sequence().0)
     }
 
@@ -112,18 +105,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.as_leader.event_room.sent_end = self.log.tail().sequence.0;
     }
 
-    #[cold]
-    fn await_event_room(&mut self, channel: ChannelIndex) {
-        let room = &mut self.as_leader.event_room;
-        if !core::mem::replace(&mut room.is_waiting[channel.0 as usize], true) {
-            room.waiting.push_back(channel);
-        }
-    }
-
     /// Makes a channel wait for room. Returns false if its commands are dropped meanwhile.
     #[cold]
     pub(super) fn keeps_waiting_command(&mut self, now: Now, channel: ChannelIndex) -> bool {
-        self.await_event_room(channel);
+        self.as_leader.event_room.waiting.join(channel);
+        self.note_unread(now, channel, Cause::Events);
         let end = self.clients.channels.end(channel);
         let consumed = end.consumed();
         let received = end.receiver().received().0;
@@ -169,17 +155,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.notify_client(channel, AnswerKind::BackPressure, next)
     }
 
-    fn reassure(&mut self, now: Now, channel: ChannelIndex) {
-        let ingress = &mut self.clients.ingress[channel.0 as usize];
-        if self.as_leader.event_room.shares.is_crowded()
-            && now.at.since(ingress.reassured_at) >= REASSURE_NS
-        {
-            ingress.reassured_at = now.at;
-            // A client without room for it has other answers to receive.
-            let _ = self.clients.channels.answer(channel, AnswerHeader::still_waiting(), &[]);
-        }
-    }
-
     /// Looks at the queue after entries were applied. Returns how many channels may go on.
     #[inline(never)]
     pub(super) fn update_event_room(&mut self, now: Now) -> usize {
@@ -210,24 +185,25 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let mut count = 0;
         let senders = self.as_leader.event_room.waiting.len();
         for _ in 0..LOOKS.min(senders) {
-            let Some(channel) = self.as_leader.event_room.waiting.pop_front() else { break };
-            self.as_leader.event_room.is_waiting[channel.0 as usize] = false;
-            let session = self.clients.ingress[channel.0 as usize].session;
-            if self.clients.channels.find(session) != Some(channel) {
+            let Some(channel) = self.as_leader.event_room.waiting.pop() else { break };
+            if !self.is_channel_open(channel) {
                 continue;
             }
-            self.reassure(now, channel);
+            if self.as_leader.event_room.shares.is_crowded() {
+                self.reassure(now, channel);
+            }
             let held = self.clients.ingress[channel.0 as usize].held;
             let has_room = self.event_room(channel) > 0;
             if held.are_dropped() {
                 if !(has_room && self.ask_for_dropped(now, channel, senders)) {
-                    self.await_event_room(channel);
+                    self.as_leader.event_room.waiting.join(channel);
                 }
             } else if has_room || held.is_review_due(now.at) {
+                self.as_leader.turns.expect_late_entry();
                 woken[count] = channel;
                 count += 1;
             } else {
-                self.await_event_room(channel);
+                self.as_leader.event_room.waiting.join(channel);
             }
         }
         // Each goes to the front, and the one that has waited longest must end up first.

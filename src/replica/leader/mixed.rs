@@ -71,7 +71,7 @@ impl Allowance {
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// What a mixed run may hold now, or `None` if none may begin.
     pub(crate) fn mixing_allowance(&self, now: Now) -> Option<Allowance> {
-        let commands = self.open_event_room();
+        let commands = self.open_event_room().min(self.room_without_turn());
         let may_begin = self.clients.pack_runs
             && self.state.feature_level() >= MIXED_RUNS_LEVEL
             && commands > 0

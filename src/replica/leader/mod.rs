@@ -12,6 +12,7 @@
 //! * A provisional node is readmitted only after it has synced the log as of its return, and an entry
 //!   appended after its return has committed.
 
+mod admission;
 pub(super) mod cluster_stop;
 mod effects;
 mod event_room;
@@ -25,7 +26,9 @@ pub(crate) mod paths;
 pub mod quorum;
 mod requests;
 mod session_ends;
+mod turns;
 pub(super) mod unapplied;
+pub(crate) mod waiting;
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -36,6 +39,7 @@ use self::event_room::EventRoom;
 use self::intake::Intake;
 use self::paths::Paths;
 use self::quorum::{LeaderSide, Progress};
+use self::turns::Turns;
 use super::cluster::members::pace;
 use super::core::{Core, Deadlines, Now, Work};
 use super::follower::matching;
@@ -71,6 +75,7 @@ pub(super) struct LeaderPart {
     pub(crate) paths: Paths,
     outgoing: Outgoing,
     event_room: EventRoom,
+    turns: Turns,
     /// The next term start must say that committed entries may be lost.
     pub(super) may_lack_committed: bool,
 }
@@ -82,6 +87,7 @@ impl LeaderPart {
             paths: Paths::new(settings, network.path_options()),
             outgoing: Outgoing::default(),
             event_room: EventRoom::new(settings.lanes_max),
+            turns: Turns::new(settings.lanes_max),
             may_lack_committed: false,
         }
     }
@@ -254,6 +260,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.publish_role();
         self.restart_paths(now);
         self.note_sent();
+        self.as_leader.turns.begin_term();
         self.update_event_room(now);
         self.open_term(now);
     }

@@ -28,14 +28,15 @@ use quorate_stream::channel::table::ChannelIndex;
 use quorate_stream::transport::network::Network;
 
 /// A duty cycle starts no further burst after this many bursts, requests or bytes of log.
-const BURSTS_MAX: usize = 256;
+pub(super) const BURSTS_MAX: usize = 256;
 const REQUESTS_MAX: usize = 4096;
-const BYTES_MAX: u64 = 512 * 1024;
+pub(super) const BYTES_MAX: u64 = 512 * 1024;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes requests from the ready channels in turn. Returns their number.
     pub(crate) fn take_requests(&mut self, now: Now) -> usize {
-        let (mut requests, start) = (0, self.log.tail().position);
+        let start = self.log.tail().position;
+        let mut requests = if self.as_leader.turns.is_active() { self.take_turns(now) } else { 0 };
         for _ in 0..BURSTS_MAX {
             let Some(channel) = self.clients.channels.next_ready() else { break };
             let Some(taken) = self.take_front(now, channel) else {
@@ -57,7 +58,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Takes the request at the front of a channel, and the rest of its burst. Returns the number of
     /// requests, or `None` if there is no room for the request or its answer now.
     #[inline(never)]
-    fn take_front(&mut self, now: Now, channel: ChannelIndex) -> Option<usize> {
+    pub(super) fn take_front(&mut self, now: Now, channel: ChannelIndex) -> Option<usize> {
         let Some(request) = self.front_request(channel) else {
             let malformed = self.clients.channels.is_malformed(channel);
             return (!malformed || self.close_session(now, channel, CloseReason::Protocol))
@@ -153,6 +154,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     return Some(1);
                 }
             }
+            NotAppended::AwaitsTurn => {
+                self.await_turn(now, channel);
+                return Some(1);
+            }
             NotAppended::Refused(why) => {
                 self.notify_client(channel, why, request.client_sequence()).then_some(())?;
             }
@@ -210,6 +215,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     Err(NotAppended::Refused(AnswerKind::BackPressure))
                 }
                 0 => Err(NotAppended::AwaitsEvents),
+                room if self.as_leader.turns.is_active() => self.admit_in_turn(channel, room),
                 room => Ok(room),
             },
         }
@@ -294,6 +300,8 @@ pub(super) enum NotAppended {
     Closing,
     /// It stays in its channel until the queue of service events has room for its sender.
     AwaitsEvents,
+    /// It stays in its channel until its session has a [turn](super::turns).
+    AwaitsTurn,
     /// It follows a command that was [dropped](super::held_commands).
     Dropped,
     /// The answer for the client.

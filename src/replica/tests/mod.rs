@@ -14,6 +14,7 @@ mod losses;
 mod matching;
 mod one_gateway;
 mod order;
+mod overload;
 mod path_mtu;
 mod release;
 mod roles;

@@ -21,10 +21,16 @@ pub enum Cause {
     Cpu,
     /// Many earlier entries, none of which was slow.
     Backlog,
+    /// The session's turn, before the leader read them.
+    Overload,
+    /// Room in the queue of service events, before the leader read them.
+    Events,
 }
 
 impl Cause {
-    pub const ALL: [Self; 7] = [
+    /// How many causes, from the first on, can delay an entry that is in the log.
+    pub const IN_LOG: usize = 7;
+    pub const ALL: [Self; 9] = [
         Self::Disk,
         Self::Followers,
         Self::Command,
@@ -32,6 +38,8 @@ impl Cause {
         Self::Election,
         Self::Cpu,
         Self::Backlog,
+        Self::Overload,
+        Self::Events,
     ];
 
     #[must_use]
@@ -44,6 +52,8 @@ impl Cause {
             Self::Election => "election",
             Self::Cpu => "cpu",
             Self::Backlog => "backlog",
+            Self::Overload => "overload",
+            Self::Events => "events",
         }
     }
 }
@@ -65,9 +75,9 @@ pub struct SlowBatch {
     pub quorum_ns: u64,
     pub applied_ns: u64,
     /// The time until the entries were applied or the leadership ended, divided by [`Cause`].
-    pub waits_ns: [u64; Cause::ALL.len()],
-    /// For how long before `received` no command could be read. The entries arrived at an unknown
-    /// moment of that time.
+    pub waits_ns: [u64; Cause::IN_LOG],
+    /// For how long before `received` the leader could not or would not read them. They arrived at an
+    /// unknown moment of that time.
     pub unread_ns: u64,
     /// The number of its [`Cause`].
     pub unread_cause: u64,
@@ -107,7 +117,7 @@ impl SlowBatch {
     pub fn cause(&self) -> Cause {
         let share_ns = |cause: &Cause| {
             let unread_ns = if self.unread_cause == *cause as u64 { self.unread_ns } else { 0 };
-            self.waits_ns[*cause as usize].saturating_add(unread_ns)
+            self.waits_ns.get(*cause as usize).unwrap_or(&0).saturating_add(unread_ns)
         };
         Cause::ALL.into_iter().max_by_key(share_ns).unwrap_or_default()
     }

@@ -216,6 +216,10 @@ impl Commands {
         if state == Some(ClientState::NoSpace) {
             return Err(Refusal::NoSpace.into());
         }
+        let is_refused = turn.uplink.host.gateway.obstacle(key).is_some();
+        if turn.uplink.is_open() && !is_refused {
+            return Err(format!("the leader is busy, and has not answered for {timeout:?}").into());
+        }
         let diagnosis = turn.uplink.host.diagnosis().filter(|_| self.session.is_none());
         let silence = || format!("no leader with a quorum has answered for {timeout:?}");
         Err(diagnosis.unwrap_or_else(silence).into())

@@ -205,6 +205,8 @@ fn service(page: &mut Page, status: &Status) {
         "1 while sessions or timers wait for the event handler.",
     )
     .value(status.counter("events_backlogged"));
+    page.metric("overloaded", "1 while the leader is offered more commands than it applies.")
+        .value(status.counter("overloaded"));
     page.metric("calls_held", "Calls that wait for an operator after a recovery.")
         .value(status.counter("calls_held"));
     page.metric("names_suspended", "Session names that wait for an operator.")

@@ -52,6 +52,8 @@ const STATES: [&str; 36] = [
     "run_found",
     "founding_level",
     "old_client_count",
+    "overloaded",
+    "session_in_flight_limit",
     "events_waiting",
     "calls_held",
     "events_backlogged",

@@ -305,6 +305,8 @@ events! {
         "calls are held, {held} so far, because lost entries may have made them already; see `quorate calls list`";
     events_interrupted(waited_ms: u64) => EVENTS_INTERRUPTED
         "service events are still under way after {waited_ms} ms; the next leader delivers them again";
+    overloaded(sessions: u64) => OVERLOADED
+        "commands arrive faster than the service applies them, so sessions take turns; {sessions} open";
     state_disputed(entry: Sequence, peer: NodeId) => STATE_DISPUTED
         "the state has diverged from that of node {peer} by entry {entry}; start the absent \
          voters, so that a majority decides which is right";

@@ -66,6 +66,9 @@ pub const REFUSE_REPLACED: u32 = 11;
 /// [`RefuseBody::reason`] for a claim whose epoch is too low. The header's `stamp` is the least
 /// epoch that the leader accepts.
 pub const REFUSE_LOW_EPOCH: u32 = 12;
+/// [`RefuseBody::reason`] for a repeated hello that waits behind a backlog. Its welcome still follows.
+#[doc(hidden)]
+pub const REFUSE_OVERLOADED: u32 = 13;
 
 /// In [`RefuseBody::reserved`] of a refusal for lack of a quorum: the group has never had a
 /// leader. The lower 16 bits are the voters that the node does not hear.

@@ -205,6 +205,8 @@ pub(crate) fn awaited(SlowRecord { node, batch, .. }: &SlowRecord) -> String {
         Cause::Election => format!("the election of node {node} in term {}", batch.term),
         Cause::Cpu => format!("the CPU of node {node}"),
         Cause::Backlog => format!("the backlog of entries on node {node}"),
+        Cause::Overload => format!("a turn at the overloaded service of node {node}"),
+        Cause::Events => format!("room in the queue of service events on node {node}"),
     }
 }
 

@@ -153,6 +153,7 @@ const RUNBOOKS: &[(&str, &[u16])] = &[
     ("QuorateCallFailed", &[1510]),
     ("QuorateQueryPanicked", &[1500]),
     ("QuorateSlowRequest", &[1506]),
+    ("QuorateOverloaded", &[1535]),
     ("QuorateConsumerStalled", &[1502]),
     ("QuorateEventBacklog", &[1512]),
     ("QuorateCallsHeld", &[1513]),

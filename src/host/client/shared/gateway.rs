@@ -219,7 +219,10 @@ impl Carrier for Multiplexed {
     fn diagnosis(&self, line: LineId) -> Option<String> {
         let host = self.host.as_ref()?;
         let obstacle = || Some(host.gateway.obstacle(*self.keys.get(&line)?)?.to_string());
-        host.diagnosis().or_else(obstacle)
+        let is_opening = host.gateway.channel_state() == ClientState::Open
+            && self.state(line) == Some(ClientState::Connecting);
+        let delay = || is_opening.then(|| "the leader has not opened the session yet".to_owned());
+        host.diagnosis().or_else(obstacle).or_else(delay)
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) struct ServiceMonitor {
     backlog: Lasting,
     held_calls: Lasting,
     dispute: Lasting,
+    overload: Lasting,
 }
 
 impl ServiceMonitor {
@@ -45,6 +46,7 @@ impl ServiceMonitor {
             backlog: Lasting::new(5 * Nanos::SECOND, Nanos::SECOND),
             held_calls: Lasting::new(Nanos::SECOND, 0),
             dispute: Lasting::new(2 * Nanos::SECOND, Nanos::SECOND),
+            overload: Lasting::new(5 * Nanos::SECOND, Nanos::SECOND / 4),
         }
     }
 
@@ -66,6 +68,9 @@ impl ServiceMonitor {
         self.check_results(now, words, events);
         self.check_consumer(now, words, election.leads(), events);
         self.check_hashes(now, election, events);
+        if self.overload.observe(now, words.overloaded.load(Relaxed) != 0) {
+            events.overloaded(words.sessions.load(Relaxed));
+        }
     }
 
     fn check_queries(&mut self, now: Nanos, events: &mut EventSink) {

@@ -1,0 +1,203 @@
+//! Decides how many entries of a slow service may be in the leader's log without being applied.
+//!
+//! A command in the log can no longer be overtaken. The log therefore holds only the work that keeps
+//! the service busy while further entries commit, and a little more. A slow disk or a distant follower
+//! widens this window, so neither costs throughput. A cheap service has no window.
+
+use quorate_base::types::{Nanos, Position, Sequence};
+
+/// The work that may wait in the log if a commit takes no time.
+const QUEUE_NS: u64 = 10 * Nanos::MILLISECOND;
+/// The work that a session may append in one turn.
+const TURN_NS: u64 = Nanos::MILLISECOND;
+/// A service is cheap below this time for each entry. A full pipeline then takes 40 ms at most.
+const CHEAP_NS: u64 = 5 * Nanos::MICROSECOND;
+/// A sample ends once its batches have taken this long.
+const SAMPLE_NS: u64 = Nanos::MILLISECOND;
+const SAMPLES: usize = 8;
+
+/// Consecutive entries, and the time of the slow batches among them.
+#[derive(Clone, Copy, Debug, Default)]
+struct Sample {
+    after: Sequence,
+    ns: u64,
+}
+
+/// What a leader knows of its log at the start of a duty cycle.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LogView {
+    pub(super) applied: Sequence,
+    pub(super) commit: Position,
+    pub(super) tail: Position,
+}
+
+/// Numbers of entries. Both are at least 1.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct Quota {
+    pub(super) window: u64,
+    pub(super) turn: u64,
+}
+
+impl Quota {
+    pub(super) const UNLIMITED: Self = Self { window: u64::MAX, turn: u64::MAX };
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Admission {
+    /// The oldest is first.
+    samples: [Sample; SAMPLES],
+    /// Their time without the longest one, which may be a preemption or a single slow command.
+    sampled_ns: u64,
+    open: Sample,
+    /// The position whose commit is being timed, and since when.
+    probe: Option<(Position, Nanos)>,
+    commits_ns: [u64; 3],
+    looked_at: Nanos,
+}
+
+impl Admission {
+    /// Counts a batch that ended with `applied`. Quick batches need not be reported. Returns whether
+    /// a new sample shows that the service is slow.
+    pub(super) fn note_batch(&mut self, applied: Sequence, ns: u64) -> bool {
+        // The bound lets the estimate fall soon after very slow commands.
+        self.open.ns = self.open.ns.saturating_add(ns).min(QUEUE_NS);
+        if self.open.ns < SAMPLE_NS {
+            return false;
+        }
+        self.samples.copy_within(1.., 0);
+        self.samples[SAMPLES - 1] = self.open;
+        self.open = Sample { after: applied, ns: 0 };
+        let times = self.samples.map(|sample| sample.ns);
+        if times[0] > 0 {
+            self.sampled_ns = times.iter().sum::<u64>() - times.into_iter().fold(0, u64::max);
+        }
+        self.entry_ns(applied) >= CHEAP_NS
+    }
+
+    fn entry_ns(&self, applied: Sequence) -> u64 {
+        let entries = applied.0.saturating_sub(self.samples[0].after.0);
+        (self.sampled_ns + self.open.ns.min(self.sampled_ns)) / entries.max(1)
+    }
+
+    /// Forgets the commit that an earlier term was waiting for.
+    pub(super) fn begin_term(&mut self) {
+        self.probe = None;
+    }
+
+    /// Call it in each duty cycle, until the quota is unlimited.
+    pub(super) fn look(&mut self, now: Nanos, log: LogView) -> Quota {
+        let entry_ns = self.entry_ns(log.applied);
+        if entry_ns < CHEAP_NS {
+            self.probe = None;
+            return Quota::UNLIMITED;
+        }
+        let work_ns = QUEUE_NS + self.time_commit(now, log);
+        Quota { window: (work_ns / entry_ns).max(1), turn: (TURN_NS / entry_ns).max(1) }
+    }
+
+    /// Returns the time to allow for a commit.
+    fn time_commit(&mut self, now: Nanos, log: LogView) -> u64 {
+        // The commit position dates from the previous cycle.
+        let known_at = core::mem::replace(&mut self.looked_at, now);
+        if let Some((_, since)) = self.probe.take_if(|(end, _)| log.commit >= *end) {
+            self.commits_ns = [self.commits_ns[1], self.commits_ns[2], known_at.since(since)];
+        }
+        if log.tail > log.commit {
+            self.probe.get_or_insert((log.tail, now));
+        }
+        // The median ignores one stall. While a commit is overdue, the log grows at the service's speed.
+        let [first, second, third] = self.commits_ns;
+        let median_ns = third.clamp(first.min(second), first.max(second));
+        let pending_ns = self.probe.map_or(0, |(_, since)| known_at.since(since));
+        pending_ns.max(median_ns + median_ns / 2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::VecDeque;
+
+    const MS: u64 = Nanos::MILLISECOND;
+
+    fn quota(admission: &mut Admission, applied: u64) -> Quota {
+        let end = Position(applied);
+        admission.look(Nanos(0), LogView { applied: Sequence(applied), commit: end, tail: end })
+    }
+
+    fn slow() -> Admission {
+        let mut admission = Admission::default();
+        (1..=8).for_each(|entry| assert_eq!(admission.note_batch(Sequence(entry), MS), entry == 8));
+        admission
+    }
+
+    /// Saturates a service of 1 ms. `commit_at` maps the millisecond of an append to that of its commit.
+    /// Returns the entries applied in the last 2,000 ms, and the most that were unapplied then.
+    fn saturate(commit_at: impl Fn(u64) -> u64) -> (u64, u64) {
+        let mut admission = slow();
+        let [mut applied, mut commit, mut tail] = [8; 3];
+        let mut flying = VecDeque::new();
+        let mut result = (0, 0);
+        for ms in 0..3000 {
+            let log = LogView {
+                applied: Sequence(applied),
+                commit: Position(commit),
+                tail: Position(tail),
+            };
+            tail = tail.max(applied + admission.look(Nanos(ms * MS), log).window);
+            flying.push_back((commit_at(ms), tail));
+            while flying.front().is_some_and(|(at, _)| *at <= ms) {
+                commit = flying.pop_front().unwrap().1;
+            }
+            if applied < commit {
+                applied += 1;
+                admission.note_batch(Sequence(applied), MS);
+                if ms >= 1000 {
+                    result = (result.0 + 1, result.1.max(tail - applied));
+                }
+            }
+        }
+        result
+    }
+
+    #[test]
+    fn service_stays_busy_with_distant_followers_and_slow_syncs() {
+        for delay in [1, 30, 100] {
+            let (applied, unapplied) = saturate(|ms| ms + delay);
+            assert!(
+                applied == 2000 && unapplied <= 12 + 2 * delay,
+                "{delay}: {applied} {unapplied}"
+            );
+            let (applied, unapplied) = saturate(|ms| (ms / delay + 2) * delay);
+            assert!(
+                applied == 2000 && unapplied <= 12 + 4 * delay,
+                "{delay}: {applied} {unapplied}"
+            );
+        }
+    }
+
+    #[test]
+    fn window_shrinks_again_after_a_stalled_commit() {
+        assert_eq!(saturate(|ms| 400.max(ms + 2)), saturate(|ms| ms + 2));
+    }
+
+    #[test]
+    fn preempted_cheap_service_has_no_window() {
+        let mut admission = Admission::default();
+        for batch in 1..1000 {
+            let ns = if batch % 10 == 0 { 250 * MS } else { MS / 5 };
+            assert!(!admission.note_batch(Sequence(batch * 500), ns));
+            assert_eq!(quota(&mut admission, batch * 500), Quota::UNLIMITED);
+        }
+    }
+
+    #[test]
+    fn window_follows_the_cost_in_both_directions() {
+        let mut admission = slow();
+        assert_eq!(quota(&mut admission, 8), Quota { window: 11, turn: 1 });
+        assert_eq!(quota(&mut admission, 700), Quota { window: 1000, turn: 100 });
+        assert_eq!(quota(&mut admission, 1500), Quota::UNLIMITED);
+        (1..=9).for_each(|entry| _ = admission.note_batch(Sequence(1_000_000 + entry), u64::MAX));
+        assert_eq!(quota(&mut admission, 1_000_009), Quota { window: 1, turn: 1 });
+    }
+}

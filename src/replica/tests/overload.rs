@@ -1,0 +1,140 @@
+//! A slow service takes its sessions in turn.
+
+use core::cell::Cell;
+
+use super::clients::network;
+use super::runs::{client_settings, collect, command, connect, world};
+use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address};
+use crate::waits::Cause;
+use quorate_base::frame::levels::LEVEL_8;
+use quorate_base::types::Nanos;
+use quorate_client::{Client, ClientSettings, ClientState, Gateway, Obstacle, SessionOptions};
+
+thread_local! {
+    static READINGS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Makes each batch one entry that takes a millisecond.
+fn slow_clock() -> Nanos {
+    READINGS.set(READINGS.get() + 1);
+    Nanos(READINGS.get() * Nanos::MILLISECOND)
+}
+
+/// A cluster whose leader has measured its service, and the client that has sent those 20 commands.
+fn slow_world() -> (World, Client<TestNetwork>) {
+    let mut world = world(LEVEL_8, Faults::default());
+    let mut client = connect(&mut world, client_settings());
+    world.nodes[0].core.time_batches(slow_clock, false);
+    (1..=20).for_each(|number| _ = client.send(&command(number)).unwrap());
+    collect(&mut world, &mut client, 1);
+    (world, client)
+}
+
+fn other_client(world: &World) -> Client<TestNetwork> {
+    let mut network = network(world);
+    network.own = address(1001);
+    Client::new(ClientSettings::new(GROUP, vec![address(0)], 8), network).unwrap()
+}
+
+/// Runs duty cycles of a millisecond each, and so at most one entry, until `done`.
+#[track_caller]
+fn within(world: &mut World, cycles: usize, mut done: impl FnMut(&mut World) -> bool) {
+    assert!(world.run(cycles, |world| {
+        world.now = world.now.plus(Nanos::MILLISECOND - STEP_NS);
+        done(world)
+    }));
+}
+
+/// A new session opens and gets a reply, each within the time of 40 commands.
+fn assert_prompt(world: &mut World, mut poll_flood: impl FnMut(Nanos)) {
+    within(world, 100, |world| {
+        poll_flood(world.now);
+        world.nodes[0].core.late_entry().sequence > 60
+    });
+    let mut calm = other_client(world);
+    for _ in 0..3 {
+        within(world, 40, |world| {
+            poll_flood(world.now);
+            calm.poll(world.now, |_| {});
+            calm.state() == ClientState::Open && calm.unanswered() == 0
+        });
+        calm.send(b"cancel").unwrap();
+    }
+    assert!(world.nodes[0].core.is_overloaded());
+    assert_eq!(world.nodes[0].core.late_entry().cause, Cause::Overload);
+}
+
+#[test]
+fn new_session_passes_the_backlog_of_another_which_keeps_the_service_busy() {
+    for packs in [true, false] {
+        let (mut world, mut greedy) = slow_world();
+        world.nodes[0].core.set_pack_runs(packs);
+        (21..=1500).for_each(|number| _ = greedy.send(&command(number)).unwrap());
+        assert_prompt(&mut world, |now| _ = greedy.poll(now, |_| {}));
+        within(&mut world, greedy.unanswered() + 5, |world| {
+            greedy.poll(world.now, |_| {});
+            greedy.unanswered() == 0
+        });
+        assert_eq!(greedy.counters().lanes, 1);
+        assert!(!world.nodes[0].core.is_overloaded());
+    }
+}
+
+#[test]
+fn sessions_of_a_gateway_take_turns_too() {
+    let (mut world, _) = slow_world();
+    let settings = ClientSettings::new(GROUP, vec![address(0)], 9);
+    let mut gateway = Gateway::new(settings, network(&world)).unwrap();
+    let keys = [(); 4].map(|()| gateway.open(SessionOptions::default()).unwrap());
+    within(&mut world, 1000, |world| {
+        gateway.poll(world.now, |_, _| {});
+        keys.iter().all(|key| gateway.state(*key) == Some(ClientState::Open))
+    });
+    // Single commands would join mixed runs.
+    assert_prompt(&mut world, |now| {
+        for key in keys {
+            gateway.send(key, b"order").unwrap();
+        }
+        gateway.poll(now, |_, _| {});
+    });
+}
+
+#[test]
+fn commands_that_wait_for_their_turn_are_applied_once_in_the_next_term() {
+    let (mut world, mut client) = slow_world();
+    (21..=300).for_each(|number| _ = client.send(&command(number)).unwrap());
+    client.flush(world.now);
+    within(&mut world, 10, |world| world.nodes[0].core.is_overloaded());
+    world.lead(2);
+    assert_eq!(collect(&mut world, &mut client, 21), 280);
+    assert_eq!(world.nodes[0].core.counters.commands_applied, 300);
+}
+
+#[test]
+fn clients_behind_an_unmeasured_burst_know_that_the_leader_is_there() {
+    let mut world = world(LEVEL_8, Faults::default());
+    let mut calm = other_client(&world);
+    within(&mut world, 100, |world| {
+        calm.poll(world.now, |_| {});
+        calm.state() == ClientState::Open
+    });
+    let mut greedy = connect(&mut world, client_settings());
+    world.nodes[0].core.time_batches(slow_clock, false);
+    (1..=1900).for_each(|number| _ = greedy.send(&command(number)).unwrap());
+    within(&mut world, 100, |world| {
+        greedy.poll(world.now, |_| {});
+        world.nodes[0].core.is_overloaded()
+    });
+    calm.send(b"cancel").unwrap();
+    let mut late =
+        Client::new(ClientSettings::new(GROUP, vec![address(0)], 9), network(&world)).unwrap();
+    let mut obstacle = None;
+    within(&mut world, 2000, |world| {
+        calm.poll(world.now, |_| {});
+        late.poll(world.now, |_| {});
+        obstacle = late.obstacle().or(obstacle);
+        calm.unanswered() == 0 && late.state() == ClientState::Open
+    });
+    assert_eq!((obstacle, late.obstacle()), (Some(Obstacle::Overloaded), None));
+    assert_eq!(calm.counters().lanes, 1, "it has waited for over a second without reconnecting");
+}
