@@ -22,6 +22,7 @@
 pub use quorate_client::*;
 #[cfg(feature = "client")]
 pub use quorate_host::client::{
+    deadline::deadline_after,
     events::{ClientEvent, ClientEvents, EVENTS_MAX},
     exit::finish,
     file::{ClientConfig, ClientFileError},

@@ -261,6 +261,8 @@ pub enum Mutant {
     CallAfterLoss,
     /// What a history has done since its start decides a meeting, although both sides have stored facts.
     ActivityDecides,
+    /// A leader reports a resent command as expired although it is in the log.
+    ExpireResent,
 }
 
 impl Mutant {
@@ -398,6 +400,7 @@ impl Mutant {
         (Self::ForgetWait, "forget-wait", &["one_history"]),
         (Self::CallAfterLoss, "call-after-loss", &["one_key"]),
         (Self::ActivityDecides, "activity-decides", &["accepted_loss", "one_history"]),
+        (Self::ExpireResent, "expire-resent", &["expired"]),
     ];
 
     /// Looks a bug up by its name in `ALL`.

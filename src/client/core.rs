@@ -26,7 +26,7 @@ use super::{
     Answer, ClientCounters, ClientState, CloseCause, CommandRange, Obstacle, Refusal, Request,
     Takeover,
 };
-use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_base::types::{ClientSequence, Nanos, SessionId, Timestamp};
 use quorate_stream::channel::message::RequestKind;
 use quorate_stream::transport::network::Network;
 
@@ -298,18 +298,41 @@ impl<N: Network> Client<N> {
     /// # Errors
     /// A [`Refusal`]; nothing was queued.
     pub fn send_batch(&mut self, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
-        let bytes = commands.iter().map(|command| size_of::<u32>() + command.len()).sum();
-        let mut claim = self.session.claim(bytes, RequestKind::Batch)?;
-        let mut rest = &mut claim[..];
-        for command in commands {
-            // `claim` has refused a command whose length does not fit into a `u32`.
-            let length = (command.len() as u32).to_le_bytes();
-            for part in [&length[..], command] {
-                let (now, behind) = rest.split_at_mut(part.len());
-                now.copy_from_slice(part);
-                rest = behind;
-            }
+        self.send_batch_before(commands, None)
+    }
+    /// As [`Client::send`], for a command that may enter the log only until `deadline`, by the leader's
+    /// clock. A later one ends with [`EXPIRED`](quorate_machine::service::Rejection::EXPIRED), and is never applied.
+    /// Only consecutive commands with equal deadlines share a run.
+    ///
+    /// # Errors
+    /// A [`Refusal`], such as [`Refusal::NO_DEADLINES`]; nothing was queued.
+    #[inline]
+    pub fn send_before(
+        &mut self,
+        command: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        match deadline {
+            Some(deadline) => self.session.send_before(command, deadline),
+            None => self.send(command),
         }
+    }
+    /// As [`Client::send_batch`], with a deadline as in [`Client::send_before`].
+    ///
+    /// # Errors
+    /// A [`Refusal`]; nothing was queued.
+    pub fn send_batch_before(
+        &mut self,
+        commands: &[&[u8]],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        let bytes = commands.iter().map(|command| size_of::<u32>() + command.len()).sum();
+        if let Some(deadline) = deadline {
+            let write = |payload: &mut [u8]| write_batch(payload, commands);
+            return self.session.put_before(RequestKind::Batch, bytes, deadline, write);
+        }
+        let mut claim = self.session.claim(bytes, RequestKind::Batch)?;
+        write_batch(&mut claim, commands);
         Ok(claim.commit())
     }
     /// Queues a read-only query. Its answer is not ordered with the answers to commands.
@@ -388,6 +411,19 @@ impl<N: Network> Client<N> {
     pub fn give_up(&mut self, mut handler: impl FnMut(Answer<'_>)) {
         self.session.seal();
         self.session.end_with(CloseCause::GaveUp, &mut handler);
+    }
+}
+
+/// Writes each command after its length.
+fn write_batch(mut rest: &mut [u8], commands: &[&[u8]]) {
+    for command in commands {
+        // The session has refused a command whose length does not fit into a `u32`.
+        let length = (command.len() as u32).to_le_bytes();
+        for part in [&length[..], command] {
+            let (now, behind) = rest.split_at_mut(part.len());
+            now.copy_from_slice(part);
+            rest = behind;
+        }
     }
 }
 

@@ -1,6 +1,8 @@
 //! A client's unanswered requests. Each message is written in place into one ring and sent from there.
 //! It stays until it is answered, so that it can be resent on a new channel.
 
+mod deadlines;
+
 use std::collections::VecDeque;
 
 use zerocopy::{FromBytes, IntoBytes};
@@ -12,7 +14,7 @@ use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::limits::LANE_MESSAGE_ALIGNMENT as ALIGNMENT;
 use quorate_base::limits::LANE_MESSAGE_HEADER_BYTES as HEADER_BYTES;
 use quorate_base::limits::RUN_COMMANDS_MAX;
-use quorate_base::types::{ClientSequence, Position};
+use quorate_base::types::{ClientSequence, Position, Timestamp};
 use quorate_stream::channel::endpoint::Outgoing;
 use quorate_stream::channel::lazy_buffer::Room;
 use quorate_stream::channel::message::{RequestHeader, message_span};
@@ -75,6 +77,8 @@ struct OpenRun {
     /// The end of the commands in the ring, and how far they may extend.
     end: usize,
     limit: usize,
+    /// The deadline of all its commands.
+    deadline: Option<Timestamp>,
 }
 
 /// Where a message may be written.
@@ -244,7 +248,7 @@ impl Outbox {
     }
     #[inline(never)]
     fn seal_open_run(&mut self) {
-        let OpenRun { joined, end, .. } = core::mem::take(&mut self.run);
+        let OpenRun { joined, end, deadline, .. } = core::mem::take(&mut self.run);
         let Some(record) = self.records.back_mut() else { return };
         let length = end - record.offset;
         record.span = message_span(length as u32) as usize;
@@ -252,10 +256,15 @@ impl Outbox {
         self.tail = record.end();
         let message = self.memory.part(record.offset..record.offset + record.span);
         message[length..].fill(0);
+        let mut start = 0;
+        if deadline.is_some() {
+            message[core::mem::offset_of!(RequestHeader, flags)] = joined as u8;
+            start = HEADER_BYTES;
+        }
         if joined > 0
-            && let Ok((header, _)) = RequestHeader::mut_from_prefix(message)
+            && let Ok((header, _)) = RequestHeader::mut_from_prefix(&mut message[start..])
         {
-            packed::extend(header, joined as u8, length - header.length.get() as usize);
+            packed::extend(header, joined as u8, length - start - header.length.get() as usize);
         }
     }
     /// The payload bytes of a place.

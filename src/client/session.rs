@@ -2,6 +2,7 @@
 //! node. [`Protocol`] has the rules that it shares with the sessions of a gateway.
 
 mod carrier;
+mod deadlines;
 mod delivery;
 #[cfg(test)]
 mod tests;
@@ -98,6 +99,8 @@ pub(super) struct Session {
     in_flight_max: usize,
     /// A leader has announced feature level 4, so every later one takes runs too.
     pub(super) packs: bool,
+    /// Every flag that a welcome or a datagram of a channel has had.
+    leader_flags: u8,
     pub(super) gather: Gather,
     /// An answer is due to a session that this channel carries, or to a takeover.
     carries_requests: bool,
@@ -152,6 +155,7 @@ impl Session {
             waits_since: Nanos(0),
             probes: None,
             packs: false,
+            leader_flags: 0,
             gather: Gather::default(),
             carries_requests: false,
             reply_time: ReplyTime::default(),
@@ -347,6 +351,7 @@ impl Session {
                 let acknowledged = self.end.acknowledged();
                 let received = self.end.receiver().received();
                 self.end.receive(now, header, kind, body, &mut self.pool, &Lent::NONE).ok()?;
+                self.leader_flags |= header.flags;
                 if header.flags & FLAG_RUNS != 0 {
                     // The group may have reached level 4 since the welcome.
                     self.packs = true;
@@ -399,6 +404,7 @@ impl Session {
                     self.search(now, Some(from));
                     return Some(Reaction::None);
                 }
+                self.leader_flags |= header.flags;
                 self.packs |= header.flags & FLAG_RUNS != 0;
                 self.protocol.note_timeout(header.stamp.get());
                 match self.protocol.on_welcome(header.flags, body) {

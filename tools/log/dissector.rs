@@ -26,7 +26,7 @@ use quorate::stream::channel::local_read::{
 use quorate::stream::channel::message::{
     AnswerHeader, AnswerKind, REQUEST_RECALL, RequestHeader, RequestKind,
 };
-use quorate::stream::channel::{gateway, packed};
+use quorate::stream::channel::{deadline, gateway, packed};
 use quorate::stream::transport::datagram::{
     ChannelHeader, DATAGRAM_MAGIC, DATAGRAM_VERSION, DatagramHeader, DatagramKind, FLAG_LANE,
     HelloBody, MatchAnswer, MatchRequest, NODE_NONE, NakRange, REFUSE_LOW_EPOCH, REFUSE_REPLACED,
@@ -116,6 +116,7 @@ fn names() -> Vec<Names> {
         (gateway::REQUEST_ENVELOPE, "Envelope"),
         (gateway::REQUEST_HELLO, "Hello"),
         (REQUEST_RECALL, "Recall"),
+        (deadline::REQUEST_DEADLINE, "Deadline"),
     ];
     let refusals = [(REFUSE_REPLACED as u8, "Replaced"), (REFUSE_LOW_EPOCH as u8, "LowEpoch")];
     let answers = [

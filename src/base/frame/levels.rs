@@ -72,6 +72,8 @@ pub enum Capability {
     OwnedNames,
     /// A leader answers a hello that waits behind a backlog.
     OverloadNotice,
+    /// A command can have a deadline, and the log records its expiry.
+    Deadlines,
     /// Stored facts decide which of two histories continues.
     HistoryFacts,
     /// The member list marks the always-slave node that breaks ties.
@@ -86,6 +88,7 @@ impl Capability {
         match self {
             Self::OwnedNames
             | Self::OverloadNotice
+            | Self::Deadlines
             | Self::HistoryFacts
             | Self::MarkedTieBreaker => LEVEL_8,
         }

@@ -16,6 +16,8 @@ pub mod collected;
 pub mod controls;
 pub mod crc;
 pub mod entry_id;
+#[doc(hidden)]
+pub mod expiry;
 pub mod fix_operation;
 mod header;
 pub mod held_calls;

@@ -13,9 +13,10 @@ use crate::takeover::Hold;
 use crate::{Answer, ClientState, CloseCause, Obstacle, Outcome, Refusal, Request, SessionTicket};
 use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::prng::Prng;
-use quorate_base::types::{Leadership, Nanos, SessionId};
+use quorate_base::types::{Leadership, Nanos, SessionId, Timestamp};
 use quorate_stream::auth::channel_mac::ChannelMac;
 use quorate_stream::auth::proof::Prover;
+use quorate_stream::channel::deadline::Deadline;
 use quorate_stream::channel::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
 use quorate_stream::channel::message::{AnswerHeader, AnswerKind, RequestHeader, RequestKind};
 use quorate_stream::transport::datagram::{DatagramKind, RefuseBody};
@@ -260,18 +261,18 @@ impl Carried {
         let recalls = core::mem::take(&mut self.recall_due) && kind != RequestKind::Close;
         let idle = if recalls { Hold::recall_request() } else { bare };
         let request = if has_turn { self.queue.next_message(received) } else { None };
-        let (header, payload) = request.unwrap_or((idle, &[]));
-        let tag =
-            self.mac.as_mut().map_or(0, |mac| mac.sign_message(header.as_bytes(), &[payload]));
+        let (header, payload, deadline) = request.unwrap_or((idle, &[], None));
         let envelope = RequestHeader {
             kind: REQUEST_ENVELOPE,
             client_sequence: self.protocol.id.0.into(),
-            received_through: tag.into(),
             reserved: self.owner.into(),
             ..bare
         };
-        channel.carry(envelope, &[]);
-        channel.carry(header, payload);
+        if let Some(deadline) = deadline {
+            let message = Deadline::message(&header, Timestamp(deadline.get()));
+            carry_deadline(channel, self.mac.as_mut(), envelope, message);
+        }
+        carry_signed(channel, self.mac.as_mut(), envelope, header, payload);
         (self.sent_at, self.keep_alive_due, self.unconfirmed_bytes) = (now, false, 0);
     }
 
@@ -429,4 +430,29 @@ impl Carried {
             handler(Answer::unknown(request));
         }
     }
+}
+
+/// Queues a message after its envelope, which gets the message's MAC.
+#[inline(always)]
+fn carry_signed(
+    channel: &mut Session,
+    mac: Option<&mut ChannelMac>,
+    envelope: RequestHeader,
+    header: RequestHeader,
+    payload: &[u8],
+) {
+    let tag = mac.map_or(0, |mac| mac.sign_message(header.as_bytes(), &[payload]));
+    channel.carry(RequestHeader { received_through: tag.into(), ..envelope }, &[]);
+    channel.carry(header, payload);
+}
+
+/// It is not inlined, so that the path of a command without a deadline stays short.
+#[inline(never)]
+fn carry_deadline(
+    channel: &mut Session,
+    mac: Option<&mut ChannelMac>,
+    envelope: RequestHeader,
+    message: RequestHeader,
+) {
+    carry_signed(channel, mac, envelope, message, &[]);
 }

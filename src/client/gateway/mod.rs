@@ -13,7 +13,7 @@ use super::{
     ClientState, CloseCause, CommandRange, Obstacle, Refusal, Request, SESSION_TIMEOUT_NS_DEFAULT,
     SessionTicket, Takeover,
 };
-use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_base::types::{ClientSequence, Nanos, SessionId, Timestamp};
 use quorate_stream::auth::proof::Prover;
 use quorate_stream::channel::message::RequestKind;
 use quorate_stream::transport::network::Network;
@@ -205,6 +205,32 @@ impl<N: Network> Gateway<N> {
         self.submit(key, RequestKind::Command, &[command]).map(ClientSequence)
     }
 
+    /// Queues a command with a deadline, as [`Client::send_before`] does.
+    ///
+    /// # Errors
+    /// A [`Refusal`] of this session; nothing was queued.
+    pub fn send_before(
+        &mut self,
+        key: SessionKey,
+        command: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        self.submit_before(key, RequestKind::Command, &[command], deadline)
+    }
+
+    /// Queues a batch with a deadline, as [`Client::send_batch_before`] does.
+    ///
+    /// # Errors
+    /// A [`Refusal`] of this session; nothing was queued.
+    pub fn send_batch_before(
+        &mut self,
+        key: SessionKey,
+        commands: &[&[u8]],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        self.submit_before(key, RequestKind::Batch, commands, deadline)
+    }
+
     /// Queues commands that are applied atomically, as [`Client::send_batch`] does.
     ///
     /// # Errors
@@ -223,6 +249,24 @@ impl<N: Network> Gateway<N> {
     /// A [`Refusal`] of this session; nothing was queued.
     pub fn query(&mut self, key: SessionKey, question: &[u8]) -> Result<Request, Refusal> {
         self.submit(key, RequestKind::Query, &[question]).map(Request::Query)
+    }
+
+    fn submit_before(
+        &mut self,
+        key: SessionKey,
+        kind: RequestKind,
+        parts: &[&[u8]],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        let Some(deadline) = deadline else {
+            return self.submit(key, kind, parts).map(ClientSequence);
+        };
+        self.state(key).ok_or(Refusal::Closed)?.accepts()?;
+        self.channel.session.accepts_deadlines()?;
+        self.sessions.edit(key, |session| session.queue.leave_room_for_deadlines());
+        let number = self.submit(key, kind, parts)?;
+        self.sessions.edit(key, |session| session.queue.set_last_deadline(deadline));
+        Ok(ClientSequence(number))
     }
 
     fn submit(

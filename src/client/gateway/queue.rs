@@ -1,5 +1,6 @@
 //! The unanswered requests of one carried session.
 
+use core::num::NonZeroU64;
 use std::collections::VecDeque;
 
 use crate::Request;
@@ -7,7 +8,7 @@ use quorate_base::frame::run::LENGTH_BYTES;
 use quorate_base::limits::{
     LANE_MESSAGE_ALIGNMENT, LANE_MESSAGE_HEADER_BYTES, LANE_WINDOW_BYTES_DEFAULT,
 };
-use quorate_base::types::ClientSequence;
+use quorate_base::types::{ClientSequence, Timestamp};
 use quorate_stream::channel::message::{RequestHeader, RequestKind};
 use quorate_stream::channel::packed::{self, PACKED_BYTES_MAX, REQUEST_BYTES_MAX};
 
@@ -19,6 +20,8 @@ const OVERHEAD_BYTES: usize = LANE_MESSAGE_HEADER_BYTES + LANE_MESSAGE_ALIGNMENT
 struct Queued {
     request: Request,
     kind: RequestKind,
+    /// In nanoseconds since 1970.
+    deadline: Option<NonZeroU64>,
     /// The range of its payload in `Queue::bytes`.
     start: usize,
     end: usize,
@@ -31,6 +34,8 @@ pub(super) struct Queue {
     bytes: Vec<u8>,
     /// How many of `requests` were sent since the last welcome.
     sent: usize,
+    /// What a deadline adds to a request, once the session has used one.
+    deadline_bytes: usize,
 }
 
 impl Queue {
@@ -48,7 +53,7 @@ impl Queue {
     }
 
     pub(super) fn has_room(&self, bytes: usize) -> bool {
-        let overhead = (self.requests.len() + 1) * OVERHEAD_BYTES;
+        let overhead = (self.requests.len() + 1) * (OVERHEAD_BYTES + self.deadline_bytes);
         self.requests
             .front()
             .is_none_or(|first| self.bytes.len() - first.start + bytes + overhead <= WINDOW_BYTES)
@@ -70,7 +75,24 @@ impl Queue {
             }
             self.bytes.extend_from_slice(part);
         }
-        self.requests.push_back(Queued { request, kind, start, end: start + length });
+        self.requests.push_back(Queued {
+            request,
+            kind,
+            deadline: None,
+            start,
+            end: start + length,
+        });
+    }
+
+    pub(super) fn leave_room_for_deadlines(&mut self) {
+        self.deadline_bytes = LANE_MESSAGE_HEADER_BYTES;
+    }
+
+    /// Gives a deadline to the request that was just added.
+    pub(super) fn set_last_deadline(&mut self, deadline: Timestamp) {
+        if let Some(last) = self.requests.back_mut() {
+            last.deadline = NonZeroU64::new(deadline.0.max(1));
+        }
     }
 
     /// Makes all requests unsent.
@@ -78,17 +100,18 @@ impl Queue {
         self.sent = 0;
     }
 
-    /// Takes the next unsent request, and the commands that can form a run with it.
+    /// Takes the next unsent request, and the commands that can form a run with it. Also returns their deadline.
     pub(super) fn next_message(
         &mut self,
         received: ClientSequence,
-    ) -> Option<(RequestHeader, &[u8])> {
+    ) -> Option<(RequestHeader, &[u8], Option<NonZeroU64>)> {
         let first = *self.requests.get(self.sent)?;
         let (Request::Command(ClientSequence(number)) | Request::Query(number)) = first.request;
         let mut header = RequestHeader::new(first.kind, ClientSequence(number), received);
         header.length.set((LANE_MESSAGE_HEADER_BYTES + first.end - first.start) as u32);
         let joins = |next: &&Queued| {
             (first.kind, next.kind) == (RequestKind::Command, RequestKind::Command)
+                && next.deadline == first.deadline
                 && next.end - next.start <= PACKED_BYTES_MAX
                 && next.end - first.start <= REQUEST_BYTES_MAX
         };
@@ -99,7 +122,7 @@ impl Queue {
         if further > 0 {
             packed::extend(&mut header, further as u8, end - first.end);
         }
-        Some((header, &self.bytes[first.start..end]))
+        Some((header, &self.bytes[first.start..end], first.deadline))
     }
 
     /// The oldest request without an answer.

@@ -14,7 +14,7 @@ impl Session {
     pub(crate) fn become_carrier(&mut self) {
         let window = self.settings.end.window_bytes as usize;
         let bytes = 2 * window + 3 * LANE_MESSAGE_BYTES_MAX;
-        self.outbox = Outbox::new(bytes, 2 * window / HEADER_BYTES + RECORDS_SPARE);
+        self.outbox = Outbox::new(bytes, 2 * window / HEADER_BYTES + 2 * RECORDS_SPARE);
         self.search(Nanos(0), self.is_open().then(|| self.end.peer()));
     }
 
@@ -29,7 +29,7 @@ impl Session {
         self.become_carrier();
     }
 
-    /// Whether the channel takes another message and its envelope. A short queue keeps it fair.
+    /// Whether the channel takes a request, its deadline and their envelopes. A short queue keeps it fair.
     pub(crate) fn can_carry(&self) -> bool {
         self.is_open()
             && self.packs

@@ -54,6 +54,13 @@ pub struct ClientConfig {
     pub name: String,
     /// How long connecting, and then each request, may take. The default is 10 seconds.
     pub timeout: Duration,
+    /// How long after its call a command may still enter the log. A later one is rejected with
+    /// [`EXPIRED`](quorate_machine::service::Rejection::EXPIRED), and is never applied. Keep it well below `timeout`.
+    /// It needs feature level 8, and the default is no limit.
+    ///
+    /// It applies to the clients that have a thread. With a [`UdpClient`], use
+    /// [`Client::send_before`](quorate_client::raw::Client::send_before).
+    pub max_age: Option<Duration>,
     /// Whether to use shared memory while the leader is on the same host. The file's optional key is
     /// `shared_memory`, and the default is `true`.
     pub shared_memory: bool,
@@ -78,8 +85,8 @@ pub struct ClientConfig {
     /// Whether a [`Client`](crate::client::shared::Client) refuses all later commands once one was not sent, was
     /// lost with its session, or was rejected by the engine. The commands that reach the log are then
     /// always a prefix of the calls. From feature level 6, the cluster also rejects the commands that
-    /// were in flight behind a rejected one. The service's own rejection does not stop the client.
-    /// The default is `false`.
+    /// were in flight behind a rejected one. The service's own rejection does not stop the client,
+    /// nor does a missed deadline. The default is `false`.
     pub strict_order: bool,
     gathers: bool,
     /// Set by the calls that take a session over. It overrides `resume`.
@@ -165,6 +172,7 @@ impl ClientConfig {
         Self {
             name: "client".to_owned(),
             timeout: Duration::from_secs(10),
+            max_age: None,
             credential_file: None,
             shared_memory: settings.transport.shared_memory,
             in_flight_max: SESSION_IN_FLIGHT_MAX,
@@ -301,6 +309,7 @@ impl ClientConfig {
                 .map_err(|rule| FieldError::Path { key: "credential_file", rule })?,
             name: fields.name.unwrap_or_else(|| "client".to_owned()),
             timeout: Duration::from_secs(10),
+            max_age: None,
             shared_memory: fields.shared_memory.unwrap_or(true),
             in_flight_max,
             path: Some(path.to_owned()),

@@ -1,6 +1,7 @@
 //! Clients of a group over real UDP sockets.
 
 pub mod background;
+pub mod deadline;
 pub mod dialer;
 pub mod events;
 pub mod exit;

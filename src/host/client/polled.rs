@@ -6,6 +6,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use super::background::{Background, Next, Task, nanoseconds};
+use super::deadline::deadline_after;
 use super::events::{ClientEvent, ClientEvents, EventSender, Status};
 use super::exit::{self, Unread};
 use super::file::ClientConfig;
@@ -42,6 +43,7 @@ pub struct PolledClient {
     has_reconnected: bool,
     created: Nanos,
     timeout_ns: u64,
+    max_age: Option<Duration>,
     /// Only for a named session.
     name: Option<String>,
 }
@@ -207,6 +209,7 @@ impl PolledClient {
             has_reconnected: false,
             created,
             timeout_ns: nanoseconds(config.timeout),
+            max_age: config.max_age,
             name: config.session_name.clone(),
         })
     }
@@ -283,13 +286,25 @@ impl PolledClient {
         self.session.lock().host.diagnosis()
     }
 
+    /// Replaces [`ClientConfig::max_age`] for the commands and batches that are queued from now on.
+    pub fn set_max_age(&mut self, max_age: Option<Duration>) {
+        self.max_age = max_age;
+    }
+
+    /// Returns the maximum age that the next command gets.
+    #[must_use]
+    pub fn max_age(&self) -> Option<Duration> {
+        self.max_age
+    }
+
     /// Queues a command. The next [`poll`](Self::poll) or [`flush`](Self::flush) transmits it. In a
     /// busy client, a poll that does not wait may [gather](ClientConfig::set_gather) more first.
     ///
     /// # Errors
     /// A [`Refusal`]; nothing was queued.
     pub fn send(&mut self, command: &[u8]) -> Result<Request, Refusal> {
-        self.submit(|host| host.client.send(command).map(Request::Command))
+        let deadline = self.max_age.map(deadline_after);
+        self.submit(|host| host.client.send_before(command, deadline).map(Request::Command))
     }
 
     /// Queues commands that are applied atomically, under one number.
@@ -297,7 +312,8 @@ impl PolledClient {
     /// # Errors
     /// A [`Refusal`]; nothing was queued.
     pub fn send_batch(&mut self, commands: &[&[u8]]) -> Result<Request, Refusal> {
-        self.submit(|host| host.client.send_batch(commands).map(Request::Command))
+        let deadline = self.max_age.map(deadline_after);
+        self.submit(|host| host.client.send_batch_before(commands, deadline).map(Request::Command))
     }
 
     /// Queues a linearizable read. It is not ordered with commands that are in flight.

@@ -274,6 +274,15 @@ impl core::fmt::Debug for Rejection {
     }
 }
 
+/// Formats nanoseconds since 1970 without the date.
+fn time_of_day(ns: u64) -> String {
+    let millis = ns / 1_000_000;
+    let seconds = millis / 1000;
+    let minutes = seconds / 60;
+    let hours = minutes / 60;
+    format!("{:02}:{:02}:{:02}.{:03} UTC", hours % 24, minutes % 60, seconds % 60, millis % 1000)
+}
+
 impl Rejection {
     /// The first code that is reserved for the engine.
     pub const ENGINE: u16 = 0xFF00;
@@ -323,6 +332,10 @@ impl Rejection {
     /// The service did not see the command, because its session has strict order, and the engine has
     /// rejected an earlier one. Take the session over to continue it.
     pub const AFTER_REJECTION: Self = Self(0xFF22);
+    /// The command had missed its deadline when the leader took it, and is never applied. It has used
+    /// its number, and does not stop a session with strict order. The payload, if any, is the deadline
+    /// and the cluster's time, as two little-endian `u64`s in nanoseconds since 1970.
+    pub const EXPIRED: Self = Self(0xFF23);
 
     /// Explains the rejection to a user who may not know the service's codes. `payload` is the reply
     /// that came with it, or empty.
@@ -357,6 +370,16 @@ impl Rejection {
                  that rejects or changes the value"
             ));
         }
+        if self == Self::EXPIRED {
+            let [deadline, time] = read_words(&mut payload).ok()?;
+            let late = core::time::Duration::from_nanos(time.saturating_sub(deadline));
+            return Some(format!(
+                "the command expired and was not applied: its deadline was {}, and the leader took \
+                 it {late:.1?} later, at {}",
+                time_of_day(deadline),
+                time_of_day(time)
+            ));
+        }
         let [bytes, limit] =
             read_words(&mut payload).ok().filter(|_| self == Self::REPLY_TOO_LONG)?;
         Some(format!("the reply needs at least {bytes} bytes; the size limit is {limit}"))
@@ -379,6 +402,7 @@ impl Rejection {
                 "the query has stalled a node (Q-1506), and is not run on another; run it as a \
                  report, with `replay --query`",
             ),
+            Self::EXPIRED => Some("the command expired and was not applied"),
             Self::REPLY_SPACE => Some("the space for stored replies is full"),
             Self::TIMERS_FULL => Some("too many timers are pending"),
             Self::UNIT_TIMERS_FULL => Some("the transaction changes too many timers"),

@@ -4,6 +4,7 @@
 //! logs use this one type, so "the same log gives the same state" is true by construction.
 
 mod commands;
+mod expiries;
 mod fix_operations;
 mod history;
 mod limits;
@@ -44,6 +45,7 @@ use crate::service::{
 };
 use quorate_base::frame::capacity::{LimitId, PerLimit};
 use quorate_base::frame::controls::{GroupControl, InForce, Who};
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::fix_operation::Operation;
 use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::history::HistoryFacts;
@@ -948,6 +950,10 @@ impl<S: Service> State<S> {
         let Ok((setting, who)) = GroupSetting::ref_from_prefix(payload) else {
             return Outcome::Malformed;
         };
+        if let Some(expiry) = Expiry::read(payload).filter(|_| self.has_deadlines()) {
+            self.expire_commands(expiry);
+            return Outcome::None;
+        }
         if self.feature_level >= LEVEL_5
             && let Some(record) = HolderRecord::read(payload)
         {

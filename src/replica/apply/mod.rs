@@ -25,6 +25,7 @@ use self::rest::Rest;
 use self::versions::Checkpoints;
 use super::core::{Core, Now, Work};
 use super::leader::cluster_stop::stops_group;
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::{Kind, run};
 use quorate_base::limits::RUN_COMMANDS_MAX;
 use quorate_base::link::{CoreToControl, Stage};
@@ -171,7 +172,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     succession = self.state.output().lineage().last_succession();
                     pause_at = if succession.is_some() { at } else { pause_at };
                 }
-                if kind == Kind::GroupSetting {
+                if kind == Kind::GroupSetting
+                    && let Some(expiry) = Expiry::read(payload)
+                {
+                    if leads && let Some(channel) = self.clients.channels.find(expiry.session) {
+                        self.clients.settle(channel, &self.state);
+                    }
+                } else if kind == Kind::GroupSetting {
                     set = true;
                     last = stops_group(payload).then_some((sequence, term));
                     if self.controls_changed() || self.limits_changed() {

@@ -11,6 +11,7 @@ use quorate_base::frame::run::mixed::Mixer;
 use quorate_base::types::ClientSequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
+use quorate_stream::channel::deadline::REQUEST_DEADLINE;
 use quorate_stream::channel::message::RequestKind;
 use quorate_stream::channel::table::{ChannelIndex, Offer, Unpacked, Via};
 use quorate_stream::transport::datagram::DatagramHeader;
@@ -74,6 +75,9 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 let ingress = &mut ingress[index.0 as usize];
                 if request.kind == RequestKind::KeepAlive as u8 {
                     ingress.confirmed = ClientSequence(request.received_through.get());
+                } else if request.kind == REQUEST_DEADLINE {
+                    ingress.note_deadline(request);
+                    return Offer::Taken;
                 }
                 let Some(allowance) = &allowance else { return Offer::Declined };
                 let applied = sessions.hear_command(ingress.session, now.at);

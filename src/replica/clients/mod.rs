@@ -72,14 +72,15 @@ use quorate_machine::service::{CloseReason, Reply, Service};
 use quorate_machine::session::{NameRefusal, Outcome, SessionInfo};
 use quorate_stream::auth::proof::WelcomeProof;
 use quorate_stream::channel::claimant::{Claimant, SESSION_FENCED_ONLY};
+use quorate_stream::channel::deadline::Deadline;
 use quorate_stream::channel::endpoint::{ChannelError, EndSettings};
 use quorate_stream::channel::lazy_buffer::Room;
 use quorate_stream::channel::loans::Lent;
 use quorate_stream::channel::message::{ANSWER_TO_QUERY, AnswerHeader, AnswerKind};
 use quorate_stream::channel::table::{ChannelIndex, ChannelTable, ChannelTableSettings};
 use quorate_stream::transport::datagram::{
-    ChannelHeader, DatagramHeader, DatagramKind, FLAG_FENCED, FLAG_LANE, FLAG_RUNS, HelloBody,
-    REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_NAME_KEPT, REFUSE_NAMES_SUSPENDED,
+    ChannelHeader, DatagramHeader, DatagramKind, FLAG_DEADLINES, FLAG_FENCED, FLAG_LANE, FLAG_RUNS,
+    HelloBody, REFUSE_AT_LEVEL_5, REFUSE_BAD_CREDENTIAL, REFUSE_NAME_KEPT, REFUSE_NAMES_SUSPENDED,
     REFUSE_OVERLOADED, REFUSE_REPLACED, REFUSE_SUPERSEDED, RefuseBody, RefuseReason,
     WELCOME_HAS_TIMEOUT, WelcomeBody,
 };
@@ -171,6 +172,8 @@ pub(super) struct Ingress {
     key_id: u8,
     /// Set while the channel's commands must be compared with applied ones.
     pub(super) comparison: Option<Comparison>,
+    /// The last deadline that the channel has sent.
+    pub(super) deadline: Deadline,
     /// The last command that is in the log.
     pub(super) appended: ClientSequence,
     /// The last command whose reply was written to the channel, or that needs none. `None` until the
@@ -602,10 +605,14 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         true
     }
 
-    /// The datagram flag that tells clients of feature level 4.
+    /// The datagram flags that announce the feature level to clients.
     #[inline]
     pub(super) fn level_flag(&self) -> u8 {
-        if self.state.feature_level() >= RUNS_LEVEL { FLAG_RUNS } else { 0 }
+        match self.state.feature_level() {
+            level if Capability::Deadlines.is_enabled_at(level) => FLAG_RUNS | FLAG_DEADLINES,
+            RUNS_LEVEL.. => FLAG_RUNS,
+            _ => 0,
+        }
     }
 
     /// The most commands that a session may have in flight.

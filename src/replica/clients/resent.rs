@@ -102,7 +102,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
 
     /// Stores the digests of a request's commands, and returns their number. Returns `None` for any
     /// other request, and for a malformed run.
-    fn digest_request(
+    pub(crate) fn digest_request(
         &mut self,
         channel: ChannelIndex,
         request: &RequestHeader,

@@ -193,7 +193,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.reassure(now, channel);
             }
             let held = self.clients.ingress[channel.0 as usize].held;
-            let has_room = self.event_room(channel) > 0;
+            // An expiry needs no room.
+            let has_room = self.event_room(channel) > 0 || self.is_late(now, channel);
             if held.are_dropped() {
                 if !(has_room && self.ask_for_dropped(now, channel, senders)) {
                     self.as_leader.event_room.waiting.join(channel);

@@ -11,7 +11,7 @@ use crate::core::{Core, Now, Work};
 use quorate_base::frame::levels::MIXED_RUNS_LEVEL;
 use quorate_base::frame::payload::CommandPrefix;
 use quorate_base::frame::run::mixed::Mixer;
-use quorate_base::types::ClientSequence;
+use quorate_base::types::{ClientSequence, Timestamp};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_stream::channel::message::{RequestHeader, RequestKind};
@@ -27,6 +27,8 @@ pub(crate) struct Allowance {
     /// The most unapplied commands of one session.
     pipeline_depth: u64,
     command_bytes_max: usize,
+    /// The run's timestamp.
+    time: Timestamp,
 }
 
 impl Allowance {
@@ -49,6 +51,7 @@ impl Allowance {
             && appended - applied.0 < self.pipeline_depth
             && bytes <= self.command_bytes_max
             && ingress.comparison.is_none()
+            && !ingress.deadline.is_missed(request.client_sequence(), self.time)
             && !ingress.closing;
         if !is_next {
             return Offer::Declined;
@@ -80,6 +83,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             commands,
             pipeline_depth: self.pipeline_depth(),
             command_bytes_max: self.settings.command_bytes_max,
+            time: self.cluster_time(now),
         })
     }
 

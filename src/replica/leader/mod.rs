@@ -14,6 +14,7 @@
 
 mod admission;
 pub(super) mod cluster_stop;
+mod deadlines;
 mod effects;
 mod event_room;
 mod event_shares;

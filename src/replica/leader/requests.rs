@@ -90,6 +90,10 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.consume_request(now, channel);
                 true
             }
+            Request::Deadline => {
+                self.take_deadline(now, channel, &request);
+                true
+            }
             Request::Recall => self.take_recall(now, channel),
             Request::Gateway if self.clients.channels.make_gateway(channel) => {
                 return Some(self.serve_gateway(now, channel, true).max(1));
@@ -148,6 +152,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     ) -> Option<usize> {
         match why {
             NotAppended::Duplicate => self.counters.duplicates += 1,
+            NotAppended::Late(room) => return self.expire_front(now, channel, request, room),
             NotAppended::Closing | NotAppended::Dropped => {}
             NotAppended::AwaitsEvents => {
                 if self.keeps_waiting_command(now, channel) {
@@ -210,6 +215,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 self.counters.back_pressure += 1;
                 Err(NotAppended::Refused(AnswerKind::BackPressure))
             }
+            room if self.is_late(now, channel) => Err(NotAppended::Late(room as u16)),
             room => match room.min(self.event_room(channel)) {
                 0 if self.waiting_would_crowd_out() => {
                     Err(NotAppended::Refused(AnswerKind::BackPressure))
@@ -304,6 +310,8 @@ pub(super) enum NotAppended {
     AwaitsTurn,
     /// It follows a command that was [dropped](super::held_commands).
     Dropped,
+    /// It has missed its deadline. Its session may have this many more unapplied commands.
+    Late(u16),
     /// The answer for the client.
     Refused(AnswerKind),
 }

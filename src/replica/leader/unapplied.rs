@@ -5,6 +5,7 @@
 
 use zerocopy::FromBytes;
 
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::payload::SessionClose;
 use quorate_base::frame::{FrameHeader, Kind, run};
@@ -39,6 +40,12 @@ pub(crate) fn last_command<'a>(
         {
             return None;
         }
+        if let Some(expiry) = Expiry::in_frame(&header, payload)
+            && expiry.session == session
+            && expiry.first.0 <= last.0 + 1
+        {
+            last = last.max(expiry.last);
+        }
         for (prefix, _) in run::commands(&header, payload) {
             if prefix.session.get() == session.0 {
                 // As in the session table, only the next command in order takes effect.
@@ -54,8 +61,27 @@ pub(crate) fn last_command<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_base::frame::expiry::ExpiryHead;
+    use quorate_base::frame::payload::CommandPrefix;
     use quorate_base::frame::run::mixed::rig::frame;
-    use quorate_base::types::Sequence;
+    use quorate_base::types::{Sequence, Term, Timestamp};
+    use zerocopy::IntoBytes;
+
+    #[test]
+    fn expiry_uses_up_the_numbers_of_its_session() {
+        let first = CommandPrefix {
+            session: 7.into(),
+            client_sequence: 5.into(),
+            received_through: 0.into(),
+        };
+        let payload = [ExpiryHead::new(first, Timestamp(0)).as_bytes(), &[0; 12]].concat();
+        let header = FrameHeader::new(84, Kind::GroupSetting, Term(1), Sequence(1), Timestamp(1));
+        let last = |session, before| {
+            let frames = core::iter::once((Position(0), header, &payload[..]));
+            last_command(frames, SessionId(session), ClientSequence(before)).map(|last| last.0)
+        };
+        assert_eq!([last(7, 4), last(7, 3), last(7, 9), last(8, 4)], [7, 3, 9, 4].map(Some));
+    }
 
     #[test]
     fn each_session_of_a_mixed_run_has_its_own_last_command() {

@@ -1,5 +1,7 @@
 //! Several clients of one session: fencing, resent commands, and the replies of a takeover.
 
+mod deadlines;
+
 use zerocopy::FromBytes;
 
 use super::clients::network;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::{FrameHeader, Kind, run};
 use quorate_base::types::{Position, Sequence};
 
@@ -22,6 +23,11 @@ impl Commands {
         let from = self.checked.max(core.log().hot_base());
         self.checked = self.checked.max(applied);
         for (_, header, payload) in core.log().frames(from, applied) {
+            if let Some(expiry) = Expiry::in_frame(&header, payload) {
+                for (number, _) in expiry.commands() {
+                    self.add((expiry.session.0, number.0), header.sequence())?;
+                }
+            }
             for (index, (prefix, bytes)) in (0..).zip(run::commands(&header, payload)) {
                 let command = (prefix.session.get(), prefix.client_sequence.get());
                 if may_release_replies(&header, bytes) && self.entries.contains_key(&command) {

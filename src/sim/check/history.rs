@@ -11,6 +11,7 @@
 //! * `applied_twice`, `linearizable`: commands apply once, and replies are linearizable (Raft §8).
 //! * `answered_too_early`: a reply describes only commands that have been applied.
 //! * `wrong_answer`: a client's commands are answered once and in order, and a refused one has no effect.
+//! * `expired`: a command that was reported as expired is never applied, in any term.
 //! * `acknowledged_lost`: at the end, every member has applied every acknowledged command.
 //! * `hash_interval`: a node hashes its state at every multiple of the interval, also inside a run.
 //! * `cluster_time`: cluster time never decreases within a process instance.
@@ -35,6 +36,8 @@ pub(super) struct History {
     /// Commands in applied order. `known` holds the same commands as a set.
     order: Vec<u64>,
     known: BTreeSet<u64>,
+    /// The commands that were reported as expired.
+    expired: BTreeSet<u64>,
     /// By node: how many commands of `order` its current process instance has applied.
     applied: Vec<usize>,
     hashes: BTreeMap<u64, (u64, usize)>,
@@ -54,6 +57,7 @@ impl History {
             voters,
             order: Vec::new(),
             known: BTreeSet::new(),
+            expired: BTreeSet::new(),
             applied: vec![0; nodes],
             hashes: BTreeMap::new(),
             hashed: vec![0; nodes],
@@ -137,6 +141,7 @@ impl History {
                         let text = format!("command {number:x} took effect twice, on node {node}");
                         return Err(Violation::new("applied_twice", text));
                     }
+                    self.check_expiry(number)?;
                 }
                 Some(first) if *first == number => {}
                 Some(first) => {
@@ -145,6 +150,14 @@ impl History {
                 }
             }
             self.applied[node] += 1;
+        }
+        Ok(())
+    }
+
+    fn check_expiry(&self, number: u64) -> Checked {
+        if self.expired.contains(&number) && self.known.contains(&number) {
+            let text = format!("command {number:x} was reported as expired, and took effect");
+            return Err(Violation::new("expired", text));
         }
         Ok(())
     }
@@ -201,6 +214,10 @@ impl History {
                     return Err(Violation::new("wrong_answer", text));
                 }
                 return Ok(());
+            }
+            ClientResult::Expired { number } => {
+                self.expired.insert(number);
+                return self.check_expiry(number);
             }
             ClientResult::OutOfOrder { number } => {
                 let text = format!("command {number:x} was answered before an earlier one");

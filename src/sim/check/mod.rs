@@ -132,6 +132,7 @@ pub const CHECKERS: &[&str] = &[
     "applied_twice",
     "logged_twice",
     "same_bytes",
+    "expired",
     "fenced",
     "takeover",
     "applied_order",

@@ -19,6 +19,7 @@ use super::commands::may_release_replies;
 use super::{Checked, Violation};
 use crate::host::machine::SimCore;
 use quorate_base::frame::Kind;
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::levels::{LEVEL_5, LEVEL_7};
 use quorate_base::frame::names::{ExpiredNames, NameChange};
@@ -28,6 +29,7 @@ use quorate_base::types::{Position, Sequence, SessionId};
 use quorate_client::{CommandRange, Outcome, Takeover};
 use quorate_machine::service::hash::Fingerprint;
 use quorate_machine::service::{CloseReason, Rejection};
+use quorate_machine::session::possible_digests;
 
 /// A command is compared at least while fewer than this many follow it.
 const COMPARED: u64 = 1024;
@@ -73,14 +75,20 @@ impl Noted {
             {
                 Some("command-mismatch")
             }
+            Self::Answered { outcome: Outcome::Rejected { code }, .. }
+                if *code == Rejection::EXPIRED.0 =>
+            {
+                Some("command-expired")
+            }
             _ => None,
         }
     }
 }
 
-/// A hash of a command that is independent of the engine's digest.
+/// A hash of a command. Its low half is the engine's digest, and its high half is independent of that.
 pub(crate) fn command_hash(command: &[u8]) -> u64 {
-    Fingerprint::new(1).bytes(command).finish()
+    let [_, digest] = possible_digests(Kind::Command, command);
+    (Fingerprint::new(1).bytes(command).finish() << 32) | u64::from(digest)
 }
 
 #[derive(Default)]
@@ -116,6 +124,8 @@ pub(super) struct Sessions {
     opened: BTreeSet<u64>,
     /// The client, number and hash of each command that was sent.
     sent: BTreeSet<(u64, u64, u64)>,
+    /// Their hashes by number and digest, which is all that the record of an expiry has.
+    hashes: BTreeMap<(u64, u32), u64>,
     /// Answers to commands of a run that its leader has applied only in part.
     early: Vec<Note>,
 }
@@ -153,6 +163,12 @@ impl Sessions {
                 && let Ok((close, _)) = SessionClose::ref_from_prefix(payload)
             {
                 self.close(close);
+            }
+            if let Some(expiry) = Expiry::in_frame(&header, payload) {
+                for (number, digest) in expiry.commands() {
+                    let hash = self.hashes.get(&(number.0, digest)).copied().unwrap_or_default();
+                    self.add_command(expiry.session, number.0, (header.sequence(), hash))?;
+                }
             }
             for (index, (prefix, command)) in (0..).zip(run::commands(&header, payload)) {
                 let session = SessionId(prefix.session.get());
@@ -271,7 +287,10 @@ impl Sessions {
                     );
                 }
             }
-            Noted::Sent { number, hash } => _ = self.sent.insert((client, *number, *hash)),
+            Noted::Sent { number, hash } => {
+                self.sent.insert((client, *number, *hash));
+                self.hashes.insert((*number, *hash as u32), *hash);
+            }
             // The checks are suspended once a recovery may have lost commands.
             Noted::Lost(range) => {
                 return fail("same_bytes", format!("was told that {range} are lost"));
@@ -301,7 +320,9 @@ impl Sessions {
                         "was told \"{outcome}\" of command {number}, which is entry {}",
                         entry.0
                     );
-                    return fail("same_bytes", text);
+                    let checker =
+                        if rejected(Rejection::EXPIRED) { "expired" } else { "same_bytes" };
+                    return fail(checker, text);
                 }
             }
         }

@@ -16,7 +16,7 @@ use crate::world::plan::Plan;
 use crate::world::wire::{Endpoint, SharedPort, SimNetwork};
 use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
-use quorate_base::types::{ClientSequence, Generation, Nanos, SessionId};
+use quorate_base::types::{ClientSequence, Generation, Nanos, SessionId, Timestamp};
 use quorate_client::{
     ClientSettings, ClientState, GATHER_NS, Outcome, Refusal, Request, SeenHistory, SessionTicket,
 };
@@ -37,6 +37,8 @@ pub(crate) enum ClientResult {
     },
     /// The command was refused by the service.
     Refused { number: u64 },
+    /// The command missed its deadline.
+    Expired { number: u64 },
     /// A query's reply: the number of applied commands.
     Counted { count: u64 },
     /// The result is unknown because the session was lost, or the reply is a guest's or no longer kept.
@@ -129,6 +131,8 @@ pub(crate) struct SimClient {
     mismatched: bool,
     /// Shared by the instances of one program.
     seen: SeenHistory,
+    /// The deadline of the commands that are sent in this step.
+    deadline: Option<Timestamp>,
 }
 
 impl SimClient {
@@ -163,6 +167,7 @@ impl SimClient {
             opened: None,
             mismatched: false,
             seen: history,
+            deadline: None,
         };
         if plan.has_names() {
             client.lives = 0;
@@ -354,6 +359,7 @@ impl SimClient {
             self.note(Noted::Lost(range));
         }
         self.follow_session(plan);
+        self.deadline = plan.command_deadline(self.number, self.clock.wall(now));
         self.ask_again();
         if now >= self.next_at {
             let gap = self.random.below(2 * plan.think_ns) + 1;
@@ -387,7 +393,10 @@ impl SimClient {
             return requests.send(&mut self.library, number as u32 as usize, length);
         }
         let command = command(number, length);
-        let sent = self.library.send(&command)?;
+        let sent = match self.library.send_before(&command, self.deadline) {
+            Err(Refusal::NO_DEADLINES) => self.library.send(&command)?,
+            sent => sent?,
+        };
         self.note(Noted::Sent { number: sent.0, hash: command_hash(&command) });
         Ok(sent)
     }
@@ -482,6 +491,9 @@ fn classify_reply(request: Request, number: u64, outcome: Outcome, reply: &[u8])
             if code == REFUSED.0 && Ledger::refuses(number) =>
         {
             ClientResult::Refused { number }
+        }
+        (Request::Command(_), Outcome::Rejected { code }, _) if code == Rejection::EXPIRED.0 => {
+            ClientResult::Expired { number }
         }
         (Request::Query(_), Outcome::Applied, Some(count)) => ClientResult::Counted { count },
         (_, Outcome::Forgotten | Outcome::Unknown, _) => ClientResult::Unknown,

@@ -6,7 +6,7 @@ use crate::world::plan::Plan;
 use crate::world::wire::SimNetwork;
 use quorate_base::mutants::Mutant;
 use quorate_base::prng::Prng;
-use quorate_base::types::{ClientSequence, Generation, Nanos};
+use quorate_base::types::{ClientSequence, Generation, Nanos, Timestamp};
 use quorate_client::{
     Answer, Client, ClientCounters, ClientSettings, ClientState, CloseCause, CommandRange, Gateway,
     Outcome, Refusal, Request, Safeguards, SeenHistory, SessionEvent, SessionKey, SessionOptions,
@@ -207,12 +207,21 @@ impl Library {
     }
 
     pub(crate) fn send(&mut self, command: &[u8]) -> Result<ClientSequence, Refusal> {
+        self.send_before(command, None)
+    }
+
+    pub(crate) fn send_before(
+        &mut self,
+        command: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
         match self {
-            Self::Direct(client) => client.send(command),
+            Self::Direct(client) => client.send_before(command, deadline),
             // The service refuses an empty command, so it leaves no trace in the checked history.
-            Self::Carried(it) => {
-                it.gateway.send(it.own, command).inspect(|_| _ = it.gateway.send(it.neighbour, &[]))
-            }
+            Self::Carried(it) => it
+                .gateway
+                .send_before(it.own, command, deadline)
+                .inspect(|_| _ = it.gateway.send(it.neighbour, &[])),
         }
     }
 

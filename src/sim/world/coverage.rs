@@ -23,6 +23,7 @@ pub const STATES: &[&str] = &[
     "session-taken-over",
     "client-replaced",
     "command-mismatch",
+    "command-expired",
     "stopped-inside-run",
     "panic-inside-run",
     "gateway-answered",

@@ -17,6 +17,7 @@
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
+use super::deadline::REQUEST_DEADLINE;
 use super::gateway::{REQUEST_ENVELOPE, REQUEST_HELLO};
 use super::packed::REQUEST_RUN;
 use quorate_base::limits::{
@@ -71,6 +72,8 @@ pub enum Request {
     Packed,
     /// See [`REQUEST_RECALL`].
     Recall,
+    /// The deadline of the next request: see [`super::deadline`].
+    Deadline,
     /// An envelope or a hello of a carried session: see [`super::gateway`].
     Gateway,
     Unknown,
@@ -207,6 +210,7 @@ impl RequestHeader {
             Some(RequestKind::KeepAlive) => Request::KeepAlive,
             None => match self.kind {
                 REQUEST_RUN => Request::Packed,
+                REQUEST_DEADLINE => Request::Deadline,
                 REQUEST_RECALL => Request::Recall,
                 REQUEST_ENVELOPE | REQUEST_HELLO => Request::Gateway,
                 _ => Request::Unknown,

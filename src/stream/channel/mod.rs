@@ -3,6 +3,7 @@
 pub mod buffers;
 pub mod claimant;
 mod compat;
+pub mod deadline;
 mod deadlines;
 pub mod endpoint;
 pub mod gateway;

@@ -38,6 +38,9 @@ pub const FLAG_RUNS: u8 = 8;
 /// Client channel: the sender answers MTU probes. A leader sets it from feature level 7, and a client echoes it.
 pub const FLAG_PROBES: u8 = 32;
 
+/// Welcome, client channel: the cluster is at feature level 8, so commands may have deadlines.
+pub const FLAG_DEADLINES: u8 = 64;
+
 /// Welcome: the log names this client as the session's holder.
 pub const FLAG_FENCED: u8 = 2;
 

@@ -6,6 +6,7 @@ use zerocopy::FromBytes;
 use quorate_base::frame::Kind;
 use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::controls::{GroupControl, Who};
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::fix_operation::{self, Operation};
 use quorate_base::frame::held_calls::Decision;
 use quorate_base::frame::history::Plan;
@@ -30,7 +31,7 @@ use quorate_machine::service::{CloseReason, ServiceKind};
 use quorate_runtime::{members_json, record_json};
 
 use crate::log::decoder::Decoder;
-use crate::log::render::hex;
+use crate::log::render::{hex, time_text};
 
 /// The number of bytes of a command that are shown without `--whole`.
 const SHOWN_BYTES: usize = 32;
@@ -298,6 +299,15 @@ fn group_setting(payload: &[u8]) -> Option<Fields> {
             ("key", json!("session-takeover")),
             ("session", json!(record.session().0)),
             ("client", json!(format!("{:x}", record.client()))),
+        ]);
+    }
+    if let Some(expiry) = Expiry::read(payload) {
+        return Some(vec![
+            ("key", json!("commands-expired")),
+            ("session", json!(expiry.session.0)),
+            ("first", json!(expiry.first.0)),
+            ("last", json!(expiry.last.0)),
+            ("deadline", json!(time_text(expiry.deadline))),
         ]);
     }
     if let Some(session) = strict_order_in(payload) {

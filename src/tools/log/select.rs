@@ -3,6 +3,7 @@
 use core::ops::Range;
 use std::sync::Once;
 
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::order::strict_order_in;
 use quorate_base::frame::payload::{CommandPrefix, SessionClose};
@@ -283,6 +284,7 @@ pub fn session_of(found: &Found<'_>) -> Option<u64> {
         Kind::GroupSetting => HolderRecord::read(found.payload)
             .map(|record| record.session())
             .or_else(|| strict_order_in(found.payload))
+            .or_else(|| Some(Expiry::read(found.payload)?.session))
             .map(|session| session.0),
         _ => None,
     }

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::failure::Outcome;
 use quorate_base::frame::Kind;
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::types::Timestamp;
 use quorate_io::log_reader::LogReader;
 use quorate_journal::segment::reader::Found;
@@ -86,7 +87,10 @@ impl Session {
             Some(Kind::SessionClose) => {
                 self.closed = Some((time, field("reason").unwrap_or_default()));
             }
-            Some(Kind::GroupSetting) => {} // a takeover
+            Some(Kind::GroupSetting) => {
+                let expired = Expiry::read(found.payload).map(|expiry| expiry.last.0);
+                self.last_number = self.last_number.max(expired);
+            }
             _ => {
                 self.commands += 1;
                 self.bytes += own_bytes(found).len() as u64;

@@ -1,6 +1,7 @@
 //! Client sessions, failovers and clocks, with real processes.
 
 mod clocks;
+mod deadlines;
 mod diverged;
 mod gateway;
 mod names;

@@ -3,7 +3,7 @@
 use crate::client::events::{ClientEvent, Status, take_loss};
 use crate::client::file::ClientConfig;
 use crate::client::session::{ConnectError, UdpClient};
-use quorate_base::types::{ClientSequence, Nanos};
+use quorate_base::types::{ClientSequence, Nanos, Timestamp};
 use quorate_client::{Answer, ClientState, CloseCause, Refusal, Request, SessionTicket, Takeover};
 use quorate_io::net::udp::UdpNetwork;
 
@@ -45,8 +45,18 @@ pub(super) trait Carrier: Send {
     fn state(&self, line: LineId) -> Option<ClientState>;
     /// [`Status::Quiet`] if the line has no session.
     fn status(&self, line: LineId) -> Status;
-    fn send(&mut self, line: LineId, command: &[u8]) -> Result<ClientSequence, Refusal>;
-    fn send_batch(&mut self, line: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal>;
+    fn send(
+        &mut self,
+        line: LineId,
+        command: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal>;
+    fn send_batch(
+        &mut self,
+        line: LineId,
+        commands: &[&[u8]],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal>;
     fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal>;
     fn ticket(&self, line: LineId) -> Option<SessionTicket>;
     fn takeover(&self, line: LineId) -> Option<&Takeover>;
@@ -95,12 +105,22 @@ impl Carrier for Direct {
         self.host.as_ref().map_or(Status::Quiet, |host| Status::of(&host.client))
     }
 
-    fn send(&mut self, _: LineId, command: &[u8]) -> Result<ClientSequence, Refusal> {
-        self.host()?.client.send(command)
+    fn send(
+        &mut self,
+        _: LineId,
+        command: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        self.host()?.client.send_before(command, deadline)
     }
 
-    fn send_batch(&mut self, _: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
-        self.host()?.client.send_batch(commands)
+    fn send_batch(
+        &mut self,
+        _: LineId,
+        commands: &[&[u8]],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        self.host()?.client.send_batch_before(commands, deadline)
     }
 
     fn query(&mut self, _: LineId, query: &[u8]) -> Result<Request, Refusal> {

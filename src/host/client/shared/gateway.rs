@@ -13,7 +13,7 @@ use crate::client::events::{ClientEvent, Status};
 use crate::client::file::ClientConfig;
 use crate::client::gateway::UdpGateway;
 use crate::client::session::ConnectError;
-use quorate_base::types::{ClientSequence, Nanos};
+use quorate_base::types::{ClientSequence, Nanos, Timestamp};
 use quorate_client::{
     ClientState, Refusal, Request, SessionEvent, SessionKey, SessionOptions, SessionTicket,
     Takeover,
@@ -136,12 +136,23 @@ impl Carrier for Multiplexed {
         status().unwrap_or(Status::Quiet)
     }
 
-    fn send(&mut self, line: LineId, command: &[u8]) -> Result<ClientSequence, Refusal> {
-        self.session(line).and_then(|(host, key)| host.gateway.send(key, command))
+    fn send(
+        &mut self,
+        line: LineId,
+        command: &[u8],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        self.session(line).and_then(|(host, key)| host.gateway.send_before(key, command, deadline))
     }
 
-    fn send_batch(&mut self, line: LineId, commands: &[&[u8]]) -> Result<ClientSequence, Refusal> {
-        self.session(line).and_then(|(host, key)| host.gateway.send_batch(key, commands))
+    fn send_batch(
+        &mut self,
+        line: LineId,
+        commands: &[&[u8]],
+        deadline: Option<Timestamp>,
+    ) -> Result<ClientSequence, Refusal> {
+        self.session(line)
+            .and_then(|(host, key)| host.gateway.send_batch_before(key, commands, deadline))
     }
 
     fn query(&mut self, line: LineId, query: &[u8]) -> Result<Request, Refusal> {

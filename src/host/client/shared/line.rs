@@ -19,7 +19,7 @@ use crate::client::exit;
 use crate::client::file::ClientConfig;
 use crate::client::session::NO_LEADER;
 use crate::client::stop::StopCause;
-use quorate_base::types::{ClientSequence, Nanos, SessionId};
+use quorate_base::types::{ClientSequence, Nanos, SessionId, Timestamp};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, Request};
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
@@ -37,6 +37,8 @@ pub(super) struct Job {
     /// The only number under which a command may be sent.
     pub(super) number: Option<ClientSequence>,
     pub(super) deadline: Nanos,
+    /// The latest time at which a command may enter the log. It is sent even after that, to use up its number.
+    pub(super) expires: Option<Timestamp>,
     pub(super) responder: Responder,
 }
 
@@ -86,11 +88,13 @@ impl Session {
     }
 
     /// Whether a command with this outcome was kept from the service, or was undone by the engine.
+    /// An expiry does not count, because the program has asked for it.
     fn is_refusal(&self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::TooLong => true,
             Outcome::Rejected { code } => {
-                code >= Rejection::ENGINE || code == UNKNOWN_MESSAGE.0 && self.gate.is_typed()
+                code >= Rejection::ENGINE && code != Rejection::EXPIRED.0
+                    || code == UNKNOWN_MESSAGE.0 && self.gate.is_typed()
             }
             Outcome::Applied | Outcome::Forgotten | Outcome::Unknown => false,
         }
@@ -337,10 +341,10 @@ impl Line {
             (encoded, decoder) = Some(ready!(gate.encode(carrier, id, &job.operation))?).unzip();
         }
         let sent = match encoded.as_ref().unwrap_or(&job.operation) {
-            Operation::Command(bytes) => carrier.send(id, bytes).map(Request::Command),
+            Operation::Command(bytes) => carrier.send(id, bytes, job.expires).map(Request::Command),
             Operation::Batch(commands) => {
                 let commands: Vec<_> = commands.iter().map(Vec::as_slice).collect();
-                carrier.send_batch(id, &commands).map(Request::Command)
+                carrier.send_batch(id, &commands, job.expires).map(Request::Command)
             }
             Operation::Query(bytes) => carrier.query(id, bytes),
             operation if self.takes_over(operation) => {

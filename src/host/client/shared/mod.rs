@@ -46,10 +46,11 @@ pub use self::operation::{Collector, Completion, Operation, Response};
 use self::operation::{Recipient, Responder};
 pub use self::pending::{ClientError, Pending, yield_until};
 use super::background::nanoseconds;
+use super::deadline::Expires;
 use super::events::ClientEvents;
 use super::file::ClientConfig;
 use super::stop::StopCause;
-use quorate_base::types::{ClientSequence, NodeId};
+use quorate_base::types::{ClientSequence, NodeId, Timestamp};
 use quorate_client::{SessionTicket, Takeover};
 use quorate_io::clock::SystemClock;
 use quorate_machine::typed::Schema;
@@ -81,6 +82,7 @@ pub struct Client<M = Untyped> {
     reads: Arc<LocalReads>,
     read_node: Option<NodeId>,
     timeout: Duration,
+    expires: Option<Expires>,
     is_json: bool,
     /// The only number under which this handle's commands may be sent.
     number: Option<ClientSequence>,
@@ -111,6 +113,20 @@ impl<M> Client<M> {
         Self { link, reads, timeout, ..*self }
     }
 
+    /// Returns a handle to the same session whose commands have this [`ClientConfig::max_age`], or no
+    /// deadline for `None`. The age counts from each call, and includes any wait for room.
+    #[must_use]
+    pub fn with_max_age(&self, max_age: impl Into<Option<Duration>>) -> Self {
+        Self { expires: max_age.into().map(Expires::After), ..self.clone() }
+    }
+
+    /// As [`with_max_age`](Self::with_max_age), but all commands of the handle have this one deadline,
+    /// rounded up to a whole millisecond.
+    #[must_use]
+    pub fn with_deadline(&self, deadline: Timestamp) -> Self {
+        Self { expires: Some(Expires::At(deadline)), ..self.clone() }
+    }
+
     /// Returns a handle to the same session whose local reads go only to `node`.
     #[must_use]
     pub fn reading_from(&self, node: NodeId) -> Self {
@@ -136,9 +152,19 @@ impl<M> Client<M> {
 
     fn on(thread: Arc<Thread>, reads: Arc<LocalReads>, config: ClientConfig) -> Self {
         let timeout = if config.session_name.is_some() { Duration::MAX } else { config.timeout };
+        let expires = config.max_age.map(Expires::After);
         let link = Arc::new(Link::new(thread, config));
         let (read_node, number) = (None, None);
-        Self { link, reads, read_node, timeout, is_json: false, number, machine: PhantomData }
+        Self {
+            link,
+            reads,
+            read_node,
+            timeout,
+            expires,
+            is_json: false,
+            number,
+            machine: PhantomData,
+        }
     }
 
     /// Waits for the requests queued so far, and returns a ticket for [`ClientConfig::resume`]. From
@@ -192,8 +218,15 @@ impl<M> Client<M> {
         self.queue_waiting_commands(&operation);
         let responder = Responder::new(&operation, recipient);
         let deadline = SystemClock.now().plus(nanoseconds(self.timeout));
-        let mut job =
-            Job { operation, is_json: self.is_json, number: self.number, deadline, responder };
+        let expires = self.expires.map(Expires::deadline);
+        let mut job = Job {
+            operation,
+            is_json: self.is_json,
+            number: self.number,
+            deadline,
+            expires,
+            responder,
+        };
         if let (Operation::LocalQuery(..) | Operation::Schema, Duration::MAX, Some(timeout)) =
             (&job.operation, self.timeout, self.link.sessionless_timeout)
         {

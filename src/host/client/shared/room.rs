@@ -14,7 +14,8 @@ use super::line::Job;
 use super::operation::{Completion, Operation, Recipient, Responder};
 use super::{Client, ClientError, Pending};
 use crate::client::background::nanoseconds;
-use quorate_base::types::{ClientSequence, Nanos};
+use crate::client::deadline::Expires;
+use quorate_base::types::{ClientSequence, Nanos, Timestamp};
 use quorate_io::clock::SystemClock;
 
 /// A command that is not queued yet, with the options of the handle that it was given to.
@@ -23,16 +24,17 @@ struct Unqueued {
     is_json: bool,
     number: Option<ClientSequence>,
     timeout: Duration,
+    expires: Option<Timestamp>,
     result: oneshot::Sender<Completion>,
 }
 
 impl Unqueued {
     /// The command's timeout starts here.
     fn into_job(self) -> Job {
-        let Self { operation, is_json, number, timeout, result } = self;
+        let Self { operation, is_json, number, timeout, expires, result } = self;
         let responder = Responder::new(&operation, Recipient::Pending(result));
         let deadline = SystemClock.now().plus(nanoseconds(timeout));
-        Job { operation, is_json, number, deadline, responder }
+        Job { operation, is_json, number, deadline, expires, responder }
     }
 }
 
@@ -72,8 +74,15 @@ impl<'a, M> Sending<'a, M> {
     fn new(client: &'a Client<M>, command: Vec<u8>) -> (Self, oneshot::Receiver<Completion>) {
         let (result, receiver) = oneshot::channel();
         let &Client { is_json, number, timeout, .. } = client;
-        let command =
-            Unqueued { operation: Operation::Command(command), is_json, number, timeout, result };
+        let expires = client.expires.map(Expires::deadline);
+        let command = Unqueued {
+            operation: Operation::Command(command),
+            is_json,
+            number,
+            timeout,
+            expires,
+            result,
+        };
         let backlog = &client.link.backlog;
         let held = if backlog.is_strict.load(Relaxed) {
             backlog.places.edit(|next, commands| {

@@ -1,7 +1,7 @@
 //! Carries a name's last number from a session that has expired to the next one.
 
 use super::State;
-use crate::service::{CloseReason, Service};
+use crate::service::{CloseReason, Rejection, Service};
 use crate::session::names::{Name, Names};
 use crate::session::table::SessionsFull;
 use crate::session::{Answer, SessionInfo};
@@ -74,6 +74,7 @@ impl<S: Service> State<S> {
         }
         let refusal =
             self.sessions.reply(info.id, info.last).and_then(|reply| match reply.answer {
+                Answer::Rejected(Rejection::EXPIRED) if self.has_deadlines() => None,
                 Answer::Rejected(why) if self.schema.is_refusal(why) => Some((reply.sequence, why)),
                 Answer::Applied | Answer::Rejected(_) => None,
             });

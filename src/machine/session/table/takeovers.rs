@@ -113,6 +113,18 @@ impl Sessions {
             .then(|| self.store.command_digest(slot, self.table_of(index), command.0))
     }
 
+    /// Sets the digest of the command that [`Sessions::record`] has just recorded.
+    pub(in crate::session) fn set_digest(
+        &mut self,
+        session: SessionId,
+        command: ClientSequence,
+        digest: u32,
+    ) {
+        if let Some(mut open) = self.edit(session) {
+            open.set_command_digest(command.0, digest);
+        }
+    }
+
     /// Switches to feature level 5. Earlier snapshots have no digests, so not every node knows those
     /// of the commands so far.
     pub(in crate::session) fn start_digests(&mut self) {

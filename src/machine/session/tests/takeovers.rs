@@ -2,8 +2,9 @@
 
 use super::*;
 use crate::service::CloseReason;
+use quorate_base::frame::expiry::ExpiryHead;
 use quorate_base::frame::holder::{Holder, HolderRecord};
-use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::{LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8};
 use quorate_base::frame::order::strict_order_record;
 use quorate_base::frame::payload::TermStart;
 
@@ -174,4 +175,30 @@ fn strict_order_survives_a_larger_table() {
     log.entry(Kind::GroupSetting, strict_order_record(SESSION).as_bytes());
     log.state.sessions_mut().grow(SessionLimits { sessions_max: 2 * SMALL.sessions_max, ..SMALL });
     assert!(log.state.sessions().is_strict(SESSION));
+}
+
+#[test]
+fn expiry_survives_a_snapshot_and_neither_halts_a_session_nor_hides_a_halt() {
+    let expire = |log: &mut Log<Echo>, number: u64| {
+        let first = CommandPrefix {
+            session: SESSION.0.into(),
+            client_sequence: number.into(),
+            received_through: 0.into(),
+        };
+        let head = ExpiryHead::new(first, Timestamp(1));
+        log.entry(Kind::GroupSetting, &[head.as_bytes(), &77_u32.to_le_bytes()].concat());
+        log.state.sessions().reply(SESSION, ClientSequence(number)).map(|reply| reply.answer)
+    };
+    assert_eq!(expire(&mut with_session(LEVEL_5), 1), None);
+    let mut log = with_session(LEVEL_8);
+    log.entry(Kind::GroupSetting, strict_order_record(SESSION).as_bytes());
+    assert_eq!(expire(&mut log, 2), None);
+    for number in [1, 1, 2] {
+        assert_eq!(expire(&mut log, number), Some(Answer::Rejected(Rejection::EXPIRED)));
+    }
+    let copy = restored(&log);
+    assert_eq!(copy.state.state_hash(), log.state.state_hash());
+    assert_eq!(copy.state.sessions().digest_of(SESSION, ClientSequence(2)), Some(77));
+    log.state.sessions_mut().halt_if_strict(SESSION);
+    assert_eq!(expire(&mut log, 3), Some(Answer::Rejected(Rejection::AFTER_REJECTION)));
 }

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde_json::{Map, Value, json};
 use zerocopy::FromBytes;
 
+use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::identities::SessionCredential;
 use quorate_base::frame::payload::{CommandPrefix, SessionOpen, TermStart, call_result};
 use quorate_base::frame::{FrameHeader, Kind};
@@ -194,6 +195,9 @@ fn afterwards(reader: &mut LogReader, command: &Command) -> Vec<Event> {
         if found.header.kind() == Some(Kind::SessionClose) {
             events.push(Event { what: "session closed", time: Some(time), detail });
             return Ok(ControlFlow::Break(()));
+        }
+        if Expiry::in_frame(&found.header, found.payload).is_some() {
+            return Ok(ControlFlow::Continue(()));
         }
         if found.header.kind() == Some(Kind::GroupSetting) {
             events.push(Event { what: "session taken over", time: Some(time), detail });
