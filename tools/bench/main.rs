@@ -43,6 +43,8 @@ mod jitter;
 mod journal;
 mod load;
 mod namespaces;
+mod overload;
+mod own_service;
 mod ping_pong;
 mod publish;
 mod report;
@@ -74,6 +76,7 @@ use failover::FailoverArgs;
 use flood::FloodArgs;
 use jitter::JitterArgs;
 use journal::JournalArgs;
+use overload::OverloadArgs;
 use page::ReportArgs;
 use ping_pong::StreamArgs;
 use publish::PublishArgs;
@@ -86,7 +89,10 @@ use tag::TagArgs;
 
 const GROUPS: Groups = &[
     ("Check the host", &["doctor", "jitter", "clock", "floor"]),
-    ("Measure a cluster", &["rtt", "sweep", "capacity", "sustain", "publish", "failover", "soak"]),
+    (
+        "Measure a cluster",
+        &["rtt", "sweep", "capacity", "sustain", "overload", "publish", "failover", "soak"],
+    ),
     ("Measure your service or deployment", &["service", "drive"]),
     ("Measure a component", &["stream", "flood", "journal", "tag"]),
     ("Analyse saved runs", &["compare", "report"]),
@@ -127,6 +133,8 @@ Examples:
     Capacity(CapacityArgs),
     /// Measure a long run at full rate, with snapshots and retention, against short runs
     Sustain(SustainArgs),
+    /// Measure a calm session beside others that offer three times the service's capacity
+    Overload(OverloadArgs),
     /// Measure output streams: the cost of publishing, live latency and replay speed
     Publish(PublishArgs),
     /// Measure your own service in a temporary cluster with default settings
@@ -170,9 +178,9 @@ Examples:
 }
 
 fn main() -> ExitCode {
-    // `publish` starts this program as its nodes.
+    // `publish` and `overload` start this program as their nodes.
     if std::env::args_os().nth(1).is_some_and(|word| word == "node") {
-        return quorate::main(|| publish::service::Publisher);
+        return quorate::main(own_service::OwnService::default);
     }
     ExitCode::from(run(&help::parse::<Arguments>(GROUPS).verb).unwrap_or_else(Failure::report))
 }
@@ -192,6 +200,7 @@ fn run(verb: &Verb) -> Outcome {
         Verb::Flood(args) => flood::run(args, &*stop_on_signal()?),
         Verb::Capacity(args) => capacity::run(args, &*stop_on_signal()?),
         Verb::Sustain(args) => sustain::run(args, &*stop_on_signal()?),
+        Verb::Overload(args) => overload::run(args, &*stop_on_signal()?),
         Verb::Publish(args) => publish::run(args, &*stop_on_signal()?),
         Verb::Service(args) => service::run(args, &*stop_on_signal()?),
         Verb::Drive(args) => drive::run(args, &*stop_on_signal()?),

@@ -3,7 +3,6 @@
 
 mod live;
 mod replay;
-pub(crate) mod service;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant, SystemTime};
@@ -16,7 +15,6 @@ use quorate::runtime::config::Settings;
 use quorate::subscribe::{Start, Subscriber};
 use serde_json::{Map, json};
 
-use self::service::{MESSAGE_BYTES, STREAM, command};
 use crate::commit::failed;
 use crate::crowd::{Crowd, Script, Workload};
 use crate::distribution::{Distribution, PERCENTILES, Unit, median};
@@ -24,6 +22,7 @@ use crate::environment::Environment;
 use crate::faults::settings_of;
 use crate::group::{Group, GroupSettings, output_addresses};
 use crate::output::{Recorded, Round, When};
+use crate::own_service::{MESSAGE_BYTES, STREAM, command};
 use crate::report::{Validity, figures_text};
 use crate::rounds::Plan;
 use crate::settings::{GroupArgs, TurnArgs};

@@ -19,6 +19,7 @@ mod failover;
 mod floor;
 mod host;
 mod journal;
+mod overload;
 mod processes;
 mod publish;
 mod rtt;

@@ -155,6 +155,7 @@ const QUICK: &[(&str, &str)] = &[
     ("floor", "--rounds 1 --seconds 0.1 --warm-up-ms 20"),
     ("jitter", "--seconds 0.05"),
     ("journal", "--rounds 1"),
+    ("overload", "--seconds 0.05 --warm-up-ms 10 --nodes 1 --timeout 60"),
     ("publish", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),
     ("rtt", "--rounds 1 --seconds 0.1 --warm-up-ms 20"),
     ("service", "--rounds 1 --seconds 0.05 --warm-up-ms 10 --nodes 1"),

@@ -11,12 +11,12 @@ use quorate::io::net::udp::UdpNetwork;
 use quorate::runtime::config::Settings;
 use quorate::subscribe::Subscriber;
 
-use super::service::{command, sequence_of};
 use super::{check, timed};
 use crate::commit::{connect, failed};
 use crate::distribution::Distribution;
 use crate::load::UNANSWERED_MAX;
 use crate::output::When;
+use crate::own_service::{command, sequence_of};
 use crate::rounds::Plan;
 
 /// A client and perhaps a subscriber, polled in turn on one thread.

@@ -14,8 +14,8 @@ use quorate::runtime::config::Settings;
 use quorate::subscribe::Subscriber;
 
 use super::check;
-use super::service::sequence_of;
 use crate::commit::failed;
+use crate::own_service::sequence_of;
 
 /// Lets the nodes finish writing the log and the messages.
 const SETTLE: Duration = Duration::from_millis(300);
