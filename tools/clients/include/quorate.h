@@ -115,6 +115,10 @@
 // service version.
 #define QUORATE_UNKNOWN_MESSAGE 2
 
+// The rejection code of a command that missed its deadline. It has used its number, and does not stop
+// a client with strict order.
+#define QUORATE_COMMAND_EXPIRED 65315
+
 // Starts a subscription at the next message that is published.
 #define QUORATE_START_NEW 0
 
@@ -460,6 +464,13 @@ enum quorate_status quorate_config_set_name(struct quorate_config *config, const
 // A named session only prints a warning after this time.
 enum quorate_status quorate_config_set_timeout(struct quorate_config *config, uint64_t timeout_ns);
 
+// Gives each command and batch a deadline, `max_age_ns` after the call that sends it. The default, 0,
+// gives none. Keep it well below the timeout.
+//
+// If the leader has not logged a command by then, it is never applied, and ends with QUORATE_REJECTED
+// and the code QUORATE_COMMAND_EXPIRED. Below feature level 8, the status is QUORATE_NOT_SENT.
+enum quorate_status quorate_config_set_max_age(struct quorate_config *config, uint64_t max_age_ns);
+
 // Sets the file with the client's credential, as written by `quorate identity issue`.
 enum quorate_status quorate_config_set_credential_file(struct quorate_config *config, const char *path);
 
@@ -639,6 +650,9 @@ enum quorate_status quorate_client_open_session(const struct quorate_config *con
                                                 const char *name,
                                                 struct quorate_client **client,
                                                 struct quorate_takeover **takeover);
+
+// Replaces the value of quorate_config_set_max_age for the client's later commands.
+enum quorate_status quorate_client_set_max_age(const struct quorate_client *client, uint64_t max_age_ns);
 
 // Queues a command, and stores its id in `request` unless that is NULL. Never blocks. The next
 // quorate_client_poll or quorate_client_flush transmits it. In a busy client, a poll that does not
@@ -837,6 +851,18 @@ enum quorate_status quorate_shared_take_over(const struct quorate_config *config
                                              struct quorate_shared **shared,
                                              struct quorate_takeover **takeover);
 
+// Creates another handle to the same client, whose commands have this age limit instead of that of
+// quorate_config_set_max_age. With 0 they have no deadline. Never blocks.
+enum quorate_status quorate_shared_with_max_age(const struct quorate_shared *shared,
+                                                uint64_t max_age_ns,
+                                                struct quorate_shared **view);
+
+// Like quorate_shared_with_max_age, for one fixed deadline in nanoseconds since 1970. Use it for a
+// command that has already waited, for example in quorate_shared_wait_room.
+enum quorate_status quorate_shared_with_deadline(const struct quorate_shared *shared,
+                                                 uint64_t deadline_ns,
+                                                 struct quorate_shared **view);
+
 // Queues a command. Never blocks. Commands are applied exactly once, in the order of the calls,
 // through failovers. The request ends after `timeout_ns` at the latest; 0 selects the configured
 // timeout, or no timeout in a named session.
@@ -894,8 +920,8 @@ enum quorate_status quorate_shared_close(const struct quorate_shared *shared,
 enum quorate_status quorate_shared_end_session(const struct quorate_shared *shared,
                                                struct quorate_pending **pending);
 
-// Frees the client. Never blocks: its thread finishes the queued requests, and closes the session
-// unless it is named or a ticket was taken.
+// Frees the handle. Never blocks. After the client's last handle, its thread finishes the queued
+// requests, and closes the session unless it is named or a ticket was taken.
 void quorate_shared_free(struct quorate_shared *shared);
 
 // Describes this thread's last status other than QUORATE_OK, in at most 2,047 bytes of UTF-8.

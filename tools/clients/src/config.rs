@@ -109,6 +109,26 @@ pub extern "C" fn quorate_config_set_timeout(
     })
 }
 
+/// Gives each command and batch a deadline, `max_age_ns` after the call that sends it. The default, 0,
+/// gives none. Keep it well below the timeout.
+///
+/// If the leader has not logged a command by then, it is never applied, and ends with QUORATE_REJECTED
+/// and the code QUORATE_COMMAND_EXPIRED. Below feature level 8, the status is QUORATE_NOT_SENT.
+#[no_mangle]
+pub extern "C" fn quorate_config_set_max_age(
+    config: Option<&mut Config>,
+    max_age_ns: u64,
+) -> Status {
+    call(|| {
+        required(config, "config")?.0.max_age = max_age_of(max_age_ns);
+        Ok(())
+    })
+}
+
+pub(crate) fn max_age_of(max_age_ns: u64) -> Option<Duration> {
+    (max_age_ns > 0).then(|| Duration::from_nanos(max_age_ns))
+}
+
 /// Sets the file with the client's credential, as written by `quorate identity issue`.
 #[no_mangle]
 pub unsafe extern "C" fn quorate_config_set_credential_file(

@@ -12,7 +12,7 @@ use quorate_host::client::stop::StopCause;
 use quorate_machine::service::Rejection;
 
 use crate::boundary::{self, call, create, create_with_takeover, exclusive, required, Bytes};
-use crate::config::{ticket_of, Config};
+use crate::config::{max_age_of, ticket_of, Config};
 use crate::events::Events;
 use crate::process::{free_own, interruptible, Owner};
 use crate::status::{Failure, Result, Status};
@@ -111,6 +111,7 @@ fn submit(
         Refusal::NotConnected | Refusal::NoQuorum | Refusal::NoSpace => {
             Failure::new(Status::QUORATE_AGAIN, refusal)
         }
+        Refusal::NO_DEADLINES => Failure::new(Status::QUORATE_NOT_SENT, refusal),
         Refusal::TooLong { .. } => Failure::new(Status::QUORATE_TOO_LONG, refusal),
         Refusal::Closed => Failure::new(Status::QUORATE_CLOSED, refusal),
     })?;
@@ -185,6 +186,12 @@ fn claim(mut client: PolledClient) -> Result<(Client, Takeover)> {
     }
     let takeover = client.takeover().expect("the session is open");
     Ok((Client(Mutex::new(client), Owner::default()), Takeover(takeover)))
+}
+
+/// Replaces the value of quorate_config_set_max_age for the client's later commands.
+#[no_mangle]
+pub extern "C" fn quorate_client_set_max_age(client: Option<&Client>, max_age_ns: u64) -> Status {
+    call(|| session(client).map(|mut client| client.set_max_age(max_age_of(max_age_ns))))
 }
 
 /// Queues a command, and stores its id in `request` unless that is NULL. Never blocks. The next

@@ -44,7 +44,11 @@ pub const QUORATE_SERVICE_ERROR: u16 = 1;
 /// The rejection code of a message that a typed service cannot decode, or that needs a later
 /// service version.
 pub const QUORATE_UNKNOWN_MESSAGE: u16 = 2;
+/// The rejection code of a command that missed its deadline. It has used its number, and does not stop
+/// a client with strict order.
+pub const QUORATE_COMMAND_EXPIRED: u16 = 0xFF23;
 
+const _: () = assert!(QUORATE_COMMAND_EXPIRED == quorate_machine::service::Rejection::EXPIRED.0);
 const _: () = assert!(QUORATE_SERVICE_ERROR == quorate_machine::typed::MACHINE_ERROR.0);
 const _: () = assert!(QUORATE_UNKNOWN_MESSAGE == quorate_machine::typed::UNKNOWN_MESSAGE.0);
 

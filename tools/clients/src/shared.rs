@@ -4,10 +4,11 @@ use std::ffi::{c_char, c_void};
 use std::mem::MaybeUninit;
 use std::time::Duration;
 
+use quorate_base::types::Timestamp;
 use quorate_host::client::shared::{ClientError, Operation};
 
 use crate::boundary::{self, call, create, create_with_takeover, required};
-use crate::config::{ticket_of, Config};
+use crate::config::{max_age_of, ticket_of, Config};
 use crate::events::Events;
 use crate::pending::Pending;
 use crate::process::{free_own, interruptible, Owner};
@@ -144,6 +145,30 @@ pub unsafe extern "C" fn quorate_shared_take_over(
         let shared = Shared::unconnected(required(config, "config")?)?;
         // SAFETY: the header requires a C string or NULL.
         unsafe { shared.take_over(ticket) }
+    })
+}
+
+/// Creates another handle to the same client, whose commands have this age limit instead of that of
+/// quorate_config_set_max_age. With 0 they have no deadline. Never blocks.
+#[no_mangle]
+pub extern "C" fn quorate_shared_with_max_age(
+    shared: Option<&Shared>,
+    max_age_ns: u64,
+    view: Option<&mut MaybeUninit<*mut Shared>>,
+) -> Status {
+    create(view, "view", || Ok(Shared::of(client_of(shared)?.with_max_age(max_age_of(max_age_ns)))))
+}
+
+/// Like quorate_shared_with_max_age, for one fixed deadline in nanoseconds since 1970. Use it for a
+/// command that has already waited, for example in quorate_shared_wait_room.
+#[no_mangle]
+pub extern "C" fn quorate_shared_with_deadline(
+    shared: Option<&Shared>,
+    deadline_ns: u64,
+    view: Option<&mut MaybeUninit<*mut Shared>>,
+) -> Status {
+    create(view, "view", || {
+        Ok(Shared::of(client_of(shared)?.with_deadline(Timestamp(deadline_ns))))
     })
 }
 
@@ -291,8 +316,8 @@ pub extern "C" fn quorate_shared_end_session(
     })
 }
 
-/// Frees the client. Never blocks: its thread finishes the queued requests, and closes the session
-/// unless it is named or a ticket was taken.
+/// Frees the handle. Never blocks. After the client's last handle, its thread finishes the queued
+/// requests, and closes the session unless it is named or a ticket was taken.
 #[no_mangle]
 pub extern "C" fn quorate_shared_free(shared: Option<Box<Shared>>) {
     free_own(shared, |shared| shared.owner);

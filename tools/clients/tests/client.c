@@ -749,6 +749,49 @@ static void interrupt(void) {
     quorate_shared_free(shared);
 }
 
+/* Sends a command, and returns whether it has expired. Otherwise it must have been applied. */
+static bool expires(const quorate_shared *shared) {
+    quorate_pending *pending;
+    quorate_reply reply;
+    OK(quorate_shared_send(shared, "order", 5, 0, &pending));
+    quorate_status status = quorate_pending_wait(pending, PATIENCE, &reply);
+    CHECK(status == QUORATE_OK || (status == QUORATE_REJECTED && reply.rejection == QUORATE_COMMAND_EXPIRED));
+    quorate_pending_free(pending);
+    return status == QUORATE_REJECTED;
+}
+
+static bool expires_polled(quorate_client *client) {
+    OK(send_when_connected(client, "order", 5));
+    quorate_answer answer = next_answer(client);
+    CHECK(answer.status == QUORATE_OK || answer.rejection == QUORATE_COMMAND_EXPIRED);
+    return answer.status == QUORATE_REJECTED;
+}
+
+/* The nodes delay each datagram. A stall can use that delay up, so a command has several tries to expire. */
+static void deadlines(void) {
+    quorate_shared *shared, *patient, *unlimited, *past;
+    quorate_client *client;
+    OK(quorate_config_set_shared_memory(config, false));
+    OK(quorate_config_set_strict_order(config, true));
+    OK(quorate_config_set_max_age(config, 1));
+    OK(quorate_shared_connect(config, &shared));
+    for (int tries = 0; !expires(shared); tries++) CHECK(tries < 10);
+    OK(quorate_shared_with_max_age(shared, PATIENCE, &patient));
+    OK(quorate_shared_with_max_age(shared, 0, &unlimited));
+    OK(quorate_shared_with_deadline(unlimited, SECOND, &past));
+    quorate_shared_free(shared);
+    CHECK(expires(past) && !expires(patient) && !expires(unlimited));
+    quorate_shared_free(past);
+    quorate_shared_free(patient);
+    quorate_shared_free(unlimited);
+
+    OK(quorate_client_connect(config, &client));
+    for (int tries = 0; !expires_polled(client); tries++) CHECK(tries < 10);
+    OK(quorate_client_set_max_age(client, 0));
+    CHECK(!expires_polled(client));
+    quorate_client_free(client);
+}
+
 int main(int argc, char **argv) {
     CHECK(argc == 2);
     OK(quorate_config_load("client.toml", &config));
@@ -770,6 +813,7 @@ int main(int argc, char **argv) {
     else if (strcmp(argv[1], "busy-exit") == 0) exit_while_sending();
     else if (strcmp(argv[1], "fork") == 0) forked();
     else if (strcmp(argv[1], "interrupt") == 0) interrupt();
+    else if (strcmp(argv[1], "deadlines") == 0) deadlines();
     else CHECK(!"unknown case");
     quorate_pending_free(asked);
     quorate_config_free(config);

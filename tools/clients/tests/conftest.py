@@ -1,6 +1,7 @@
 """Run these tests with .ci/clients-test, which installs the library and the wheel outside the checkout."""
 
 import contextlib
+import json
 import os
 import re
 import signal
@@ -115,6 +116,11 @@ def eventually(condition):
         assert time.monotonic() < deadline
         time.sleep(0.05)
     return result
+
+
+def wait_for_deadlines(cluster):
+    """The leader logs their feature level once all members run."""
+    eventually(lambda: json.loads(cluster.run("status", "--json", node=cluster.leader()))["words"]["feature_level"] >= 8)
 
 
 def run_through_crash(cluster, command, **options):

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import QUORATE, ROOT, SETTINGS, assert_applied_once, code_blocks, frozen, run_through_crash
+from conftest import QUORATE, ROOT, SETTINGS, assert_applied_once, code_blocks, frozen, run_through_crash, wait_for_deadlines
 
 import quorate
 from cluster import PATIENCE_S
@@ -83,6 +83,11 @@ def test_exit_sends_the_commands_of_both_clients(client, distant):
         before = int.from_bytes(observer.query()[:8], "little")
         run([client, "exit"], distant.directory)
         assert int.from_bytes(observer.query()[:8], "little") == before + 3001
+
+
+def test_late_commands_of_both_clients_expire(client, distant):
+    wait_for_deadlines(distant)
+    run([client, "deadlines"], distant.directory)
 
 
 def test_exit_ends_although_another_thread_keeps_sending(client, distant):

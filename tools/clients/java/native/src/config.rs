@@ -77,5 +77,5 @@ extern "system" fn Java_io_quorate_Native_requestBytesMax(_: Env<'_>, _: Class) 
 /// Equals `Native.INTERFACE_VERSION`. The jar refuses an installed library with another number.
 #[unsafe(no_mangle)]
 extern "system" fn Java_io_quorate_Native_interfaceVersion(_: Env<'_>, _: Class) -> i32 {
-    3
+    4
 }

@@ -86,6 +86,20 @@ extern "system" fn Java_io_quorate_Native_polledAwaitOpen(
     })
 }
 
+/// With 0, later commands have no deadline.
+#[unsafe(no_mangle)]
+extern "system" fn Java_io_quorate_Native_polledSetMaxAge(
+    env: Env<'_>,
+    class: Class,
+    polled: &mut Polled,
+    max_age_ns: u64,
+) {
+    env.call(class, || {
+        polled.client.set_max_age((max_age_ns > 0).then(|| Duration::from_nanos(max_age_ns)));
+        Ok(())
+    });
+}
+
 #[unsafe(no_mangle)]
 unsafe extern "system" fn Java_io_quorate_Native_polledSend(
     env: Env<'_>,

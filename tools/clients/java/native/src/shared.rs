@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::task::Context;
 use std::time::Duration;
 
-use quorate_base::types::{NodeId, Sequence};
+use quorate_base::types::{NodeId, Sequence, Timestamp};
 use quorate_client::ReadConsistency;
 use quorate_host::client::file::ClientConfig;
 use quorate_host::client::shared::{Operation, SharedGateway};
@@ -78,6 +78,7 @@ extern "system" fn Java_io_quorate_Native_sharedNew(
 }
 
 /// A timeout of 0 selects the client's own, which is unlimited in a named session.
+/// A deadline of 0 means none.
 #[unsafe(no_mangle)]
 unsafe extern "system" fn Java_io_quorate_Native_sharedSubmit(
     env: Env<'_>,
@@ -89,6 +90,7 @@ unsafe extern "system" fn Java_io_quorate_Native_sharedSubmit(
     length: i32,
     is_json: bool,
     timeout_ns: u64,
+    deadline_ns: u64,
     within_ns: u64,
     at_least: u64,
     wait_ns: u64,
@@ -114,13 +116,16 @@ unsafe extern "system" fn Java_io_quorate_Native_sharedSubmit(
             TAKE_OVER => Operation::TakeOver(takeover::ticket(&bytes)?),
             other => return Err(Failure::argument("operation", other)),
         };
-        if timeout_ns == 0 && !is_json && node < 0 {
+        if timeout_ns == 0 && deadline_ns == 0 && !is_json && node < 0 {
             return shared.inlet.submit(&shared.client, operation, token);
         }
         let mut client = match timeout_ns {
             0 => shared.client.clone(),
             _ => shared.client.with_timeout(Duration::from_nanos(timeout_ns)),
         };
+        if deadline_ns > 0 {
+            client = client.with_deadline(Timestamp(deadline_ns));
+        }
         if is_json {
             client = client.with_json();
         }

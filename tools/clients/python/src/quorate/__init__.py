@@ -9,6 +9,7 @@ from ._batch import Batch
 from ._client import Client
 from ._config import Config
 from ._errors import (
+    CommandExpiredError,
     CorruptError,
     CutError,
     DeniedError,
@@ -49,6 +50,7 @@ __all__ = [
     "AsyncSubscription",
     "Batch",
     "Client",
+    "CommandExpiredError",
     "Config",
     "CorruptError",
     "CutError",

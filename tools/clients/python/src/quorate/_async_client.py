@@ -50,17 +50,20 @@ class AsyncClient:
         """See `Client.take_over`."""
         return await cls(Client._unconnected(config))._take_over(ticket)
 
-    def execute(self, command: object, *, timeout: float | None = None) -> asyncio.Future[Any]:
+    def execute(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> asyncio.Future[Any]:
         """Sends a command. The future raises as `Pending.result` does."""
-        return self.submit(command, timeout=timeout)._future()
+        return self.submit(command, timeout=timeout, max_age=max_age)._future()
 
-    def submit(self, command: object, *, timeout: float | None = None) -> AsyncPending:
+    def submit(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> AsyncPending:
         """Like `execute`, for a reply that must survive a cancellation or a timeout of the wait."""
+        deadline_ns = self._client._deadline(max_age)
         self._flush()
-        return self._submit(command, timeout)
+        return self._submit(command, timeout, deadline_ns)
 
     @coroutine_method
-    def send(self, command: object, *, timeout: float | None = None) -> Coroutine[Any, Any, AsyncPending]:
+    def send(
+        self, command: object, *, timeout: float | None = None, max_age: float | None = None
+    ) -> Coroutine[Any, Any, AsyncPending]:
         """Like `submit`, but first waits for room in the queue, so that a loop is slowed to the pace of the cluster.
 
         It returns once the command is queued; await the result for the reply. It raises NotSentError if there is
@@ -70,37 +73,46 @@ class AsyncClient:
         `execute`, therefore queues it first, and a cancellation then no longer recalls it.
         """
         client = self._client
+        deadline_ns = client._deadline(max_age)
         if not client._is_strict:
-            return self._send_unordered(command, timeout)
-        place = AsyncPlace(lambda: self._submit(command, timeout))
+            return self._send_unordered(command, timeout, deadline_ns)
+        place = AsyncPlace(lambda: self._submit(command, timeout, deadline_ns))
         return self._line.enter(
             place, client._has_room, lambda: self._call(Request(Kind.ROOM, timeout=timeout)), client._report_unsent
         )
 
-    async def _send_unordered(self, command: object, timeout: float | None) -> AsyncPending:
+    async def _send_unordered(self, command: object, timeout: float | None, deadline_ns: int | None) -> AsyncPending:
         with self._client._sending:
             while not self._client._has_room():
                 await self._call(Request(Kind.ROOM, timeout=timeout))
-        return self.submit(command, timeout=timeout)
+        return self._submit(command, timeout, deadline_ns)
 
-    def submit_many(self, commands: Iterable[object], *, timeout: float | None = None) -> list[AsyncPending]:
+    def submit_many(
+        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+    ) -> list[AsyncPending]:
         """Like `submit` for each command, but faster. Commands beyond the queue's 64 MiB end as not sent."""
+        deadline_ns = self._client._deadline(max_age)
         self._flush()
         with self._client._sending:
             convert = self._held.converter("command")
-            request = Request(Kind.COMMANDS, listed(commands, convert), timeout, convert)
+            request = Request(Kind.COMMANDS, listed(commands, convert), timeout, convert, deadline_ns)
         return self._enqueue(request)
 
-    def execute_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> asyncio.Future[list[Any]]:
+    def execute_batch(
+        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+    ) -> asyncio.Future[list[Any]]:
         """See `Client.execute_batch`."""
-        return self.submit_batch(commands, timeout=timeout)._future()
+        return self.submit_batch(commands, timeout=timeout, max_age=max_age)._future()
 
-    def submit_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> AsyncPending:
+    def submit_batch(
+        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+    ) -> AsyncPending:
         """Queues a transaction, as `submit` queues a command."""
+        deadline_ns = self._client._deadline(max_age)
         self._flush()
         with self._client._sending:
             convert = self._held.converter("command")
-            request = Request(Kind.BATCH, listed(commands, convert), timeout, convert)
+            request = Request(Kind.BATCH, listed(commands, convert), timeout, convert, deadline_ns)
         return self._enqueue(request)[0]
 
     def query(self, query: object = b"", *, timeout: float | None = None) -> asyncio.Future[Any]:
@@ -200,12 +212,12 @@ class AsyncClient:
                 self._inbox.check_loop()
             self._client._flush()
 
-    def _submit(self, command: object, timeout: float | None) -> AsyncPending:
+    def _submit(self, command: object, timeout: float | None, deadline_ns: int | None) -> AsyncPending:
         if type(command) is bytes and not self._client._held:
-            return self._client._send(self._inbox.watched(), AsyncPending, command, timeout)
+            return self._client._send(self._inbox.watched(), AsyncPending, command, timeout, deadline_ns)
         self._inbox.check_loop()
         with self._client._sending:
-            request = Request(Kind.COMMAND, [command], timeout, self._held.converter("command"))
+            request = Request(Kind.COMMAND, [command], timeout, self._held.converter("command"), deadline_ns)
         return self._enqueue(request)[0]
 
     def _enqueue(self, request: Request, handle: Handle | None = None) -> list[AsyncPending]:

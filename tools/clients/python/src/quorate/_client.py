@@ -2,6 +2,7 @@
 
 import contextlib
 import logging
+import time
 from collections.abc import Callable, Iterable, Iterator
 from ctypes import c_size_t
 from typing import Any, TypeVar
@@ -47,6 +48,9 @@ class Client:
     Commands are applied exactly once, in the order of the calls, through failovers. A `timeout` is in
     seconds, and None selects the one in the configuration, or no timeout in a named session.
 
+    A `max_age` replaces that of the configuration for one call, and `math.inf` means no deadline. It counts from
+    the call, so it includes any wait for room or for the schema.
+
     Bytes are sent as they are, and get bytes back. Any other value, such as a dictionary or a dataclass, is
     converted by the schema of a typed service, and so is its reply. Submitting the first such value waits for the
     schema, and raises TypeError if there is none.
@@ -87,28 +91,30 @@ class Client:
         """
         return cls._unconnected(config)._take_over(ticket)
 
-    def execute(self, command: object, *, timeout: float | None = None) -> Any:
+    def execute(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> Any:
         """Sends a command and returns the service's reply. Raises as `Pending.result` does.
 
         To get the reply after an interruption, use `submit`.
         """
+        deadline_ns = self._deadline(max_age)
         self._flush()
-        if type(command) is bytes and timeout is None:
+        if type(command) is bytes and timeout is None and deadline_ns is None:
             return BYTES.result(Handle("pending", "shared_send", usable(self._handle, "client"), command, len(command), 0))
         with self._sending:
-            request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout))
+            request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout), deadline_ns)
         return self._call(request)
 
-    def send(self, command: object, *, timeout: float | None = None) -> Pending:
+    def send(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> Pending:
         """Like `submit`, but first waits for room in the queue, so that a loop is slowed to the pace of the cluster.
 
         Raises NotSentError if there is no room within `timeout`, which then applies to the command afresh.
         Under `strict_order` it keeps its place while it waits: another thread's later command queues it first.
         """
+        deadline_ns = self._deadline(max_age)
         if self._is_strict:
             usable(self._handle, "client")
             self._prepare(command, timeout)
-            place = Place(lambda: self._send(self._results, Pending, command, timeout))
+            place = Place(lambda: self._send(self._results, Pending, command, timeout, deadline_ns))
             pending: Pending = self._line.send(
                 place, self._has_room, lambda: self._call(Request(Kind.ROOM, timeout=timeout)), self._report_unsent
             )
@@ -116,41 +122,55 @@ class Client:
         with self._sending:
             while not self._has_room():
                 self._call(Request(Kind.ROOM, timeout=timeout))
-        return self.submit(command, timeout=timeout)
+        return self._submit(command, timeout, deadline_ns)
 
-    def submit(self, command: object, *, timeout: float | None = None) -> Pending:
+    def submit(self, command: object, *, timeout: float | None = None, max_age: float | None = None) -> Pending:
         """Queues a command, so that many can be in flight. It waits only while a backlog of 32 MiB shrinks."""
+        return self._submit(command, timeout, self._deadline(max_age))
+
+    def _submit(self, command: object, timeout: float | None, deadline_ns: int | None) -> Pending:
         self._flush()
         self._prepare(command, timeout)
-        return self._send(self._results, Pending, command, timeout)
+        return self._send(self._results, Pending, command, timeout, deadline_ns)
 
-    def submit_many(self, commands: Iterable[object], *, timeout: float | None = None) -> list[Pending]:
+    def submit_many(
+        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+    ) -> list[Pending]:
         """Like `submit` for each command, but faster. Each succeeds or fails alone. An invalid list queues nothing."""
+        return self._submit_many(commands, timeout, self._deadline(max_age))
+
+    def _submit_many(self, commands: Iterable[object], timeout: float | None, deadline_ns: int | None) -> list[Pending]:
         self._flush()
         with self._sending:
             convert = self._converter("command", timeout)
             values = listed(commands, convert)
-            request = Request(Kind.COMMANDS, values, timeout, convert)
+            request = Request(Kind.COMMANDS, values, timeout, convert, deadline_ns)
             self._require_schema(request.form.json_type, timeout)
             if is_split := len(values) > 1 and size_of(request) > _CALL_BYTES_MAX:
                 request.check_lengths()
         if is_split:
             half = len(values) // 2
-            return self.submit_many(values[:half], timeout=timeout) + self.submit_many(values[half:], timeout=timeout)
+            first = self._submit_many(values[:half], timeout, deadline_ns)
+            return first + self._submit_many(values[half:], timeout, deadline_ns)
         if self._credit < 0:
             self._catch_up()
         return self._enqueue(self._results, Pending, request)
 
-    def execute_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> list[Any]:
+    def execute_batch(
+        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+    ) -> list[Any]:
         """Sends commands as one transaction, and returns their replies. A rejection rolls all of them back."""
-        return list(self.submit_batch(commands, timeout=timeout).result())
+        return list(self.submit_batch(commands, timeout=timeout, max_age=max_age).result())
 
-    def submit_batch(self, commands: Iterable[object], *, timeout: float | None = None) -> Pending:
+    def submit_batch(
+        self, commands: Iterable[object], *, timeout: float | None = None, max_age: float | None = None
+    ) -> Pending:
         """Queues a transaction, as `submit` queues a command."""
+        deadline_ns = self._deadline(max_age)
         self._flush()
         with self._sending:
             convert = self._converter("command", timeout)
-            request = Request(Kind.BATCH, listed(commands, convert), timeout, convert)
+            request = Request(Kind.BATCH, listed(commands, convert), timeout, convert, deadline_ns)
             self._require_schema(request.form.json_type, timeout)
         if self._credit < 0:
             self._catch_up()
@@ -264,6 +284,8 @@ class Client:
         self._stalled_at = -1
         self._takes_json = False
         self._is_strict = isinstance(config, Config) and config.strict_order
+        max_age = config.max_age if isinstance(config, Config) else None
+        self._max_age_ns = None if max_age is None else _native.timeout_ns(max_age, "max_age")
         self._line = Line()
         self._layouts = Layouts()
         # What an `AsyncClient` does once the schema has arrived: see `Held`.
@@ -319,6 +341,17 @@ class Client:
             with self._sending:
                 self._line.flush(self._report_unsent)
 
+    def _deadline(self, max_age: float | None) -> int | None:
+        """Fixes the deadline of a call. The library cannot, because the command may wait before it gets there."""
+        age_ns = self._max_age_ns
+        if max_age is not None:
+            with self._sending:
+                age_ns = _native.timeout_ns(max_age, "max_age")
+        if age_ns is None:
+            return None
+        deadline_ns = time.time_ns() + age_ns
+        return deadline_ns if deadline_ns < _native.UINT64_MAX else None
+
     def _prepare(self, command: object, timeout: float | None) -> None:
         if type(command) is not bytes and not isinstance(command, Data):
             with self._sending:
@@ -335,7 +368,7 @@ class Client:
         return value.value
 
     def _call(self, request: Request) -> Any:
-        return request.form.result(Handle("pending", "shared_request", usable(self._handle, "client"), request.native))
+        return request.form.result(Handle("pending", "shared_request", _view(self._handle, request), request.native))
 
     def _converter(self, part: str, timeout: float | None) -> Convert:
         return lambda value: self._layouts.convert(value, part, lambda: self._fetch_schema(timeout))
@@ -352,11 +385,11 @@ class Client:
                 self._call(probe)
             self._takes_json = True
 
-    def _send(self, results: Results, make: type[P], command: object, timeout: float | None) -> P:
+    def _send(self, results: Results, make: type[P], command: object, timeout: float | None, deadline_ns: int | None) -> P:
         handle = self._handle
-        if type(command) is not bytes or timeout is not None or handle is None:
+        if type(command) is not bytes or timeout is not None or deadline_ns is not None or handle is None:
             with self._sending:
-                request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout))
+                request = Request(Kind.COMMAND, [command], timeout, self._converter("command", timeout), deadline_ns)
             return self._enqueue(results, make, request)[0]
         token, length = next(results.tokens), len(command)
         self._credit -= length + _OVERHEAD_BYTES
@@ -370,7 +403,8 @@ class Client:
     def _enqueue(
         self, results: Results, make: Callable[[Results, Form], P], request: Request, handle: Handle | None = None
     ) -> list[P]:
-        handle, first = usable(handle or self._handle, "client"), next(results.tokens)
+        handle = _view(handle or self._handle, request)
+        first = next(results.tokens)
         tokens = range(first, first + (request.native.count if request.form.kind == Kind.COMMANDS else 1))
         form = BYTES if request.form == Form(Kind.COMMANDS, None) else request.form
         pending = [make(results, form) for _ in tokens]
@@ -420,6 +454,12 @@ class _Sending:
     def __exit__(self, failure: object, *details: object) -> None:
         if failure is not None:
             self._client._report_unsent()
+
+
+def _view(handle: Handle | None, request: Request) -> Handle:
+    """Returns a handle to the client that gives commands the request's deadline."""
+    handle = usable(handle, "client")
+    return handle if request.deadline_ns is None else Handle("shared", "shared_with_deadline", handle, request.deadline_ns)
 
 
 def schema_reply(wait: Callable[[], bytes]) -> bytes:

@@ -34,6 +34,9 @@ class Config:
     gather: bool | None = None
     """Whether a command may wait up to 50 microseconds for others while earlier requests are unanswered. It lowers
     the latency under load, and is on by default."""
+    max_age: float | None = None
+    """Seconds from a call until its command expires, unless the leader has logged it: see CommandExpiredError.
+    Keep it well below `timeout`. By default commands have no deadline."""
 
 
 def for_later(config: Config | FilePath) -> Config:

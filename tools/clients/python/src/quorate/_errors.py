@@ -42,6 +42,15 @@ class RejectedError(Error):
     payload: bytes = b""
 
 
+class CommandExpiredError(RejectedError):
+    """The leader did not log the command within its `max_age`, so it is never applied.
+
+    It has used its number, and does not stop a client with `strict_order`.
+    """
+
+    code: int = 0xFF23
+
+
 class ServiceError(RejectedError):
     """A typed service rejected the request with one of its own errors."""
 

@@ -188,6 +188,7 @@ SIGNATURES: dict[str, list[Any]] = {
     "config_set_strict_order": [c_void_p, c_bool],
     "shared_new": [c_void_p, _NEW],
     "shared_new_named": [c_void_p, c_void_p, c_char_p, _NEW],
+    "shared_with_deadline": [c_void_p, c_uint64, _NEW],
     "shared_send": [c_void_p, c_char_p, c_size_t, c_uint64, _NEW],
     "shared_request": [c_void_p, POINTER(Request), _NEW],
     "shared_queued_bytes": [c_void_p, POINTER(c_size_t)],

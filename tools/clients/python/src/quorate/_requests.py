@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from . import _native
-from ._errors import FieldError, InvalidError, RejectedError, ServiceError, UndecodableError
+from ._errors import CommandExpiredError, FieldError, InvalidError, RejectedError, ServiceError, UndecodableError
 from ._native import Data, Handle, Kind, Status, check, lib
 from ._takeover import takeover_of
 from ._values import snapshot
@@ -94,8 +94,14 @@ class Request:
     """The native form of a request. Values other than bytes travel as JSON."""
 
     def __init__(
-        self, kind: Kind, values: Sequence[object] = (), timeout: float | None = None, convert: Convert | None = None
+        self,
+        kind: Kind,
+        values: Sequence[object] = (),
+        timeout: float | None = None,
+        convert: Convert | None = None,
+        deadline_ns: int | None = None,
     ) -> None:
+        self.deadline_ns = deadline_ns
         types = set(map(type, values))
         typed = [one for one in types if not issubclass(one, Data)]
         if 0 < len(typed) < len(types):
@@ -208,6 +214,8 @@ class Form:
                 error.path = payload.decode()
             elif status == Status.REJECTED and reply.rejection == _native.SERVICE_ERROR:
                 error = service_error(payload.decode())
+        if status == Status.REJECTED and reply.rejection == CommandExpiredError.code:
+            error = CommandExpiredError(*error.args)
         if isinstance(error, RejectedError):
             error.code, error.payload = reply.rejection, payload
         elif isinstance(error, UndecodableError):

@@ -8,7 +8,7 @@ from typing import Any
 from . import _native
 from ._client import unavailable
 from ._config import Config, for_later, load
-from ._errors import NotSentError, RejectedError, UndecodableError
+from ._errors import CommandExpiredError, NotSentError, RejectedError, UndecodableError
 from ._native import Data, FilePath, Handle, Status, check, lib
 from ._pending import BYTES
 from ._requests import encode, service_error
@@ -57,6 +57,8 @@ class Schema:
         error = RejectedError(f"rejected with code {stored.rejection}")
         if stored.rejection == _native.SERVICE_ERROR:
             error = service_error(self._convert("decode", "error", stored.reply).decode())
+        elif stored.rejection == CommandExpiredError.code:
+            error = CommandExpiredError("the command missed its deadline")
         error.code, error.payload = stored.rejection, stored.reply
         raise error
 

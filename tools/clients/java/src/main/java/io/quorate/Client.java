@@ -4,6 +4,7 @@ import java.lang.ref.Cleaner;
 import java.lang.ref.Reference;
 import java.nio.ByteBuffer;
 import java.time.Duration;
+import java.time.Instant;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -42,6 +43,9 @@ public final class Client implements AutoCloseable {
   /** It is 0 for the native client's own timeout, which is unlimited in a named session. */
   private final long timeoutNanos;
 
+  /** It is 0 if commands have no deadline. */
+  private final long maxAgeNanos;
+
   /** Shared by all views of the session, which is released when this becomes unreachable. */
   private final Owner owner;
 
@@ -58,9 +62,10 @@ public final class Client implements AutoCloseable {
     }
   }
 
-  private Client(Session session, long timeoutNanos, Owner owner) {
+  private Client(Session session, long timeoutNanos, long maxAgeNanos, Owner owner) {
     this.session = session;
     this.timeoutNanos = timeoutNanos;
+    this.maxAgeNanos = maxAgeNanos;
     this.owner = owner;
   }
 
@@ -191,7 +196,7 @@ public final class Client implements AutoCloseable {
   private static Client create(Config config, Function<Long, Session> start, boolean isStrict)
       throws InterruptedException {
     Session session = config.create(start, Session::release);
-    return new Client(session, 0, new Owner(session, config, isStrict));
+    return new Client(session, 0, config.maxAgeNanos(), new Owner(session, config, isStrict));
   }
 
   /** Makes the first request, and releases the client if that fails. */
@@ -227,7 +232,27 @@ public final class Client implements AutoCloseable {
 
   /** Returns a view of the same session with another timeout. Closing either closes both. */
   public Client withTimeout(Duration timeout) {
-    return new Client(session, Waits.positiveNanos(timeout), owner);
+    return new Client(session, Waits.positiveNanos(timeout), maxAgeNanos, owner);
+  }
+
+  /** Like {@link #withTimeout}, for a view with another {@link Config#withMaxAge age limit}. */
+  public Client withMaxAge(Duration maxAge) {
+    return new Client(session, timeoutNanos, Waits.positiveNanos(maxAge), owner);
+  }
+
+  /** Like {@link #withTimeout}, for a view whose commands have no deadline, as cancels need. */
+  public Client withoutMaxAge() {
+    return new Client(session, timeoutNanos, 0, owner);
+  }
+
+  /** Fixes the deadline of a call before any wait for room. It is 0 if there is none. */
+  private long deadlineNanos() {
+    if (maxAgeNanos == 0) {
+      return 0;
+    }
+    Instant now = Instant.now();
+    long nowNanos = now.getEpochSecond() * 1_000_000_000L + now.getNano();
+    return nowNanos + Math.min(maxAgeNanos, Long.MAX_VALUE - nowNanos);
   }
 
   /** Returns a view of the same session that takes and returns JSON, for a typed service. */
@@ -248,8 +273,9 @@ public final class Client implements AutoCloseable {
   /** A command that cannot be encoded leaves a gap, as any other unsent command does. */
   CompletableFuture<Reply> execute(int operation, Supplier<byte[]> encoder, boolean isJson) {
     try {
+      long deadlineNanos = deadlineNanos();
       owner.line.flush();
-      return submit(operation, encoder.get(), isJson, Demand.ANY);
+      return submit(operation, encoder.get(), isJson, deadlineNanos, Demand.ANY);
     } catch (RuntimeException | Error notSent) {
       session.reportUnsent();
       throw notSent;
@@ -282,8 +308,9 @@ public final class Client implements AutoCloseable {
   CompletableFuture<Reply> send(int operation, Supplier<byte[]> encoder, boolean isJson)
       throws InterruptedException {
     try {
+      long deadlineNanos = deadlineNanos();
       return owner.line.send(
-          () -> submit(operation, encoder.get(), isJson, Demand.ANY),
+          () -> submit(operation, encoder.get(), isJson, deadlineNanos, Demand.ANY),
           () -> submit(Native.ROOM, new byte[0]));
     } catch (RuntimeException | Error notSent) {
       session.reportUnsent();
@@ -375,7 +402,7 @@ public final class Client implements AutoCloseable {
   public void endSession() throws InterruptedException {
     owner.line.flush();
     try {
-      session.submit(Native.END_SESSION, new byte[0], false, timeoutNanos, Demand.ANY).get();
+      session.submit(Native.END_SESSION, new byte[0], false, timeoutNanos, 0, Demand.ANY).get();
     } catch (InterruptedException interrupt) {
       owner.release.clean();
       throw interrupt;
@@ -404,9 +431,14 @@ public final class Client implements AutoCloseable {
   }
 
   CompletableFuture<Reply> submit(int operation, byte[] request, boolean isJson, Demand demand) {
+    return submit(operation, request, isJson, 0, demand);
+  }
+
+  private CompletableFuture<Reply> submit(
+      int operation, byte[] request, boolean isJson, long deadlineNanos, Demand demand) {
     try {
       Objects.requireNonNull(request, "the request is null");
-      return session.submit(operation, request, isJson, timeoutNanos, demand);
+      return session.submit(operation, request, isJson, timeoutNanos, deadlineNanos, demand);
     } finally {
       Reference.reachabilityFence(owner);
     }

@@ -17,6 +17,7 @@ public final class Config {
   private byte[] ticket;
   private byte[] session;
   private long timeoutNanos = Duration.ofSeconds(10).toNanos();
+  private long maxAgeNanos;
   private long sessionTimeoutNanos;
   private int inFlightMax;
   private int sharedMemory;
@@ -49,6 +50,15 @@ public final class Config {
    */
   public Config withTimeout(Duration timeout) {
     return with(copy -> copy.timeoutNanos = Waits.positiveNanos(timeout));
+  }
+
+  /**
+   * Gives each command and batch a deadline, this long after its call. If the leader has not logged
+   * it by then, it fails with {@link CommandExpiredException}. Keep the age well below the timeout.
+   * By default commands have no deadline.
+   */
+  public Config withMaxAge(Duration maxAge) {
+    return with(copy -> copy.maxAgeNanos = Waits.positiveNanos(maxAge));
   }
 
   /** Sets how long the cluster keeps the session of a silent client, within its own limits. */
@@ -117,6 +127,7 @@ public final class Config {
     copy.ticket = ticket;
     copy.session = session;
     copy.timeoutNanos = timeoutNanos;
+    copy.maxAgeNanos = maxAgeNanos;
     copy.sessionTimeoutNanos = sessionTimeoutNanos;
     copy.inFlightMax = inFlightMax;
     copy.sharedMemory = sharedMemory;
@@ -138,6 +149,10 @@ public final class Config {
 
   boolean isStrict() {
     return strictOrder;
+  }
+
+  long maxAgeNanos() {
+    return maxAgeNanos;
   }
 
   long timeoutNanos() {

@@ -9,7 +9,7 @@ import java.util.function.LongConsumer;
 /** The functions in native/src. They trust the addresses that they get; see {@link Handle}. */
 final class Native {
   /** Raise it, here and in config.rs, when a release changes any call to or from the library. */
-  static final int INTERFACE_VERSION = 3;
+  static final int INTERFACE_VERSION = 4;
 
   static final int COMMAND = 0;
   static final int BATCH = 1;
@@ -46,7 +46,7 @@ final class Native {
       case 3 -> throw new UnavailableException(message);
       case 4 -> throw new DeniedException(message);
       case 5 -> throw new NotSentException(message);
-      case 6 -> throw new RejectedException(message, (int) first, payload);
+      case 6 -> throw RejectedException.of(message, (int) first, payload);
       case 7 -> throw new UnknownOutcomeException(message, first);
       case 8 -> throw new SessionEndedException(message);
       case 9 -> throw new TooOldException(message, first);
@@ -102,6 +102,8 @@ final class Native {
 
   static native boolean polledAwaitOpen(long client, long waitNanos);
 
+  static native void polledSetMaxAge(long client, long maxAgeNanos);
+
   static native long polledSend(long client, int operation, long data, long length);
 
   static native long polledPoll(long client, long delivery, long waitNanos);
@@ -140,7 +142,8 @@ final class Native {
 
   static native void sharedSubmit(
       long client, long token, int operation, byte[] request, int length, boolean isJson,
-      long timeoutNanos, long withinNanos, long atLeast, long waitNanos, int node);
+      long timeoutNanos, long deadlineNanos,
+      long withinNanos, long atLeast, long waitNanos, int node);
 
   static native long sharedQueuedRequests(long client);
 

@@ -39,6 +39,7 @@ public final class PolledClient implements AutoCloseable {
     long address = Native.polledNew(file, ticket, config.isNamed());
     this.handle = new Handle("client", address, Native::polledFree);
     this.timeoutNanos = config.timeoutNanos();
+    limitAge(config.maxAgeNanos());
   }
 
   /**
@@ -85,12 +86,32 @@ public final class PolledClient implements AutoCloseable {
     }
   }
 
+  /** Replaces the {@linkplain Config#withMaxAge age limit} for the client's later commands. */
+  public void setMaxAge(Duration maxAge) {
+    limitAge(Waits.positiveNanos(maxAge));
+  }
+
+  /** Sends the later commands without a deadline. */
+  public void clearMaxAge() {
+    limitAge(0);
+  }
+
+  private void limitAge(long maxAgeNanos) {
+    long address = handle.enter();
+    try {
+      Native.polledSetMaxAge(address, maxAgeNanos);
+    } finally {
+      handle.exit();
+    }
+  }
+
   /**
    * Queues a copy of a command. Never blocks. The next poll or flush transmits it. In a busy
    * client, a poll that does not wait may {@linkplain Config#withGather gather} more first.
    *
    * @return the positive id that its answer will carry, or {@link #AGAIN}
-   * @throws NotSentException if the command exceeds the cluster's size limit
+   * @throws NotSentException if the command exceeds the cluster's size limit, or has a deadline
+   *     while the cluster is below feature level 8
    * @throws SessionEndedException if the session has ended
    */
   public long send(byte[] command) {

@@ -16,6 +16,12 @@ public class RejectedException extends QuorateException {
     this.payload = payload;
   }
 
+  static RejectedException of(String message, int code, byte[] payload) {
+    return code == CommandExpiredException.CODE
+        ? new CommandExpiredException(message, payload)
+        : new RejectedException(message, code, payload);
+  }
+
   /** Returns the service's code. Codes from 0xFF00 are the engine's. */
   public int code() {
     return code;

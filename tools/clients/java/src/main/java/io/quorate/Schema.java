@@ -95,6 +95,9 @@ public final class Schema {
       String error = decode(Part.ERROR, stored.bytes());
       throw new ServiceException(error.getBytes(StandardCharsets.UTF_8));
     }
+    if (stored.rejection() == CommandExpiredException.CODE) {
+      throw new CommandExpiredException("the command missed its deadline", stored.bytes());
+    }
     if (stored.isRejected()) {
       String message = "rejected with code " + stored.rejection();
       throw new RejectedException(message, stored.rejection(), stored.bytes());

@@ -47,7 +47,9 @@ final class Session {
   }
 
   /** A request that cannot be queued has failed by the time that this returns. */
-  Request submit(int operation, byte[] bytes, boolean isJson, long timeoutNanos, Demand demand) {
+  Request submit(
+      int operation, byte[] bytes, boolean isJson, long timeoutNanos, long deadlineNanos,
+      Demand demand) {
     boolean isCommand = operation == Native.COMMAND || operation == Native.BATCH;
     Request request = new Request(this, isCommand, isJson);
     Long token = completer.newToken();
@@ -61,7 +63,7 @@ final class Session {
       }
       completer.expect(token, request);
       Native.sharedSubmit(
-          address, token, operation, bytes, bytes.length, isJson, timeoutNanos,
+          address, token, operation, bytes, bytes.length, isJson, timeoutNanos, deadlineNanos,
           demand.withinNanos, demand.atLeast, demand.waitNanos, demand.node);
       isQueued = true;
     } catch (QuorateException refusal) {
@@ -171,7 +173,7 @@ final class Session {
     lock.lock();
     try {
       if (!isClosed) {
-        submit(Native.CLOSE, new byte[0], false, Long.MAX_VALUE, Demand.ANY);
+        submit(Native.CLOSE, new byte[0], false, Long.MAX_VALUE, 0, Demand.ANY);
         isClosed = true;
       }
     } finally {
