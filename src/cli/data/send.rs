@@ -12,8 +12,9 @@ use zerocopy::IntoBytes;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS, EXIT_USAGE};
 use quorate_base::text::escape;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::{Answer, Outcome, Refusal, Request};
+use quorate_host::client::deadline::deadline_after;
 use quorate_host::config::units;
 use quorate_machine::service::built_in::book::command::{
     KIND_LOBSTER_DROP_STALE, Lobster, WOULD_CROSS,
@@ -28,7 +29,7 @@ use quorate_tools::leader_schema;
 use super::connection::{ClientFlags, Connection};
 use super::input::{Format, Input, InputFlags, Next, Requests};
 use super::output::Output;
-use super::session_file::SavedSession;
+use super::session_file::{SavedCommand, SavedSession};
 use crate::cluster::node::stop_on_signals;
 use crate::failure::Failure;
 use crate::program::Program;
@@ -61,6 +62,12 @@ pub(crate) struct Args {
     /// Wait this long for a leader, and for the last replies
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = units::seconds)]
     timeout: u64,
+    /// Let a command expire if the leader has not logged it this long after its line's turn came
+    ///
+    /// An expired command is rejected, and is never applied. A command that --session has saved keeps its deadline.
+    #[arg(long, value_name = "MILLISECONDS", conflicts_with = "query")]
+    #[arg(value_parser = units::within(units::milliseconds, 1..=u64::MAX))]
+    max_age: Option<u64>,
     /// Save unanswered commands in this file, and resend those saved by an earlier run
     ///
     /// A resent command is applied at most once. The file holds the session's secret. It is written at exit, unless by
@@ -78,7 +85,16 @@ pub(crate) struct Args {
 impl Args {
     /// The arguments of `send --query` with its default timeout.
     pub(super) fn queries(client: ClientFlags, input: InputFlags, json: bool) -> Self {
-        Self { client, input, query: true, timeout: 10, session: None, no_gather: false, json }
+        Self {
+            client,
+            input,
+            query: true,
+            timeout: 10,
+            max_age: None,
+            session: None,
+            no_gather: false,
+            json,
+        }
     }
 }
 
@@ -163,7 +179,8 @@ pub(super) fn run_with(
         stop_on_signals(&is_interrupted)?;
     }
     let resumed_file = args.session.clone().filter(|_| saved.ticket.is_some());
-    let mut sender = Sender { client, replies, timeout_ns, is_interrupted, resumed_file };
+    let max_age = args.max_age.map(Duration::from_millis);
+    let mut sender = Sender { client, replies, timeout_ns, max_age, is_interrupted, resumed_file };
     let sent = sender.resend(&saved.commands).and_then(|()| sender.send_all(&mut requests));
     let stopped = sent
         .map_or_else(Failure::report, |()| if requests.mistyped { EXIT_USAGE } else { EXIT_DONE });
@@ -212,6 +229,7 @@ struct Sender {
     client: UdpClient,
     replies: Replies,
     timeout_ns: u64,
+    max_age: Option<Duration>,
     /// A signal has arrived, and the session must be saved.
     is_interrupted: Arc<AtomicBool>,
     /// The file from which the session was resumed, until new commands make it obsolete.
@@ -219,8 +237,9 @@ struct Sender {
 }
 
 impl Sender {
-    fn resend(&mut self, commands: &[Vec<u8>]) -> Result<(), Failure> {
-        commands.iter().try_for_each(|command| self.submit(command, false)).map_err(|refusal| {
+    fn resend(&mut self, commands: &[SavedCommand]) -> Result<(), Failure> {
+        let sent = commands.iter().try_for_each(|it| self.submit(&it.bytes, false, it.deadline));
+        sent.map_err(|refusal| {
             Failure::failed(format_args!("cannot resend a saved command: {refusal}"))
         })
     }
@@ -245,6 +264,7 @@ impl Sender {
                 }
                 Next::End => return Ok(()),
             };
+            let deadline = self.max_age.map(deadline_after);
             if let Some(why) = self.obstacle_to_input()? {
                 let (name, line) = (&requests.name, request.line);
                 return Err(Failure::failed(format_args!("{name}: line {line}: not sent: {why}")));
@@ -260,9 +280,9 @@ impl Sender {
             {
                 message.kind = KIND_LOBSTER_DROP_STALE;
             }
-            self.submit(&request.bytes, queries).map_err(unsent)?;
+            self.submit(&request.bytes, queries, deadline).map_err(unsent)?;
             if let Some(unanswered) = &mut self.replies.unanswered {
-                unanswered.push_back(request.bytes);
+                unanswered.push_back(SavedCommand { bytes: request.bytes, deadline });
             }
             // The client packs the commands that are queued between two polls.
             if !requests.has_next() {
@@ -296,7 +316,7 @@ impl Sender {
     /// Asks the leader, once, whether every member can drop stale orders.
     fn drops_stale(&mut self) -> Result<bool, Refusal> {
         if self.replies.drops_stale.is_none() {
-            self.submit(Query::drops_stale().as_bytes(), true)?;
+            self.submit(Query::drops_stale().as_bytes(), true, None)?;
             self.wait_for_replies();
         }
         // Without an answer the two forms could end up mixed, so nothing more is sent.
@@ -304,14 +324,24 @@ impl Sender {
     }
 
     /// Hands one request to the client, and takes replies while it has no room.
-    fn submit(&mut self, bytes: &[u8], query: bool) -> Result<(), Refusal> {
-        let deadline = self.client.now().plus(self.timeout_ns);
+    fn submit(
+        &mut self,
+        bytes: &[u8],
+        query: bool,
+        deadline: Option<Timestamp>,
+    ) -> Result<(), Refusal> {
+        let give_up_at = self.client.now().plus(self.timeout_ns);
         loop {
             let client = &mut self.client.client;
-            match if query { client.query(bytes).map(drop) } else { client.send(bytes).map(drop) } {
+            let queued = if query {
+                client.query(bytes).map(drop)
+            } else {
+                client.send_before(bytes, deadline).map(drop)
+            };
+            match queued {
                 Ok(()) => return Ok(()),
                 Err(refusal @ (Refusal::TooLong { .. } | Refusal::Closed)) => return Err(refusal),
-                Err(refusal) if !self.may_wait(deadline) => return Err(refusal),
+                Err(refusal) if !self.may_wait(give_up_at) => return Err(refusal),
                 Err(_) => self.wait(),
             }
         }
@@ -395,7 +425,7 @@ struct Replies {
     json: bool,
     output: Output,
     /// With `--session`: the commands without a reply, oldest first.
-    unanswered: Option<VecDeque<Vec<u8>>>,
+    unanswered: Option<VecDeque<SavedCommand>>,
     /// The leader's answer to [`Query::drops_stale`].
     drops_stale: Option<bool>,
     /// The session's queries before the first one of the input.

@@ -1,10 +1,12 @@
 //! The file of `send --session`: a session ticket on the first line, then one unanswered command per line in hexadecimal.
+//! A command with a deadline is followed by a space and that time, in nanoseconds since 1970.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::Path;
 
 use quorate_base::text::read_to_string;
+use quorate_base::types::Timestamp;
 use quorate_client::SessionTicket;
 use quorate_io::disk::ownership::create_replacement;
 
@@ -15,7 +17,14 @@ const FILE_BYTES_MAX: usize = 16 << 20;
 #[derive(Default)]
 pub(super) struct SavedSession {
     pub(super) ticket: Option<SessionTicket>,
-    pub(super) commands: Vec<Vec<u8>>,
+    pub(super) commands: Vec<SavedCommand>,
+}
+
+/// An unanswered command. A later run must not give it a later deadline.
+#[derive(Clone)]
+pub(super) struct SavedCommand {
+    pub(super) bytes: Vec<u8>,
+    pub(super) deadline: Option<Timestamp>,
 }
 
 impl SavedSession {
@@ -34,8 +43,14 @@ impl SavedSession {
         let mut lines = text.lines();
         let ticket = lines.next().and_then(|line| line.parse().ok());
         let ticket = ticket.ok_or_else(|| bad(1, "a session ticket"))?;
-        let command = |(number, line)| hex::decode(line).map_err(|_| bad(number, "hex digits"));
-        let commands = (2..).zip(lines).map(command).collect::<Result<_, _>>()?;
+        let command = |(number, line): (usize, &str)| {
+            let mut words = line.splitn(2, ' ');
+            let bytes = hex::decode(words.next().unwrap_or_default());
+            let bytes = bytes.map_err(|_| bad(number, "hex digits"))?;
+            let deadline = words.next().map(|word| word.parse().map(Timestamp)).transpose();
+            Ok(SavedCommand { bytes, deadline: deadline.map_err(|_| bad(number, "a deadline"))? })
+        };
+        let commands = (2..).zip(lines).map(command).collect::<io::Result<_>>()?;
         Ok(Self { ticket: Some(ticket), commands })
     }
 
@@ -49,7 +64,11 @@ impl SavedSession {
         };
         let mut text = format!("{ticket}\n");
         for command in &self.commands {
-            text += &hex::encode(command);
+            text += &hex::encode(&command.bytes);
+            if let Some(deadline) = command.deadline {
+                text.push(' ');
+                text += &deadline.0.to_string();
+            }
             text.push('\n');
         }
         let new = file.with_extension("new");

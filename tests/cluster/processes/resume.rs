@@ -6,9 +6,10 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, ChildStdin, Stdio};
+use std::time::Duration;
 
 use crate::group::{CALM, Group, SMALL, err, out, quorate, send_signal};
-use quorate::client::{ClientState, Outcome};
+use quorate::client::{ClientState, Outcome, deadline_after};
 use serde_json::Value;
 
 fn leader(group: &mut Group) -> usize {
@@ -122,8 +123,13 @@ fn what_was_unknown_when_a_client_gave_up_is_asked_later_and_was_applied_once() 
 fn send_saves_its_session_on_sigterm() {
     let mut group = Group::start(2, "echo", &[SMALL, CALM].concat());
     let (lead, session) = (leader(&mut group), group.path().join("session"));
+    group.wait_until("deadlines are enabled", |all| {
+        all[lead]["words"]["feature_level"].as_u64() >= Some(8)
+    });
+    let hour = Duration::from_secs(3600);
+    let earliest = deadline_after(hour);
     let mut send = quorate();
-    send.args(["send", "--timeout", "60", "--session"]).arg(&session);
+    send.args(["send", "--timeout", "60", "--max-age", "1h", "--session"]).arg(&session);
     send.arg("--config").arg(&group.nodes[0].file).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut send = send.spawn().unwrap();
     let mut input = send.stdin.take().unwrap();
@@ -139,11 +145,35 @@ fn send_saves_its_session_on_sigterm() {
     assert_eq!(send.wait().unwrap().code(), Some(3));
     let unknown = replies.next().unwrap().unwrap();
     assert!(unknown.starts_with("unknown: interrupted before the reply;"), "{unknown}");
+    let saved = fs::read_to_string(&session).unwrap();
+    let deadline: u64 = saved.trim_end().rsplit(' ').next().unwrap().parse().unwrap();
+    assert!((earliest.0..=deadline_after(hour).0).contains(&deadline), "{deadline}");
     group.start_node(1 - lead);
     leader(&mut group);
     let resume = ["--input", "/dev/null", "--session", session.to_str().unwrap()];
     let resumed = group.run(0, "send", &resume);
     assert!(resumed.status.success() && out(&resumed).starts_with("xxx"), "{resumed:?}");
+}
+
+#[test]
+fn saved_command_keeps_its_deadline() {
+    let mut group = Group::start(1, "echo", SMALL);
+    group.wait_until("deadlines are enabled", |all| {
+        all[0]["words"]["feature_level"].as_u64() >= Some(8)
+    });
+    let session = group.path().join("session");
+    let mut send = quorate();
+    send.args(["send", "--timeout", "60", "--max-age", "1h", "--session"]).arg(&session);
+    send.arg("--config").arg(&group.nodes[0].file).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let caller = group.client("first");
+    let ticket = caller.host.client.ticket().unwrap();
+    fs::write(&session, format!("{ticket}\n6869 1000000\n6f6b\n")).unwrap();
+    let mut send = send.spawn().unwrap();
+    writeln!(send.stdin.take().unwrap(), "new").unwrap();
+    let ended = send.wait_with_output().unwrap();
+    assert_eq!(ended.status.code(), Some(1), "{ended:?}");
+    assert!(out(&ended).starts_with("rejected: the command expired"), "{ended:?}");
+    assert!(out(&ended).ends_with("\nok\nnew\n"), "{ended:?}");
 }
 
 /// Starts `send --session` with a pipe as its input, and waits for the reply to one line.

@@ -64,6 +64,19 @@ fn input_continues_across_rates_and_rejections_are_reported() {
 }
 
 #[test]
+fn command_that_waits_in_the_generator_expires() {
+    let mut group = Group::start(1, "echo", &["faults.delay_ms=10"]);
+    group.wait_until("deadlines are enabled", |all| {
+        all[0]["words"]["feature_level"].as_u64() >= Some(8)
+    });
+    // Each command takes a round trip of its own, so the last is sent over 400 ms after it was due.
+    let load = "--rates 1000 --seconds 0.05 --in-flight 1 --max-age 200ms --allow-rejections";
+    let (last, why) = finish(start(&group, load));
+    assert!(last["expired"].as_u64() > Some(0) && last["expired"] == last["rejected"], "{last}");
+    assert!(!why.contains("expired") && !why.contains("rejected"), "{why}");
+}
+
+#[test]
 fn failover_is_charged_to_the_commands_that_it_delayed() {
     let mut group = Group::start(3, "echo", STEADY);
     let bench = start(&group, "--rates 500 --payload 1000 --seconds 600");

@@ -25,7 +25,7 @@ const GATEWAY: &str = "Drive a gateway";
 #[derive(clap::Args)]
 #[command(group = ArgGroup::new("target").args(["client", "config", "fix", "ouch"]).required(true))]
 #[command(group = ArgGroup::new("gateway").args(["fix", "ouch"]).requires("input")
-    .conflicts_with_all(["replay", "sessions", "format", "shared_memory", "no_gather"]))]
+    .conflicts_with_all(["replay", "sessions", "format", "shared_memory", "no_gather", "max_age"]))]
 #[command(after_help = crate::program::spelled("\
 Examples:
   quorate-bench drive --client client.toml --input commands.jsonl --rates 1000,10000 --out drive
@@ -63,7 +63,11 @@ pub struct DriveArgs {
     /// End the run when connecting or a command takes longer than this
     #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = units::seconds)]
     pub(super) timeout: u64,
-    /// Keep the run valid if the service rejects commands
+    /// Let a command expire if the leader has not logged it this long after it was due
+    #[arg(long, value_name = "MILLISECONDS")]
+    #[arg(value_parser = units::within(units::milliseconds, 1..=60_000))]
+    pub(super) max_age: Option<u64>,
+    /// Keep the run valid if commands expire or the service rejects them
     #[arg(long)]
     pub(super) allow_rejections: bool,
     /// Use shared memory instead of UDP if the leader is on this host

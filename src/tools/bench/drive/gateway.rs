@@ -174,7 +174,7 @@ fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
 }
 
 impl Link for Gateway {
-    fn send(&mut self, order: &[u8], _: bool) -> Result<bool, Failure> {
+    fn send(&mut self, order: &[u8], _: bool, _: Nanos) -> Result<bool, Failure> {
         let has_room = self.orders.len() < self.in_flight_max && self.output.len() < BUFFER_BYTES;
         if has_room {
             self.orders.push_back((self.protocol.order(order, &mut self.output), None));

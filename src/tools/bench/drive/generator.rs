@@ -52,7 +52,7 @@ impl Generator {
     ) -> Result<(), Failure> {
         let keep_alive = || self.links.iter_mut().for_each(|link| link.poll(&mut self.replies));
         let udp = connect(config, stop, keep_alive)?;
-        self.links.push(Box::new(Session { udp, codec }));
+        self.links.push(Box::new(Session { udp, codec, max_age: config.max_age }));
         Ok(())
     }
 
@@ -108,9 +108,9 @@ impl Generator {
         for (index, link) in links.iter_mut().enumerate() {
             let now = SystemClock.now();
             let mut taken = Ok(true);
-            let queued = tally.send_due(index, now.since(start), |number| {
+            let queued = tally.send_due(index, now.since(start), |number, due_ns| {
                 let place = (*sent + number) as usize % commands.len();
-                taken = link.send(&commands[place], batches.contains(&place));
+                taken = link.send(&commands[place], batches.contains(&place), start.plus(due_ns));
                 matches!(taken, Ok(true))
             });
             taken?;

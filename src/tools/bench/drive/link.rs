@@ -1,10 +1,12 @@
 //! What the generator sends through: a session of the cluster, or a connection to a gateway.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use quorate_base::frame::payload::batch_items;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::{ClientState, Outcome, Refusal};
+use quorate_host::client::deadline::deadline_after;
 use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
 use quorate_runtime::{ClientConfig, ConnectError, UdpClient};
@@ -38,8 +40,8 @@ pub(super) struct Replies {
 }
 
 pub(super) trait Link {
-    /// Queues a command. Returns false if there is no room for it yet.
-    fn send(&mut self, command: &[u8], is_batch: bool) -> Result<bool, Failure>;
+    /// Queues a command that was due at `due`. Returns false if there is no room for it yet.
+    fn send(&mut self, command: &[u8], is_batch: bool, due: Nanos) -> Result<bool, Failure>;
     /// Transmits the queued commands, unless they are to wait for more. Returns whether it did.
     fn flush(&mut self, now: Nanos) -> bool;
     fn poll(&mut self, replies: &mut Replies);
@@ -56,6 +58,7 @@ pub(super) trait Link {
 pub(super) struct Session {
     pub(super) udp: UdpClient,
     pub(super) codec: Codec,
+    pub(super) max_age: Option<Duration>,
 }
 
 /// Opens a session, and calls `meanwhile` at intervals.
@@ -85,16 +88,27 @@ pub(super) fn connect(
 }
 
 impl Link for Session {
-    fn send(&mut self, command: &[u8], is_batch: bool) -> Result<bool, Failure> {
+    fn send(&mut self, command: &[u8], is_batch: bool, due: Nanos) -> Result<bool, Failure> {
+        let deadline = self.max_age.map(|max_age| {
+            // Whole milliseconds, so that commands can share runs.
+            let waited_ms = SystemClock.now().since(due) / Nanos::MILLISECOND;
+            Timestamp(deadline_after(max_age).0.saturating_sub(waited_ms * Nanos::MILLISECOND))
+        });
         let sent = if is_batch {
-            self.udp.client.send_batch(&batch_items(command).flatten().collect::<Vec<_>>())
+            let commands: Vec<_> = batch_items(command).flatten().collect();
+            self.udp.client.send_batch_before(&commands, deadline)
         } else {
-            self.udp.client.send(command)
+            self.udp.client.send_before(command, deadline)
         };
-        if let Err(refusal @ Refusal::TooLong { .. }) = sent {
-            return Err(Failure::usage(format!("{refusal} (group.command_bytes_max)")));
+        match sent {
+            Err(refusal @ Refusal::NO_DEADLINES) => {
+                Err(Failure::usage(format!("--max-age: {refusal}")))
+            }
+            Err(refusal @ Refusal::TooLong { .. }) => {
+                Err(Failure::usage(format!("{refusal} (group.command_bytes_max)")))
+            }
+            _ => Ok(sent.is_ok()),
         }
-        Ok(sent.is_ok())
     }
 
     fn flush(&mut self, now: Nanos) -> bool {

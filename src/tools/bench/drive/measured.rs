@@ -102,7 +102,14 @@ impl Measured {
             } else {
                 format!("{count} commands were {}", Rejection(code))
             };
-            if code >= Rejection::ENGINE {
+            if code == Rejection::EXPIRED.0 {
+                if !allow_rejections {
+                    faults.push(format!(
+                        "{count} commands expired; lower the rate, or pass --allow-rejections to \
+                         measure an overload"
+                    ));
+                }
+            } else if code >= Rejection::ENGINE {
                 faults.push(text);
             } else if !allow_rejections {
                 let first = self.rejection.as_deref().unwrap_or("unknown");
@@ -136,6 +143,10 @@ impl Measured {
 
     pub fn rejected(&self) -> u64 {
         self.tally.counts.rejected.values().sum()
+    }
+
+    fn expired(&self) -> u64 {
+        self.tally.counts.rejected.get(&Rejection::EXPIRED.0).copied().unwrap_or(0)
     }
 
     /// Judged by replies, because a deep pipeline accepts commands long after the cluster has fallen behind.
@@ -177,10 +188,10 @@ impl Measured {
         json!({
             "rate_per_second": self.tally.pace.rate,
             "answered_per_second": self.per_second().round(),
-            "keeps_up": self.aborted.is_none() && self.reaches_rate(),
+            "keeps_up": self.aborted.is_none() && self.reaches_rate() && self.expired() == 0,
             "us": self.latencies().to_json(UNIT),
             "due": self.due(), "applied": applied, "rejected": self.rejected(),
-            "unanswered": unanswered, "unsent": unsent,
+            "unanswered": unanswered, "unsent": unsent, "expired": self.expired(),
             "rejected_by_code": rejected,
             "reconnects": self.reconnects,
             "generator": {
@@ -214,7 +225,7 @@ mod tests {
         let pace = Pace { rate: 1_000, warm_up_ns: 0, measure_ns: Nanos::SECOND };
         let (mut tally, mut effort) = (Tally::new(pace, 1), Effort::default());
         for now_ns in (1..=1_000).map(|count| count * reply_us * 1_000) {
-            tally.send_due(0, now_ns, |_| true);
+            tally.send_due(0, now_ns, |_, _| true);
             tally.answer(0, outcome.into(), now_ns);
             effort.add(reply_us * 1_000, is_busy);
         }

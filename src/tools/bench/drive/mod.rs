@@ -86,7 +86,8 @@ pub fn run(args: &DriveArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     let settings = json!({
         "client": args.client.as_ref().map(|path| path.to_string_lossy()), "seconds": seconds,
         "warm_up_ms": args.warm_up_ms(), "payload_bytes": bytes, "sessions": sessions,
-        "timeout_s": args.timeout, "in_flight": config.map(|it| it.in_flight_max),
+        "timeout_s": args.timeout, "max_age_ms": args.max_age,
+        "in_flight": config.map(|it| it.in_flight_max),
         "gather": config.map(quorate_runtime::ClientConfig::gathers),
         "allow_rejections": args.allow_rejections, "shared_memory": args.shared_memory,
     });

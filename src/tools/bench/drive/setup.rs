@@ -51,6 +51,7 @@ impl Cluster {
         };
         "quorate-bench".clone_into(&mut config.name);
         config.timeout = Duration::from_secs(args.timeout);
+        config.max_age = args.max_age.map(Duration::from_millis);
         config.shared_memory = args.shared_memory;
         config.in_flight_max = args.in_flight.unwrap_or(config.in_flight_max);
         config.credential_file = args.credential.clone().or(config.credential_file);

@@ -159,16 +159,16 @@ impl Tally {
         }
     }
 
-    /// Offers the numbers of a session's due commands to `send`, until it refuses one. Returns whether it took any.
+    /// Offers the numbers and times of a session's due commands to `send`, until it refuses one. Returns whether it took any.
     pub(super) fn send_due(
         &mut self,
         session: usize,
         now_ns: u64,
-        mut send: impl FnMut(u64) -> bool,
+        mut send: impl FnMut(u64, u64) -> bool,
     ) -> bool {
         let due = self.due_before(now_ns);
         let mut next = self.sessions[session].unsent;
-        while next < due && send(next) {
+        while next < due && send(next, self.due_ns(next)) {
             next = self.after(next);
         }
         std::mem::replace(&mut self.sessions[session].unsent, next) < next
@@ -263,8 +263,8 @@ mod tests {
     #[test]
     fn refused_commands_keep_their_scheduled_time() {
         let mut tally = Tally::new(PACE, 1);
-        assert!(!tally.send_due(0, 500 * MS, |_| false));
-        assert!(tally.send_due(0, 1_200 * MS, |_| true));
+        assert!(!tally.send_due(0, 500 * MS, |_, _| false));
+        assert!(tally.send_due(0, 1_200 * MS, |_, _| true));
         while tally.oldest_ns().is_some() {
             tally.answer(0, Outcome::Applied.into(), 1_200 * MS);
         }
@@ -277,7 +277,7 @@ mod tests {
     fn abandoned_commands_count_with_their_wait_so_far() {
         let mut tally = Tally::new(PACE, 3);
         for session in 0..3 {
-            tally.send_due(session, 300 * MS, |number| number < 150);
+            tally.send_due(session, 300 * MS, |number, _| number < 150);
         }
         tally.finish(500 * MS);
         assert_eq!(tally.counts, Counts { unanswered: 50, unsent: 350, ..Counts::default() });
@@ -300,11 +300,11 @@ mod tests {
         }
         let mut tally = Tally::of_replay(timetable, 0);
         let mut sent = Vec::new();
-        tally.send_due(0, 400 * MS, |number| {
-            sent.push(number);
+        tally.send_due(0, 400 * MS, |number, due_ns| {
+            sent.push((number, due_ns));
             true
         });
-        assert_eq!(sent, [0, 2]);
+        assert_eq!(sent, [(0, 0), (2, 2 * MS)]);
         tally.answer(0, Reply { entry: 7, ..Outcome::Applied.into() }, 450 * MS);
         assert_eq!((tally.slowest[0].latency_ns, tally.slowest[0].entry), (450 * MS, 7));
         tally.finish(600 * MS);
