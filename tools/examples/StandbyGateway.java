@@ -48,7 +48,7 @@ public final class StandbyGateway {
       for (StoredReply it : session.replies()) {
         try {
           System.out.println(it.number() + " " + schema.storedReply(it) + " (stored)");
-        } catch (ServiceException rejected) { // A rejection by the engine stops the gateway.
+        } catch (ServiceException | CommandExpiredException rejected) { // Any other one halts.
           System.out.println(it.number() + " " + rejected.getMessage() + " (stored)");
         }
       }

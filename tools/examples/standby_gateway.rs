@@ -7,6 +7,7 @@ use std::{path, sync::mpsc, thread, time::Duration};
 
 use quorate::Client;
 use quorate::client::{ClientConfig, ClientError, Outcome};
+use quorate::service::Rejection;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 const USAGE: &str = "usage: standby_gateway primary|standby CLIENT_FILE SESSION [MARK_FILE]";
@@ -45,7 +46,12 @@ pub(crate) fn forward(
     for stored in takeover.replies {
         let result = match stored.outcome {
             Outcome::Applied => String::from_utf8_lossy(&stored.reply).into_owned(),
-            Outcome::Rejected { code: ..0xFF00 } => stored.outcome.to_string(),
+            // Any other rejection by the engine has halted the session.
+            Outcome::Rejected { code }
+                if code < Rejection::ENGINE || code == Rejection::EXPIRED.0 =>
+            {
+                stored.outcome.to_string()
+            }
             halt => return Err(format!("order {}: {halt}", stored.number.0).into()),
         };
         writeln!(report, "{} {result} (stored)", stored.number.0)?;

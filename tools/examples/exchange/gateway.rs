@@ -45,6 +45,9 @@ pub(crate) struct Args {
     /// Read reports from this node while it is up [default: the first in the client file]
     #[arg(long, value_name = "ID")]
     node: Option<u16>,
+    /// Reject a new order that the leader has not logged this long after the gateway read it
+    #[arg(long, value_name = "MILLISECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    max_age: Option<u64>,
 }
 
 pub(crate) fn run(args: &Args) -> Result {
@@ -198,7 +201,7 @@ fn login<'a>(
         // The number of another session may be past the end, where no node would accept it.
         check_session(&wanted, current_generation(subscribe(Start::New)?)?)?;
     }
-    let mut orders = channel.open(&credential)?;
+    let mut orders = channel.open(&credential, args.max_age.map(Duration::from_millis))?;
     orders.send(&Command::Login)?;
     orders.wait()?;
 

@@ -9,7 +9,8 @@ use quorate::client::{
     ClientError, ClientState, CloseCause, Outcome, PolledClient, Request, SessionTicket,
     SharedGateway, StopCause,
 };
-use quorate::types::ClientSequence;
+use quorate::service::Rejection;
+use quorate::types::{ClientSequence, Timestamp};
 
 use super::{Node, PATIENCE, both_clients, events_until, wait_until};
 
@@ -178,4 +179,19 @@ fn standby_gateway_of_the_manual_applies_each_order_once() {
     let error = example::forward(&restarted, Cursor::new(orders(1, 300)), Vec::new()).unwrap_err();
     assert!(error.to_string().contains("would be repeated"), "{error}");
     assert_eq!(applied(&node), 300);
+}
+
+#[test]
+fn standby_gateway_of_the_manual_continues_after_an_expired_order() {
+    let node = Node::start();
+    let (primary, _): (Client, _) =
+        Client::open_session(node.relayed(), "gateway-1").wait().unwrap();
+    let stale = primary.with_deadline(Timestamp(1)).execute(b"stale").wait();
+    assert!(matches!(stale, Err(ClientError::Rejected(Rejection::EXPIRED, _))), "{stale:?}");
+    let file = node.directory.path().join("client.toml");
+    let arguments = ["standby", file.to_str().unwrap(), "gateway-1"].map(str::to_owned);
+    let mut report = Vec::new();
+    example::forward(&arguments, Cursor::new("stale\ncancel\n"), &mut report).unwrap();
+    assert!(report.ends_with(b" (stored)\n2 cancel\n"), "{}", report.escape_ascii());
+    assert_eq!(applied(&node), 1);
 }

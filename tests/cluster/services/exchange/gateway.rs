@@ -57,16 +57,20 @@ struct Venue {
 impl Venue {
     fn open(nodes: u16) -> Self {
         let (group, _) = open_market(nodes, &[]);
+        Self::with_gateways(group, (0..nodes).map(|node| format!("--node={node}")))
+    }
+
+    /// Starts one gateway with each flag.
+    fn with_gateways(group: Group, flags: impl IntoIterator<Item = String>) -> Self {
         let mut venue = Self { group, gateways: Vec::new() };
-        for node in 0..nodes {
+        for (number, flag) in flags.into_iter().enumerate() {
             let mut gateway = EXCHANGE.command();
-            gateway.args(
-                "gateway --client client.toml --accounts . --listen 127.0.0.1:0 --node".split(' '),
-            );
-            gateway.arg(node.to_string()).current_dir(venue.group.path());
+            gateway
+                .args("gateway --client client.toml --accounts . --listen 127.0.0.1:0".split(' '));
+            gateway.arg(flag).current_dir(venue.group.path());
             gateway.env("EXCHANGE_PARENT", std::process::id().to_string());
             let log =
-                fs::File::create(venue.group.path().join(format!("gateway-{node}.err"))).unwrap();
+                fs::File::create(venue.group.path().join(format!("gateway-{number}.err"))).unwrap();
             let mut child = gateway.stdout(Stdio::piped()).stderr(log).spawn().unwrap();
             let address = BufReader::new(child.stdout.take().unwrap()).lines().next();
             venue.gateways.push((child, address.expect("the gateway starts").unwrap()));
@@ -175,6 +179,27 @@ impl Trader {
             .collect::<Vec<_>>()
             .join("|")
     }
+}
+
+#[test]
+fn stale_order_is_rejected_and_a_cancel_has_no_deadline() {
+    let (mut group, _) = open_market(1, &["faults.delay_ms=20", "transport.shared_memory=false"]);
+    group.wait_until("deadlines are enabled", |all| {
+        all[0]["words"]["feature_level"].as_u64() >= Some(8)
+    });
+    let venue = Venue::with_gateways(group, ["--max-age=3600000", "--max-age=1"].map(String::from));
+    let (mut patient, ..) = venue.log_in(0, "alice", "", 1);
+    patient.send(&enter("rests", 'B', 500, 10));
+    patient.expect(&["event S", "accepted rests 500@10 #1 L"]);
+    let (mut hasty, ..) = venue.log_in(1, "alice", "", 3);
+    // A stall of the node can use up the injected delay of one order.
+    let is_rejected = |number: u32| {
+        hasty.send(&enter(&number.to_string(), 'B', 1, 10));
+        report(&hasty.packet().unwrap()[1..]) == format!("rejected {number} O")
+    };
+    assert!((0..10).any(is_rejected));
+    hasty.send(&cancel("rests", 0));
+    hasty.expect(&["canceled rests 500 U"]);
 }
 
 #[test]
