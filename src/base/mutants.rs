@@ -259,6 +259,8 @@ pub enum Mutant {
     ForgetWait,
     /// A history that may have lost entries makes its calls at once.
     CallAfterLoss,
+    /// An intact former leader holds no calls, although a whole term may have been lost since its own.
+    TrustFormerLeader,
     /// What a history has done since its start decides a meeting, although both sides have stored facts.
     ActivityDecides,
     /// A leader reports a resent command as expired although it is in the log.
@@ -399,6 +401,7 @@ impl Mutant {
         (Self::BootstrapFromCopy, "bootstrap-from-copy", &["accepted_loss"]),
         (Self::ForgetWait, "forget-wait", &["one_history"]),
         (Self::CallAfterLoss, "call-after-loss", &["one_key"]),
+        (Self::TrustFormerLeader, "trust-former-leader", &["one_key"]),
         (Self::ActivityDecides, "activity-decides", &["accepted_loss", "one_history"]),
         (Self::ExpireResent, "expire-resent", &["expired"]),
     ];

@@ -96,6 +96,7 @@ impl Election {
                 ..*known
             };
         }
+        self.last_led = Some(leadership);
         self.may_ack(self.settings.durability.leader);
         self.outputs.push_back(Output::ToCore(ControlToCore::Lead(leadership)));
         let leader_state = LeaderState { leadership, founding, newer: None, hand_over: None };

@@ -249,6 +249,8 @@ pub struct Election {
     log_sync_not_before: Nanos,
     /// The bootstrap election that this node won, if any.
     bootstrapped_in: Option<Leadership>,
+    /// The latest leadership that this process has won.
+    last_led: Option<Leadership>,
     /// `node.bootstrap` is off.
     never_bootstraps: bool,
     /// Votes that this process granted before it joined a cluster. A bootstrap winner may report late.
@@ -322,6 +324,7 @@ impl Election {
             not_before: Nanos(0),
             log_sync_not_before: Nanos(0),
             bootstrapped_in: won.then_some(settings.promised),
+            last_led: None,
             never_bootstraps: false,
             given: Vec::new(),
             transfer_target: None,

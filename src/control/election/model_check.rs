@@ -70,6 +70,8 @@ impl Election {
         self.failback = Failback::default();
         (self.seen_leader, self.may_not_lead_reported) = (true, true);
         self.blocking_member = None;
+        // It decides only `MayLackCommitted`, which the models ignore.
+        self.last_led = None;
         self.highest_heard = self.current_term.generation;
         // Only a candidate needs the peers' instances, for its vote requests.
         let stands = matches!(

@@ -115,10 +115,12 @@ pub(super) fn advise(
         let place = core::cmp::Reverse(index);
         let recency = pre_vote.recency;
         let disk = can_win(recency).then_some(core::cmp::Reverse(pre_vote.disk));
+        // A clean winner may know that nothing is lost, and then holds no calls.
+        let preference = (pre_vote.standing == VoterStatus::Clean, member.priority);
         member.is_electable().then_some(if priority_first {
-            (disk, Recency::default(), member.priority, Some(recency), place)
+            (disk, Recency::default(), preference, Some(recency), place)
         } else {
-            (disk, recency, member.priority, None, place)
+            (disk, recency, preference, None, place)
         })
     };
     let Some(mine) = rank(own) else {

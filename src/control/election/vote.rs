@@ -189,6 +189,9 @@ impl Election {
         let clean = with(VoterStatus::Clean);
         let provisional = with(VoterStatus::Provisional);
         let stateless = with(VoterStatus::Stateless);
+        let last = candidacy.recency.last;
+        let is_next_term = last.generation == candidacy.leadership.generation
+            && last.term.0.checked_add(1) == Some(candidacy.leadership.term.0);
         let mut tally = Tally {
             own: self.voter_status,
             voters: self.settings.voters(),
@@ -198,6 +201,8 @@ impl Election {
             stateless,
             has_generation: candidacy.recency.last.generation >= candidacy.leadership.generation
                 || candidacy.leadership.generation.is_first(),
+            led_previous_term: self.last_led == Some(last)
+                && (is_next_term || self.has(Mutant::TrustFormerLeader)),
         };
         self.falsify_tally(&mut tally, provisional);
         tally

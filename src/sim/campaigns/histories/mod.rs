@@ -86,11 +86,10 @@ impl Plan {
         let nodes = sizes[random.below(2) as usize];
         let drawn = Self::draw_short(seed, Some(nodes));
         let pays = seed % 16 == 15;
+        // Only at this level can a power cut take a whole term with its payments.
+        let level = if seed % 32 == 31 { DurabilityLevel::Memory } else { DurabilityLevel::Disk };
         let plan = Self {
-            durability: Durability {
-                leader: DurabilityLevel::Disk,
-                follower: DurabilityLevel::Disk,
-            },
+            durability: Durability { leader: level, follower: level },
             priorities: vec![1; nodes],
             observers: vec![false; nodes],
             clients: 3,
@@ -134,6 +133,7 @@ impl Plan {
                 | Mutant::BootstrapFromCopy
                 | Mutant::ForgetWait
                 | Mutant::CallAfterLoss
+                | Mutant::TrustFormerLeader
                 | Mutant::ActivityDecides
         )
     }

@@ -1,4 +1,5 @@
-//! Timers and commands make payments at a slow bank, while the operator restores backups.
+//! Timers and commands make payments at a slow bank, while the operator restores backups, and the
+//! power fails.
 //!
 //! After each restore the operator compares the held calls with the bank's records, and drops half of
 //! those that were paid. `check/bank.rs` has the invariants.
@@ -12,7 +13,9 @@ use crate::faults::interruptions::Interrupt;
 use crate::host::machine::Part;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::held_calls::Decision;
+use quorate_base::link::DurabilityLevel;
 use quorate_base::link::calls::{CallAction, CallReport, CallRequest};
+use quorate_base::types::Nanos;
 
 const RESTORES: usize = 2;
 /// How often the operator repeats a request or a review before the run has failed.
@@ -23,6 +26,9 @@ impl Campaign {
         self.world.checks.suspend();
         self.world.faults.interruptions.when = Interrupt::Never;
         let nodes: Vec<_> = (0..self.world.plan.nodes).collect();
+        if self.world.plan.durability.leader == DurabilityLevel::Memory {
+            self.lose_term_beside_former_leader()?;
+        }
         for _ in 0..RESTORES {
             self.bank().call_ns = self.random.below(40 * MS);
             self.pause(2000 * MS)?;
@@ -31,12 +37,7 @@ impl Campaign {
                 self.world.process(leader).shared.words().events_backlogged.load(Relaxed);
             self.world.coverage.hit("senders-wait-for-bank", is_backlogged);
             self.bank().call_ns = MS;
-            self.require("a pending timer", |it| {
-                let process = it.world.machines[leader].process.as_ref();
-                process.is_some_and(|process| process.core.state().effects().timers.count() > 0)
-            })?;
-            // Without clients nothing cancels the timers, so they fire in both histories.
-            self.set_budgets(0);
+            self.leave_timers_pending(leader)?;
             let backup = self.back_up(leader)?;
             self.wait(300 * MS)?;
             self.pause(1000 * MS)?;
@@ -54,6 +55,40 @@ impl Campaign {
                 effects.outbox.waiting() == 0 && effects.timers.count() == 0
             })
         })
+    }
+
+    /// Without clients nothing cancels the timers, so they fire in both histories.
+    fn leave_timers_pending(&mut self, leader: usize) -> Checked {
+        self.require("a pending timer", |it| {
+            let process = it.world.machines[leader].process.as_ref();
+            process.is_some_and(|process| process.core.state().effects().timers.count() > 0)
+        })?;
+        self.set_budgets(0);
+        Ok(())
+    }
+
+    /// The others replace an isolated leader, pay, and lose their power before they have synced.
+    fn lose_term_beside_former_leader(&mut self) -> Checked {
+        self.pause(500 * MS)?;
+        let leader = self.leader()?;
+        self.leave_timers_pending(leader)?;
+        self.apart = 1 << leader;
+        self.partition();
+        let others = self.side(false);
+        let until = self.world.now.plus(Nanos::SECOND);
+        for &node in &others {
+            self.world.machines[node].paused_until[Part::Sync as usize] = until;
+        }
+        self.wait(900 * MS)?;
+        for &node in &others {
+            self.world.power_off(node, self.random.next_u64());
+        }
+        self.apart = 0;
+        self.world.paths.heal();
+        self.start(&others)?;
+        self.review_held_calls()?;
+        self.set_budgets(u32::MAX.into());
+        Ok(())
     }
 
     fn set_budgets(&mut self, budget: u64) {
