@@ -171,11 +171,14 @@ pub const RAISED_TIMERS_MAX: usize = 256 * 1024;
 pub const TIMER_ROOM_MAX: usize = 1 << 26;
 /// Replaces [`UNIT_TIMERS_MAX`] from feature level 4. It does not rise with the limit `timers_max`.
 pub const RAISED_UNIT_TIMERS_MAX: usize = 2 * RAISED_TIMERS_MAX;
-/// Events of a service that may wait for delivery below feature level 5. From that level, 65,536 may. A command that would emit
-/// another is rejected.
+/// Events of a service that may wait for delivery below feature level 5. A command that would emit another is rejected.
 pub const EVENTS_MAX: usize = 4096;
 /// Replaces [`EVENTS_MAX`] from feature level 5.
 pub const RAISED_EVENTS_MAX: usize = 64 * 1024;
+/// Replaces [`RAISED_EVENTS_MAX`] from feature level 8, until the limit `events_max` is raised.
+pub const EVENTS_DEFAULT: usize = 512 * 1024;
+/// The highest value of the limit `events_max`.
+pub const EVENT_ROOM_MAX: usize = 1 << 24;
 /// Largest event of a service, in bytes.
 pub const EVENT_BYTES_MAX: usize = 256;
 /// Largest command with which a call to another system reports its outcome, in bytes.

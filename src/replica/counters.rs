@@ -182,9 +182,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             let (failures, given_up) = outlet.failures();
             words.event_failures.store(failures, Relaxed);
             words.calls_given_up.store(given_up, Relaxed);
-            let held = if outlet.expects_results() { effects.outbox.held() } else { 0 };
-            words.calls_held.store(held, Relaxed);
-            words.events_backlogged.store(self.has_event_backlog().into(), Relaxed);
+            let holds = effects.outbox.is_holding() && outlet.expects_results();
+            words.holds_calls.store(holds.into(), Relaxed);
+            words.calls_held.store(if holds { effects.outbox.held() } else { 0 }, Relaxed);
+            let is_backlogged = self.has_event_backlog();
+            words.events_backlogged.store(is_backlogged.into(), Relaxed);
+            let waiting_ms = if is_backlogged { self.timers_waiting_ms() } else { 0 };
+            words.timers_waiting_ms.store(waiting_ms, Relaxed);
         }
     }
 

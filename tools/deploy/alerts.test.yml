@@ -900,7 +900,16 @@ tests:
     input_series:
       - {series: 'quorate_service_events_backlogged{job="quorate",instance="a"}', values: 0x12 1x24}
       - {series: 'quorate_calls_held{job="quorate",instance="a"}', values: 0x12 20x24}
+      - {series: 'quorate_timers_waiting_seconds{job="quorate",instance="a"}', values: 1x12 10+10x24}
     alert_rule_test:
+      - {eval_time: 1m, alertname: QuorateTimersWaiting}
+      - eval_time: 5m
+        alertname: QuorateTimersWaiting
+        exp_alerts:
+          - exp_labels: {severity: critical, job: quorate, instance: a}
+            exp_annotations:
+              summary: "Due timers wait for room in the event queue of a. Raise events_max."
+              runbook: "/user/manual/how-to/respond-to-alerts.html#quoratetimerswaiting"
       - {eval_time: 1m, alertname: QuorateEventBacklog}
       - eval_time: 5m
         alertname: QuorateEventBacklog

@@ -126,6 +126,12 @@ groups:
         annotations:
           summary: "Clients or timers wait for the event handler of {{ $labels.instance }}."
           runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quorateeventbacklog"
+      - alert: QuorateTimersWaiting
+        expr: max_over_time(quorate_timers_waiting_seconds[1m]) > 5
+        labels: {severity: critical}
+        annotations:
+          summary: "Due timers wait for room in the event queue of {{ $labels.instance }}. Raise events_max."
+          runbook: "{{ $externalURL }}/user/manual/how-to/respond-to-alerts.html#quoratetimerswaiting"
       - alert: QuorateCallsHeld
         expr: quorate_calls_held > 0
         labels: {severity: critical}

@@ -1,4 +1,4 @@
-//! The limits that a log entry can raise, and that entry. It needs feature level 5, or 6 for timers and 8 for names.
+//! The limits that a log entry can raise, and that entry. It needs feature level 5, or 6 for timers and 8 for names and events.
 //!
 //! A *limit* is replicated: it decides which commands and sessions are refused. A node's *room* is
 //! local: it is how much memory the node has allocated. A limit can rise as far as every member's room.
@@ -6,8 +6,8 @@
 use super::levels::{Capability, LEVEL_5, LEVEL_6};
 use super::payload::GroupSetting;
 use crate::limits::{
-    COMMAND_BYTES_MAX, NAME_ROOM_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX, SESSIONS_MAX,
-    TIMER_ROOM_MAX,
+    COMMAND_BYTES_MAX, EVENT_ROOM_MAX, NAME_ROOM_MAX, REPLY_SPACE_BYTES_MAX, SESSION_IN_FLIGHT_MAX,
+    SESSIONS_MAX, TIMER_ROOM_MAX,
 };
 
 /// The [`GroupSetting::key`] of the entry that raises the first limit. The other limits follow.
@@ -34,10 +34,14 @@ pub const LIMIT_NAMES: [&str; LimitId::COUNT] = [
     "service_limit_7",
     "timers_max",
     "names_max",
+    "events_max",
 ];
 
-/// What [`LimitId::NAMES`] is called in a cluster whose service has its own limit `names_max`.
-pub const NAMES_LIMIT_ALIAS: &str = "engine.names_max";
+/// The name in `[capacity]` of a limit that may be shown under its [alias](LimitId::alias).
+#[must_use]
+pub fn without_alias(name: &str) -> &str {
+    LimitId::all().find(|id| id.alias() == Some(name)).map_or(name, |id| LIMIT_NAMES[id.index()])
+}
 
 /// A value for each limit, by [`LimitId::index`].
 pub type PerLimit = [u64; LimitId::COUNT];
@@ -54,10 +58,11 @@ impl LimitId {
     pub const COMMAND_BYTES: Self = Self(4);
     pub const TIMERS: Self = Self(Self::COUNT_AT_LEVEL_5 as u8);
     pub const NAMES: Self = Self(Self::COUNT_AT_LEVEL_6 as u8);
+    pub const EVENTS: Self = Self(Self::NAMES.0 + 1);
     /// The limits of feature level 5 come first: five of the engine, and those of the service.
     pub const COUNT_AT_LEVEL_5: usize = FIRST_OF_SERVICE + SERVICE_LIMITS_MAX;
     pub const COUNT_AT_LEVEL_6: usize = Self::COUNT_AT_LEVEL_5 + 1;
-    pub const COUNT: usize = Self::COUNT_AT_LEVEL_6 + 1;
+    pub const COUNT: usize = Self::COUNT_AT_LEVEL_6 + 2;
 
     pub fn all() -> impl Iterator<Item = Self> {
         (0..Self::COUNT as u8).map(Self)
@@ -74,6 +79,16 @@ impl LimitId {
     #[must_use]
     pub const fn name(self) -> &'static str {
         LIMIT_NAMES[self.index()]
+    }
+
+    /// What the limit is called if the service has one of the same name, as older releases allowed.
+    #[must_use]
+    pub const fn alias(self) -> Option<&'static str> {
+        match self {
+            Self::NAMES => Some("engine.names_max"),
+            Self::EVENTS => Some("engine.events_max"),
+            _ => None,
+        }
     }
 
     #[must_use]
@@ -95,6 +110,7 @@ impl LimitId {
     pub const fn level(self) -> u64 {
         match self {
             Self::NAMES => Capability::OwnedNames.level(),
+            Self::EVENTS => Capability::LargeEventQueue.level(),
             Self::TIMERS => LEVEL_6,
             _ => LEVEL_5,
         }
@@ -110,6 +126,7 @@ impl LimitId {
             Self::COMMAND_BYTES => COMMAND_BYTES_MAX as u64,
             Self::TIMERS => TIMER_ROOM_MAX as u64,
             Self::NAMES => NAME_ROOM_MAX as u64,
+            Self::EVENTS => EVENT_ROOM_MAX as u64,
             _ => u64::MAX,
         }
     }
@@ -125,7 +142,7 @@ impl LimitId {
 /// Says how an operator gives a node room for `value` of the limit `name`.
 #[must_use]
 pub fn how_to_make_room(name: &str, value: u64) -> String {
-    let name = if name == NAMES_LIMIT_ALIAS { LimitId::NAMES.name() } else { name };
+    let name = without_alias(name);
     let is_of_engine = LimitId::all().any(|id| id.of_service().is_none() && id.name() == name);
     if is_of_engine || name.starts_with("book.") {
         format!("restart it with capacity.{name} = {value} or more")

@@ -70,6 +70,8 @@ pub const LEVEL_8: u64 = 8;
 pub enum Capability {
     /// Session names have owners, and operators can keep or end them.
     OwnedNames,
+    /// The queue of service events is larger, and `events_max` can be raised.
+    LargeEventQueue,
     /// A leader answers a hello that waits behind a backlog.
     OverloadNotice,
     /// A command can have a deadline, and the log records its expiry.
@@ -87,6 +89,7 @@ impl Capability {
     pub const fn level(self) -> u64 {
         match self {
             Self::OwnedNames
+            | Self::LargeEventQueue
             | Self::OverloadNotice
             | Self::Deadlines
             | Self::HistoryFacts

@@ -455,6 +455,10 @@ shared_words! {
     session_in_flight_limit,
     /// Calls that wait for an operator after a recovery (core).
     calls_held,
+    /// 1 while new calls are held too (core).
+    holds_calls,
+    /// On a leader, how long the first due timer has waited for room in the queue of service events, ms (core).
+    timers_waiting_ms,
     /// 1 while a session or the timers wait for room in the queue of service events (core).
     events_backlogged,
     ;

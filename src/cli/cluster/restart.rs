@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_base::error::EXIT_DONE;
+use quorate_base::frame::capacity::without_alias;
 use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
@@ -384,10 +385,16 @@ impl Restart<'_> {
     fn raise_limits(&self) -> Result<serde_json::Value, Failure> {
         let (table, mut raised) = (self.table()?, json!({}));
         // In the order of the status, because one limit may bound a later one.
-        for limit in self.target.admin().status()?.capacities {
+        let limits = self.target.admin().status()?.capacities;
+        for limit in &limits {
             let name = &limit.name;
+            let setting = without_alias(name);
+            let shadows =
+                limits.iter().any(|it| it.name != *name && without_alias(&it.name) == name);
             // A service's own room is part of its build, and is no operator's wish.
-            if !KEYS.iter().any(|key| key.name.strip_prefix("capacity.") == Some(name)) {
+            if shadows
+                || !KEYS.iter().any(|key| key.name.strip_prefix("capacity.") == Some(setting))
+            {
                 continue;
             }
             let room = |row: &MemberRow| row.room.get(name).copied().unwrap_or(limit.limit);

@@ -199,6 +199,16 @@ fn print_alarms(out: &mut dyn Write, status: &Status) -> io::Result<()> {
     status.histories.incomplete.as_ref().map_or(Ok(()), |what| line(out, "INCOMPLETE", what))
 }
 
+fn print_service_waits(out: &mut dyn Write, status: &Status) -> io::Result<()> {
+    if let Some(timers) = status.waiting_timers() {
+        line(out, "timers_waiting", &format!("{timers} (Q-1530; raise events_max)"))?;
+    }
+    if let Some(calls) = status.held_calls() {
+        line(out, "calls_held", &format!("{calls} (see `quorate calls list`)"))?;
+    }
+    Ok(())
+}
+
 /// Prints the `key value` lines. Scripts parse them, so their keys and order are fixed.
 fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io::Result<()> {
     print_alarms(out, status)?;
@@ -279,6 +289,7 @@ fn print(out: &mut dyn Write, status: &Status, settings: &SettingsStatus) -> io:
             &format!("{kind} {name}, {state}{ms} ms; {count} ended (Q-1506)"),
         )?;
     }
+    print_service_waits(out, status)?;
     if let Some(entry) = &status.paused_before {
         line(out, "paused_before", &format!("entry {entry} (Q-1271)"))?;
     }

@@ -553,6 +553,9 @@ catalogue! {
     1513 CALLS_HELD Error
         "A recovery may have lost entries, so calls wait for an operator. Repeated each minute."
         "Compare `quorate calls list` with the other system, and answer, drop or release each call.",
+    1530 TIMERS_WAITING Warning
+        "Due timers have waited a second for room in the queue of service events. Repeated each minute."
+        "Raise `events_max`, or speed up the handler.",
     1535 OVERLOADED Warning
         "For 5 s, the leader has been offered more commands than its service applies. Repeated each minute."
         "Send less, or make the commands cheaper.",

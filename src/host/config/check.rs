@@ -61,7 +61,7 @@ pub(super) fn check(mut layers: ConfigBuilder) -> Result<Settings, ConfigErrors>
     }
     let effective = |name: String| (name.clone(), layers.effective(&name));
     let effective = names.into_iter().map(effective).collect();
-    Ok(Settings { values, effective })
+    Ok(Settings { values, effective, small_event_queue: None })
 }
 
 /// The names of all keys. Each `members.*` key appears once for every member.

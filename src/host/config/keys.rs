@@ -6,11 +6,11 @@ use super::service::SERVICE_NAME_BYTES_MAX;
 use quorate_base::limits::{
     CATCH_UP_BYTES_PER_SECOND_DEFAULT, COMMAND_BYTES_MAX, DATAGRAM_BYTES_DEFAULT,
     DATAGRAM_BYTES_MAX, DATAGRAM_BYTES_MIN, DISK_FULL_BYTES_DEFAULT, DISK_LOW_BYTES_DEFAULT,
-    MEMBER_NAME_BYTES_MAX, NAME_ROOM_MAX, NODES_MAX, RAISED_TIMERS_MAX, REPLY_BYTES_MAX,
-    REPLY_SPACE_BYTES_DEFAULT, REPLY_SPACE_BYTES_MAX, RETENTION_BYTES_DEFAULT,
-    SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN, SESSION_IN_FLIGHT_MAX,
-    SESSION_NAMES_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT, SESSIONS_MAX,
-    SOCKET_BUFFER_BYTES_DEFAULT, TIMER_ROOM_MAX, WINDOW_BYTES_DEFAULT,
+    EVENT_ROOM_MAX, EVENTS_DEFAULT, MEMBER_NAME_BYTES_MAX, NAME_ROOM_MAX, NODES_MAX,
+    RAISED_TIMERS_MAX, REPLY_BYTES_MAX, REPLY_SPACE_BYTES_DEFAULT, REPLY_SPACE_BYTES_MAX,
+    RETENTION_BYTES_DEFAULT, SEGMENT_BYTES_DEFAULT, SEGMENT_BYTES_MAX, SEGMENT_BYTES_MIN,
+    SESSION_IN_FLIGHT_MAX, SESSION_NAMES_MAX, SESSION_REPLY_BYTES_DEFAULT, SESSIONS_DEFAULT,
+    SESSIONS_MAX, SOCKET_BUFFER_BYTES_DEFAULT, TIMER_ROOM_MAX, WINDOW_BYTES_DEFAULT,
 };
 use quorate_base::text::spelling::distance;
 use quorate_machine::service::ServiceKind;
@@ -317,6 +317,12 @@ pub const KEYS: &[Key] = &[
         number(SESSION_NAMES_MAX as u64, NAME_ROOM_MAX as u64, "names"),
         Default::Absent("262144"),
         "Session names for which this node reserves memory. `quorate restart --cluster` raises the limit to this value.",
+    ),
+    key(
+        "capacity.events_max",
+        number(EVENTS_DEFAULT as u64, EVENT_ROOM_MAX as u64, "events"),
+        Default::Absent("524288"),
+        "Unfinished service events for which this node reserves memory. `quorate restart --cluster` raises the limit to this value.",
     ),
     key(
         "node.id",

@@ -22,6 +22,9 @@ pub struct Settings {
     pub(super) values: Values,
     /// The value and origin of each key, for `config show`.
     pub(super) effective: Vec<(String, Option<Assigned>)>,
+    /// Replaces the initial limit `events_max`, for tests that must reach it. No key sets it.
+    #[doc(hidden)]
+    pub small_event_queue: Option<usize>,
 }
 
 impl Deref for Settings {

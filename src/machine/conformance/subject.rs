@@ -7,6 +7,7 @@ use crate::service::level_scope::LevelScope;
 use crate::service::output::Output;
 use crate::service::timers::{TIMER_RETRY_NS, Timer};
 use crate::service::{CloseReason, Context, Effects, QueryContext, Rejection, Reply, Service};
+use quorate_base::frame::levels::NEWEST_LEVEL;
 use quorate_base::limits::REPLY_BYTES_MAX;
 use quorate_base::types::{ClientSequence, Generation, Sequence, SessionId, Timestamp};
 
@@ -43,7 +44,7 @@ impl<S: Service> Subject<S> {
         let buffer = vec![0; REPLY_BYTES_MAX].into_boxed_slice();
         let mut effects = RefCell::<Effects>::default();
         effects.get_mut().timers.use_raised_limits(true);
-        effects.get_mut().outbox.use_raised_limit(true);
+        effects.get_mut().outbox.use_level(NEWEST_LEVEL);
         let mut output = Output::default();
         output.start(Sequence(1), Generation::default());
         let (output, time) = (RefCell::new(output), Timestamp(0));
@@ -226,7 +227,7 @@ mod tests {
     use std::io::{self, Read, Write};
 
     use super::*;
-    use quorate_base::limits::RAISED_EVENTS_MAX;
+    use quorate_base::limits::EVENTS_DEFAULT;
 
     /// Emits one event for each byte of a command.
     struct Emitter;
@@ -262,7 +263,7 @@ mod tests {
 
     #[test]
     fn command_may_emit_as_many_events_as_in_a_new_cluster() {
-        let (mut subject, command) = (Subject::new(Emitter), vec![0; RAISED_EVENTS_MAX + 1]);
+        let (mut subject, command) = (Subject::new(Emitter), vec![0; EVENTS_DEFAULT + 1]);
         assert_eq!(subject.execute(0, &command[1..]), Ok(Vec::new()));
         assert_eq!(subject.execute(1, &command), Err((Rejection::EVENTS_FULL, Vec::new())));
     }

@@ -6,19 +6,25 @@
 
 mod hold;
 mod senders;
+mod slots;
 
-use std::collections::VecDeque;
+use core::ops::RangeInclusive;
 use std::io::{self, Read, Write};
 
 use self::hold::Standing;
 use self::senders::Senders;
+use self::slots::Slots;
 use super::Rejection;
 use super::hash::Fingerprint;
 use super::image::{read_limit, read_words, require, write_words};
 use super::schema::TypeRules;
-use quorate_base::limits::{EVENT_BYTES_MAX, EVENTS_MAX, RAISED_EVENTS_MAX};
+use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_6, LEVEL_7};
+use quorate_base::limits::{EVENT_BYTES_MAX, EVENTS_DEFAULT, EVENTS_MAX, RAISED_EVENTS_MAX};
 use quorate_base::link::EventKey;
 use quorate_base::types::{GroupId, SessionId};
+
+/// Every event number.
+const ALL: RangeInclusive<u64> = 0..=u64::MAX;
 
 /// One event.
 #[derive(Clone, Copy, Debug)]
@@ -53,20 +59,22 @@ impl Slot {
     }
 }
 
-/// Events that were not delivered yet, as far as the log knows. Memory for the raised limit is
-/// reserved at once, but touched only when used.
+/// Events that were not delivered yet, as far as the log knows. Reserved memory is touched
+/// only when used.
 #[derive(Debug)]
 pub struct Outbox {
     /// The unfinished events, by rising number.
-    slots: VecDeque<Slot>,
+    slots: Slots,
     /// The limit that was given to [`Outbox::new`].
     base_max: usize,
     /// The limit in force.
     limit: usize,
-    /// Feature level 6 is in force.
-    takes_results: bool,
-    /// Feature level 7 is in force.
-    can_hold: bool,
+    /// The limit from feature level 8, which log entries may have raised.
+    raised_max: usize,
+    /// The highest value that `raised_max` may get on this node.
+    room: usize,
+    /// The feature level in force.
+    level: u64,
     /// New events without a key of their own are held.
     is_holding: bool,
     /// How many of `slots` are held.
@@ -93,18 +101,20 @@ pub struct Outbox {
 }
 
 /// Only the standard limit is raised. Any other one belongs to a test that wants to reach it.
-fn limit(base_max: usize, raised: bool) -> usize {
-    if raised && base_max == EVENTS_MAX { RAISED_EVENTS_MAX } else { base_max }
+fn initial_limit(base_max: usize, level: u64) -> usize {
+    if base_max != EVENTS_MAX || level < LEVEL_5 {
+        base_max
+    } else if Capability::LargeEventQueue.is_enabled_at(level) {
+        EVENTS_DEFAULT
+    } else {
+        RAISED_EVENTS_MAX
+    }
 }
 
 impl Clone for Outbox {
-    /// A derived copy would lose the reserved memory.
+    /// The copy reserves as much memory as a new one.
     fn clone(&self) -> Self {
-        let mut slots = VecDeque::with_capacity(limit(self.base_max, true));
-        slots.extend(&self.slots);
-        let mut senders = self.senders.clone();
-        senders.reserve(limit(self.base_max, true));
-        Self { slots, senders, type_rules: self.type_rules.clone(), ..*self }
+        self.copy_with_room(initial_limit(self.base_max, LEVEL_5))
     }
 }
 
@@ -119,15 +129,18 @@ impl Outbox {
     #[must_use]
     pub fn new(events_max: usize) -> Self {
         assert!(events_max.is_power_of_two(), "events_max");
+        let reserved = initial_limit(events_max, LEVEL_5);
+        let raised_max = initial_limit(events_max, Capability::LargeEventQueue.level());
         Self {
-            slots: VecDeque::with_capacity(limit(events_max, true)),
+            slots: Slots::new(reserved),
             base_max: events_max,
             limit: events_max,
-            takes_results: false,
-            can_hold: false,
+            raised_max,
+            room: raised_max,
+            level: 0,
             is_holding: false,
             held: 0,
-            senders: Senders::new(limit(events_max, true)),
+            senders: Senders::new(reserved),
             origin: 0,
             finished: 0,
             rejected: None,
@@ -139,13 +152,45 @@ impl Outbox {
             type_rules: TypeRules::default(),
         }
     }
-    /// Selects the limit of feature level 5, or the one below it. Lower it only before a restore.
-    pub(crate) fn use_raised_limit(&mut self, raised: bool) {
-        self.limit = limit(self.base_max, raised);
+    fn copy_with_room(&self, room: usize) -> Self {
+        let slots = self.slots.copy_with_room(room);
+        let mut senders = self.senders.clone();
+        senders.reserve(room);
+        Self { slots, senders, type_rules: self.type_rules.clone(), ..*self }
     }
-    /// Selects the image of feature level 6, or the one below it. Unset it only before a restore.
-    pub(crate) fn use_results(&mut self, takes_results: bool) {
-        self.takes_results = takes_results;
+    /// Reserves memory for the whole room. It is new memory, because growing a locked block touches it.
+    pub(crate) fn reserve(&mut self) {
+        *self = self.copy_with_room(self.room);
+    }
+    /// The limit of a cluster at this feature level, unless an entry has raised it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn standard_limit(level: u64) -> u64 {
+        initial_limit(EVENTS_MAX, level) as u64
+    }
+    /// Selects the limit and the image of a feature level. Lower it only before a restore.
+    pub(crate) fn use_level(&mut self, level: u64) {
+        self.level = level;
+        let is_large = Capability::LargeEventQueue.is_enabled_at(level);
+        self.limit = if is_large { self.raised_max } else { initial_limit(self.base_max, level) };
+    }
+    /// The limit from feature level 8, and the room for it.
+    pub(crate) fn limit_and_room(&self) -> (usize, usize) {
+        (self.raised_max, self.room)
+    }
+    /// Changes that limit within the room. Lower it only before a restore.
+    pub(crate) fn set_limit(&mut self, limit: usize) {
+        self.raised_max = limit;
+        self.use_level(self.level);
+    }
+    pub(crate) fn raise_room(&mut self, room: usize) {
+        self.room = self.room.max(room);
+    }
+    fn takes_results(&self) -> bool {
+        self.level >= LEVEL_6
+    }
+    fn can_hold(&self) -> bool {
+        self.level >= LEVEL_7
     }
     pub(crate) fn set_origin(&mut self, origin: u64) {
         self.origin = origin;
@@ -153,32 +198,18 @@ impl Outbox {
     /// Everything through this number is finished.
     #[must_use]
     pub fn cursor(&self) -> u64 {
-        self.slots.front().map_or(self.last, |slot| slot.number - 1)
+        self.slots.first().map_or(self.last, |slot| slot.number - 1)
     }
     /// The number of unfinished events.
     #[must_use]
     pub fn waiting(&self) -> u64 {
-        self.slots.len() as u64
-    }
-    /// The index of the first event after `number`.
-    fn index_after(&self, number: u64) -> usize {
-        // The newest events have no gaps, and a consumer that keeps up asks for those.
-        let from_end = self.last.saturating_sub(number) as usize;
-        let index = self.slots.len().saturating_sub(from_end);
-        if self.slots.get(index).is_none_or(|slot| slot.number > number) {
-            return index;
-        }
-        self.slots.partition_point(|slot| slot.number <= number)
-    }
-    fn index_of(&self, number: u64) -> Option<usize> {
-        let index = self.index_after(number.checked_sub(1)?);
-        (self.slots.get(index)?.number == number).then_some(index)
+        self.slots.count() as u64
     }
     /// The first unfinished event after `number`: its number, key and bytes.
     #[doc(hidden)]
     #[must_use]
     pub fn event_after(&self, number: u64, group: GroupId) -> Option<(u64, EventKey, &[u8])> {
-        let slot = self.slots.get(self.index_after(number))?;
+        let slot = self.slots.starting_at(number.checked_add(1)?).next()?;
         if let Standing::Keyed(key) = slot.standing {
             let key = EventKey::chosen(u128::from_le_bytes(key), slot.number);
             return Some((slot.number, key, slot.bytes()));
@@ -192,39 +223,28 @@ impl Outbox {
     }
     /// Removes one event, and returns it unless it was finished before.
     pub(crate) fn finish(&mut self, number: u64) -> Option<Slot> {
-        let slot = self.slots.remove(self.index_of(number)?)?;
-        self.uncount(&slot);
+        let slot = *self.slots.get(number)?;
+        self.remove(&(number..=number));
         self.finished ^= slot.mark();
-        if self.slots.is_empty() {
-            self.slots.clear(); // returns to the start of the memory
-        }
         Some(slot)
     }
     /// Undoes [`Outbox::finish`].
     pub(crate) fn reopen(&mut self, slot: &Slot) {
-        self.slots.insert(self.index_after(slot.number), *slot);
-        self.count(slot);
+        self.insert(slot);
         self.finished ^= slot.mark();
     }
-    fn count(&mut self, slot: &Slot) {
+    fn insert(&mut self, slot: &Slot) {
+        self.slots.insert(slot);
         self.senders.add(slot.sender);
         self.held += u64::from(slot.standing == Standing::Held);
     }
 
-    fn uncount(&mut self, slot: &Slot) {
-        self.senders.remove(slot.sender);
-        self.held -= u64::from(slot.standing == Standing::Held);
-    }
-
-    fn remove(&mut self, indexes: core::ops::Range<usize>) {
-        for slot in self.slots.drain(indexes) {
+    fn remove(&mut self, numbers: &RangeInclusive<u64>) {
+        self.slots.retain(numbers, |slot| {
             self.senders.remove(slot.sender);
             self.held -= u64::from(slot.standing == Standing::Held);
-        }
-        if self.slots.is_empty() {
-            // This returns to the start of the memory, so that little of it is ever touched.
-            self.slots.clear();
-        }
+            false
+        });
     }
 
     /// The unfinished events that `session` has emitted. Timers and results have the session 0.
@@ -251,7 +271,7 @@ impl Outbox {
     /// The event of this number, if it is kept.
     #[must_use]
     pub fn event(&self, number: u64) -> Option<&[u8]> {
-        self.slots.get(self.index_of(number)?).map(Slot::bytes)
+        self.slots.get(number).map(Slot::bytes)
     }
     /// Puts an event at the end; returns its number.
     ///
@@ -271,7 +291,7 @@ impl Outbox {
         if bytes.len() > EVENT_BYTES_MAX {
             return Err(Rejection::EVENT_TOO_LONG);
         }
-        if self.slots.len() >= self.limit {
+        if self.slots.count() >= self.limit {
             return Err(Rejection::EVENTS_FULL);
         }
         self.last += 1;
@@ -279,14 +299,13 @@ impl Outbox {
         let mut slot = Slot::zeroed(self.last, self.origin, bytes.len());
         slot.bytes[..bytes.len()].copy_from_slice(bytes);
         slot.sender = sender;
-        if let Some(key) = key.filter(|_| self.can_hold).map(u128::to_le_bytes) {
+        if let Some(key) = key.filter(|_| self.can_hold()).map(u128::to_le_bytes) {
             slot.standing = Standing::Keyed(key);
             self.hash = Fingerprint::new(self.hash).bytes(&key).finish();
         } else if self.is_holding {
             slot.standing = Standing::Held;
         }
-        self.count(&slot);
-        self.slots.push_back(slot);
+        self.insert(&slot);
         self.hash = Fingerprint::new(self.hash).word(self.last).bytes(bytes).finish();
         Ok(self.last)
     }
@@ -300,7 +319,7 @@ impl Outbox {
     }
     /// Everything through `number` was delivered; never more than there is, never back.
     pub fn delivered(&mut self, number: u64) {
-        self.remove(0..self.index_after(number));
+        self.remove(&(0..=number));
     }
 
     /// A unit begins.
@@ -310,7 +329,9 @@ impl Outbox {
     }
     /// The unit leaves no trace.
     pub fn roll_back(&mut self) {
-        self.remove(self.index_after(self.before.0)..self.slots.len());
+        if self.last > self.before.0 {
+            self.remove(&(self.before.0 + 1..=self.last));
+        }
         (self.last, self.hash) = self.before;
     }
     /// Fingerprint of it.
@@ -328,17 +349,17 @@ impl Outbox {
     pub fn snapshot(&self, writer: &mut dyn Write) -> io::Result<()> {
         write_words(writer, &[self.base_max as u64, EVENT_BYTES_MAX as u64])?;
         write_words(writer, &[self.cursor(), self.last, self.hash])?;
-        if self.takes_results {
+        if self.takes_results() {
             write_words(writer, &[self.origin, self.finished, self.waiting()])?;
         }
-        for slot in &self.slots {
-            if self.takes_results {
+        for slot in self.slots.starting_at(0) {
+            if self.takes_results() {
                 write_words(writer, &[slot.number, slot.origin])?;
             }
             write_words(writer, &[slot.length.into()])?;
             writer.write_all(slot.bytes())?;
         }
-        if self.can_hold {
+        if self.can_hold() {
             self.snapshot_hold(writer)?;
         }
         Ok(())
@@ -353,25 +374,25 @@ impl Outbox {
         let [cursor, last, hash] = read_words(reader)?;
         require(cursor <= last, "event cursor", cursor)?;
         let [origin, finished, count] =
-            if self.takes_results { read_words(reader)? } else { [0, 0, last - cursor] };
+            if self.takes_results() { read_words(reader)? } else { [0, 0, last - cursor] };
         require(count <= self.capacity().min(last - cursor), "event cursor", cursor)?;
         (self.last, self.hash, self.origin, self.finished) = (last, hash, origin, finished);
-        self.remove(0..self.slots.len());
+        self.remove(&ALL);
         self.is_holding = false;
         let mut previous = cursor;
         for _ in 0..count {
             let [number, origin] =
-                if self.takes_results { read_words(reader)? } else { [previous + 1, 0] };
+                if self.takes_results() { read_words(reader)? } else { [previous + 1, 0] };
             require(previous < number && number <= last, "event number", number)?;
             previous = number;
             let [length] = read_words(reader)?;
             require(length <= EVENT_BYTES_MAX as u64, "event length", length)?;
             let mut slot = Slot::zeroed(number, origin, length as usize);
             reader.read_exact(&mut slot.bytes[..length as usize])?;
-            self.slots.push_back(slot);
+            self.insert(&slot);
         }
         require(self.cursor() == cursor, "event cursor", cursor)?;
-        if self.can_hold {
+        if self.can_hold() {
             self.restore_hold(reader)?;
         }
         self.begin();
@@ -405,19 +426,35 @@ mod tests {
     fn the_raised_limit_keeps_earlier_events_and_needs_no_allocation_in_a_copy() {
         let mut outbox = Outbox::default();
         outbox.emit(b"before").expect("there is room");
-        outbox.use_raised_limit(true);
+        outbox.use_level(LEVEL_5);
         let mut outbox = outbox.clone();
-        let reserved = outbox.slots.capacity();
+        let reserved = outbox.slots.reserved();
         while outbox.emit(b"after").is_ok() {}
-        assert_eq!((outbox.last(), outbox.slots.capacity()), (RAISED_EVENTS_MAX as u64, reserved));
+        assert_eq!((outbox.last(), outbox.slots.reserved()), (RAISED_EVENTS_MAX as u64, reserved));
         assert_eq!(outbox.event(1), Some(&b"before"[..]));
 
         let (mut image, mut other) = (Vec::new(), Outbox::default());
         outbox.snapshot(&mut image).expect("memory takes it");
         assert!(other.restore(&mut &image[..]).is_err());
-        other.use_raised_limit(true);
+        other.use_level(LEVEL_5);
         other.restore(&mut &image[..]).expect("it has room");
         assert_eq!(other.event(outbox.last()), Some(&b"after"[..]));
+    }
+
+    #[test]
+    fn only_the_copy_that_asks_reserves_the_whole_room() {
+        let mut outbox = Outbox::default();
+        outbox.emit(b"before").expect("there is room");
+        outbox.raise_room(600_000);
+        assert_eq!(outbox.slots.reserved(), [RAISED_EVENTS_MAX; 2]);
+        outbox.reserve();
+        assert_eq!(outbox.slots.reserved(), [600_000; 2]);
+        assert_eq!(outbox.event(1), Some(&b"before"[..]));
+        assert_eq!(outbox.clone().slots.reserved(), [RAISED_EVENTS_MAX; 2]);
+        for (level, limit) in [(4, 4096), (7, 65_536), (8, 524_288)] {
+            outbox.use_level(level);
+            assert_eq!(outbox.capacity(), limit);
+        }
     }
 
     #[test]

@@ -287,7 +287,7 @@ impl<S: Service> State<S> {
             sessions: Sessions::new(limits.sessions),
             names: Names::new(),
             schema: RecordedSchema::new(schema_of(&service)),
-            limits: Limits::new(limits.sessions, &effects.timers, &service),
+            limits: Limits::new(limits.sessions, &effects, &service),
             checks_types: can_check_types(&service),
             service,
             effects: RefCell::new(effects),
@@ -412,9 +412,7 @@ impl<S: Service> State<S> {
     fn select_limits_of_effects(&mut self) {
         let effects = self.effects.get_mut();
         effects.timers.use_raised_limits(self.feature_level >= LEVEL_4);
-        effects.outbox.use_raised_limit(self.feature_level >= LEVEL_5);
-        effects.outbox.use_results(self.feature_level >= LEVEL_6);
-        effects.outbox.use_holds(self.feature_level >= LEVEL_7);
+        effects.outbox.use_level(self.feature_level);
     }
     /// See `Outbox::take_burst`.
     pub fn take_event_burst(&mut self) -> u64 {

@@ -47,6 +47,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         self.cluster.limits.usage = usage;
     }
 
+    /// Reserves the event queue's memory. Call it before the first duty cycle, once memory is locked.
+    #[doc(hidden)]
+    pub fn reserve_events(&mut self) {
+        self.state.reserve_events();
+    }
+
     /// Appends the entry that raises a limit. Without log space or a quorum nothing happens, and the
     /// operator's program asks again.
     pub(crate) fn raise_limit(&mut self, id: LimitId, value: u64, by: Who, now: Now) {

@@ -61,6 +61,8 @@ pub(crate) struct Outgoing {
     timers_end: Position,
     cursor_end: Position,
     cursor_at: Nanos,
+    /// How overdue the first timer was when timers were last due, ns.
+    timer_delay_ns: u64,
     pub(super) deciding: Option<Deciding>,
     /// When timers or events next need attention.
     pub(crate) due: Deadlines,
@@ -179,6 +181,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let allowed = due[..found].iter().take(room);
         let count = allowed.take_while(|timer| !self.state.timer_awaits_room(**timer)).count();
         self.as_leader.event_room.timers_wait = count < found;
+        self.as_leader.outgoing.timer_delay_ns = time.0.saturating_sub(first_due.0);
         for (index, timer) in due[..count].iter().enumerate() {
             let fired = TimerFired { id: U64::new(timer.id), schedule: U64::new(timer.schedule) };
             if !self.append_entry(now, Kind::Timer, &[fired.as_bytes()]) {
@@ -188,6 +191,13 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.as_leader.outgoing.timers_end = self.log.tail().position;
         }
         count
+    }
+
+    /// How long the first timer has waited for room in the event queue, or 0 if it does not wait.
+    #[cold]
+    pub(crate) fn timers_waiting_ms(&self) -> u64 {
+        let delay_ms = self.as_leader.outgoing.timer_delay_ns.div_ceil(Nanos::MILLISECOND);
+        if self.as_leader.event_room.timers_wait { delay_ms } else { 0 }
     }
 
     /// Planted bug: a timer that was due before this term never fires. Returns whether it was.

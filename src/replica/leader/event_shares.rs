@@ -105,15 +105,17 @@ impl Shares {
         self.entries_in((capacity / 2).saturating_sub(waiting))
     }
 
-    /// The same for the timers, which have so many unfinished `events`. They get a quarter of the
+    /// The same for the timers, which have so many unfinished `events`. They get half of the
     /// queue, also behind a session's backlog, but not the last quarter.
     pub(super) fn open_entries_for_timers(&self, events: u64) -> u64 {
         if self.open_entries() == u64::MAX {
             return u64::MAX;
         }
         let Queue { capacity, waiting, .. } = self.queue;
-        let own = (capacity / 4).saturating_sub(events);
-        self.entries_in(own.min((capacity - waiting).saturating_sub(capacity / 4)))
+        let own = (capacity / 2).saturating_sub(events);
+        let places = own.min((capacity - waiting).saturating_sub(capacity / 4));
+        // One large entry must not stop the timers, most of which may emit nothing.
+        self.entries_in(places).max(places.min(1))
     }
 
     /// How many entries `sender` may append beyond the open part, while `in_flight` entries of all
@@ -222,11 +224,18 @@ mod tests {
 
     #[test]
     fn timers_and_clients_leave_room_for_each_other() {
-        assert_eq!(shares(CAPACITY / 2, 1).open_entries_for_timers(500), CAPACITY / 4 - 500);
+        assert_eq!(shares(CAPACITY / 2, 1).open_entries_for_timers(500), CAPACITY / 4);
+        assert_eq!(shares(CAPACITY / 4 * 3, 1).open_entries_for_timers(500), 0);
+        assert_eq!(shares(20_000, 1).open_entries_for_timers(20_000), CAPACITY / 2 - 20_000);
 
-        let shares = shares(CAPACITY / 4, 1);
-        assert_eq!(shares.open_entries_for_timers(CAPACITY / 4), 0);
-        assert_eq!(shares.open_entries(), CAPACITY / 4);
+        let shares = shares(CAPACITY / 2, 1);
+        assert_eq!(shares.open_entries_for_timers(CAPACITY / 2), 0);
+        assert_eq!(shares.shared_entries(NEW, 0), CAPACITY / 16);
+    }
+
+    #[test]
+    fn large_entry_does_not_stop_timers_within_their_half() {
+        assert_eq!(shares(30_000, 30_000).open_entries_for_timers(30_000), 1);
     }
 
     #[test]

@@ -710,6 +710,22 @@ impl Status {
         self.counters.get("words").and_then(|words| words[name].as_u64()).unwrap_or(0)
     }
 
+    /// Describes the timers that wait for room in the event queue. Only a leader knows of them.
+    #[must_use]
+    pub fn waiting_timers(&self) -> Option<String> {
+        let waited_ms = self.counter("timers_waiting_ms");
+        let events = self.counter("events_waiting");
+        (waited_ms > 0).then(|| format!("{waited_ms} ms late, behind {events} unfinished events"))
+    }
+
+    /// Describes the hold on calls, even if it has caught none yet.
+    #[must_use]
+    pub fn held_calls(&self) -> Option<String> {
+        let held = self.counter("calls_held");
+        let holds = held > 0 || self.counter("holds_calls") != 0;
+        holds.then(|| format!("{held} held after a recovery, and new calls are held too"))
+    }
+
     /// Why another node should not be stopped yet, apart from the problems in `health`.
     #[doc(hidden)]
     #[must_use]

@@ -112,6 +112,7 @@ struct StartOptions {
     keys: Vec<(String, String)>,
     stderr: bool,
     modules: Option<OwnModules>,
+    small_event_queue: Option<usize>,
 }
 
 #[derive(Clone, Debug)]
@@ -159,6 +160,7 @@ impl EngineBuilder {
             keys: Vec::new(),
             stderr: false,
             modules: None,
+            small_event_queue: None,
         };
         Self { environment: Host, start }
     }
@@ -203,6 +205,14 @@ impl<E> EngineBuilder<E> {
 }
 
 impl<E: Environment> EngineBuilder<E> {
+    /// For Quorate's tests: starts with this limit `events_max`, a power of two other than 4,096.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn small_event_queue(mut self, events_max: usize) -> Self {
+        self.start.small_event_queue = Some(events_max);
+        self
+    }
+
     /// Starts the node. Pass the service in its initial state: the engine restores it from the
     /// latest snapshot and replays the log.
     ///
@@ -293,12 +303,13 @@ impl<E: Environment> EngineBuilder<E> {
         watch: Option<Watch>,
     ) -> Result<Engine<E>, EngineError> {
         let Self { environment, start } = self;
-        let settings = match &start.base {
+        let mut settings = match &start.base {
             Base::Folder(folder) => {
                 single_node::settings(folder, &environment, &start, application.service.name())?
             }
             Base::Node(layers) => start.lay(layers.clone()).check().map_err(EngineError::Config)?,
         };
+        settings.small_event_queue = start.small_event_queue;
         if settings.group.drill.is_some() {
             // The program would receive the service's events, and run the locations' modules.
             let error = io::Error::other("group.drill is set; use the subcommand `node`");
@@ -482,7 +493,7 @@ impl<E: Environment> Engine<E> {
     /// The leader delivers them in order and at least once. Acknowledge them with
     /// [`EventReceiver::taken_through`]; the next leader delivers unacknowledged events again. The leader
     /// takes commands only as fast as events are acknowledged. If none is for a second, it continues,
-    /// and rejects a command that would exceed 65,536 unacknowledged events.
+    /// and rejects a command that would exceed `events_max` unacknowledged events.
     ///
     /// The receiver yields events only while this node leads. A leader that hands over or stops first
     /// [waits](EventReceiver::finish_within) for the acknowledgement of the events that you have

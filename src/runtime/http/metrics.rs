@@ -196,6 +196,8 @@ fn service(page: &mut Page, status: &Status) {
         page.series(&labels, seconds_of_ms(last.duration_ms));
     }
     page.metric("timers_pending", "Pending timers.").value(status.counter("timers_pending"));
+    page.metric("timers_waiting_seconds", "How long due timers have waited for the event handler.")
+        .value(seconds_of_ms(status.counter("timers_waiting_ms")));
     page.metric("timer_failures_total", "Timers that were rolled back.")
         .value(status.counter("timer_failures"));
     page.metric("service_events_waiting", "Unacknowledged service events.")

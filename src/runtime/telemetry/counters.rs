@@ -20,7 +20,7 @@ pub use self::CountersError as Trouble;
 /// The refresh interval of a watched display.
 const WATCH: Duration = Duration::from_secs(1);
 /// Gauges and other values that are not running totals, and so have no rate.
-const STATES: [&str; 36] = [
+const STATES: [&str; 40] = [
     "cut_epoch",
     "generation",
     "term",
@@ -56,6 +56,8 @@ const STATES: [&str; 36] = [
     "session_in_flight_limit",
     "events_waiting",
     "calls_held",
+    "holds_calls",
+    "timers_waiting_ms",
     "events_backlogged",
     "rejected_result",
     "rejected_result_code",

@@ -301,6 +301,9 @@ events! {
         "the result of service event {event} was {why}; {rejected} rejected so far";
     event_backlog(waiting: u64) => EVENT_BACKLOG
         "{waiting} service events are unfinished; the sessions or timers that emitted them wait for the handler";
+    timers_waiting(waited_ms: u64, waiting: u64) => TIMERS_WAITING
+        "due timers have waited {waited_ms} ms behind {waiting} unfinished service events; \
+         raise events_max, or speed up the handler";
     calls_held(held: u64) => CALLS_HELD
         "calls are held, {held} so far, because lost entries may have made them already; see `quorate calls list`";
     events_interrupted(waited_ms: u64) => EVENTS_INTERRUPTED

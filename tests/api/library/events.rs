@@ -157,6 +157,7 @@ const RUNBOOKS: &[(&str, &[u16])] = &[
     ("QuorateConsumerStalled", &[1502]),
     ("QuorateEventBacklog", &[1512]),
     ("QuorateCallsHeld", &[1513]),
+    ("QuorateTimersWaiting", &[1530]),
     ("QuorateLocationIncident", &[1148]),
 ];
 

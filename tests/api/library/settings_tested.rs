@@ -26,6 +26,10 @@ const ELSEWHERE: &[(&str, &str)] = &[
     ("capacity.session_in_flight_max", "every_limit_rises_up_to_the_configured_room"),
     ("capacity.reply_bytes_total", "every_limit_rises_up_to_the_configured_room"),
     ("capacity.session_reply_bytes", "every_limit_rises_up_to_the_configured_room"),
+    (
+        "capacity.events_max",
+        "timers_fill_half_of_the_queue_and_are_reported_until_events_max_is_raised",
+    ),
     ("capacity.names_max", "limit_on_names_rises_up_to_the_configured_room"),
     ("capacity.timers_max", "limit_on_timers_rises_up_to_the_configured_room"),
     ("systemd.backup.dir", "backup_timer_follows_the_configuration"),

@@ -5,7 +5,7 @@ use quorate::testing::{Harness, HarnessError, Rejected};
 use quorate::typed::UNKNOWN_MESSAGE;
 use quorate::{CloseReason, Rejection, SessionId};
 
-use super::venue::Command::{Announce, Echo, Place};
+use super::venue::Command::{Announce, Echo, Emit, Place};
 use super::venue::Report::{Expired, Left, Placed, Refused};
 use super::venue::{ANNOUNCEMENTS, FEED, Report, Venue};
 use crate::{first, second};
@@ -59,11 +59,9 @@ fn rejected_batch_leaves_only_its_rejection_message() {
 fn engine_limits_apply() {
     let (mut venue, alice) = open();
     let code = |code| Err(Rejected::Code(code, Vec::new()));
-    for _ in 0..16 {
-        venue.execute_batch(alice, &vec![Place(1); 4096]).unwrap();
-    }
+    venue.execute(alice, &Emit(524_288)).unwrap();
     assert_eq!(venue.execute(alice, &Place(1)), code(Rejection::EVENTS_FULL));
-    assert_eq!(venue.take_events().len(), 65_536);
+    assert_eq!(venue.take_events().len(), 524_288);
     venue.execute(alice, &Place(1)).unwrap();
     let mut echo = |bytes| venue.execute(alice, &Echo("x".repeat(bytes)));
     assert_eq!(echo(100_000).unwrap().len(), 1_000_000);

@@ -11,6 +11,8 @@ pub(super) enum Command {
     /// Schedules a timer that publishes this many bytes. With 0 it repeats without a delay.
     Announce(u64),
     Echo(String),
+    /// Emits this many events.
+    Emit(u64),
 }
 
 #[derive(Serialize, Deserialize, Debug, PartialEq)]
@@ -54,6 +56,11 @@ impl Machine for Venue {
                 cx.schedule(order, Duration::from_millis(millis));
                 cx.publish(FEED, &Report::Placed(order));
                 cx.emit(&order);
+            }
+            Command::Emit(count) => {
+                for event in 0..count {
+                    cx.emit(&event);
+                }
             }
             Command::Announce(bytes) => {
                 cx.schedule(ANNOUNCEMENTS + bytes, Duration::from_secs(3600));

@@ -8,14 +8,15 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use crate::group::STEADY;
 use crate::group::ports::Ports;
+use crate::group::{STEADY, out, quorate};
 use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
 use quorate::client::{ClientConfig, Outcome, SharedGateway};
 use quorate::events::{Call, Calls};
 use quorate::link::EventReceiver;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
+use quorate::runtime::engine::ENGINE_FILE;
 use quorate::runtime::{ConnectOptions, EngineBuilder, ExecuteError, UdpClient};
 use quorate::service::Rejection;
 use quorate::types::{GroupId, Nanos};
@@ -25,6 +26,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// Names the node's file to a process that embeds an engine.
 const CHILD_VARIABLE: &str = "TEST_TIMERS_CHILD";
 
+/// An eighth of the standard queue, which the tests fill sooner.
+const EVENTS_MAX: usize = 65_536;
+
 /// A folder of one test, removed with it.
 struct Folder(tempfile::TempDir);
 
@@ -33,7 +37,10 @@ impl Folder {
         Self(tempfile::tempdir().unwrap())
     }
     fn open(&self) -> Engine {
-        small(Engine::builder(self.0.path())).open(Reminders::default()).unwrap()
+        small(Engine::builder(self.0.path()))
+            .small_event_queue(EVENTS_MAX)
+            .open(Reminders::default())
+            .unwrap()
     }
 }
 
@@ -162,7 +169,6 @@ fn embedded_calls_give_the_service_their_results() {
 
 #[test]
 fn without_anybody_to_take_events_a_command_that_emits_is_rejected_by_name() {
-    const EVENTS_MAX: usize = 65_536;
     let folder = Folder::new();
     let engine = folder.open();
     let batch: Vec<Vec<u8>> = (0..1024).map(|number| say(&number.to_string())).collect();
@@ -185,6 +191,37 @@ fn without_anybody_to_take_events_a_command_that_emits_is_rejected_by_name() {
     }
     assert_eq!(next(&events), (EVENTS_MAX as u64 + 1, "fired 1".to_owned()));
     assert_eq!(fired(&engine), 1);
+}
+
+#[test]
+fn timers_fill_half_of_the_queue_and_are_reported_until_events_max_is_raised() {
+    let folder = Folder::new();
+    let builder = small(Engine::builder(folder.0.path())).set("capacity.events_max", "600000");
+    let engine = builder.small_event_queue(256).open(Reminders::default()).unwrap();
+    let events = engine.service_events();
+    assert_eq!(events.try_next(), None);
+    let timers: Vec<_> = (0..200).map(|id| remind(id, 0)).collect();
+    let timers: Vec<_> = timers.iter().map(Vec::as_slice).collect();
+    engine.execute_batch(&timers, PATIENCE).unwrap();
+    wait("half of the queue is full", || fired(&engine) >= 128);
+    let journal = folder.0.path().join("node-0/events.jsonl");
+    wait("the event", || fs::read_to_string(&journal).is_ok_and(|text| text.contains("Q-1530")));
+    assert_eq!(fired(&engine), 128);
+    let status = || {
+        let file = folder.0.path().join(ENGINE_FILE);
+        out(&quorate().args(["status", "--config"]).arg(file).output().unwrap())
+    };
+    wait("the line", || {
+        status().contains("behind 128 unfinished events (Q-1530; raise events_max)")
+    });
+
+    engine.raise_limit("events_max", 600_000).unwrap();
+    for id in 0..200 {
+        assert_eq!(next(&events).1, format!("fired {id}"));
+    }
+    wait("the new limit", || status().contains("limit_events_max 600000 (200 used"));
+    wait("the line is gone", || !status().contains("timers_waiting"));
+    events.taken_through(200);
 }
 
 #[test]

@@ -212,6 +212,9 @@ fn calls_after_a_restore_wait_for_the_operator_and_keep_their_order() {
     assert_eq!(calls(&group, &["list"]).matches(" held ").count(), 4);
     assert_eq!(calls(&group, &["release", "3"]), "released 1 call\n");
     group.wait_for_event(0, "Q-1513");
+    wait("the status shows the hold", || {
+        PAYOUTS.ok(&group, 0, &["status"], "").contains("calls_held   3 held")
+    });
     assert!(bank.asked().is_empty());
     let wrong = PAYOUTS.run(&group, 0, &["calls", "answer", "1", &payments[0]], "");
     assert!(String::from_utf8_lossy(&wrong.stderr).contains("rejected"), "{wrong:?}");

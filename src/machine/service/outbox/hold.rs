@@ -9,7 +9,7 @@
 
 use std::io::{self, Read, Write};
 
-use super::Outbox;
+use super::{ALL, Outbox};
 use crate::service::hash::Fingerprint;
 use crate::service::image::{ImageError, read_words, require, write_words};
 use quorate_base::frame::held_calls::Decision;
@@ -22,18 +22,31 @@ pub(super) enum Standing {
     Keyed([u8; 16]),
 }
 
-impl Outbox {
-    /// Selects the image of feature level 7, or the one below it. Unset it only before a restore.
-    pub(crate) fn use_holds(&mut self, can_hold: bool) {
-        self.can_hold = can_hold;
+impl Standing {
+    fn read(reader: &mut dyn Read, is_holding: bool) -> io::Result<Self> {
+        match read_words(reader)? {
+            [0] => Ok(Self::Free),
+            [1] if is_holding => Ok(Self::Held),
+            [2] => {
+                let mut key = [0; 16];
+                reader.read_exact(&mut key)?;
+                Ok(Self::Keyed(key))
+            }
+            [found] => Err(ImageError::Field { name: "standing of an event", found }.into()),
+        }
     }
+}
 
+impl Outbox {
     pub(crate) fn start_hold(&mut self) {
         self.is_holding = true;
-        for slot in self.slots.iter_mut().filter(|slot| slot.standing == Standing::Free) {
-            slot.standing = Standing::Held;
-            self.held += 1;
-        }
+        self.slots.retain(&ALL, |slot| {
+            if slot.standing == Standing::Free {
+                slot.standing = Standing::Held;
+                self.held += 1;
+            }
+            true
+        });
     }
 
     #[doc(hidden)]
@@ -51,23 +64,26 @@ impl Outbox {
     #[doc(hidden)]
     #[must_use]
     pub fn is_held(&self, number: u64) -> bool {
-        self.held > 0
-            && self.index_of(number).is_some_and(|at| self.slots[at].standing == Standing::Held)
+        self.held > 0 && self.slots.get(number).is_some_and(|slot| slot.standing == Standing::Held)
     }
 
     /// How many events `decision` would release or drop.
     #[doc(hidden)]
     #[must_use]
     pub fn held_under(&self, decision: Decision) -> u64 {
-        let held = self.slots.iter().filter(|slot| slot.standing == Standing::Held);
-        held.filter(|slot| decision.numbers().contains(&slot.number)).count() as u64
+        let (first, last) = decision.numbers().into_inner();
+        if first <= 1 && last >= self.last {
+            return self.held;
+        }
+        let covered = self.slots.starting_at(first).take_while(|slot| slot.number <= last);
+        covered.filter(|slot| slot.standing == Standing::Held).count() as u64
     }
 
     pub(crate) fn decide(&mut self, decision: Decision) {
         self.is_holding &= decision != Decision::EndHold;
         let drops = matches!(decision, Decision::Drop { .. });
-        self.slots.retain_mut(|slot| {
-            if slot.standing != Standing::Held || !decision.numbers().contains(&slot.number) {
+        self.slots.retain(&decision.numbers(), |slot| {
+            if slot.standing != Standing::Held {
                 return true;
             }
             slot.standing = Standing::Free;
@@ -82,7 +98,7 @@ impl Outbox {
 
     pub(super) fn snapshot_hold(&self, writer: &mut dyn Write) -> io::Result<()> {
         write_words(writer, &[self.is_holding.into()])?;
-        self.slots.iter().try_for_each(|slot| match slot.standing {
+        self.slots.starting_at(0).try_for_each(|slot| match slot.standing {
             Standing::Free => write_words(writer, &[0]),
             Standing::Held => write_words(writer, &[1]),
             Standing::Keyed(key) => write_words(writer, &[2]).and_then(|()| writer.write_all(&key)),
@@ -93,21 +109,14 @@ impl Outbox {
         let [is_holding] = read_words(reader)?;
         require(is_holding <= 1, "hold on calls", is_holding)?;
         self.is_holding = is_holding == 1;
-        for slot in &mut self.slots {
-            slot.standing = match read_words(reader)? {
-                [0] => Standing::Free,
-                [1] if self.is_holding => Standing::Held,
-                [2] => {
-                    let mut key = [0; 16];
-                    reader.read_exact(&mut key)?;
-                    Standing::Keyed(key)
-                }
-                [found] => {
-                    return Err(ImageError::Field { name: "standing of an event", found }.into());
-                }
-            };
-            self.held += u64::from(slot.standing == Standing::Held);
-        }
-        Ok(())
+        let mut result = Ok(());
+        self.slots.retain(&ALL, |slot| {
+            if result.is_ok() {
+                result = Standing::read(reader, self.is_holding).map(|it| slot.standing = it);
+                self.held += u64::from(slot.standing == Standing::Held);
+            }
+            true
+        });
+        result
     }
 }

@@ -13,10 +13,9 @@ use std::io::{self, Read, Write};
 use super::{Outcome, State, refusal};
 use crate::service::hash::Fingerprint;
 use crate::service::image::{read_words, require, write_words};
-use crate::service::timers::Timers;
-use crate::service::{Capacity, Service};
+use crate::service::{Capacity, Effects, Service};
 use crate::session::SessionLimits;
-use quorate_base::frame::capacity::{LimitId, NAMES_LIMIT_ALIAS, PerLimit, SERVICE_LIMITS_MAX};
+use quorate_base::frame::capacity::{LIMIT_NAMES, LimitId, PerLimit, SERVICE_LIMITS_MAX};
 use quorate_base::frame::versions::ApplyStop;
 use quorate_base::limits::SESSION_NAMES_MAX;
 use quorate_base::mutants::Mutant;
@@ -31,8 +30,8 @@ pub(super) struct Limits {
     pub(super) hash: u64,
     command_room: u64,
     is_room_fixed: bool,
-    /// What operators call the limit on names.
-    names_label: &'static str,
+    /// By limit: the service has one of the same name.
+    is_shadowed: [bool; LimitId::COUNT],
 }
 
 /// The field of the session table's limits that `id` names.
@@ -54,30 +53,38 @@ fn stored_at(level: u64) -> usize {
 impl Limits {
     pub(super) fn new(
         mut sessions: SessionLimits,
-        timers: &Timers,
+        effects: &Effects,
         service: &impl Service,
     ) -> Self {
         let mut initial = PerLimit::default();
         for id in LimitId::all() {
             initial[id.index()] = match id.of_service() {
                 Some(index) => service.capacity(index).map_or(0, |capacity| capacity.limit),
-                None if id == LimitId::TIMERS => timers.limit_and_room().0 as u64,
+                None if id == LimitId::TIMERS => effects.timers.limit_and_room().0 as u64,
+                None if id == LimitId::EVENTS => effects.outbox.limit_and_room().0 as u64,
                 None if id == LimitId::NAMES => SESSION_NAMES_MAX as u64,
                 None => field(&mut sessions, id).map_or(0, |limit| *limit as u64),
             };
         }
         let command_room = LimitId::COMMAND_BYTES.maximum();
-        let mut of_service = (0..SERVICE_LIMITS_MAX).filter_map(|index| service.capacity(index));
-        let is_taken = of_service.any(|capacity| capacity.name == LimitId::NAMES.name());
-        let names_label = if is_taken { NAMES_LIMIT_ALIAS } else { LimitId::NAMES.name() };
+        let is_shadowed = LIMIT_NAMES.map(|name| {
+            (0..SERVICE_LIMITS_MAX)
+                .filter_map(|index| service.capacity(index))
+                .any(|it| it.name == name)
+        });
         Self {
             initial,
             raised: PerLimit::default(),
             hash: 0,
             command_room,
             is_room_fixed: false,
-            names_label,
+            is_shadowed,
         }
+    }
+
+    /// What operators call a limit of the engine.
+    fn label(&self, id: LimitId) -> &'static str {
+        id.alias().filter(|_| self.is_shadowed[id.index()]).unwrap_or(id.name())
     }
 
     fn in_force(&self, id: LimitId) -> u64 {
@@ -148,8 +155,14 @@ impl<S: Service> State<S> {
         if id == LimitId::NAMES {
             let names = &self.names;
             let capacity =
-                Capacity::new(self.limits.names_label, names.limit() as u64, names.room() as u64);
+                Capacity::new(self.limits.label(id), names.limit() as u64, names.room() as u64);
             return Some(capacity.with_used(names.rows().len() as u64));
+        }
+        if id == LimitId::EVENTS {
+            let outbox = &self.effects.borrow().outbox;
+            let (limit, room) = outbox.limit_and_room();
+            let capacity = Capacity::new(self.limits.label(id), limit as u64, room as u64);
+            return Some(capacity.with_used(outbox.waiting()));
         }
         let mut room = self.sessions.room();
         let room = field(&mut room, id).map_or(self.limits.command_room, |room| *room as u64);
@@ -164,16 +177,20 @@ impl<S: Service> State<S> {
     }
 
     /// Allocates the room that `configured` returns for each limit's name. The state does not grow
-    /// after this, so a core can apply entries to it. `command_bytes_max` is that limit's initial value.
+    /// after this and `reserve_events`, so a core can apply entries to it.
+    /// `command_bytes_max` is that limit's initial value.
     pub fn fix_room(&mut self, command_bytes_max: usize, configured: impl Fn(&str) -> Option<u64>) {
         self.limits.initial[LimitId::COMMAND_BYTES.index()] = command_bytes_max as u64;
         self.limits.command_room = command_bytes_max as u64;
         for id in LimitId::all() {
             let Some(Capacity { name, limit, room, .. }) = self.capacity(id) else { continue };
-            // The key `capacity.names_max` is the engine's, even if the service uses that name.
-            let wanted = match id {
-                LimitId::NAMES => configured(id.name()),
-                _ => configured(name).filter(|_| name != LimitId::NAMES.name()),
+            // A key such as `capacity.names_max` is the engine's, even if the service uses that name.
+            let wanted = match id.of_service() {
+                None => configured(id.name()),
+                Some(_) if LimitId::all().any(|it| it.alias().is_some() && it.name() == name) => {
+                    None
+                }
+                Some(_) => configured(name),
             };
             let room = wanted.unwrap_or(0).max(room);
             self.reserve(id, room);
@@ -182,6 +199,13 @@ impl<S: Service> State<S> {
             }
         }
         self.limits.is_room_fixed = true;
+    }
+
+    /// Reserves the memory for the room of the event queue, which grows on demand until then. A node
+    /// calls this after locking its memory, because that makes all earlier reserves resident.
+    #[doc(hidden)]
+    pub fn reserve_events(&mut self) {
+        self.effects.get_mut().outbox.reserve();
     }
 
     /// Planted bug: raises a limit without a log entry.
@@ -245,6 +269,8 @@ impl<S: Service> State<S> {
             self.effects.get_mut().timers.reserve(value as usize);
         } else if id == LimitId::NAMES {
             self.names.reserve(value as usize);
+        } else if id == LimitId::EVENTS {
+            self.effects.get_mut().outbox.raise_room(value as usize);
         } else if let Some(room) = field(&mut sessions, id) {
             *room = (*room).max(value as usize);
             self.sessions.grow(sessions);
@@ -264,6 +290,8 @@ impl<S: Service> State<S> {
             self.effects.get_mut().timers.set_limit(value as usize);
         } else if id == LimitId::NAMES {
             self.names.set_limit(value as usize);
+        } else if id == LimitId::EVENTS {
+            self.effects.get_mut().outbox.set_limit(value as usize);
         } else if let Some(limit) = field(&mut sessions, id) {
             *limit = value as usize;
             self.sessions.set_limits(sessions);

@@ -175,7 +175,7 @@ fn lower_impossible_and_premature_entries_change_no_limit() {
     assert!(matches!(log.state.stopped(), Some(ApplyStop::Room { room: 0, .. })));
 }
 
-/// Each command schedules one more timer. Its own limit has the name of one of the engine.
+/// Each command schedules one more timer. Its own limits have the names of two of the engine's.
 #[derive(Clone)]
 struct Scheduler;
 
@@ -184,7 +184,7 @@ impl Service for Scheduler {
         "scheduler"
     }
     fn capacity(&self, index: usize) -> Option<Capacity> {
-        (index == 0).then(|| Capacity::new("names_max", 3, 3))
+        ["names_max", "events_max"].get(index).map(|&name| Capacity::new(name, 3, 3))
     }
     fn begin(&mut self) {}
     fn keep(&mut self) {}
@@ -254,11 +254,13 @@ fn limit_on_timers_waits_for_level_6_and_leaves_earlier_hashes_alone() {
 }
 
 #[test]
-fn service_keeps_its_own_limit_names_max() {
-    let mut state = one_timer(LEVEL_6, None).state;
-    state.fix_room(64, |name| (name == "names_max").then_some(300_000));
-    let all = LimitId::all().filter_map(|id| state.capacity(id));
-    let named: Vec<_> =
-        all.map(|it| (it.name, it.room)).filter(|it| it.0.ends_with("names_max")).collect();
-    assert_eq!(named, [("names_max", 3), ("engine.names_max", 300_000)]);
+fn service_keeps_its_own_limits_names_max_and_events_max() {
+    for (own, alias) in [("names_max", "engine.names_max"), ("events_max", "engine.events_max")] {
+        let mut state = one_timer(LEVEL_6, None).state;
+        state.fix_room(64, |name| (name == own).then_some(600_000));
+        let all = LimitId::all().filter_map(|id| state.capacity(id));
+        let named: Vec<_> =
+            all.map(|it| (it.name, it.room)).filter(|it| it.0.ends_with(own)).collect();
+        assert_eq!(named, [(own, 3), (alias, 600_000)]);
+    }
 }

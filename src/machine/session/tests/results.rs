@@ -1,8 +1,9 @@
 //! The results of calls, and the keys of events.
 
 use super::*;
+use quorate_base::frame::capacity::LimitId;
 use quorate_base::frame::held_calls::Decision;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8};
 use quorate_base::frame::payload::TermStart;
 use quorate_base::generations;
 use quorate_base::link::EventKey;
@@ -217,4 +218,27 @@ fn timer_that_finds_the_queue_full_keeps_its_time_and_its_turn() {
     (1..=3).for_each(|number| log.result(number, b"paid"));
     assert!(!log.state.timer_awaits_room(timers[0]));
     assert_eq!(fire(&mut log), [Outcome::TimerFired; 2]);
+}
+
+#[test]
+fn limit_on_events_rises_from_level_8_and_is_in_snapshots() {
+    let limits = StateLimits { sessions: SMALL, events_max: 2, ..StateLimits::default() };
+    for (level, expected) in [(LEVEL_7, 2), (LEVEL_8, 3)] {
+        let mut log = Log { state: State::new(Caller::default(), limits), time: 1000 };
+        log.term(1, level);
+        log.entry(Kind::GroupSetting, LimitId::EVENTS.entry(3).as_bytes());
+        log.emit(4);
+        let image = log.snapshot();
+        let mut copy = State::new(Caller::default(), limits);
+        copy.restore(&mut &image[..]).unwrap();
+        let events = copy.capacity(LimitId::EVENTS).unwrap();
+        assert_eq!((events.limit, events.used), (expected, Some(expected)));
+        assert_eq!(copy.state_hash(), log.state.state_hash());
+
+        let mut small = State::new(Caller::default(), limits);
+        small.fix_room(64, |_| None);
+        let refusal = small.restore(&mut &image[..]).err().map(|error| error.to_string());
+        let names_key = refusal.map(|text| text.ends_with("capacity.events_max = 3 or more"));
+        assert_eq!(names_key, (level == LEVEL_8).then_some(true));
+    }
 }

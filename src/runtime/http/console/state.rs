@@ -184,6 +184,7 @@ impl Survey {
             members.push(ConsoleMember { row, solo, address: Some(member.data.clone()) });
         }
 
+        let waits = select(&leader["words"], &["timers_waiting_ms", "holds_calls", "calls_held"]);
         let leader: LoadStatus = read_or_default(&leader);
         let LoadStatus { started, .. } = read_or_default(&own);
         let CounterStatus { counters } = read_or_default(&own);
@@ -194,8 +195,8 @@ impl Survey {
             "leader_started": leader.started,
             "latency": leader.latency.commit,
         });
-        let public =
-            json!({"status": select(&own, STATUS_KEYS), "members": redacted, "load": load});
+        let status = select(&own, STATUS_KEYS);
+        let public = json!({"status": status, "members": redacted, "load": load, "waits": waits});
         Ok(Self { public, members })
     }
 }

@@ -108,7 +108,7 @@ impl ControlThread {
             )),
             upgrade: Some(self.upgrade(now).summary()),
             slow_requests: self.monitor.slow.status(),
-            capacities: limits::status(&self.controller),
+            capacities: limits::status(&self.controller, load(&words.feature_level)),
             missing_code: self.locations.missing_code.clone(),
         }
     }

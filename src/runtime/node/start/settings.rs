@@ -37,6 +37,7 @@ pub fn state_limits(settings: &Settings) -> StateLimits {
             reply_bytes_total: group.reply_bytes_total,
             session_reply_bytes: group.session_reply_bytes,
         },
+        events_max: settings.small_event_queue.unwrap_or(StateLimits::default().events_max),
         ..StateLimits::default()
     }
 }

@@ -69,6 +69,7 @@ impl CoreThread {
         &mut self,
         core: &mut Core<impl LiveNetwork, impl SegmentMemory, impl Service>,
     ) {
+        core.reserve_events();
         // One reading of the clock serves a duty cycle and the idling before it.
         let mut at = self.clock.now();
         let mut cycles = Cycles::new(ThreadOf::Core);

@@ -102,6 +102,7 @@
  * @property {Status} status
  * @property {Member[]} members
  * @property {Load} load
+ * @property {Record<"timers_waiting_ms" | "holds_calls" | "calls_held", number | null>} waits The leader's counters.
  * @property {import("./streams.js").Output} [output] Present after a login.
  * @property {import("./fix.js").FixPage | null} [fix] Present after a login, if the service accepts FIX sessions.
  * @property {NodeEvent[] | string} [events] Newest first.

@@ -20,7 +20,7 @@ export function nameOf({ members }, node) {
  * @param {State} state
  * @returns {[Tone, string]}
  */
-export function health({ status, members, locations }) {
+export function health({ status, members, locations, waits }) {
   if (!members.some(({ node }) => node === status.node)) return ["warning", "Removed"];
   if (status.histories.split_brain !== null) return ["error", "Split brain"];
   if (status.histories.rival !== null) return ["error", "Rival history"];
@@ -29,6 +29,7 @@ export function health({ status, members, locations }) {
   if (Array.isArray(locations) && locations.some(({ in_charge }) => in_charge.incidents > 0)) {
     return ["error", "Open incidents"];
   }
+  if (waits.calls_held) return ["error", "Calls held"];
   const degraded = members.some(({ reachable, problems }) => !reachable || problems.length > 0);
   return degraded ? ["warning", "Degraded"] : ["good", "Healthy"];
 }
@@ -41,6 +42,18 @@ export function health({ status, members, locations }) {
 function upgradeTile({ status: { upgrade } }) {
   if (upgrade.state === "not_finalized") return [["Upgrade", "not finalized", "run quorate upgrade finalize"]];
   return upgrade.state === "finalizing" ? [["Upgrade", "finalizing", "see quorate upgrade status"]] : [];
+}
+
+/**
+ * The summary's entries for waiting timers and held calls.
+ * @param {State} state
+ * @returns {string[][]}
+ */
+function waitTiles({ waits: { timers_waiting_ms: late, holds_calls: holds, calls_held: held } }) {
+  const tiles = [];
+  if (late) tiles.push(["Timers waiting", `${count(late)} ms`, "raise events_max"]);
+  if (holds || held) tiles.push(["Calls held", count(held ?? 0), "run quorate calls list"]);
+  return tiles;
 }
 
 /**
@@ -60,6 +73,7 @@ export function summaryView(state) {
     ["Durability", `${durability.leader}/${durability.follower}`, "leader/followers"],
     ["Service", service, `cluster ${state.status.group_name}`],
     ...upgradeTile(state),
+    ...waitTiles(state),
   ].map(([label, value, note]) =>
     html("div", {}, html("dt", {}, label), html("dd", {}, value, html("small", {}, note))),
   );

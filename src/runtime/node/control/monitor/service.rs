@@ -26,6 +26,7 @@ pub(crate) struct ServiceMonitor {
     stalled_consumer: Lasting,
     backlog: Lasting,
     held_calls: Lasting,
+    waiting_timers: Lasting,
     dispute: Lasting,
     overload: Lasting,
 }
@@ -44,6 +45,7 @@ impl ServiceMonitor {
             acknowledged: 0,
             stalled_consumer: Lasting::new(5 * Nanos::SECOND, 0),
             backlog: Lasting::new(5 * Nanos::SECOND, Nanos::SECOND),
+            waiting_timers: Lasting::new(Nanos::SECOND, Nanos::SECOND / 2),
             held_calls: Lasting::new(Nanos::SECOND, 0),
             dispute: Lasting::new(2 * Nanos::SECOND, Nanos::SECOND),
             overload: Lasting::new(5 * Nanos::SECOND, Nanos::SECOND / 4),
@@ -123,6 +125,10 @@ impl ServiceMonitor {
         let held = words.calls_held.load(Relaxed);
         if self.held_calls.observe(now, leads && held > 0) {
             events.calls_held(held);
+        }
+        let waited_ms = words.timers_waiting_ms.load(Relaxed);
+        if self.waiting_timers.observe(now, waited_ms > 0) {
+            events.timers_waiting(waited_ms, waiting);
         }
         if self.backlog.observe(now, words.events_backlogged.load(Relaxed) != 0) {
             events.event_backlog(waiting);
