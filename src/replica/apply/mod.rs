@@ -175,6 +175,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if kind == Kind::GroupSetting
                     && let Some(expiry) = Expiry::read(payload)
                 {
+                    self.as_leader.turns.note_applied_expiry();
                     if leads && let Some(channel) = self.clients.channels.find(expiry.session) {
                         self.clients.settle(channel, &self.state);
                     }

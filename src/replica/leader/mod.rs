@@ -76,7 +76,7 @@ pub(super) struct LeaderPart {
     pub(crate) paths: Paths,
     outgoing: Outgoing,
     event_room: EventRoom,
-    turns: Turns,
+    pub(super) turns: Turns,
     /// The next term start must say that committed entries may be lost.
     pub(super) may_lack_committed: bool,
 }

@@ -8,6 +8,7 @@ use super::requests::{BURSTS_MAX, BYTES_MAX, NotAppended};
 use super::waiting::WaitingList;
 use crate::core::{Core, Now, Work};
 use crate::waits::{Cause, LateEntry};
+use quorate_base::types::Sequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_stream::channel::table::ChannelIndex;
@@ -17,7 +18,7 @@ use quorate_stream::transport::network::Network;
 const LOOKS: usize = 16;
 
 #[derive(Debug)]
-pub(super) struct Turns {
+pub(crate) struct Turns {
     admission: Admission,
     /// Unless this is set, nothing waits and nothing is limited. The hot path reads no other field.
     is_active: bool,
@@ -33,6 +34,9 @@ pub(super) struct Turns {
     /// The place in `waiting` that was last considered for a reassurance.
     cursor: usize,
     late: LateEntry,
+    /// Records of expired commands cost the service nothing, so they do not count as entries.
+    expiries_applied: u64,
+    expiries_unapplied: u64,
 }
 
 /// How far the request of the first waiting channel has come.
@@ -56,6 +60,8 @@ impl Turns {
             serving: Serving::No,
             cursor: 0,
             late: LateEntry::default(),
+            expiries_applied: 0,
+            expiries_unapplied: 0,
         }
     }
 
@@ -64,12 +70,27 @@ impl Turns {
         while self.waiting.pop().is_some() {}
         self.used = 0;
         self.late = LateEntry::default();
+        self.expiries_unapplied = 0;
         self.admission.begin_term();
     }
 
     #[inline(always)]
     pub(super) fn is_active(&self) -> bool {
         self.is_active
+    }
+
+    pub(super) fn note_appended_expiry(&mut self) {
+        self.expiries_unapplied += 1;
+        self.end = self.end.saturating_add(1);
+    }
+
+    pub(crate) fn note_applied_expiry(&mut self) {
+        self.expiries_applied += 1;
+        self.expiries_unapplied = self.expiries_unapplied.saturating_sub(1);
+    }
+
+    fn without_expiries(&self, applied: Sequence) -> Sequence {
+        Sequence(applied.0.saturating_sub(self.expiries_applied))
     }
 
     pub(super) fn expect_late_entry(&mut self) {
@@ -83,7 +104,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(never)]
     pub(crate) fn note_slow_batch(&mut self, ns: u64) {
         let turns = &mut self.as_leader.turns;
-        turns.is_active |= turns.admission.note_batch(self.state.sequence(), ns);
+        let applied = turns.without_expiries(self.state.sequence());
+        turns.is_active |= turns.admission.note_batch(applied, ns);
     }
 
     /// How many commands may enter the log without a turn.
@@ -167,11 +189,16 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let tail = self.log.tail();
         let applied = self.state.sequence();
         // Timers and results can keep the window full, and must not starve the sessions.
-        let start = if self.sent_in_flight() == 0 { tail.sequence } else { applied };
+        let start = if self.sent_in_flight() == 0 {
+            tail.sequence.0
+        } else {
+            applied.0 + self.as_leader.turns.expiries_unapplied
+        };
         let turns = &mut self.as_leader.turns;
+        let applied = turns.without_expiries(applied);
         let log = LogView { applied, commit: self.commit.0, tail: tail.position };
         turns.quota = turns.admission.look(now.at, log);
-        turns.end = start.0.saturating_add(turns.quota.window);
+        turns.end = start.saturating_add(turns.quota.window);
         turns.is_active = core::mem::take(&mut turns.expects_late_entry)
             || turns.quota != Quota::UNLIMITED
             || !turns.waiting.is_empty();
