@@ -1,6 +1,7 @@
 //! Commands, queries and snapshots that take long, on embedded nodes. Most wait at a gate, and the others sleep
 //! for far less than the leader timeout, so that no test depends on how fast the host is.
 
+use std::collections::VecDeque;
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixListener;
 use std::sync::Arc;
@@ -242,6 +243,26 @@ fn slow_commands_in_a_row_cause_no_election() {
     }
     assert_eq!(client.query(&Query::Quick).wait().unwrap(), 5);
     assert_eq!(highest_term(&group), before);
+}
+
+#[test]
+fn lasting_overload_is_reported_and_rejects_nothing() {
+    let (group, _nodes, greedy) = start(1, CALM, &Sluggish::default());
+    let nap = || greedy.execute(&Command::Nap(20));
+    (0..12).for_each(|_| nap().wait().unwrap());
+    let mut naps: VecDeque<_> = (0..100).map(|_| nap()).collect();
+    wait("the event", || {
+        while let Some(result) = naps[0].wait_for(Duration::ZERO) {
+            result.unwrap();
+            naps.pop_front();
+            naps.push_back(nap());
+        }
+        reported(&group, "Q-1535")
+    });
+    let status = out(&group.run(0, "status", &[]));
+    assert!(status.contains("8192 (set to 256"), "{status}");
+    assert!(naps.into_iter().all(|nap| nap.wait().is_ok()));
+    wait("the end of the overload", || group.word(0, "overloaded") == 0);
 }
 
 #[test]

@@ -251,3 +251,18 @@ fn gateway_without_a_cluster_closes_its_port_until_the_cluster_returns() {
     wait_until("an open port", || TcpStream::connect(&gateway.address).is_ok());
     gateway.log_on("ALICE", 1, LOGON).expect(&["35=A|34=1"]);
 }
+
+#[test]
+fn leader_that_makes_a_logon_wait_is_not_reported_as_missing() {
+    let mut venue =
+        Venue::open(2, &["timing.leader_timeout_ms=30000", "timing.session_timeout_min_ms=60000"]);
+    let gateway = venue.gateway("cluster_timeout_s = 3", "");
+    let mut alice = gateway.log_on("ALICE", 1, LOGON);
+    alice.expect(&["35=A"]);
+    let follower = venue.group.settle().iter().position(|status| status["role"] == "follower");
+    venue.group.kill(follower.unwrap());
+    wait_until("the cause", || {
+        gateway.log_on("BOB", 1, LOGON).expect_end(&[]);
+        venue.events().contains("the leader is busy")
+    });
+}
