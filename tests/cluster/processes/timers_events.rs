@@ -12,7 +12,7 @@ use crate::group::ports::Ports;
 use crate::group::{STEADY, out, quorate};
 use crate::reminders::{Reminders, cancel, remind, say};
 use quorate::Engine;
-use quorate::client::{ClientConfig, Outcome, SharedGateway};
+use quorate::client::{ClientConfig, ClientError, Outcome, SharedGateway};
 use quorate::events::{Call, Calls};
 use quorate::link::EventReceiver;
 use quorate::runtime::config::{Bootstrap, BootstrapMember, ConfigBuilder, TransportKind};
@@ -257,6 +257,29 @@ fn backlog_delays_only_its_sender_and_rejects_nothing() {
         events.taken_through(next(&events).0);
     }
     flood.join().unwrap();
+}
+
+#[test]
+fn commands_that_wait_for_the_handler_expire_without_it() {
+    let folder = Folder::new();
+    let engine = folder.open();
+    let events = engine.service_events();
+    assert_eq!(events.try_next(), None);
+    let mut config = ClientConfig::of(engine.settings());
+    config.timeout = PATIENCE;
+    config.max_age = Some(Duration::from_millis(300));
+    let gateway = SharedGateway::new(&config).unwrap();
+    for connecting in [quorate::Client::connect_with(config.clone()), gateway.connect(config)] {
+        let client: quorate::Client = connecting.wait().unwrap();
+        // They exceed the queue, and fill the leader's window, so that it drops some of them.
+        let batch = quorate::client::Operation::Batch(vec![say("x"); 1024]);
+        let sent: Vec<_> = (0..=EVENTS_MAX / 1024).map(|_| client.request(batch.clone())).collect();
+        let errors: Vec<_> = sent.into_iter().filter_map(|batch| batch.wait().err()).collect();
+        assert!(!errors.is_empty());
+        for error in errors {
+            assert!(matches!(error, ClientError::Rejected(Rejection::EXPIRED, _)), "{error}");
+        }
+    }
 }
 
 #[test]
