@@ -327,6 +327,10 @@ fn commands_need_a_login_and_the_consoles_own_origin() {
     };
     let anonymous = state(&[]);
     assert_eq!(anonymous["members"][0]["role"], "leader");
+    assert_eq!(
+        anonymous["waits"],
+        json!({"timers_waiting_ms": 0, "holds_calls": 0, "calls_held": 0})
+    );
     assert!(anonymous["events"].is_null() && anonymous["locations"].is_null(), "{anonymous}");
     assert_eq!(state(&[&login])["locations"], json!([]));
 
