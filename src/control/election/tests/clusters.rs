@@ -315,7 +315,8 @@ fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_b
 
 #[test]
 fn intact_leader_lacks_nothing_unless_a_term_lies_between_its_two() {
-    for has_term_between in [false, true] {
+    // The followers return at each point between two of the leader's pre-vote requests.
+    for (eighths, has_term_between) in (0..8).flat_map(|it| [(it, false), (it, true)]) {
         let mut rig = Rig::lived(&[1, 1, 1]);
         // The leader must not be the node that wins a tie anyway.
         rig.nodes[2].recency = recency(1, 4096);
@@ -323,16 +324,16 @@ fn intact_leader_lacks_nothing_unless_a_term_lies_between_its_two() {
         assert_eq!(rig.settle(), 2);
         rig.kill(0);
         rig.kill(1);
-        rig.run(4 * TIMEOUT_MS);
+        rig.run(4 * TIMEOUT_MS + eighths * TIMEOUT_MS / 8);
         for node in 0..2 {
             rig.nodes[node].recency = rig.nodes[2].recency;
             rig.nodes[node].settings.standing = VoterStatus::Provisional;
             rig.nodes[node].settings.promised.term.0 += u32::from(has_term_between);
             rig.restart(node);
         }
-        assert_eq!(rig.settle(), 2);
-        let may_lack = rig.nodes[2].reported.contains(&ControlToCore::MayLackCommitted);
-        assert_eq!(may_lack, has_term_between);
+        let winner = rig.settle();
+        let may_lack = rig.nodes[winner].reported.contains(&ControlToCore::MayLackCommitted);
+        assert_eq!(may_lack, has_term_between, "node {winner} won at {eighths}");
     }
 }
 
