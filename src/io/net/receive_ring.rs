@@ -150,9 +150,11 @@ impl Ring {
         self.bytes.slice(0, self.bytes.length)
     }
 
-    /// Whether another batch fits after the last one.
+    /// Whether another batch of a useful size fits after the last one. Small datagrams hardly use up
+    /// the last buffer, so a full socket would otherwise be read one datagram at a time for hundreds of calls.
     pub(super) fn can_keep(&self) -> bool {
-        self.end + self.stride <= self.bytes.length
+        let buffers = self.offered.min(self.headers.length / 4).max(1);
+        self.end + buffers * self.stride <= self.bytes.length
     }
 
     /// Receives the datagrams that are waiting in `socket`. Those from the node `own` are
@@ -429,6 +431,20 @@ mod tests {
         assert_eq!(ring.receive(to.as_fd(), false, Some(NodeId(1)), &mut counters), 1);
         assert_eq!(counters.own_dropped, 2);
         assert_eq!(DatagramHeader::ref_from_bytes(ring.datagram(0).1).unwrap().node.get(), 2);
+    }
+
+    #[test]
+    fn keeping_batches_does_not_slow_the_reading_of_a_full_socket() {
+        let (from, to) = pair();
+        let mut ring = Ring::new(32, false);
+        let mut counters = NetworkCounters::default();
+        for round in 1..=10 {
+            (0..20).for_each(|_| _ = from.send(&[0; 100]).unwrap());
+            for _ in 0..4 {
+                ring.receive(to.as_fd(), ring.can_keep(), None, &mut counters);
+            }
+            assert_eq!(counters.datagrams_received, 20 * round);
+        }
     }
 
     #[test]
