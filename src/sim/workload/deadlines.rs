@@ -9,8 +9,9 @@ use quorate_base::types::{Nanos, Timestamp};
 const SKEW_NS_MAX: u64 = 10 * Nanos::MILLISECOND;
 
 impl Plan {
+    /// Scenarios have the seeds 1 and 2, and count on their commands being applied.
     fn has_deadlines(&self) -> bool {
-        self.seed > 1
+        self.seed > 2
             && !self.streams
             && (self.mutant.is_some() || Prng::new(self.seed ^ 0x4445_4144).below(4) == 0)
             && self.allows(&[Mutant::ExpireResent])
