@@ -8,6 +8,9 @@ use quorate_base::types::{Nanos, Position, Sequence};
 
 /// The work that may wait in the log if a commit takes no time.
 const QUEUE_NS: u64 = 10 * Nanos::MILLISECOND;
+/// A node neither sends nor acknowledges during an entry. Without these entries, the leader and its
+/// followers would apply very slow commands alternately, and not at the same time.
+const SPARE_ENTRIES: u64 = 3;
 /// The work that a session may append in one turn.
 const TURN_NS: u64 = Nanos::MILLISECOND;
 /// A service is cheap below this time for each entry. A full pipeline then takes 40 ms at most.
@@ -92,7 +95,7 @@ impl Admission {
             return Quota::UNLIMITED;
         }
         let work_ns = QUEUE_NS + self.time_commit(now, log);
-        Quota { window: (work_ns / entry_ns).max(1), turn: (TURN_NS / entry_ns).max(1) }
+        Quota { window: work_ns / entry_ns + SPARE_ENTRIES, turn: (TURN_NS / entry_ns).max(1) }
     }
 
     /// Returns the time to allow for a commit.
@@ -165,12 +168,12 @@ mod tests {
         for delay in [1, 30, 100] {
             let (applied, unapplied) = saturate(|ms| ms + delay);
             assert!(
-                applied == 2000 && unapplied <= 12 + 2 * delay,
+                applied == 2000 && unapplied <= 15 + 2 * delay,
                 "{delay}: {applied} {unapplied}"
             );
             let (applied, unapplied) = saturate(|ms| (ms / delay + 2) * delay);
             assert!(
-                applied == 2000 && unapplied <= 12 + 4 * delay,
+                applied == 2000 && unapplied <= 15 + 4 * delay,
                 "{delay}: {applied} {unapplied}"
             );
         }
@@ -194,10 +197,10 @@ mod tests {
     #[test]
     fn window_follows_the_cost_in_both_directions() {
         let mut admission = slow();
-        assert_eq!(quota(&mut admission, 8), Quota { window: 11, turn: 1 });
-        assert_eq!(quota(&mut admission, 700), Quota { window: 1000, turn: 100 });
+        assert_eq!(quota(&mut admission, 8), Quota { window: 14, turn: 1 });
+        assert_eq!(quota(&mut admission, 700), Quota { window: 1003, turn: 100 });
         assert_eq!(quota(&mut admission, 1500), Quota::UNLIMITED);
         (1..=9).for_each(|entry| _ = admission.note_batch(Sequence(1_000_000 + entry), u64::MAX));
-        assert_eq!(quota(&mut admission, 1_000_009), Quota { window: 1, turn: 1 });
+        assert_eq!(quota(&mut admission, 1_000_009), Quota { window: 4, turn: 1 });
     }
 }
