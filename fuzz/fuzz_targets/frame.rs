@@ -3,6 +3,7 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use quorate::frame::expiry::Expiry;
 use quorate::frame::payload::batch_items;
 use quorate::frame::run::is_inner;
 use quorate::frame::{FrameError, Kind, Predecessor, check_frame, crc};
@@ -22,6 +23,9 @@ fuzz_target!(|bytes: &[u8]| {
         chain: Predecessor::genesis(GroupId(head[3].into())).chain,
     };
     check_any(start, log);
+    if let Some(expiry) = Expiry::read(log) {
+        assert_eq!(expiry.commands().last().map(|(number, _)| number), Some(expiry.last));
+    }
     let repaired = with_good_checksums(start, log);
     let mut walker =
         Walker::new(SliceBytes { base: start.position, bytes: &repaired }, SEGMENT_BYTES, start);

@@ -144,7 +144,9 @@ impl fmt::Display for Obstacle {
                  ignores them; make sure that it can reach the other members. If the cluster was \
                  restored, or a recovery was given up, restart this client",
             ),
-Self::Overloaded => f.write_str("the leader is overloaded, and has not opened the session yet"),
+            Self::Overloaded => {
+                f.write_str("the leader is overloaded, and has not opened the session yet")
+            }
             Self::NoSpace => f.write_str("the leader has no space for its log (NO_SPACE)"),
             Self::Stopping => f.write_str("the node that answers is stopping or has halted"),
         }

@@ -10,6 +10,7 @@ mod memory;
 use std::net::SocketAddr;
 
 use quorate::client::{Client, ClientSettings, Gateway, SessionEvent, SessionOptions};
+use quorate::frame::expiry::Expiry;
 use quorate::frame::{Predecessor, check_frame};
 use quorate::limits::SEGMENT_BYTES_DEFAULT;
 use quorate::node::{CoreParts, test_settings};
@@ -63,8 +64,8 @@ fn settings() -> CoreSettings {
     }
 }
 
-/// Returns how many answers the client and the gateway got.
-pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
+/// Returns how many answers the client and the gateway got, and how many commands expired.
+pub(crate) fn feed(input: &[u8]) -> [usize; 3] {
     let mut masks = vec![0; OFFSETS];
     for &[low, high, mask] in input.as_chunks().0 {
         masks[usize::from(u16::from_le_bytes([low, high])) % OFFSETS] = mask;
@@ -89,8 +90,10 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
         node.core.step(Now { at, time: Timestamp(at.0) });
         node.control.from_core.try_iter().for_each(drop);
         carry(&ports, &mut masks);
+        let deadline = [None, Some(Timestamp(1)), Some(Timestamp(u64::MAX))][turn as usize % 3];
         for command in [&b"one"[..], b"", b"three"] {
-            let _ = (client.send(command), gateway.send(keys[0], command));
+            let _ = client.send_before(command, deadline);
+            let _ = gateway.send_before(keys[0], command, deadline);
         }
         let _ = gateway.query(keys[1], b"");
         if turn == 22 {
@@ -105,11 +108,13 @@ pub(crate) fn feed(input: &[u8]) -> [usize; 2] {
         });
         carry(&ports, &mut masks);
     }
+    let mut expired = 0;
     let mut before = Predecessor::genesis(GROUP);
     for (_, header, payload) in node.core.log().frames(Position(0), Position(u64::MAX)) {
         let frame = [header.as_bytes(), payload, &[0; 32]].concat();
         check_frame(before, SEGMENT_BYTES_DEFAULT, header.length(), &frame).expect("a valid frame");
         before = before.after(&header);
+        expired += Expiry::in_frame(&header, payload).map_or(0, |it| it.commands().count());
     }
-    answers
+    [answers[0], answers[1], expired]
 }

@@ -6,7 +6,8 @@ use crate::channel_feed::feed;
 
 #[test]
 fn undamaged_messages_are_answered() {
-    assert!(feed(&[]).iter().all(|answers| *answers > 30));
+    let [client, gateway, expired] = feed(&[]);
+    assert!(client > 30 && gateway > 30 && expired > 10, "{client} {gateway} {expired}");
 }
 
 proptest! {
