@@ -79,6 +79,8 @@ pub enum Message {
         incarnation: Incarnation,
         /// The log that the vote was granted to. It does not count for an older one: a restarted candidate may have lost entries.
         least: Recency,
+        /// The sender's process led the term in which that log ends.
+        led: bool,
     },
     /// The leader tells the receiver to campaign at once (Raft's `TimeoutNow`).
     Stand,
@@ -188,6 +190,8 @@ const FLAG_HEARS: u16 = 4;
 /// Only in an announcement, where older releases ignore it.
 const FLAG_FINALIZING: u16 = 4;
 const FLAG_SEEN_LEADER: u16 = 8;
+/// Only in a vote, where older releases ignore it.
+const FLAG_LED: u16 = 8;
 const FLAG_GRANTED: u16 = 16;
 const FLAG_TRANSFER: u16 = 32;
 /// Two bits: the sender's disk.
@@ -332,8 +336,9 @@ impl Envelope {
                 wire.round = U64::new(asked);
                 7
             }
-            Message::Vote { granted, instance, standing, incarnation, least } => {
+            Message::Vote { granted, instance, standing, incarnation, least, led } => {
                 flags = standing.flags() | if granted { FLAG_GRANTED } else { 0 };
+                flags |= if led { FLAG_LED } else { 0 };
                 wire.put_recency(least);
                 (wire.round, wire.second) = (wire.second, incarnation_to_wire(Some(incarnation)));
                 wire.instance = U64::new(instance);
@@ -528,6 +533,7 @@ impl ControlDatagram {
                 standing,
                 incarnation: incarnation?,
                 least: self.recency_of(self.round),
+                led: flags & FLAG_LED != 0,
             },
             9 => Message::Stand,
             10 => {
@@ -598,6 +604,7 @@ mod tests {
                 standing: VoterStatus::Stateless,
                 incarnation: Incarnation(0),
                 least: recency,
+                led: true,
             },
             Message::Stand,
             Message::Founded,

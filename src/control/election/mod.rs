@@ -883,8 +883,9 @@ impl Election {
                     Intent::Vote { candidate, leadership, recency, instance, granted: false };
                 self.on_vote_request(now, intent, transfer);
             }
-            Message::Vote { granted, instance, standing, incarnation, least } => {
-                let ballot = granted.then_some(vote::Ballot { standing, incarnation });
+            Message::Vote { granted, instance, standing, incarnation, least, led } => {
+                let led = led.then_some(least.last);
+                let ballot = granted.then_some(vote::Ballot { standing, incarnation, led });
                 self.on_vote(now, index, leadership, instance, ballot, least);
             }
             Message::Founded => self.on_founded(now, Target { leadership, leader: from }),

@@ -115,12 +115,10 @@ pub(super) fn advise(
         let place = core::cmp::Reverse(index);
         let recency = pre_vote.recency;
         let disk = can_win(recency).then_some(core::cmp::Reverse(pre_vote.disk));
-        // A clean winner may know that nothing is lost, and then holds no calls.
-        let preference = (pre_vote.standing == VoterStatus::Clean, member.priority);
         member.is_electable().then_some(if priority_first {
-            (disk, Recency::default(), preference, Some(recency), place)
+            (disk, Recency::default(), member.priority, Some(recency), place)
         } else {
-            (disk, recency, preference, None, place)
+            (disk, recency, member.priority, None, place)
         })
     };
     let Some(mine) = rank(own) else {
@@ -264,14 +262,6 @@ impl Election {
         {
             let round = pre_candidate.round;
             self.send(node, self.current_term, Message::Canvass { round });
-        }
-        // After a long outage, requests are rare. The last leader must not miss its turn, because only
-        // it can know that nothing is lost.
-        let soon = now.plus(self.wait_ns(RESEND_NS));
-        if let Phase::PreCandidate(pre_candidate) = &mut self.phase
-            && self.last_led == Some(self.highest)
-        {
-            pre_candidate.ask_at = pre_candidate.ask_at.min(soon);
         }
         if matches!(self.phase, Phase::Following { .. }) && !pre_vote.hears && self.is_electable() {
             // The sender timed out slightly earlier. Join now, so that the best candidate is not late.

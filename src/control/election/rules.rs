@@ -102,8 +102,9 @@ pub(super) struct Tally {
     /// The candidate's log has an entry of the generation in which it campaigns, or that generation
     /// began with empty logs.
     pub(super) has_generation: bool,
-    /// The candidate led the term just before this one in its generation, and its log ends in that term.
-    pub(super) led_previous_term: bool,
+    /// The candidate's log ends in the term just before this one in its generation. The leader of that
+    /// term is clean, and has granted its vote.
+    pub(super) has_previous_leader: bool,
 }
 
 /// Whether, and how, a candidate has won.
@@ -121,10 +122,9 @@ pub(super) enum Outcome {
 
 impl Tally {
     /// Whether some commit quorum has no clean voter, so that every copy of an entry may be gone.
-    /// A clean leader has all that it has committed, so only a term between its two could be lost.
+    /// A clean leader has all that it has committed, and so has a candidate that gets its vote.
     pub(super) fn may_lack_committed(&self) -> bool {
-        let has_everything = self.own == VoterStatus::Clean && self.led_previous_term;
-        self.voters >= self.clean + self.quorum && !has_everything
+        self.voters >= self.clean + self.quorum && !self.has_previous_leader
     }
 
     /// The rule for winning an election.

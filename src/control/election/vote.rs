@@ -34,6 +34,8 @@ const BOOTSTRAP_VOTES_MAX: usize = 8;
 pub(super) struct Ballot {
     pub(super) standing: VoterStatus,
     pub(super) incarnation: Incarnation,
+    /// A term that the voter's process has led.
+    pub(super) led: Option<Leadership>,
 }
 
 /// The state of a candidate.
@@ -88,7 +90,8 @@ impl Election {
         let mut ballots = vec![None; self.settings.members.len()];
         if self.is_voter() {
             let incarnation = self.settings.incarnation;
-            ballots[self.own] = Some(Ballot { standing: self.voter_status, incarnation });
+            ballots[self.own] =
+                Some(Ballot { standing: self.voter_status, incarnation, led: self.last_led });
         }
         let half_ns = self.election_ns() / 2;
         let until = now.plus(half_ns + self.draw(half_ns / 2));
@@ -192,6 +195,9 @@ impl Election {
         let last = candidacy.recency.last;
         let is_next_term = last.generation == candidacy.leadership.generation
             && last.term.0.checked_add(1) == Some(candidacy.leadership.term.0);
+        let mut ballots = candidacy.ballots.iter().flatten();
+        let has_last_leader =
+            ballots.any(|it| it.standing == VoterStatus::Clean && it.led == Some(last));
         let mut tally = Tally {
             own: self.voter_status,
             voters: self.settings.voters(),
@@ -201,7 +207,7 @@ impl Election {
             stateless,
             has_generation: candidacy.recency.last.generation >= candidacy.leadership.generation
                 || candidacy.leadership.generation.is_first(),
-            led_previous_term: self.last_led == Some(last)
+            has_previous_leader: has_last_leader
                 && (is_next_term || self.has(Mutant::TrustFormerLeader)),
         };
         self.falsify_tally(&mut tally, provisional);
@@ -262,6 +268,7 @@ impl Election {
             standing: self.voter_status,
             incarnation: self.settings.incarnation,
             least: if granted { self.granted_to } else { Recency::default() },
+            led: granted && self.last_led == Some(self.granted_to.last),
         };
         self.send(candidate, self.current_term, message);
     }

@@ -171,6 +171,7 @@ fn votes_for_another_term_or_instance_never_count() {
         standing: VoterStatus::Clean,
         incarnation: Incarnation(1),
         least: Recency::default(),
+        led: false,
     };
     rig.deliver(0, 2, 1, vote(instance, true));
     rig.deliver(0, 2, 2, vote(instance + 1, true));
@@ -314,26 +315,26 @@ fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_b
 }
 
 #[test]
-fn intact_leader_lacks_nothing_unless_a_term_lies_between_its_two() {
-    // The followers return at each point between two of the leader's pre-vote requests.
-    for (eighths, has_term_between) in (0..8).flat_map(|it| [(it, false), (it, true)]) {
-        let mut rig = Rig::lived(&[1, 1, 1]);
-        // The leader must not be the node that wins a tie anyway.
+fn vote_of_an_intact_leader_shows_that_nothing_is_lost_unless_a_term_lies_between() {
+    for (winner, has_term_between) in [(1, false), (1, true), (2, false), (2, true)] {
+        let mut rig = Rig::lived(&[1, 2, 1]);
         rig.nodes[2].recency = recency(1, 4096);
         rig.restart(2);
         assert_eq!(rig.settle(), 2);
         rig.kill(0);
         rig.kill(1);
-        rig.run(4 * TIMEOUT_MS + eighths * TIMEOUT_MS / 8);
+        rig.run(4 * TIMEOUT_MS);
         for node in 0..2 {
+            // With equal logs the priority decides, and otherwise the leader's longer log.
             rig.nodes[node].recency = rig.nodes[2].recency;
+            rig.nodes[node].recency.tail.0.0 -= if winner == 2 { 32 } else { 0 };
             rig.nodes[node].settings.standing = VoterStatus::Provisional;
             rig.nodes[node].settings.promised.term.0 += u32::from(has_term_between);
             rig.restart(node);
         }
-        let winner = rig.settle();
+        assert_eq!(rig.settle(), winner);
         let may_lack = rig.nodes[winner].reported.contains(&ControlToCore::MayLackCommitted);
-        assert_eq!(may_lack, has_term_between, "node {winner} won at {eighths}");
+        assert_eq!(may_lack, has_term_between, "node {winner} won");
     }
 }
 

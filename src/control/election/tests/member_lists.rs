@@ -44,6 +44,7 @@ fn paused_candidate_does_not_win_with_expired_votes() {
             standing: VoterStatus::Clean,
             incarnation: Incarnation(1),
             least: Recency::default(),
+            led: false,
         };
         rig.deliver(0, 2, 2, vote);
         rig.now = rig.now.plus(pause_ns);

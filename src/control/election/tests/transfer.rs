@@ -205,7 +205,8 @@ fn a_vote_counts_for_no_log_that_is_shorter_than_the_one_it_was_granted_to() {
         let least = Recency { last, tail: Tail(tail.0.plus(longer)) };
         let (instance, standing) = (rig.nodes[1].settings.instance, VoterStatus::Clean);
         let incarnation = rig.nodes[2].settings.incarnation;
-        let vote = Message::Vote { granted: true, instance, standing, incarnation, least };
+        let vote =
+            Message::Vote { granted: true, instance, standing, incarnation, least, led: false };
         rig.deliver(1, 0, 2, Message::Stand);
         rig.deliver(1, 2, 3, vote);
         assert_eq!(rig.nodes[1].role == Role::Leads(leadership(3)), leads);
