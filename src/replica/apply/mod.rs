@@ -36,7 +36,7 @@ use quorate_machine::service::Service;
 use quorate_machine::session::{Outcome, Reach, State};
 use quorate_stream::transport::network::Network;
 
-/// Maximum entries applied in one duty cycle. [`Batch`] also ends them by time.
+/// Maximum entries applied in one batch. [`Batch`] also ends it by time.
 const APPLY_ENTRIES_MAX: usize = 4 * RUN_COMMANDS_MAX;
 
 /// The consumers of applied entries, and the pause that holds applying back.
@@ -50,12 +50,37 @@ pub(super) struct Applier {
     checkpoints: Option<Checkpoints>,
     hash_reports: HashReports,
     timing: Timing,
+    /// The newest applied record of expired commands.
+    last_expiry: Sequence,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Applies the next committed entries. Returns their number.
     #[inline(always)]
     pub(super) fn apply_committed(&mut self, now: Now) -> usize {
+        let applied = self.apply_batch(now);
+        if applied > 0 && self.applier.last_expiry == self.state.sequence() {
+            return self.apply_after_expiry(now, applied);
+        }
+        applied
+    }
+
+    /// Records of expiries enter the log without a turn, so they must not use up a duty cycle's batch.
+    /// They would pile up before all other entries, and the delay would make every further command expire.
+    #[cold]
+    #[inline(never)]
+    fn apply_after_expiry(&mut self, now: Now, mut applied: usize) -> usize {
+        while applied < APPLY_ENTRIES_MAX && self.applier.last_expiry == self.state.sequence() {
+            match self.apply_batch(now) {
+                0 => break,
+                further => applied += further,
+            }
+        }
+        applied
+    }
+
+    #[inline(always)]
+    fn apply_batch(&mut self, now: Now) -> usize {
         if self.applier.rest.is_some_and(|rest| self.rests(now, rest)) {
             return 0;
         }
@@ -175,6 +200,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if kind == Kind::GroupSetting
                     && let Some(expiry) = Expiry::read(payload)
                 {
+                    self.applier.last_expiry = sequence;
                     self.as_leader.turns.note_applied_expiry();
                     if leads && let Some(channel) = self.clients.channels.find(expiry.session) {
                         self.clients.settle(channel, &self.state);

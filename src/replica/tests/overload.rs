@@ -7,7 +7,7 @@ use super::runs::{client_settings, collect, command, connect, world};
 use super::{Faults, GROUP, STEP_NS, TestNetwork, World, address};
 use crate::waits::Cause;
 use quorate_base::frame::levels::LEVEL_8;
-use quorate_base::types::Nanos;
+use quorate_base::types::{Nanos, Timestamp};
 use quorate_client::{Client, ClientSettings, ClientState, Gateway, Obstacle, SessionOptions};
 
 thread_local! {
@@ -77,6 +77,24 @@ fn new_session_passes_the_backlog_of_another_which_keeps_the_service_busy() {
         });
         assert_eq!(greedy.counters().lanes, 1);
         assert!(!world.nodes[0].core.is_overloaded());
+    }
+}
+
+#[test]
+fn records_of_expiries_do_not_pile_up_before_other_commands() {
+    let (mut world, mut client) = slow_world();
+    for cycle in 0..200 {
+        // Each deadline takes a record of its own.
+        for deadline in [1, 2, 3, u64::MAX] {
+            client.send_before(b"order", Some(Timestamp(deadline))).unwrap();
+        }
+        for _ in 0..2 {
+            within(&mut world, 1, |world| {
+                client.poll(world.now, |_| {});
+                true
+            });
+        }
+        assert!(client.unanswered() < 100, "at {cycle}");
     }
 }
 
