@@ -263,6 +263,14 @@ impl Election {
             let round = pre_candidate.round;
             self.send(node, self.current_term, Message::Canvass { round });
         }
+        // After a long outage, requests are rare. The last leader must not miss its turn, because after
+        // another node's failed candidacy nobody can know that nothing is lost.
+        let soon = now.plus(self.wait_ns(RESEND_NS));
+        if let Phase::PreCandidate(pre_candidate) = &mut self.phase
+            && self.last_led == Some(self.highest)
+        {
+            pre_candidate.ask_at = pre_candidate.ask_at.min(soon);
+        }
         if matches!(self.phase, Phase::Following { .. }) && !pre_vote.hears && self.is_electable() {
             // The sender timed out slightly earlier. Join now, so that the best candidate is not late.
             self.start_pre_vote(now, Reason::LeaderSilent);

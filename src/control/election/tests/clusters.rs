@@ -316,14 +316,16 @@ fn after_a_power_loss_of_all_the_group_comes_back_when_every_voter_answers_not_b
 
 #[test]
 fn vote_of_an_intact_leader_shows_that_nothing_is_lost_unless_a_term_lies_between() {
-    for (winner, has_term_between) in [(1, false), (1, true), (2, false), (2, true)] {
+    // The followers return at each point between two of the leader's pre-vote requests.
+    let cases = |it| [(it, 1, false), (it, 1, true), (it, 2, false), (it, 2, true)];
+    for (eighths, winner, has_term_between) in (0..8).flat_map(cases) {
         let mut rig = Rig::lived(&[1, 2, 1]);
         rig.nodes[2].recency = recency(1, 4096);
         rig.restart(2);
         assert_eq!(rig.settle(), 2);
         rig.kill(0);
         rig.kill(1);
-        rig.run(4 * TIMEOUT_MS);
+        rig.run(4 * TIMEOUT_MS + eighths * TIMEOUT_MS / 8);
         for node in 0..2 {
             // With equal logs the priority decides, and otherwise the leader's longer log.
             rig.nodes[node].recency = rig.nodes[2].recency;
@@ -334,7 +336,7 @@ fn vote_of_an_intact_leader_shows_that_nothing_is_lost_unless_a_term_lies_betwee
         }
         assert_eq!(rig.settle(), winner);
         let may_lack = rig.nodes[winner].reported.contains(&ControlToCore::MayLackCommitted);
-        assert_eq!(may_lack, has_term_between, "node {winner} won");
+        assert_eq!(may_lack, has_term_between, "node {winner} won at {eighths}");
     }
 }
 
