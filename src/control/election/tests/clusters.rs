@@ -334,7 +334,11 @@ fn vote_of_an_intact_leader_shows_that_nothing_is_lost_unless_a_term_lies_betwee
             rig.nodes[node].settings.promised.term.0 += u32::from(has_term_between);
             rig.restart(node);
         }
-        assert_eq!(rig.settle(), winner);
+        // A real node knows its log before it answers.
+        rig.partition(&[0, 1], &[2]);
+        rig.step();
+        rig.cut.clear();
+        assert_eq!(rig.settle(), winner, "at {eighths}");
         let may_lack = rig.nodes[winner].reported.contains(&ControlToCore::MayLackCommitted);
         assert_eq!(may_lack, has_term_between, "node {winner} won at {eighths}");
     }
