@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use quorate_base::error::EXIT_DONE;
+use quorate_base::limits::EVENTS_DEFAULT;
 use quorate_base::link::calls::PAGE;
 use quorate_base::text::{counted, escape};
 use quorate_host::config::units;
@@ -133,7 +134,8 @@ impl Leader<'_> {
             match self.node.ask_leader(&Request::CallReport(ticket)) {
                 Ok(CallAnswer { report: Some(page) }) => return Ok(page),
                 Ok(_) if self.deadline.has_passed() => {
-                    break "the leader has changed, or cannot commit".to_owned();
+                    break "--wait has passed; perhaps the leader has changed, or cannot commit"
+                        .to_owned();
                 }
                 Ok(_) => std::thread::sleep(POLL_INTERVAL),
                 Err(error) => break error.to_string(),
@@ -147,8 +149,16 @@ impl Leader<'_> {
     fn list(&self, codec: Option<Codec>, as_json: bool) -> Result<(String, CallPage), Failure> {
         let mut text = String::new();
         let mut after = 0;
+        let mut listed = 0;
+        let mut held = 0;
         loop {
-            let page = self.ask(|ticket| Request::ListCalls(after, ticket))?;
+            let ask = || self.ask(|ticket| Request::ListCalls(after, ticket));
+            // A full queue takes many pages, and each gets the whole wait. Beyond that, new calls
+            // may arrive faster than they are listed.
+            let is_within_queue = listed <= held + EVENTS_DEFAULT as u64;
+            let page = if is_within_queue { self.deadline.excluding(ask)? } else { ask()? };
+            listed += page.calls.len() as u64;
+            held = page.held;
             for call in &page.calls {
                 let _ = writeln!(text, "{}", line(call, codec, as_json));
                 after = call.number;
