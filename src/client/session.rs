@@ -58,6 +58,10 @@ enum Phase {
     Closed(CloseCause),
 }
 
+/// A leader that makes a command wait says so again within this time. Probes meanwhile would only add
+/// to its overload.
+const REASSURED_NS: u64 = 300 * Nanos::MILLISECOND;
+
 /// When heartbeats were sent to check that a node which owes a reply is alive.
 #[derive(Clone, Copy, Debug)]
 struct Probes {
@@ -109,6 +113,8 @@ pub(super) struct Session {
     asked_at: Option<Nanos>,
     /// The last progress: bytes moved, the channel opened, or a request ended an idle period.
     waits_since: Nanos,
+    /// When the leader last said that it makes a command wait.
+    reassured_at: Option<Nanos>,
     probes: Option<Probes>,
     pub(super) scout: Scout,
     pub(super) seen: SeenHistory,
@@ -153,6 +159,7 @@ impl Session {
             command_bytes_max: COMMAND_BYTES_MAX,
             in_flight_max: settings.in_flight_max,
             waits_since: Nanos(0),
+            reassured_at: None,
             probes: None,
             packs: false,
             leader_flags: 0,
@@ -698,7 +705,9 @@ impl Session {
 
     /// Until this time, silence is normal for a leader that owes a reply.
     fn reply_due(&self) -> Nanos {
-        self.waits_since.plus(self.reply_time.long_ns())
+        let is_reassured = self.reassured_at == Some(self.waits_since);
+        let least_ns = if is_reassured { REASSURED_NS } else { 0 };
+        self.waits_since.plus(self.reply_time.long_ns().max(least_ns))
     }
 
     /// When to ask the other members for a newer leader.

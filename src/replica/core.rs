@@ -122,7 +122,11 @@ pub struct Core<N, M, S> {
 /// How often the counters are copied to the shared page, ns.
 const COUNTERS_INTERVAL_NS: u64 = 5 * Nanos::MILLISECOND;
 /// Datagram batches handled in one duty cycle.
-const RECEIVE_BATCHES_MAX: usize = 4;
+const RECEIVE_BATCHES_MAX: u64 = 4;
+/// After slow entries, a duty cycle handles another batch for each such time that they took, ns.
+/// With a fixed number, the clients' datagrams would fill the socket and crowd out those of the members.
+const EXTRA_BATCH_NS: u64 = 250 * Nanos::MICROSECOND;
+const EXTRA_BATCHES_MAX: u64 = 128;
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Creates a core without a role from a recovered log, whose segments are already added, and
@@ -489,7 +493,8 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline(always)]
     fn receive(&mut self, now: Now) -> usize {
         let mut received = 0;
-        for _ in 0..RECEIVE_BATCHES_MAX {
+        let mut batches = RECEIVE_BATCHES_MAX;
+        while batches > 0 {
             let batch = self.poll_network();
             for index in 0..batch {
                 self.on_datagram(index, now);
@@ -497,6 +502,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             received += batch;
             if batch == 0 || !self.network.expects_more() {
                 break;
+            }
+            batches -= 1;
+            if batches == 0 {
+                let unread_ns = mem::take(&mut self.applier.unread_ns);
+                batches = (unread_ns / EXTRA_BATCH_NS).min(EXTRA_BATCHES_MAX);
             }
         }
         self.counters.datagrams_received += received as u64;

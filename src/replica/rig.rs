@@ -63,6 +63,8 @@ pub struct Wire {
     pub(crate) body_bytes: usize,
     /// Pairs of addresses that are far apart, and the delay in each direction in nanoseconds.
     pub(crate) distant: Vec<([SocketAddr; 2], u64)>,
+    /// The most datagrams that one poll returns.
+    pub(crate) batch_max: usize,
 }
 
 impl Wire {
@@ -95,6 +97,7 @@ impl Wire {
             self.flying.drain(..).partition(|(at, _, _, target, _)| *target == to && *at <= now);
         self.flying = rest;
         here.sort_by_key(|(at, number, ..)| (*at, *number));
+        self.flying.extend(here.split_off(self.batch_max.min(here.len())));
         here.into_iter().map(|(_, _, from, _, bytes)| (from, bytes)).collect()
     }
 }
@@ -247,6 +250,7 @@ impl World {
             keyed: false,
             body_bytes: BODY_BYTES,
             distant: Vec::new(),
+            batch_max: usize::MAX,
         }));
         let nodes = nodes.into_iter().map(|settings| Node::new(settings, &wire)).collect();
         Self { nodes, wire, now: Nanos(1) }

@@ -20,7 +20,8 @@ impl Session {
                 Some(Verdict::Final(_, Outcome::TooLong)) => {
                     self.end_with(CloseCause::TooLong, handler);
                 }
-                Some(Verdict::Final(..) | Verdict::StillWaiting) => {}
+                Some(Verdict::Final(..)) => {}
+                Some(Verdict::StillWaiting) => self.reassured_at = Some(now),
                 Some(Verdict::Run) => self.deliver_packed(now, handler),
                 Some(Verdict::TryAgain { why }) => {
                     self.hear_of_quorum(now, why == AnswerKind::NoQuorum);

@@ -52,6 +52,8 @@ pub(super) struct Applier {
     timing: Timing,
     /// The newest applied record of expired commands.
     last_expiry: Sequence,
+    /// The time of the last slow batch, until the datagrams that arrived during it have been read.
+    pub(super) unread_ns: u64,
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
@@ -234,6 +236,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         }
         let slowest_ns = batch.end(&mut self.applier.timing, self.state.sequence());
         if let Some(ns) = batch.slow_ns() {
+            self.applier.unread_ns = ns;
             self.note_slow_batch(ns);
             self.rest_after(now, slowest_ns);
         }

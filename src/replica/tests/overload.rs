@@ -99,6 +99,21 @@ fn records_of_expiries_do_not_pile_up_before_other_commands() {
 }
 
 #[test]
+fn slow_entries_do_not_let_the_socket_fill() {
+    let (mut world, mut client) = slow_world();
+    world.wire.borrow_mut().batch_max = 8;
+    (21..=220).for_each(|number| _ = client.send(&command(number)).unwrap());
+    within(&mut world, 300, |world| {
+        client.poll(world.now, |_| {});
+        let mut wire = world.wire.borrow_mut();
+        assert!(wire.flying.len() < 400);
+        // That is more than a duty cycle reads after quick entries.
+        (0..40).for_each(|_| wire.send(address(1001), address(0), b"noise"));
+        client.unanswered() == 0
+    });
+}
+
+#[test]
 fn sessions_of_a_gateway_take_turns_too() {
     let (mut world, _) = slow_world();
     let settings = ClientSettings::new(GROUP, vec![address(0)], 9);
@@ -155,4 +170,6 @@ fn clients_behind_an_unmeasured_burst_know_that_the_leader_is_there() {
     });
     assert_eq!((obstacle, late.obstacle()), (Some(Obstacle::Overloaded), None));
     assert_eq!(calm.counters().lanes, 1, "it has waited for over a second without reconnecting");
+    let sent = world.wire.borrow().sent_by(1001);
+    assert!(sent < 50, "a reassured client has sent {sent} datagrams");
 }
