@@ -26,6 +26,7 @@ pub struct Program<F> {
     handler: Option<NewHandler>,
     credential_file: Option<PathBuf>,
     messages: Option<MessageThread>,
+    version: String,
 }
 
 impl<F> fmt::Debug for Program<F> {
@@ -37,7 +38,13 @@ impl<F> fmt::Debug for Program<F> {
 impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
     /// `factory` creates the service in its initial state.
     pub fn new(factory: F) -> Self {
-        Self { factory, handler: None, credential_file: None, messages: None }
+        Self {
+            factory,
+            handler: None,
+            credential_file: None,
+            messages: None,
+            version: String::new(),
+        }
     }
 
     /// Passes the service's events to `handler` instead of printing them. It runs on the leader, in
@@ -121,10 +128,17 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
         Self { credential_file: Some(path.into()), ..self }
     }
 
+    /// Names this build in `--version`, `status --cluster` and the console, for example with
+    /// `env!("CARGO_PKG_VERSION")` or a commit id. The first 64 characters are used. Unlike
+    /// [`Service::version`], it has no effect on the cluster.
+    pub fn version(self, version: impl Into<String>) -> Self {
+        Self { version: version.into(), ..self }
+    }
+
     /// Runs the command line, and returns the exit code.
     #[must_use = "return it from `main`"]
     pub fn main(self) -> ExitCode {
-        let Self { factory, handler, credential_file, messages } = self;
+        let Self { factory, handler, credential_file, messages, version } = self;
         let handler = handler.map(|NewHandler { start, makes_calls }| NewHandler {
             makes_calls,
             start: Box::new(move |mut config: ClientConfig, events| {
@@ -133,6 +147,7 @@ impl<S: Service + Clone + 'static, F: Fn() -> S> Program<F> {
             }),
         });
         super::program::set_custom();
+        super::program::set_version(&version);
         super::run(&|_: &GroupSettings| factory(), handler, messages, &|| {
             Some(Probe::new(Box::new(factory())))
         })

@@ -8,7 +8,7 @@ use quorate_host::config::{
 };
 use quorate_runtime::ClientConfig;
 
-use crate::install::CONFIG_DIR;
+use crate::layout::CONFIG_DIR;
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args, Default)]

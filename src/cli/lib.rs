@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod admin;
+mod builds;
 mod cluster;
 pub mod custom;
 mod data;
@@ -15,6 +16,7 @@ mod flags;
 pub mod follow;
 mod install;
 pub mod launcher;
+mod layout;
 mod program;
 mod security;
 mod tools;
@@ -79,7 +81,7 @@ const GROUPS: Groups = &[
 ///
 /// Exit codes: 0 success, 1 refused or the answer is no, 2 usage or configuration error, 3 failure.
 #[derive(Parser)]
-#[command(name = program::name(), version, max_term_width = 100)]
+#[command(name = program::name(), version = program::version(), max_term_width = 100)]
 #[cfg_attr(
     feature = "fix",
     command(subcommands = quorate_runtime::fix::program::offered_subcommand())
@@ -261,5 +263,12 @@ mod tests {
     #[test]
     fn the_command_line_is_consistent() {
         super::Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn version_names_the_program_and_the_release() {
+        super::program::set_version("2.4.1");
+        let expected = format!("quorate 2.4.1 (quorate {})\n", env!("CARGO_PKG_VERSION"));
+        assert_eq!(super::Cli::command().render_version(), expected);
     }
 }

@@ -10,7 +10,7 @@ use quorate_runtime::admin::client::decode;
 use quorate_runtime::admin::group::{GroupStatus, MemberRow, Observation};
 use quorate_runtime::admin::protocol::{Refusal, Request, Route};
 use quorate_runtime::members::{Member, Members};
-use quorate_runtime::status::{Role, Status};
+use quorate_runtime::status::{Build, Role, Status};
 use quorate_runtime::terminal::{Screen, with_stdout};
 use serde_json::{Value, json};
 
@@ -19,8 +19,18 @@ use crate::admin::{Admin, Target};
 use crate::failure::{Failure, Outcome};
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
-const HEADINGS: [&str; 9] =
-    ["NODE", "NAME", "ROLE", "REACHABLE", "LAG", "LAG BYTES", "TRANSPORT", "VERSION", "PROBLEMS"];
+const HEADINGS: [&str; 10] = [
+    "NODE",
+    "NAME",
+    "ROLE",
+    "REACHABLE",
+    "LAG",
+    "LAG BYTES",
+    "TRANSPORT",
+    "VERSION",
+    "BUILD",
+    "PROBLEMS",
+];
 
 pub(super) fn run(target: &Target, json: bool, watch: bool) -> Outcome {
     let mut latest: Result<_, String> = Ok(fetch(target)?);
@@ -110,7 +120,7 @@ pub(crate) fn print_table<const N: usize>(
     Ok(())
 }
 
-fn cells(row: &MemberRow) -> [String; 9] {
+fn cells(row: &MemberRow) -> [String; 10] {
     let known = |cell: Option<String>| cell.unwrap_or_else(|| "-".to_owned());
     let role = match row.role {
         Some(Role::Leader) => "leader",
@@ -129,7 +139,18 @@ fn cells(row: &MemberRow) -> [String; 9] {
         known(row.lag_bytes.map(|bytes| bytes.to_string())),
         known(row.transport.clone()),
         known(row.version.as_ref().map(|version| format!("{version}{level}"))),
+        known(row.restart.as_ref().and_then(|it| build_text(&it.build))),
         known((!row.problems.is_empty()).then(|| row.problems.join("; "))),
     ];
     cells.map(|cell| escape::text(&cell).into_owned())
+}
+
+fn build_text(build: &Build) -> Option<String> {
+    let parts = [
+        Some(build.running.clone()?),
+        build.version.clone(),
+        build.staged.as_ref().map(|staged| format!("(staged {staged})")),
+        build.declined.as_ref().map(|declined| format!("(declined {declined})")),
+    ];
+    Some(parts.into_iter().flatten().collect::<Vec<_>>().join(" "))
 }

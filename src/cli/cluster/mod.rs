@@ -1,7 +1,6 @@
 //! Subcommands that create, run, inspect and change a cluster.
 
 mod accept_loss;
-pub(crate) mod builds;
 pub(crate) mod calls;
 mod client_file;
 pub(crate) mod config;
@@ -19,7 +18,6 @@ pub(crate) mod init;
 mod last_failure;
 pub(crate) mod member_file;
 pub(crate) mod members;
-pub(crate) mod next_program;
 pub(crate) mod node;
 pub(crate) mod readdress;
 mod rebuild;
@@ -33,10 +31,8 @@ mod shell;
 pub(crate) mod since_fork;
 pub(crate) mod site;
 pub(crate) mod skip;
-mod start_deadline;
 pub(crate) mod status;
 pub(crate) mod stop;
 mod systemd;
 pub(crate) mod transfer;
-mod trial;
 pub(crate) mod upgrade;

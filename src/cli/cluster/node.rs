@@ -19,11 +19,13 @@ use quorate_runtime::node::threads::placement::Placement;
 use quorate_runtime::terminal::complain;
 use quorate_runtime::{Ended, Host, Node, NodeOptions};
 
-use super::builds::Builds;
-use super::next_program::{Description, NextProgram};
 use super::stop::is_locked;
 use super::systemd::Notifier;
-use super::{delta_control, last_failure, service_events, start_deadline, trial};
+use super::{delta_control, last_failure, service_events};
+use crate::builds::description::Description;
+use crate::builds::next_program::NextProgram;
+use crate::builds::store::Builds;
+use crate::builds::{OWN_PROGRAM, report, start_deadline, trial};
 use crate::data::build_check::{self, Unproven};
 use crate::drill;
 use crate::failure::{Failure, Outcome, print_line};
@@ -160,13 +162,9 @@ fn serve(
     let next = NextProgram::find(&args.config, settings, builds.clone())
         .map(Arc::new)
         .map_err(Failure::host("finding this program"))?;
-    let checked = Arc::clone(&next);
-    let process = Arc::new(OwnProcess::new(move |running| checked.check(running), failure));
-    if let Some(builds) = builds {
-        let _background = Placement::enter(&settings.threads);
-        trial::watch(builds, settings.node.admin_socket.clone(), Arc::clone(&process))
-            .map_err(Failure::host("starting the thread that keeps this build"))?;
-    }
+    let process = Arc::new(OwnProcess::new(next.clone(), failure, modes.always_follower));
+    watch_builds(builds, settings, &process)
+        .map_err(Failure::host("starting the threads that watch the builds"))?;
     let options = NodeOptions {
         stop: Arc::clone(&stop),
         quiet: args.quiet,
@@ -212,8 +210,16 @@ fn serve(
     }
 }
 
-/// The running executable, even after an upgrade has replaced its file.
-pub(crate) const OWN_PROGRAM: &str = "/proc/self/exe";
+fn watch_builds(
+    builds: Option<Builds>,
+    settings: &Settings,
+    process: &Arc<OwnProcess>,
+) -> std::io::Result<()> {
+    let _background = Placement::enter(&settings.threads);
+    report::start(builds.clone(), Arc::clone(process))?;
+    let Some(builds) = builds else { return Ok(()) };
+    trial::watch(builds, settings.node.admin_socket.clone(), Arc::clone(process))
+}
 
 /// Sets `stop` on SIGTERM and SIGINT.
 pub(crate) fn stop_on_signals(stop: &Arc<AtomicBool>) -> Result<(), Failure> {

@@ -154,7 +154,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
 
 fn check_may_lead(args: &Args, settings: &Settings) -> Result<(), Failure> {
     let is_installed_so =
-        args.node.config.file(None).is_ok_and(|file| crate::install::is_always_follower(&file));
+        args.node.config.file(None).is_ok_and(|file| crate::layout::is_always_follower(&file));
     if is_installed_so || delta_control::load(settings).map_err(Failure::usage)?.always_follower {
         return Err(Failure::refused(
             "DELTACONTROL_ALWAYS_SLAVE=YES keeps this node from leading, so it cannot become the \

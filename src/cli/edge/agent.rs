@@ -13,7 +13,8 @@ use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_runtime::{EdgeOptions, Endpoint, LogKeeping, run_edge_with_https, run_plain_edge};
 
-use crate::cluster::node::{OWN_PROGRAM, end_with, stop_on_signals};
+use crate::builds::OWN_PROGRAM;
+use crate::cluster::node::{end_with, stop_on_signals};
 use crate::failure::{Failure, Outcome};
 
 /// Run the edge agent of a location

@@ -13,10 +13,9 @@ use super::host::{Access, Host};
 use super::node::{self, Node};
 use super::{CONFIG_DIR, units};
 use crate::failure::Failure;
+use crate::layout::STATE_DIR;
 
 pub(super) const FILES_KEY: &str = "a driver's `files`";
-/// The unit's `StateDirectory`.
-const STATE_DIR: &str = "/var/lib/quorate";
 /// The unit hides these, or gives the node empty ones.
 const HIDDEN: [&str; 5] = ["/home", "/root", "/run/user", "/tmp", "/var/tmp"];
 /// The node must not get one of these as a whole.
@@ -69,12 +68,6 @@ pub(super) fn of(node: &Node) -> Vec<Directory<'_>> {
             need: Need::Always,
         }))
         .collect()
-}
-
-/// Where a node keeps the builds that have served. Every release's unit can write there, and a node
-/// whose data is in the same directory ignores a name with a dot.
-pub(super) fn of_builds(name: &str) -> PathBuf {
-    Path::new(STATE_DIR).join(format!(".builds-{name}"))
 }
 
 pub(super) fn check_visible(key: &str, path: &Path) -> Result<(), Failure> {

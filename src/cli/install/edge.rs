@@ -11,11 +11,12 @@ use quorate_base::text::escape;
 use quorate_runtime::{GuardKey, Trust, WebCertificate, check_location_secret};
 
 use super::host::{Access, Host};
-use super::units::{self, AFTER_NETWORK, UNIT_DIR, quoted};
-use super::{directories, modules, node};
-use crate::cluster::node::OWN_PROGRAM;
+use super::units::{self, AFTER_NETWORK, quoted};
+use super::{directories, modules, node, replaced};
+use crate::builds::OWN_PROGRAM;
 use crate::edge::agent::{self, parse_id};
 use crate::failure::{Failure, Outcome, print_line};
+use crate::layout::UNIT_DIR;
 
 const USER: &str = "quorate-edge";
 const CONFIG_DIR: &str = "/etc/quorate-edge";
@@ -43,6 +44,10 @@ impl Layout {
             config: Path::new(CONFIG_DIR).join(location),
             programs: Path::new(PROGRAM_DIR).join(location),
         })
+    }
+
+    fn program(&self) -> PathBuf {
+        self.programs.join("quorate")
     }
 
     fn unit_file(&self) -> PathBuf {
@@ -89,7 +94,8 @@ pub(super) fn install(host: &Host, words: &[OsString]) -> Outcome {
         // The edge refuses a secret that its group can read. Its unit makes the directory read-only.
         host.write(&layout.file(flag), &content, access(Some(USER), 0o600))?;
     }
-    let is_new_build = host.write(&layout.programs.join("quorate"), &build, Access::PROGRAM)?;
+    replaced::keep(host, &[], &layout.program())?;
+    let is_new_build = host.write(&layout.program(), &build, Access::PROGRAM)?;
     let is_new_unit =
         host.write(&layout.unit_file(), unit(&edge, &layout, &written).as_bytes(), Access::PUBLIC)?;
     if !host.is_live() {
@@ -112,10 +118,30 @@ pub(super) fn install(host: &Host, words: &[OsString]) -> Outcome {
     Ok(print_line(format_args!("{unit} is running")))
 }
 
+/// The unit and the program of each installed edge, or only of that of `location`.
+pub(super) fn installed(
+    host: &Host,
+    location: &[OsString],
+) -> Result<Vec<(String, PathBuf)>, Failure> {
+    if location.len() > 1 {
+        return Err(Failure::usage(
+            "with --roll-back, --edge takes only the location, and comes last",
+        ));
+    }
+    let entries = fs::read_dir(host.path(PROGRAM_DIR)).into_iter().flatten().flatten();
+    let names = entries.map(|entry| entry.file_name());
+    let wanted = names.filter(|name| location.is_empty() || location.contains(name));
+    let layouts = wanted.filter_map(|name| Layout::of(name.to_str()?).ok());
+    Ok(layouts.map(|layout| (layout.unit.clone(), layout.program())).collect())
+}
+
 pub(super) fn uninstall(host: &Host, location: &str) -> Outcome {
     let layout = Layout::of(location)?;
     if !host.path(layout.unit_file()).exists() {
-        return Err(Failure::usage(format_args!("{} is not installed", layout.unit)));
+        return Ok(print_line(format_args!(
+            "{} is not installed; nothing was changed",
+            layout.unit
+        )));
     }
     let _lock = host.lock(&layout.config)?;
     host.systemctl(&["disable", "--now", &layout.unit])?;

@@ -35,7 +35,7 @@ const PATH_KEYS: [&str; 12] = [
     "credential_file",
 ];
 /// A gateway that cannot read its files or bind its port exits within this time.
-const START_TIME: Duration = Duration::from_secs(1);
+pub(super) const START_TIME: Duration = Duration::from_secs(1);
 
 pub(super) fn installed_file() -> PathBuf {
     Path::new(DIR).join(FILE_NAME)
@@ -166,12 +166,15 @@ pub(super) fn start(host: &Host, node: &Node, is_asked: bool) -> Result<(), Fail
     if node.systemd.fix_listen.is_none() {
         return Ok(());
     }
+    host.systemctl(&["enable", "--now", &units::restart_socket_unit(&node.name)])?;
     let unit = units::gateway_unit(&node.name);
     if !host.path(installed_file()).exists() {
         print_line(format_args!("{unit} has no files yet; give them to `install --fix-dir`"));
     } else if host.is("active", &unit) {
         host.systemctl(&["enable", &unit])?;
-        print_line(format_args!("{unit} keeps its build and its keys until you restart it"));
+        print_line(format_args!(
+            "{unit} keeps its build and its keys until you restart it, as `restart --gateways` does"
+        ));
     } else if is_asked || !host.is("enabled", &unit) {
         host.systemctl(&["enable", &unit])?;
         host.systemctl(&["restart", &unit])?;

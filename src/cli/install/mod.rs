@@ -10,6 +10,7 @@ mod host;
 mod modules;
 mod node;
 mod old_data;
+mod replaced;
 pub(crate) mod uninstall;
 mod units;
 mod verify;
@@ -25,13 +26,15 @@ use quorate_runtime::terminal::complain;
 use self::gateway::GatewayFiles;
 use self::host::{Access, Host};
 use self::node::Node;
-use crate::cluster::node::OWN_PROGRAM;
-use crate::cluster::{builds, config_files};
+use crate::builds::OWN_PROGRAM;
+use crate::builds::file::is_running;
+use crate::builds::store::Builds;
+use crate::cluster::config_files;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::directory;
+use crate::layout::{CONFIG_DIR, staged_mark};
 use crate::program::{self, Program};
 
-pub(crate) const CONFIG_DIR: &str = "/etc/quorate";
 const PROGRAM_DIR: &str = "/usr/local/bin";
 /// The name under which the manual runs every program.
 const COMMON_NAME: &str = "/usr/local/bin/quorate";
@@ -61,6 +64,11 @@ pub(crate) struct Args {
     /// Write the files below this directory instead of /; create no user, and start nothing
     #[arg(long, value_name = "DIR", value_parser = directory())]
     root: Option<PathBuf>,
+    /// Put back the program that the last `install` replaced, and restart nothing
+    ///
+    /// The edges that have the same build go back too. To take back only an edge, add --edge LOCATION.
+    #[arg(long, conflicts_with_all = ["file", "fix_dir"])]
+    roll_back: bool,
     /// Install an edge instead of a node; all further arguments are those of `quorate edge`
     #[arg(long, value_name = "ARGUMENT", num_args = 1.., allow_hyphen_values = true)]
     #[arg(conflicts_with_all = ["file", "fix_dir", "moves"])]
@@ -72,11 +80,14 @@ pub(crate) struct Args {
 
 pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let host = Host::new(args.root.as_deref())?;
+    if args.roll_back {
+        return replaced::put_back(&host, &args.edge, program);
+    }
     if !args.edge.is_empty() {
         return edge::install(&host, &args.edge);
     }
     let nodes = match &args.file {
-        Some(file) => vec![Node::load(&host, file, program)?],
+        Some(file) => vec![Node::load(&host, &source(&host, file, args.moves), program)?],
         None => installed(&host, program)?,
     };
     if args.verify {
@@ -86,7 +97,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
     let gateway = GatewayFiles::read(&nodes, args.fix_dir.as_deref())?;
     let path = program_path(&host, &nodes, program)?;
     nodes.iter().try_for_each(|node| units::check_command(&host, node, &path))?;
-    if !builds::is_running(&host.path(&path)) {
+    if !is_running(&host.path(&path)) {
         nodes.iter().try_for_each(|node| verify::check(node, args.root.as_deref()))?;
     }
     let build = fs::read(OWN_PROGRAM).map_err(Failure::host("reading this program"))?;
@@ -101,18 +112,7 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         node.copy_files(&host)?;
     }
     gateway.copy(&host)?;
-    let had_program = host.path(&path).exists();
-    if had_program {
-        keep_earlier_release(&host, &nodes, &path)?;
-    }
-    let is_replaced = host.write(&path, &build, Access::PROGRAM)? && had_program;
-    if !node::is_same_file(Path::new(OWN_PROGRAM), &host.path(&path)) {
-        // A new time stages the same build again after a roll-back. The installed program itself only updates the units.
-        host.touch(&path)?;
-        if had_program {
-            nodes.iter().try_for_each(|node| host.mark(&staged_mark(&node.name)))?;
-        }
-    }
+    let is_replaced = stage(&host, &nodes, &path, &build)?;
     if program::is_custom() && path != Path::new(COMMON_NAME) {
         host.link(Path::new(COMMON_NAME), &path)?;
     }
@@ -169,56 +169,35 @@ fn start(args: &Args, host: &Host, node: &Node) -> Result<(), Failure> {
     gateway::start(host, node, args.file.is_some() || args.fix_dir.is_some())
 }
 
-/// Whether `file` configures an installed node whose unit keeps it from leading.
-pub(crate) fn is_always_follower(file: &Path) -> bool {
-    file.canonicalize().is_ok_and(|file| file.starts_with(CONFIG_DIR))
-        && node::name_of(file).is_ok_and(|name| units::is_always_follower(&units::drop_in(&name)))
+/// The installed file takes the place of one that an earlier `--move` has deleted.
+fn source(host: &Host, file: &Path, moves: bool) -> PathBuf {
+    let installed = host.path(CONFIG_DIR).join(file.file_name().unwrap_or_default());
+    let is_installed = || node::name_of(file).is_ok_and(|name| units::exists(host, &name));
+    let has_moved = moves && !file.exists() && installed.exists() && is_installed();
+    if has_moved { installed } else { file.to_owned() }
 }
 
-/// Where `install` keeps the program of a release that keeps no builds itself.
-pub(crate) fn earlier_release(program: &Path) -> PathBuf {
-    let mut path = program.as_os_str().to_owned();
-    path.push(".before-0.1.5");
-    path.into()
-}
-
-/// Such a release restarts from the path at which it was started, so it cannot be one of a node's kept builds.
-fn keep_earlier_release(host: &Host, nodes: &[Node], program: &Path) -> Result<(), Failure> {
-    let path = host.path(program);
-    if nodes.iter().any(|node| units::predates_builds(host, &node.name))
-        && !builds::is_running(&path)
-    {
-        let build = fs::read(&path).map_err(|error| Failure::file(&path, error))?;
-        host.write(&earlier_release(program), &build, Access::PROGRAM)?;
+/// Puts this build at `path`. Returns whether it has replaced another.
+fn stage(host: &Host, nodes: &[Node], path: &Path, build: &[u8]) -> Result<bool, Failure> {
+    let had_program = host.path(path).exists();
+    replaced::keep(host, nodes, path)?;
+    let is_replaced = host.write(path, build, Access::PROGRAM)? && had_program;
+    // The installed program itself only updates the units.
+    if node::is_same_file(Path::new(OWN_PROGRAM), &host.path(path)) {
+        return Ok(is_replaced);
     }
-    Ok(())
-}
-
-fn staged_mark(name: &str) -> PathBuf {
-    format!("/run/quorate-staged-{name}").into()
-}
-
-pub(crate) struct BuildPlaces {
-    /// The installed program.
-    pub(crate) installed: PathBuf,
-    /// Has the kept builds.
-    pub(crate) directory: PathBuf,
-    /// Exists from the staging of a build until the next boot.
-    pub(crate) staged_mark: PathBuf,
-}
-
-/// `None` unless `file` configures an installed node. Like that file, the places may be below another root.
-pub(crate) fn places_of_builds(file: &Path) -> Option<BuildPlaces> {
-    let file = std::path::absolute(file).ok()?;
-    let host = Host::new(Some(file.ancestors().nth(3)?)).ok()?;
-    let name =
-        node::name_of(&file).ok().filter(|_| file.parent() == Some(&host.path(CONFIG_DIR)))?;
-    let program = units::recorded_program(&host, &name)?;
-    Some(BuildPlaces {
-        installed: host.path(program),
-        directory: host.path(directories::of_builds(&name)),
-        staged_mark: host.path(staged_mark(&name)),
-    })
+    for node in nodes.iter().filter(|_| had_program) {
+        if Builds::of(&host.path(&node.file)).is_some_and(|builds| builds.is_declined()) {
+            complain(&format_args!(
+                "warning: {} has gone back from this build, which is now staged again",
+                node.name
+            ));
+        }
+        host.mark(&staged_mark(&node.name))?;
+    }
+    // A new time stages the same build again after a roll-back.
+    host.touch(path)?;
+    Ok(is_replaced)
 }
 
 fn installed(host: &Host, program: &dyn Program) -> Result<Vec<Node>, Failure> {

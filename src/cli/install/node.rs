@@ -20,6 +20,7 @@ use super::host::{Access, Host};
 use super::{CONFIG_DIR, directories, old_data, units};
 use crate::cluster::{config_files, delta_control};
 use crate::failure::Failure;
+use crate::layout;
 use crate::program::Program;
 
 pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
@@ -113,6 +114,7 @@ impl Node {
             return Err(Failure::usage("a drill cannot be installed").at(&given));
         }
 
+        let is_repeated = read(&host.path(&file)).is_ok_and(|installed| installed == content);
         let (mut copies, operators) = (Vec::new(), OperatorList::of(&settings));
         for (key, is_secret) in FILE_KEYS {
             let to = match layers.get(key).map(|it| &it.value) {
@@ -126,6 +128,8 @@ impl Node {
             directories::check_visible(key, to).map_err(|failure| failure.at(&given))?;
             let beside = to.strip_prefix(CONFIG_DIR).ok().map(|rest| given.with_file_name(rest));
             let from = beside.filter(|from| from.exists());
+            let from = from
+                .filter(|from| !(is_repeated && is_secret && is_superseded(from, &host.path(to))));
             staged =
                 staged.set(key, &from.clone().unwrap_or_else(|| host.path(to)).to_string_lossy());
             if let Some(from) = from {
@@ -271,13 +275,26 @@ fn always_follower(host: &Host, name: &str, settings: &Settings) -> Result<bool,
             &"warning: the unit does not get DELTACONTROL_SLAVE_STARTUPOVERWRITE, which is for one start",
         );
     }
-    let before = units::is_always_follower(&host.path(units::drop_in(name)));
+    let before = layout::forbids_leading(&host.path(layout::drop_in(name)));
     let now = if delta_control::states_always_follower() { modes.always_follower } else { before };
     if now || before {
         let verb = if now { "gets" } else { "no longer gets" };
         complain(&format_args!("quorate@{name} {verb} DELTACONTROL_ALWAYS_SLAVE=YES"));
     }
     Ok(now)
+}
+
+/// Whether an installed secret has changed, as in a rotation. The original must not replace it.
+fn is_superseded(original: &Path, installed: &Path) -> bool {
+    let differs = read(installed).is_ok_and(|now| read(original).is_ok_and(|then| then != now));
+    if differs {
+        complain(&format_args!(
+            "warning: the node keeps {}, which differs from {}",
+            escape::path(installed),
+            escape::path(original)
+        ));
+    }
+    differs
 }
 
 fn update_advice(installed: &Path) -> String {

@@ -11,10 +11,11 @@ use quorate_base::text::{escape, read_to_string};
 use quorate_host::config::{ConfigBuilder, Settings};
 
 use super::host::{Host, SYSCTL_FILE};
-use super::{COMMON_NAME, CONFIG_DIR, PROGRAM_DIR, directories, gateway, node, old_data, units};
+use super::{COMMON_NAME, CONFIG_DIR, PROGRAM_DIR, gateway, node, old_data, units};
 use crate::data::set_aside::OldData;
 use crate::failure::{Failure, Outcome, print_line};
 use crate::flags::directory;
+use crate::layout;
 
 /// Begins the name of a folder in `/etc/quorate` with the files of uninstalled nodes.
 const FOLDER_PREFIX: &str = "uninstalled-";
@@ -53,7 +54,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
     if leaving.is_empty() {
         let why = wanted
             .map_or("no node is installed".to_owned(), |name| format!("{name} is not installed"));
-        return Err(Failure::usage(why).at(&host.path(CONFIG_DIR)));
+        return Ok(print_line(format_args!("{why}; nothing was changed")));
     }
     // Only this flag needs a valid configuration.
     let doomed = leaving.iter().filter(|_| args.delete_data).map(|name| settings(&host, name));
@@ -76,8 +77,8 @@ pub(crate) fn run(args: &Args) -> Outcome {
         if let Ok(settings) = settings(&host, name) {
             old_data::free_counters(&settings);
         }
-        host.remove(&super::staged_mark(name))?;
-        host.remove_tree(&directories::of_builds(name))?;
+        host.remove(&layout::staged_mark(name))?;
+        host.remove_tree(&layout::builds(name))?;
         units::remove_drop_ins(&host, name)?;
     }
     if staying.is_empty() {
@@ -140,7 +141,8 @@ fn remove_program(host: &Host, program: &Path) -> Result<(), Failure> {
         host.remove(Path::new(COMMON_NAME))?;
     }
     if program.parent() == Some(Path::new(PROGRAM_DIR)) {
-        host.remove(&super::earlier_release(program))?;
+        host.remove(&super::replaced::earlier_release(program))?;
+        host.remove(&layout::replaced(program))?;
         host.remove(program)?;
     }
     Ok(())

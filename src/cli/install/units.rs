@@ -15,8 +15,9 @@ use super::directories::{self, Need};
 use super::host::{Access, Host};
 use super::node::Node;
 use super::{PACKAGED_PROGRAM_DIR, gateway};
-use crate::cluster::builds::SERVING;
+use crate::builds::store::SERVING;
 use crate::failure::Failure;
+use crate::layout::{self, ALWAYS_FOLLOWER, UNIT_DIR, drop_in};
 use crate::program::{self, is_custom};
 
 /// A link to the unit that the packages contain.
@@ -24,8 +25,6 @@ const TEMPLATE: &str = include_str!("quorate@.service");
 pub(super) const TEMPLATE_FILE: &str = "/usr/local/lib/systemd/system/quorate@.service";
 const PACKAGED_TEMPLATE_FILE: &str = "/lib/systemd/system/quorate@.service";
 const OPERATORS_TEMPLATE_FILE: &str = "/etc/systemd/system/quorate@.service";
-pub(super) const UNIT_DIR: &str = "/etc/systemd/system";
-const ALWAYS_FOLLOWER: &str = "Environment=DELTACONTROL_ALWAYS_SLAVE=YES";
 const DEFAULT_USER: &str = "quorate";
 const HEAD: &str = "# Written by `install` from the node's configuration. To override a line, use `systemctl edit`.\n";
 pub(super) const AFTER_NETWORK: &str =
@@ -43,8 +42,13 @@ pub(super) fn gateway_unit(name: &str) -> String {
     format!("quorate-fix@{name}.service")
 }
 
-pub(super) fn drop_in(name: &str) -> PathBuf {
-    Path::new(UNIT_DIR).join(format!("quorate@{name}.service.d/10-install.conf"))
+pub(super) fn restart_socket_unit(name: &str) -> String {
+    format!("quorate-fix-restart-{name}.socket")
+}
+
+/// systemd starts an instance of it for each connection to that socket.
+fn restart_template(name: &str) -> String {
+    format!("quorate-fix-restart-{name}@.service")
 }
 
 /// It is a file of its own, because earlier releases read the program's path from the first one.
@@ -57,10 +61,6 @@ pub(super) fn predates_builds(host: &Host, name: &str) -> bool {
     recorded_program(host, name).is_some() && !host.path(builds_drop_in(name)).exists()
 }
 
-pub(super) fn is_always_follower(drop_in: &Path) -> bool {
-    fs::read_to_string(drop_in).is_ok_and(|text| text.lines().any(|line| line == ALWAYS_FOLLOWER))
-}
-
 /// Whether a node of this name was installed or enabled.
 pub(super) fn exists(host: &Host, name: &str) -> bool {
     let enabled =
@@ -68,18 +68,9 @@ pub(super) fn exists(host: &Host, name: &str) -> bool {
     [drop_in(name), enabled].iter().any(|path| host.path(path).symlink_metadata().is_ok())
 }
 
-/// The last value of a key in a unit file.
-fn value(host: &Host, file: &Path, key: &str) -> Option<String> {
-    let text = fs::read_to_string(host.path(file)).ok()?;
-    let mut values =
-        text.lines().filter_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
-    values.next_back().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
-}
-
 /// The program that an earlier `install` gave to the node.
 pub(super) fn recorded_program(host: &Host, name: &str) -> Option<PathBuf> {
-    let command = value(host, &drop_in(name), "ExecStart")?;
-    Some(command.strip_prefix('"')?.split('"').next()?.into())
+    layout::program_in(&host.path(drop_in(name)))
 }
 
 /// Refuses to take over a node whose unit runs something that `program` would not.
@@ -94,7 +85,8 @@ pub(super) fn check_command(host: &Host, node: &Node, program: &Path) -> Result<
         let recorded = escape::path(&recorded);
         return Err(Failure::usage(format_args!("{unit} runs {recorded}; install that program")));
     }
-    let own = value(host, Path::new(OPERATORS_TEMPLATE_FILE), "ExecStart").filter(|_| is_custom());
+    let own = layout::unit_value(&host.path(OPERATORS_TEMPLATE_FILE), "ExecStart")
+        .filter(|_| is_custom());
     let Some(command) = own else { return Ok(()) };
     let [before, "node", "--config", _] = command.split_whitespace().collect::<Vec<_>>()[..] else {
         let why = format!("`install` would replace the command {}", escape::text(&command));
@@ -112,7 +104,7 @@ pub(super) fn check_command(host: &Host, node: &Node, program: &Path) -> Result<
 /// The node's user and group. A node that was installed by hand may have others in its template.
 pub(super) fn account(host: &Host, configured: Option<&str>) -> (String, String) {
     let of = |key| {
-        let own = || value(host, Path::new(OPERATORS_TEMPLATE_FILE), key);
+        let own = || layout::unit_value(&host.path(OPERATORS_TEMPLATE_FILE), key);
         configured.map(str::to_owned).or_else(own)
     };
     let user = of("User").unwrap_or_else(|| DEFAULT_USER.to_owned());
@@ -164,6 +156,8 @@ pub(super) fn write(host: &Host, node: &Node, program: &Path) -> Result<bool, Fa
         (backup_timer(&node.name), backup.map(|backup| timer(node, backup))),
         (backup_unit(&node.name), backup.map(|backup| backup_service(node, program, backup))),
         (gateway_unit(&node.name), gateway_service(node, program)),
+        (restart_socket_unit(&node.name), node.systemd.fix_listen.map(|_| restart_socket(node))),
+        (restart_template(&node.name), node.systemd.fix_listen.map(|_| restart_service(node))),
     ] {
         let path = Path::new(UNIT_DIR).join(&unit);
         if let Some(text) = text {
@@ -191,7 +185,10 @@ pub(super) fn write(host: &Host, node: &Node, program: &Path) -> Result<bool, Fa
 fn remove_unit(host: &Host, unit: &str) -> Result<(), Failure> {
     let path = Path::new(UNIT_DIR).join(unit);
     if fs::read_to_string(host.path(&path)).is_ok_and(|text| text.starts_with(HEAD)) {
-        host.systemctl(&["disable", "--now", unit])?;
+        // A template does not run.
+        if !unit.contains("@.") {
+            host.systemctl(&["disable", "--now", unit])?;
+        }
         host.remove(&path)?;
     }
     Ok(())
@@ -199,8 +196,8 @@ fn remove_unit(host: &Host, unit: &str) -> Result<(), Failure> {
 
 /// Stops a node, and removes the units beside it.
 pub(super) fn stop(host: &Host, name: &str) -> Result<(), Failure> {
-    for unit in [backup_timer(name), backup_unit(name), gateway_unit(name)] {
-        remove_unit(host, &unit)?;
+    for unit in [backup_timer, backup_unit, restart_socket_unit, restart_template, gateway_unit] {
+        remove_unit(host, &unit(name))?;
     }
     let unit = format!("quorate@{name}");
     if exists(host, name) || host.is("active", &unit) {
@@ -219,7 +216,7 @@ pub(super) fn remove_drop_ins(host: &Host, name: &str) -> Result<(), Failure> {
 /// A shell chooses the build, so that a boot does not depend on any code of a staged one.
 fn start_command(node: &Node, program: &Path) -> String {
     let name = program.file_name().unwrap_or_default();
-    let serving = quoted(&directories::of_builds(&node.name).join(SERVING).join(name));
+    let serving = quoted(&layout::builds(&node.name).join(SERVING).join(name));
     let arguments = format!("node --config {}", node.file.display());
     format!(
         r#"{HEAD}
@@ -366,4 +363,43 @@ LimitNOFILE=65536
 WantedBy=multi-user.target
 "
     ))
+}
+
+fn restart_socket(node: &Node) -> String {
+    let Node { name, user, .. } = node;
+    let path = layout::gateway_socket(name);
+    let path = path.display();
+    format!(
+        "{HEAD}
+[Unit]
+Description=Requests of Quorate node {name} to restart its FIX gateway
+
+[Socket]
+ListenStream={path}
+SocketUser={user}
+SocketMode=0600
+Accept=yes
+RemoveOnStop=yes
+
+[Install]
+WantedBy=sockets.target
+"
+    )
+}
+
+/// It runs as root, so it reads nothing from the node. It answers with the gateway's state.
+fn restart_service(node: &Node) -> String {
+    let unit = gateway_unit(&node.name);
+    let seconds = gateway::START_TIME.as_secs();
+    format!(
+        "{HEAD}
+[Unit]
+Description=Restart of {unit}
+
+[Service]
+ExecStart=-/bin/sh -c 'systemctl try-restart {unit} && sleep {seconds} && systemctl is-active {unit}'
+StandardOutput=socket
+StandardError=journal
+"
+    )
 }

@@ -15,7 +15,7 @@ use quorate_runtime::terminal::complain;
 
 use super::node::Node;
 use super::old_data;
-use crate::cluster::next_program::{Candidate, REPLAY_TIMEOUT, quoted};
+use crate::builds::candidate::{Candidate, REPLAY_TIMEOUT, quoted};
 use crate::data::build_check::{self, Unproven};
 use crate::failure::{Failure, Outcome, print_line};
 use crate::program::Program;

@@ -72,6 +72,21 @@ pub fn set_alarm(after: Duration) -> Duration {
     Duration::from_secs(unsafe { libc::alarm(seconds) }.into())
 }
 
+/// Keeps the programs that this process runs from typing on its terminal, and from gaining privileges.
+///
+/// # Errors
+/// The error of setsid(2), which refuses the leader of a process group, or of prctl(2).
+pub fn confine() -> io::Result<()> {
+    const ON: libc::c_ulong = 1;
+    const UNUSED: libc::c_ulong = 0;
+    let check =
+        |result: libc::c_int| if result < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
+    // SAFETY: takes no argument.
+    check(unsafe { libc::setsid() })?;
+    // SAFETY: takes only numbers.
+    check(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, ON, UNUSED, UNUSED, UNUSED) })
+}
+
 /// Gives up root for good, in every thread. The process gets the user's other groups from `/etc/group`.
 ///
 /// # Errors

@@ -34,7 +34,7 @@ pub struct MemberRow {
     pub node: u16,
     pub name: String,
     pub voter: bool,
-    pub(crate) priority: u8,
+    pub priority: u8,
     pub role: Option<Role>,
     pub standing: Option<VoterStatus>,
     pub reachable: bool,

@@ -562,6 +562,7 @@ objects! {
         left_out: Vec<u16>,
     }
 
+    #[allow(clippy::struct_excessive_bools)] // independent facts
     struct Restart {
         /// Changes with each start of the program. Null in an embedded node, which cannot restart itself.
         instance: Option<String>,
@@ -573,6 +574,21 @@ objects! {
         on_trial: bool,
         /// Why the node's last start or its last new build has failed, or null.
         failure: Option<String>,
+        /// Whether the node runs with `DELTACONTROL_ALWAYS_SLAVE=YES`, so that no build can lead there.
+        never_leads: bool,
+        /// The node's builds. All values are null in an embedded node.
+        build: Build,
+    }
+
+    struct Build {
+        /// A checksum of the running program.
+        running: Option<String>,
+        /// The version that the program has given with `Program::version`, or null.
+        version: Option<String>,
+        /// The checksum of another installed build, which the next restart takes, or null.
+        staged: Option<String>,
+        /// The checksum of the installed build if the node has gone back from it, or null.
+        declined: Option<String>,
     }
 
     /// The last entry of a cluster that has stopped.

@@ -54,6 +54,25 @@ fn build_replaces_another_only_after_it_has_served_and_can_be_taken_back() {
 }
 
 #[test]
+fn new_build_leads_first_and_goes_back_while_its_node_is_down() {
+    let script = r#"
+        shows() { [[ $(quorate status --cluster --config node-0.toml) = *"$1"* ]]; }
+        back() { quorate restart --roll-back --config root/etc/quorate/node-2.toml --set node.data_dir=$PWD/node-2; }
+        { cat "$first"; echo second; } > second; chmod +x second; ./second install --root root
+        eventually shows '(staged '
+        restart --cluster > said; head -n 1 said | grep 'node 2'; grep 'node 2 has led with the new build' said
+        crash 2; back; back; unit; runs "$first"
+        eventually shows '(declined '
+        ./second install --root root 2> said; grep 'staged again' said
+        # The build that was rolled back must not become the one to put back.
+        echo third >> second; ./second install --root root
+        for _ in 1 2; do quorate install --root root --roll-back; cmp "$first" "$program"; done
+        restart --roll-back --keep-results; runs "$first"
+    "#;
+    Runbook::start(3, &[]).shell(INSTALLED).shell(script).run();
+}
+
+#[test]
 fn restart_gives_the_reason_of_a_node_that_stays_down() {
     let script = "
         for asked in '--cluster --config node-0.toml' '--config node-1.toml'; do

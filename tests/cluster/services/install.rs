@@ -197,7 +197,11 @@ fn installed_keys_are_never_replaced_by_older_ones() {
     let site = Site::installed(&[]);
     let rotated = site.text("etc/quorate/group.key") + "# rotated\n";
     fs::write(site.path("etc/quorate/group.key"), &rotated).unwrap();
-    is_refused(&site.install(&["g/node-1.toml"]), "group.key exists with other content");
+    is_refused(&site.install(&["g/node-2.toml"]), "nothing was changed");
+    succeeds(&site.install(&["g/node-1.toml"]));
+    for _ in 0..2 {
+        succeeds(&site.install(&["--move", "g/node-1.toml"]));
+    }
     succeeds(&site.install(&[]));
     assert_eq!(site.text("etc/quorate/group.key"), rotated);
 }
@@ -627,7 +631,8 @@ fn uninstall_keeps_data_and_keys_and_makes_room_for_another_cluster() {
     let has = |name: &str| site.path("var/lib/quorate").join(name).exists();
     succeeds(&site.install(&[&file]));
     is_refused(&site.install(&["g/node-1.toml"]), "first run `uninstall`");
-    is_refused(&uninstall(&["node-7"]), "node-7 is not installed");
+    assert!(succeeds(&uninstall(&["node-7"])).contains("node-7 is not installed"));
+    succeeds(&uninstall(&[]));
     succeeds(&uninstall(&[]));
     for emptied in ["usr/local/bin", "usr/local/lib/systemd/system", "etc/systemd/system"] {
         assert_eq!(fs::read_dir(site.path(emptied)).unwrap().count(), 0, "{emptied}");

@@ -35,8 +35,8 @@ reboot_host() {
   on "$1" "systemctl is-active quorate-backup@node-$1.timer"
   trading_continues
 }
-# all_run FILE: every node runs the build that its host has in that file.
-all_run() { for n in 0 1 2; do on $n "cmp $1 /proc/\$(systemctl show --value -p MainPID quorate@node-$n)/exe"; done; }
+# all_run FILE [UNIT]: every node, or that unit beside it, runs the build that its host has in that file.
+all_run() { for n in 0 1 2; do on $n "cmp $1 /proc/\$(systemctl show --value -p MainPID ${2:-quorate}@node-$n)/exe"; done; }
 # refuses PATTERN COMMAND…: the command fails, and its output matches.
 refuses() {
   if "${@:2}" > refusal 2>&1; then return 1; fi
@@ -106,12 +106,54 @@ before=$(processes)
 all_run first
 . <(grep ' restart ' page-on-builds)
 all_run exchange
+all_run exchange quorate-fix
 trading_continues
 . ./page-on-going-back
 all_run first
+for n in 0 1 2; do
+  on $n "cmp first /usr/local/bin/exchange; systemctl restart quorate-fix@node-$n"
+  trading_continues
+done
+all_run first quorate-fix
 [ "$(processes)" = "$before" ]
 trading_continues
 book_has acknowledged
+
+# stage WHEN: installs a build that faults.sh makes crash.
+stage() { for n in 0 1 2; do on $n "cp first bad; echo fails $1 >> bad; ./bad install"; done; }
+is_restored() {
+  all_synced
+  all_run first
+  trading_continues
+  book_has acknowledged
+}
+for n in 0 1 2; do
+  scp faults.sh "db-$n.example.com:"
+  on $n "systemd-run --unit faults bash /home/ann/faults.sh $n"
+done
+
+echo '=== a build that fails at its start'
+stage 'at once'
+refuses 'the new build has failed' on 0 'quorate restart --cluster'
+is_restored
+
+echo '=== a build that fails as leader'
+stage 'as leader'
+for _ in 1 2; do
+  refuses 'the new build has failed as leader' on 0 'quorate restart --cluster'
+  is_restored
+done
+
+echo '=== a build that fails on all nodes after its rollout'
+stage later
+on 0 'quorate restart --cluster'
+all_run bad
+for n in 0 1 2; do on $n 'touch /run/later'; done
+refuses 'repeat this command' on 0 'quorate restart --cluster --roll-back'
+# Node 2 may be up for long enough to go back too.
+on 1 'quorate restart --cluster --roll-back' || on 2 'quorate restart --cluster --roll-back'
+for n in 0 1 2; do on $n 'quorate install --roll-back; cmp first /usr/local/bin/exchange; systemctl stop faults'; done
+is_restored
 
 echo '=== the restore of a scheduled backup'
 backups() { on 1 'ls /var/backups/quorate' | grep -v partial; }
@@ -136,9 +178,9 @@ kill $trader
 echo '=== uninstall, and a new cluster from a backup on the same hosts'
 backup=/var/backups/quorate/$(backups | tail -n 1)
 on 0 'quorate uninstall --delete-data; test -z "$(ls /srv/data | grep -vx lock)"'
-for n in 1 2; do on $n 'quorate uninstall; test -s /srv/data/node.state'; done
+for n in 1 2; do on $n 'quorate uninstall; ./exchange uninstall; test -s /srv/data/node.state'; done
 for n in 0 1 2; do
-  on $n 'test -z "$(find /etc/systemd /usr/local -name "quorate*" -o -name exchange)"'
+  on $n 'test -z "$(find /etc/systemd /usr/local -name "quorate*" -o -name "exchange*")"'
   on $n 'test -z "$(systemctl list-units --state active --no-legend "quorate*.service" "quorate*.timer")"'
 done
 . ./settings

@@ -195,7 +195,10 @@ pub(crate) fn encode_refusal(refusal: &Refusal) -> Value {
         Refusal::UnknownCommand(_) | Refusal::Invalid(_) | Refusal::NoAnswer(_) => {
             json!({"error": error})
         }
-        Refusal::Declined(_) | Refusal::NotLeader | Refusal::OnlyLeaderAuthorizes => {
+        Refusal::Declined(_)
+        | Refusal::AlwaysFollows(_)
+        | Refusal::NotLeader
+        | Refusal::OnlyLeaderAuthorizes => {
             json!({"error": error, "refused": true})
         }
         Refusal::NoQuorum => json!({"error": error, "refused": true, "no_quorum": true}),
@@ -220,7 +223,10 @@ pub(crate) fn decode(answer: Value) -> Reply<Value> {
     let is_unknown = text.starts_with("unknown command ")
         || text.starts_with("unknown order ")
         || text.ends_with("\" is not passed on");
-    let mut fixed = [Refusal::NotLeader, Refusal::OnlyLeaderAuthorizes].into_iter();
+    let named = text.split(' ').nth(1).and_then(|node| node.parse().ok()).map(NodeId);
+    let mut fixed = [Refusal::NotLeader, Refusal::OnlyLeaderAuthorizes]
+        .into_iter()
+        .chain(named.map(Refusal::AlwaysFollows));
     Err(if let Some(refusal) = fixed.find(|refusal| refusal.to_string() == text) {
         refusal
     } else if flag("no_quorum") == Some(true) {

@@ -133,6 +133,10 @@ requests! {
     CheckRestart(node: NodeId, ticket: Hex) = "restart check NODE TICKET", Operate, Any;
     /// The same for the build that served before the installed one.
     CheckRollBack(node: NodeId, ticket: Hex) = "restart check-previous NODE TICKET", Operate, Any;
+    /// The same after a snapshot, from which that build replays the log.
+    CheckKeepResults(node: NodeId, ticket: Hex) = "restart check-snapshot NODE TICKET", Operate, Any;
+    /// Each new ticket restarts the FIX gateway beside the node. It is answered like a check.
+    RestartGateway(node: NodeId, ticket: Hex) = "restart gateway NODE TICKET", Operate, Any;
     /// Shows other callers for a few seconds that the node is next, or stops doing so.
     ClaimRestart(node: NodeId) = "restart claim NODE", Operate, Any;
     ReleaseRestart(node: NodeId) = "restart release NODE", Operate, Any;

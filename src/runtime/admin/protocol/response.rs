@@ -128,6 +128,8 @@ pub enum Refusal {
     /// The request was forwarded to this node, and may have run there.
     #[error("node {0} did not answer")]
     NoAnswer(NodeId),
+    #[error("node {0} runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader")]
+    AlwaysFollows(NodeId),
     #[error("{why}")]
     CannotSkip { why: String, is_temporary: bool },
     #[error("{why}")]
@@ -185,6 +187,7 @@ objects! {
 
 /// The state of the check before a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[allow(clippy::struct_excessive_bools)] // independent facts
 pub struct RestartCheck {
     pub passed: bool,
     /// The next program can pass requests for restarts to other members.
@@ -198,6 +201,9 @@ pub struct RestartCheck {
     /// The same for the next program.
     #[serde(default)]
     pub next: Option<u32>,
+    /// The node has a FIX gateway, which has restarted as requested.
+    #[serde(default)]
+    pub gateway_restarted: bool,
 }
 
 /// A member's answer to an offer of keys: the text of its progress, or `None` if it has no keys.

@@ -18,6 +18,8 @@ slow 5 120
 export guard-key london
 restart check 1 00000000000000ff
 restart check-previous 1 00000000000000ff
+restart check-snapshot 1 00000000000000ff
+restart gateway 1 00000000000000ff
 restart claim 1
 restart release 1
 restart 1 00000000000000ff
@@ -159,6 +161,10 @@ fn every_refusal_has_its_released_json() {
         (Refusal::Invalid(why()), json!({"error": "no"})),
         (Refusal::Declined(why()), json!({"error": "no", "refused": true})),
         (Refusal::NotLeader, json!({"error": "this node does not lead", "refused": true})),
+        (
+            Refusal::AlwaysFollows(NodeId(2)),
+            json!({"error": "node 2 runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader", "refused": true}),
+        ),
         (Refusal::NoAnswer(NodeId(2)), json!({"error": "node 2 did not answer"})),
         (
             Refusal::CannotSkip { why: why(), is_temporary: false },

@@ -17,11 +17,11 @@ use super::thread::ControlThread;
 use crate::admin::authorization::{Condition, Role, short_name};
 use crate::admin::protocol::codec::{self, Forward};
 use crate::admin::protocol::response::{Transferring, audit_outcome};
-use crate::admin::protocol::{Answer, Form, Refusal, Request, Response, Route, Scope};
+use crate::admin::protocol::{Answer, Form, Hex, Refusal, Request, Response, Route, Scope};
 use crate::admin::recovery::PlanRequest;
 
 use crate::node::catch_up::transport::{Passed, TransferCommand};
-use crate::node::process::{FAILURE_PREFIX, Running};
+use crate::node::process::{FAILURE_PREFIX, Running, Task};
 use crate::telemetry::stages;
 use quorate_base::frame::controls::Who;
 use quorate_base::frame::fix_operation::Action;
@@ -268,6 +268,8 @@ impl ControlThread {
             }
             Request::CheckRestart(node, _)
             | Request::CheckRollBack(node, _)
+            | Request::CheckKeepResults(node, _)
+            | Request::RestartGateway(node, _)
             | Request::ClaimRestart(node)
             | Request::ReleaseRestart(node)
             | Request::Restart(node, _)
@@ -275,12 +277,12 @@ impl ControlThread {
             {
                 self.forward_to_member(node, call, now)
             }
-            Request::CheckRestart(_, ticket) | Request::CheckRollBack(_, ticket) => {
-                let rolls_back = matches!(request, Request::CheckRollBack(..));
-                let has_logged_members = controller.members().is_logged();
-                let running = Running { status: self.status(now), has_logged_members, rolls_back };
-                self.departure.check(now, ticket, running)
+            Request::CheckRestart(_, ticket) => self.ask_process(Task::Restart, ticket, now),
+            Request::CheckRollBack(_, ticket) => self.ask_process(Task::RollBack, ticket, now),
+            Request::CheckKeepResults(_, ticket) => {
+                self.ask_process(Task::KeepResults, ticket, now)
             }
+            Request::RestartGateway(_, ticket) => self.ask_process(Task::Gateway, ticket, now),
             Request::ClaimRestart(_) => Ok(self.departure.claim(Some(now))),
             Request::ReleaseRestart(_) => Ok(self.departure.claim(None)),
             Request::Restart(_, instance) => self.departure.restart(now, instance),
@@ -438,11 +440,15 @@ impl ControlThread {
 
     fn transfer(&mut self, to: NodeId, now: Nanos) -> Answer {
         if self.controller.overwrite().never_leads(to) {
-            return Err(Refusal::Declined(format!(
-                "node {to} runs with DELTACONTROL_ALWAYS_SLAVE=YES and cannot become leader"
-            )));
+            return Err(Refusal::AlwaysFollows(to));
         }
         self.controller.transfer(now, to).map(|()| transferring(to)).map_err(Refusal::declined)
+    }
+
+    fn ask_process(&mut self, task: Task, ticket: Hex, now: Nanos) -> Answer {
+        let has_logged_members = self.controller.members().is_logged();
+        let running = Running { status: self.status(now), has_logged_members, task };
+        self.departure.check(now, ticket, running)
     }
 
     fn plan_recovery(&mut self, request: PlanRequest, is_take_over: bool, now: Nanos) -> Answer {

@@ -53,6 +53,7 @@
  * @property {number | null} lag_bytes
  * @property {string | null} transport
  * @property {string | null} version
+ * @property {{ build?: Record<"running" | "version" | "staged" | "declined", string | null> } | null} [restart]
  * @property {number | null} subscribers
  * @property {string[]} problems
  */

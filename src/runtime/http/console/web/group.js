@@ -99,6 +99,7 @@ export function membersView({ members, status }) {
   const voters = members.filter(({ voter }) => voter).length;
   const rows = members.map((member) => {
     const { node, name, voter, solo, lag_bytes: lag, problems } = member;
+    const build = member.restart?.build;
     const canLead = voter && member.reachable && member.priority > 0 && node !== status.leader;
     const site = status.sites.find((listed) => listed.members.includes(node));
     const buttons = [
@@ -118,7 +119,12 @@ export function membersView({ members, status }) {
       [voter ? priority(member.priority) : "no vote", solo && html("small", {}, "may run solo")],
       [lag === null ? UNKNOWN : bytes(lag)],
       [member.transport ?? UNKNOWN],
-      [member.version ?? UNKNOWN],
+      [
+        member.version ?? UNKNOWN,
+        build?.running ? html("small", {}, ["build", build.running, build.version].filter(Boolean).join(" ")) : false,
+        build?.staged ? html("small", {}, `staged ${build.staged}`) : false,
+        build?.declined ? html("small", {}, `declined ${build.declined}`) : false,
+      ],
       [
         problems.length === 0
           ? html("span", { class: "muted" }, "none")

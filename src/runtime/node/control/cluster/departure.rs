@@ -72,12 +72,15 @@ impl Departure {
     }
 
     pub(crate) fn status(&self, now: Nanos) -> Restart {
+        let is_requested = self.process.as_ref().is_some_and(|process| process.is_requested());
         Restart {
             instance: self.process.as_ref().map(|process| format!("{:016x}", process.instance)),
-            under_way: self.restarts() || self.leaving.is_some() || self.event_gate.is_closed(),
+            under_way: is_requested || self.leaving.is_some() || self.event_gate.is_closed(),
             claimed: self.claimed_at.is_some_and(|at| now.since(at) < CLAIM_NS),
             on_trial: self.process.as_ref().is_some_and(|process| process.is_on_trial()),
             failure: self.process.as_ref().and_then(|process| process.failure.clone()),
+            never_leads: self.process.as_ref().is_some_and(|process| process.never_leads),
+            build: self.process.as_ref().map(|process| process.build()).unwrap_or_default(),
         }
     }
 
@@ -108,7 +111,7 @@ impl Departure {
             }
             _ => {
                 let thread = thread::Builder::new().name("quorate-check".to_owned());
-                let thread = thread.spawn(move || (process.check)(&running));
+                let thread = thread.spawn(move || process.successor.check(&running));
                 (ticket, Check::Running(thread.map_err(Refusal::invalid)?))
             }
         };
@@ -128,7 +131,7 @@ impl Departure {
             if !matches!(self.check, Some((_, Check::Passed { at, .. })) if is_recent(at)) {
                 return Err(Refusal::invalid("the node's latest check has not passed, or is old"));
             }
-            process.request_restart();
+            process.request_restart().map_err(Refusal::invalid)?;
         }
         Ok(Response::Started)
     }

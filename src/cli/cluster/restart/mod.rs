@@ -3,13 +3,16 @@
 //! The command keeps no state. It reads the table of `quorate status --cluster` from one node, which
 //! also passes its requests on to the others. After an interruption, it is simply run again.
 
+mod first_leader;
+mod roll_back;
+mod rows;
+
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
 
 use quorate_base::error::EXIT_DONE;
 use quorate_base::frame::capacity::without_alias;
-use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::text::escape;
 use quorate_base::types::NodeId;
 use quorate_host::config::{KEYS, units};
@@ -18,12 +21,17 @@ use quorate_runtime::admin::group::{GroupStatus, MemberRow};
 use quorate_runtime::admin::protocol::response::RestartCheck;
 use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
-use quorate_runtime::status::{Role, VoterStatus};
+use quorate_runtime::status::Role;
 use quorate_runtime::terminal::complain;
 use serde_json::json;
 
+use self::rows::{
+    build, instance, list, may_lead, next, obstacle, obstacle_to_going_back, row, unsynced,
+    without_install,
+};
 use super::{group_status, last_failure};
 use crate::admin::{NodeFlags, Target};
+use crate::builds::offline;
 use crate::failure::{Failure, Outcome, print_line};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -32,6 +40,7 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(15);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// A node runs its program twice for a check, for at most 20 s each. Its replay may take until --wait.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(50);
+const SILENCES_MAX: u32 = 3;
 /// How long a leadership transfer or the raise of a limit may take.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -41,7 +50,8 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// with the recorded results. That program is the installed one, or else the one at the path from which
 /// the node was started. The node then transfers its leadership, stops, and executes it with the same
 /// process id. The command waits until the node is synced again. With --cluster, it restarts the
-/// followers first, and finally raises the limits to the members' `[capacity]`.
+/// followers first, and finally raises the limits to the members' `[capacity]`. A new build must lead on
+/// the first node before a second one takes it.
 ///
 /// Exits with 1 if a check fails, if a restart would cost the quorum, or if a node does not come back.
 #[derive(clap::Args)]
@@ -56,8 +66,19 @@ pub(crate) struct Args {
     #[arg(long, value_name = "COMMAND")]
     with: Option<String>,
     /// Go back from the installed build to the one that served before it, and raise no limit
+    ///
+    /// This needs no quorum. On a node's host, it also works while that node is down.
     #[arg(long, conflicts_with = "with")]
     roll_back: bool,
+    /// Take a snapshot first, so that the previous build keeps the results of a changed rule
+    #[arg(long, requires = "roll_back")]
+    keep_results: bool,
+    /// Only change the build that the local node starts, as the node's user
+    #[arg(long, hide = true, requires = "roll_back")]
+    as_owner: bool,
+    /// Then restart the installed FIX gateway beside each node; its counterparties must reconnect
+    #[arg(long, conflicts_with = "roll_back")]
+    gateways: bool,
     /// Restart a voter even if the others are not a quorum without it
     #[arg(long)]
     allow_outage: bool,
@@ -73,37 +94,15 @@ pub(crate) struct Args {
 }
 
 pub(crate) fn run(args: &Args) -> Outcome {
-    let advice = "to take back a node that is down, run `install` with the old build on its host, and restart its unit";
-    restart(args).map_err(|failure| if args.roll_back { failure.hint(advice) } else { failure })
-}
-
-fn restart(args: &Args) -> Outcome {
+    if args.as_owner {
+        return Ok(offline::as_owner(&args.node.config, args.keep_results));
+    }
     let target = args.node.target()?;
     let restart = Restart { args, target: &target };
-    let table = restart.table()?;
-    if !table.members_asked && table.members.len() > 1 && (args.cluster || !args.allow_outage) {
-        return Err(Failure::refused(
-            "this node cannot ask the other members whether they are synced, because it has no \
-             keys.certificate; on each host in turn, run `quorate restart --allow-outage`",
-        ));
+    if args.roll_back {
+        return roll_back::run(&restart);
     }
-    if !args.cluster && args.node.has_several_remotes() {
-        return Err(Failure::usage(
-            "this command acts on one node; give --remote only its address",
-        ));
-    }
-    let is_involved = |row: &&MemberRow| args.cluster || row.node == table.node;
-    let is_earlier = |row: &&MemberRow| row.feature_level.is_some_and(|level| level < LEVEL_7);
-    if args.roll_back
-        && let Some(row) = table.members.iter().filter(is_involved).find(is_earlier)
-    {
-        return Err(Failure::refused(format!(
-            "node {} runs a release before 0.1.5, which keeps no builds; on each host, put the old \
-             program back, and restart without --roll-back",
-            row.node
-        )));
-    }
-    let mut left: Vec<_> = table.members.iter().filter(is_involved).map(|row| row.node).collect();
+    let mut left = restart.involved(&restart.table()?)?;
     let mut done = Vec::new();
     if let Err(failure) = restart.all(&mut left, &mut done) {
         return Err(failure.hint(format_args!(
@@ -112,29 +111,31 @@ fn restart(args: &Args) -> Outcome {
             list(&left)
         )));
     }
-    let raised = if args.cluster && !args.keep_limits && !args.roll_back {
-        restart.raise_limits()?
-    } else {
-        json!({})
-    };
-    Ok(if args.json { print_line(json!({"restarted": done, "raised": raised})) } else { EXIT_DONE })
+    let raised =
+        if args.cluster && !args.keep_limits { restart.raise_limits()? } else { json!({}) };
+    let mut result = json!({"restarted": done, "raised": raised});
+    if args.gateways {
+        result["gateways"] = json!(restart.gateways(&done)?);
+    }
+    Ok(if args.json { print_line(result) } else { EXIT_DONE })
 }
 
-/// The nodes whose hosts lack the build that was installed last on the others.
-fn without_install(checks: &[(u16, RestartCheck)], rolls_back: bool) -> Vec<u16> {
-    let is_missed = |own: &RestartCheck| {
-        let mut others = checks
-            .iter()
-            .map(|(_, check)| check)
-            .filter(|it| it.next.is_some() && it.next != own.next);
-        if rolls_back {
-            // It would leave the build to which the others return.
-            others.any(|other| other.next == own.running)
-        } else {
-            own.same_build && others.any(|other| !other.same_build)
-        }
-    };
-    checks.iter().filter(|(_, check)| is_missed(check)).map(|(node, _)| *node).collect()
+/// Why a node has not done what it was asked.
+enum Setback {
+    Refused(Failure),
+    /// It does not answer. A roll-back continues with the other nodes.
+    Silent(Failure),
+}
+
+impl From<Setback> for Failure {
+    fn from(setback: Setback) -> Self {
+        let (Setback::Refused(failure) | Setback::Silent(failure)) = setback;
+        failure
+    }
+}
+
+fn not_restarted(node: u16, why: &str) -> Failure {
+    Failure::refused(format!("node {node} did not restart: {}", escape::text(why)))
 }
 
 struct Restart<'a> {
@@ -147,6 +148,29 @@ impl Restart<'_> {
         Ok(group_status::fetch(self.target)?.0)
     }
 
+    /// The nodes on which the command acts.
+    fn involved(&self, table: &GroupStatus) -> Result<Vec<u16>, Failure> {
+        let args = self.args;
+        if !table.members_asked && table.members.len() > 1 && (args.cluster || !args.allow_outage) {
+            return Err(Failure::refused(
+                "this node cannot ask the other members whether they are synced, because it has no \
+                 keys.certificate; on each host in turn, run `quorate restart --allow-outage`",
+            ));
+        }
+        if !args.cluster && args.node.has_several_remotes() {
+            return Err(Failure::usage(
+                "this command acts on one node; give --remote only its address",
+            ));
+        }
+        let is_involved = |row: &&MemberRow| args.cluster || row.node == table.node;
+        Ok(table.members.iter().filter(is_involved).map(|row| row.node).collect())
+    }
+
+    /// How long to wait for a member that this command has not restarted.
+    fn patience(&self) -> Duration {
+        SETTLE_TIMEOUT.min(Duration::from_secs(self.args.wait))
+    }
+
     /// A closed pipe must not interrupt the restart.
     fn say(&self, line: &str) {
         if !self.args.json {
@@ -157,55 +181,100 @@ impl Restart<'_> {
     /// Moves each node from `left` to `done`. A node that does not come back is in neither.
     fn all(&self, left: &mut Vec<u16>, done: &mut Vec<u16>) -> Result<(), Failure> {
         // Every file is checked before the first node stops.
-        let table = self.settled(left)?;
+        let table = self.settled(left, false)?;
+        let checked_at = Instant::now();
         let mut last = None;
         let mut checks = Vec::new();
         for row in table.members.iter().filter(|row| left.contains(&row.node)) {
             let check = self.check(row)?;
             checks.push((row.node, check));
-            if self.args.roll_back && check.same_build {
-                complain(&format_args!(
-                    "warning: node {} keeps its build, because it has not taken the installed one or has gone back already",
-                    row.node
-                ));
-            }
             // After a rollback to 0.1.3, the node that is asked could not pass on a request.
             if !check.forwards && row.node == table.node {
                 last = Some(row.node);
             }
         }
-        for node in without_install(&checks, self.args.roll_back) {
-            complain(&format_args!(
-                "warning: node {node} keeps its build, because the last `install` has missed its host"
-            ));
-            if self.args.roll_back {
-                left.retain(|other| *other != node);
-            }
+        for node in without_install(&checks, false) {
+            let restart = row(&table, node)?.restart.as_ref();
+            let why = if restart.is_some_and(|it| it.build.declined.is_some()) {
+                "it has gone back from the installed one; to stage that again, repeat `install`"
+            } else {
+                "the last `install` has missed its host"
+            };
+            complain(&format_args!("warning: node {node} keeps its build, because {why}"));
         }
+        // Empty once the new build has led.
+        let mut may_prove = if self.args.cluster { left.clone() } else { Vec::new() };
+        // The leader restarts early only if its build is known to change.
+        may_prove.retain(|node| self.args.with.is_none() || table.leader != Some(*node));
         loop {
-            let table = self.settled(left)?;
-            let Some(node) = next(&table, left, last) else { return Ok(()) };
-            if !done.is_empty() {
+            let table = self.settled(left, false)?;
+            let first = first_leader::choose(&table, &checks, &may_prove);
+            let Some(node) = first.or_else(|| next(&table, left, last)) else { return Ok(()) };
+            may_prove.retain(|other| *other != node);
+            if first.is_some() && checks.iter().any(|(it, check)| *it == node && check.same_build) {
+                if self.prove(row(&table, node)?)? {
+                    may_prove.clear();
+                }
+                continue;
+            }
+            // A check is valid only for a short time.
+            if !done.is_empty() || checked_at.elapsed() >= SETTLE_TIMEOUT {
                 self.check(row(&table, node)?)?;
             }
-            let table = self.turn(node)?;
+            let table = self.turn(node, false)?;
             let before = row(&table, node)?;
             let since = SystemTime::now();
             self.begin(before)?;
             left.retain(|other| *other != node);
-            self.await_return(before, since)?;
+            let must_lead = |now: &MemberRow| {
+                // With --with, no check has said whether the build changes.
+                let is_new = self.args.with.is_none()
+                    || build(now) != build(before)
+                    || now.version != before.version;
+                first.is_some() && is_new && may_lead(now) && instance(now).is_some()
+            };
+            let after = self.await_return(before, since, &must_lead)?;
+            if must_lead(&after) && self.prove(&after)? {
+                may_prove.clear();
+            }
             done.push(node);
         }
     }
 
+    /// Restarts the gateways beside `nodes` in turn. Returns the nodes that have a running one.
+    fn gateways(&self, nodes: &[u16]) -> Result<Vec<u16>, Failure> {
+        let mut done = Vec::new();
+        for node in nodes {
+            let result = self.ask(*node, Request::RestartGateway).map_err(|setback| {
+                let done = list(&done);
+                Failure::from(setback)
+                    .hint(format_args!("every node has restarted; restarted gateways: {done}"))
+            })?;
+            if result.gateway_restarted {
+                self.say(&format!("restarted the gateway of node {node}"));
+                done.push(*node);
+            } else {
+                self.say(&format!("node {node} has no installed gateway that runs"));
+            }
+        }
+        Ok(done)
+    }
+
+    fn obstacle(&self, table: &GroupStatus, nodes: &[u16], goes_back: bool) -> Option<String> {
+        if goes_back {
+            return obstacle_to_going_back(table, nodes, self.args.allow_outage);
+        }
+        obstacle(table, nodes, self.args.cluster, self.args.allow_outage)
+    }
+
     /// The table, once any one of `nodes` may restart.
-    fn settled(&self, nodes: &[u16]) -> Result<GroupStatus, Failure> {
+    fn settled(&self, nodes: &[u16], goes_back: bool) -> Result<GroupStatus, Setback> {
         let begin = Instant::now();
         loop {
-            let table = self.table()?;
-            let Some(why) = obstacle(&table, nodes, self.args) else { return Ok(table) };
-            if begin.elapsed() >= SETTLE_TIMEOUT.min(Duration::from_secs(self.args.wait)) {
-                return Err(Failure::refused(why));
+            let table = self.table().map_err(Setback::Silent)?;
+            let Some(why) = self.obstacle(&table, nodes, goes_back) else { return Ok(table) };
+            if begin.elapsed() >= self.patience() {
+                return Err(Setback::Refused(Failure::refused(why)));
             }
             std::thread::sleep(POLL_INTERVAL);
         }
@@ -215,25 +284,26 @@ impl Restart<'_> {
     ///
     /// Each command claims its node before it reads the table, so of two commands at least one sees
     /// the other's claim. It then withdraws for a random time.
-    fn turn(&self, node: u16) -> Result<GroupStatus, Failure> {
+    fn turn(&self, node: u16, goes_back: bool) -> Result<GroupStatus, Setback> {
         let (admin, begin) = (self.target.admin(), Instant::now());
         loop {
-            let table = self.settled(&[node])?;
-            if instance(row(&table, node)?).is_none() {
+            let table = self.settled(&[node], goes_back)?;
+            if row(&table, node).ok().and_then(instance).is_none() {
                 return Ok(table);
             }
             let claim =
                 admin.reply::<Accepted>(&Request::ClaimRestart(NodeId(node)), Route::Direct);
             // Callers share a survey, so the first table may be from before the claim.
-            let table = self.table().and_then(|_| self.table())?;
+            let table = self.table().and_then(|_| self.table()).map_err(Setback::Silent)?;
+            let claim = claim.map_err(|error| Setback::Silent(error.into()))?;
             let is_next = |row: &&MemberRow| {
                 row.restart.as_ref().is_some_and(|it| it.claimed || it.under_way)
             };
             let rival = table.members.iter().filter(is_next).find(|row| row.node != node);
-            let why = match (rival, claim?) {
+            let why = match (rival, claim) {
                 (Some(rival), _) => format!("another command is restarting node {}", rival.node),
                 (None, Err(refusal)) => format!("cannot restart node {node}: {refusal}"),
-                (None, Ok(_)) => match obstacle(&table, &[node], self.args) {
+                (None, Ok(_)) => match self.obstacle(&table, &[node], goes_back) {
                     Some(why) => why,
                     None => return Ok(table),
                 },
@@ -241,7 +311,7 @@ impl Restart<'_> {
             // If this is lost, the claim ends by itself.
             let _ = admin.reply::<Accepted>(&Request::ReleaseRestart(NodeId(node)), Route::Direct);
             if begin.elapsed() >= Duration::from_secs(self.args.wait) {
-                return Err(Failure::refused(why));
+                return Err(Setback::Refused(Failure::refused(why)));
             }
             std::thread::sleep(POLL_INTERVAL * (1 + random_u64() % 20) as u32);
         }
@@ -260,27 +330,41 @@ impl Restart<'_> {
                  restarts a node with --with"
             )));
         }
-        let check =
-            if self.args.roll_back { Request::CheckRollBack } else { Request::CheckRestart };
-        let request = check(NodeId(node), Hex(random_u64()));
+        Ok(self.ask(node, Request::CheckRestart)?)
+    }
+
+    /// Gives a node a task that takes time, and waits for the result.
+    fn ask(&self, node: u16, task: fn(NodeId, Hex) -> Request) -> Result<RestartCheck, Setback> {
+        let request = task(NodeId(node), Hex(random_u64()));
+        let part =
+            if matches!(request, Request::RestartGateway(..)) { "the gateway of " } else { "" };
+        let failed = |why| Failure::refused(format!("cannot restart {part}node {node}: {why}"));
         let begin = Instant::now();
         let mut reports = 1;
+        let mut silences = 0;
         while begin.elapsed() < CHECK_TIMEOUT.max(Duration::from_secs(self.args.wait)) {
             if begin.elapsed() >= REPORT_INTERVAL * reports {
                 reports += 1;
                 self.say(&format!("waiting for node {node}: it is checking its next program"));
             }
-            match self.target.admin().reply(&request, Route::Direct)? {
+            let reply = self.target.admin().reply(&request, Route::Direct);
+            match reply.map_err(|error| Setback::Silent(error.into()))? {
                 Ok(check @ RestartCheck { passed: true, .. }) => return Ok(check),
-                Ok(_) | Err(Refusal::NoAnswer(_)) => std::thread::sleep(POLL_INTERVAL),
-                Err(why) => {
-                    return Err(Failure::refused(format!("cannot restart node {node}: {why}")));
+                Ok(_) => {}
+                Err(why @ Refusal::NoAnswer(_)) => {
+                    silences += 1;
+                    // A node that crashes again and again would never finish.
+                    if silences >= SILENCES_MAX && !matches!(request, Request::CheckRestart(..)) {
+                        return Err(Setback::Silent(failed(why)));
+                    }
                 }
+                Err(why) => return Err(Setback::Refused(failed(why))),
             }
+            std::thread::sleep(POLL_INTERVAL);
         }
-        Err(Failure::refused(format!(
+        Err(Setback::Refused(Failure::refused(format!(
             "node {node} has not finished its check in time; for a long replay, raise --wait"
-        )))
+        ))))
     }
 
     fn begin(&self, row: &MemberRow) -> Result<(), Failure> {
@@ -326,11 +410,14 @@ impl Restart<'_> {
         }
     }
 
-    /// Waits until a new process of the node is synced.
-    fn await_return(&self, before: &MemberRow, since: SystemTime) -> Result<(), Failure> {
-        let failed = |why: &str| {
-            Failure::refused(format!("node {} did not restart: {}", before.node, escape::text(why)))
-        };
+    /// Waits until a new process of the node is synced. If it `must_lead`, its trial is left open for that.
+    fn await_return(
+        &self,
+        before: &MemberRow,
+        since: SystemTime,
+        must_lead: &dyn Fn(&MemberRow) -> bool,
+    ) -> Result<MemberRow, Failure> {
+        let failed = |why: &str| not_restarted(before.node, why);
         let (node, begin, mut reports) = (before.node, Instant::now(), 1);
         loop {
             // The node that provides the table may be the one that restarts.
@@ -357,12 +444,13 @@ impl Restart<'_> {
                         return Err(failed(why));
                     } else if let Some(why) = unsynced(&table, now) {
                         why
-                    } else if now.restart.as_ref().is_some_and(|it| it.on_trial) {
+                    } else if now.restart.as_ref().is_some_and(|it| it.on_trial) && !must_lead(now)
+                    {
                         "its build has not served for long enough".to_owned()
                     } else {
                         let release = now.version.as_deref().unwrap_or("unknown");
                         self.say(&format!("node {node} is synced, with release {release}"));
-                        return Ok(());
+                        return Ok(now.clone());
                     }
                 }
             };
@@ -414,99 +502,5 @@ impl Restart<'_> {
             }
         }
         Ok(raised)
-    }
-}
-
-fn row(table: &GroupStatus, node: u16) -> Result<&MemberRow, Failure> {
-    let found = table.members.iter().find(|row| row.node == node);
-    found.ok_or_else(|| Failure::refused(format!("node {node} is no longer a member")))
-}
-
-/// `None` if the node cannot restart itself.
-fn instance(row: &MemberRow) -> Option<Hex> {
-    u64::from_str_radix(row.restart.as_ref()?.instance.as_deref()?, 16).ok().map(Hex)
-}
-
-/// Observers come first, then the followers, then the leader, and finally `last`.
-fn next(table: &GroupStatus, left: &[u16], last: Option<u16>) -> Option<u16> {
-    let rows = table.members.iter().filter(|row| left.contains(&row.node));
-    let first = rows.min_by_key(|row| {
-        (last == Some(row.node), table.leader == Some(row.node), row.voter, row.node == table.node)
-    });
-    first.map(|row| row.node)
-}
-
-/// Why a member is not synced.
-fn unsynced(table: &GroupStatus, row: &MemberRow) -> Option<String> {
-    // In the table of release 0.1.3, a member must have no problem other than its release.
-    let is_older = table.members.iter().any(|other| row.feature_level < other.feature_level);
-    let seems_synced = matches!(row.standing, Some(VoterStatus::Voter | VoterStatus::Observer))
-        && matches!(row.role, Some(Role::Leader | Role::Follower))
-        && row.problems.len() <= usize::from(is_older && row.feature_level.is_some());
-    if row.synced.unwrap_or(seems_synced) {
-        None
-    } else if row.problems.is_empty() {
-        Some("it is starting or stopping".to_owned())
-    } else {
-        Some(row.problems.join("; "))
-    }
-}
-
-/// Why one of `nodes` may not restart now.
-fn obstacle(table: &GroupStatus, nodes: &[u16], args: &Args) -> Option<String> {
-    let problem = |row: &MemberRow| {
-        Some(format!("node {} is not synced: {}", row.node, unsynced(table, row)?))
-    };
-    if let Some(why) =
-        table.members.iter().filter(|_| args.cluster && !nodes.is_empty()).find_map(problem)
-    {
-        return Some(why);
-    }
-    // The only member of a cluster has no other way to restart.
-    if args.allow_outage || table.members.len() == 1 {
-        return None;
-    }
-    let voters = || table.members.iter().filter(|row| row.voter);
-    let quorum = voters().count() / 2 + 1;
-    voters().filter(|row| nodes.contains(&row.node)).find_map(|leaving| {
-        let others = || voters().filter(|row| row.node != leaving.node);
-        let problems: Vec<_> = others().filter_map(problem).collect();
-        (others().count() - problems.len() < quorum).then(|| {
-            let causes: String = problems.iter().flat_map(|why| [why.as_str(), "\n"]).collect();
-            format!(
-                "{causes}the cluster would have no quorum while node {} restarts; to accept that, \
-                 add --allow-outage",
-                leaving.node
-            )
-        })
-    })
-}
-
-fn list(nodes: &[u16]) -> String {
-    let names: Vec<_> = nodes.iter().map(|node| format!("node {node}")).collect();
-    if names.is_empty() { "none".to_owned() } else { names.join(", ") }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn host_that_an_install_has_missed_is_found() {
-        let missed = |builds: [(u32, u32); 3], rolls_back| {
-            let checks = builds.map(|(running, next)| RestartCheck {
-                same_build: running == next,
-                running: Some(running),
-                next: Some(next),
-                ..RestartCheck::default()
-            });
-            without_install(&(0..).zip(checks).collect::<Vec<_>>(), rolls_back)
-        };
-        assert_eq!(missed([(2, 3), (2, 3), (2, 2)], false), [2]);
-        assert_eq!(missed([(3, 2), (2, 2), (2, 1)], true), [2]);
-        // Interrupted commands are repeated, and each host may compile its own builds.
-        assert!(missed([(3, 3), (2, 3), (2, 3)], false).is_empty());
-        assert!(missed([(2, 2), (3, 2), (3, 2)], true).is_empty());
-        assert!(missed([(3, 2), (13, 12), (23, 22)], true).is_empty());
     }
 }

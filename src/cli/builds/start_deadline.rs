@@ -21,7 +21,7 @@ pub(super) fn patience(replay_time: Duration) -> Duration {
 }
 
 /// Runs `start` under the alarm, if the previous build has set one.
-pub(super) fn during<T>(start: impl FnOnce() -> T) -> io::Result<T> {
+pub(crate) fn during<T>(start: impl FnOnce() -> T) -> io::Result<T> {
     let left = set_alarm(Duration::ZERO);
     if left.is_zero() {
         return Ok(start());

@@ -11,25 +11,30 @@ use quorate_base::text::escape;
 use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::terminal::complain;
 
-use super::builds::{Builds, is_running};
-use super::next_program::{Candidate, Checked, execute};
+use super::candidate::{Candidate, execute};
+use super::file::is_running;
+use super::next_program::Checked;
+use super::store::Builds;
+use super::table::Event;
 use crate::admin::Admin;
 use crate::failure::Failure;
 use crate::flags::ConfigFlags;
 
 /// How long a new build must be synced. The members compare their states about once a second.
-const TRIAL_TIME: Duration = Duration::from_secs(2);
+pub(crate) const TRIAL_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Executes the installed build if it is due, and passes its check. Otherwise returns why the last new
 /// build has failed, if one has.
-pub(super) fn begin(builds: &Builds, config: &ConfigFlags) -> Option<String> {
+pub(crate) fn begin(builds: &Builds, config: &ConfigFlags) -> Option<String> {
     let is_allowed = builds.allow_trial();
     if !is_running(&builds.serving) {
         return None;
     }
     // Neither a reboot nor a single crash changes the build, unless the configuration has keys that only the new one may know.
-    if (is_allowed || config.settings().is_err()) && builds.has_untried() {
+    if (is_allowed || config.settings().is_err())
+        && builds.select(Event::Start) == Some(builds.installed.as_path())
+    {
         let candidate = Candidate { path: &builds.installed, config_flags: &config.arguments() };
         let passed = candidate.describe().and_then(|description| {
             let keeps_builds = description.is_some_and(|it| it.keeps_builds);
@@ -55,12 +60,12 @@ fn report(why: &str) -> String {
 }
 
 /// Whether this process runs a build that has not served, and has another to go back to.
-pub(super) fn is_open(builds: &Builds) -> bool {
+pub(crate) fn is_open(builds: &Builds) -> bool {
     builds.serving.exists() && !is_running(&builds.serving)
 }
 
 /// Starts a thread that keeps the running build once it has served.
-pub(super) fn watch(
+pub(crate) fn watch(
     builds: Builds,
     admin_socket: PathBuf,
     process: Arc<OwnProcess>,
@@ -69,9 +74,15 @@ pub(super) fn watch(
     let needed = if is_open(&builds) { TRIAL_TIME } else { Duration::ZERO };
     let keep = move || {
         let mut synced_since: Option<Instant> = None;
+        let mut term = None;
         while synced_since.is_none_or(|since| since.elapsed() < needed) {
             thread::sleep(POLL_INTERVAL);
             let status = Admin(&admin_socket).status();
+            // The time begins again when the node gets the leadership, so a crash as leader ends the trial too.
+            let now = status.as_ref().ok().map(|it| it.term);
+            if core::mem::replace(&mut term, now) != now {
+                synced_since = None;
+            }
             let is_synced = status.is_ok_and(|it| {
                 it.sync_problems().is_empty() && it.health.is_some_and(|health| health.ready)
             });
@@ -93,7 +104,7 @@ pub(super) fn watch(
 }
 
 /// Executes the last build that served. Returns only if that is impossible.
-pub(super) fn go_back(builds: &Builds, why: &str) {
+pub(crate) fn go_back(builds: &Builds, why: &str) {
     // Without this record, the two builds would execute each other forever.
     match builds.reject_installed(why) {
         Ok(()) => complain(&execute(&builds.serving, Duration::ZERO)),

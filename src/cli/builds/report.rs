@@ -1,0 +1,42 @@
+//! Gives the node's status its builds, because the control thread must not read programs.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use std::{io, thread};
+
+use quorate_runtime::node::process::OwnProcess;
+use quorate_runtime::status::Build;
+
+use super::OWN_PROGRAM;
+use super::file::{checksum, checksum_text, edition};
+use super::store::Builds;
+use crate::program;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Reports the running build. For an installed node, a thread then follows the installed one.
+pub(crate) fn start(builds: Option<Builds>, process: Arc<OwnProcess>) -> io::Result<()> {
+    let mut build = Build::default();
+    build.running = checksum(Path::new(OWN_PROGRAM)).map(checksum_text);
+    build.version = program::own_version().map(str::to_owned);
+    process.set_build(build.clone());
+    let Some(builds) = builds else { return Ok(()) };
+    let follow = move || {
+        let mut seen = None;
+        loop {
+            let is_declined = builds.is_declined();
+            let now = Some((edition(&builds.installed), is_declined));
+            if now != seen {
+                let installed = checksum(&builds.installed).map(checksum_text);
+                let other = installed.filter(|it| Some(it) != build.running.as_ref());
+                build.staged = other.clone().filter(|_| !is_declined);
+                build.declined = other.filter(|_| is_declined);
+                process.set_build(build.clone());
+                seen = now;
+            }
+            thread::sleep(POLL_INTERVAL);
+        }
+    };
+    thread::Builder::new().name("quorate-builds".to_owned()).spawn(follow).map(drop)
+}

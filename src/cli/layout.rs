@@ -1,0 +1,65 @@
+//! Where `install` puts the parts of a node, for it and for the subcommands that look for them.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+pub(crate) const CONFIG_DIR: &str = "/etc/quorate";
+pub(crate) const STATE_DIR: &str = "/var/lib/quorate";
+pub(crate) const UNIT_DIR: &str = "/etc/systemd/system";
+pub(crate) const ALWAYS_FOLLOWER: &str = "Environment=DELTACONTROL_ALWAYS_SLAVE=YES";
+
+pub(crate) fn drop_in(name: &str) -> PathBuf {
+    Path::new(UNIT_DIR).join(format!("quorate@{name}.service.d/10-install.conf"))
+}
+
+/// Where a node keeps the builds that have served. Every release's unit can write there, and a node
+/// whose data is in the same directory ignores a name with a dot.
+pub(crate) fn builds(name: &str) -> PathBuf {
+    Path::new(STATE_DIR).join(format!(".builds-{name}"))
+}
+
+/// Exists from the staging of a build until the next boot.
+pub(crate) fn staged_mark(name: &str) -> PathBuf {
+    format!("/run/quorate-staged-{name}").into()
+}
+
+/// A connection to it makes systemd restart the node's FIX gateway.
+pub(crate) fn gateway_socket(name: &str) -> PathBuf {
+    format!("/run/quorate-fix-restart-{name}").into()
+}
+
+/// Where `install` keeps the program that it has replaced.
+pub(crate) fn replaced(program: &Path) -> PathBuf {
+    let mut path = program.as_os_str().to_owned();
+    path.push(".previous");
+    path.into()
+}
+
+/// The last value of a key in a unit file.
+pub(crate) fn unit_value(file: &Path, key: &str) -> Option<String> {
+    let text = fs::read_to_string(file).ok()?;
+    let mut values =
+        text.lines().filter_map(|line| line.trim().strip_prefix(key)?.strip_prefix('='));
+    values.next_back().map(|value| value.trim().to_owned()).filter(|value| !value.is_empty())
+}
+
+/// The program that `install` has given to the node of this drop-in.
+pub(crate) fn program_in(drop_in: &Path) -> Option<PathBuf> {
+    let command = unit_value(drop_in, "ExecStart")?;
+    Some(command.strip_prefix('"')?.split('"').next()?.into())
+}
+
+pub(crate) fn forbids_leading(drop_in: &Path) -> bool {
+    fs::read_to_string(drop_in).is_ok_and(|text| text.lines().any(|line| line == ALWAYS_FOLLOWER))
+}
+
+/// Whether `file` configures an installed node whose unit keeps it from leading.
+pub(crate) fn is_always_follower(file: &Path) -> bool {
+    file.canonicalize().is_ok_and(|file| file.starts_with(CONFIG_DIR))
+        && name_of(file).is_some_and(|name| forbids_leading(&drop_in(name)))
+}
+
+/// The instance name of the units for a configuration file.
+pub(crate) fn name_of(file: &Path) -> Option<&str> {
+    file.file_name()?.to_str()?.strip_suffix(".toml")
+}
