@@ -4,11 +4,13 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use quorate_host::config::{
-    ConfigBuilder, ConfigError, ConfigErrors, Origin, Rule, Settings, default_file,
+    ConfigBuilder, ConfigError, ConfigErrors, Origin, Rule, Settings, default_file_among,
 };
+use quorate_io::disk::links;
 use quorate_runtime::ClientConfig;
 
 use crate::layout::CONFIG_DIR;
+use crate::planted;
 
 // Not doc comments: clap would use them as the help of the enclosing subcommand.
 #[derive(clap::Args, Default)]
@@ -35,7 +37,10 @@ impl ConfigFlags {
     /// Reads and validates the file, the environment and the flags. `file` replaces `--config`.
     pub(crate) fn load(&self, file: Option<&Path>) -> Result<Settings, ConfigErrors> {
         let file = self.file(file)?;
-        self.read(&file).check().map_err(|errors| client_file_error(file).unwrap_or(errors))
+        let settings = self.read(&file).check();
+        let settings = settings.map_err(|errors| client_file_error(file).unwrap_or(errors))?;
+        links::narrow_to_node(&settings.node.data_dir);
+        Ok(settings)
     }
     /// Whether `--config` or `--set` was given.
     pub(crate) fn is_given(&self) -> bool {
@@ -62,13 +67,13 @@ impl ConfigFlags {
         let named = given.or(self.config.as_deref());
         let installed = match named {
             Some(path) if path.file_name() == Some(path.as_os_str()) && !path.exists() => {
-                Some(Path::new(CONFIG_DIR).join(path))
+                Some(Path::new(CONFIG_DIR).join(path)).filter(|file| planted::may_choose(file))
             }
             None if !self.names_a_file() => Some(CONFIG_DIR.into()),
             _ => None,
         };
         let chosen = installed.as_deref().filter(|path| path.exists()).or(named);
-        default_file(|name| match chosen {
+        default_file_among(planted::may_choose, |name| match chosen {
             Some(path) if name == "QUORATE_CONFIG" => Some(path.into()),
             _ => std::env::var_os(name),
         })

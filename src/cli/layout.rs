@@ -12,6 +12,13 @@ pub(crate) fn drop_in(name: &str) -> PathBuf {
     Path::new(UNIT_DIR).join(format!("quorate@{name}.service.d/10-install.conf"))
 }
 
+/// One of these exists if a node of this name was installed or enabled.
+pub(crate) fn signs_of_unit(name: &str) -> [PathBuf; 2] {
+    let enabled =
+        Path::new(UNIT_DIR).join(format!("multi-user.target.wants/quorate@{name}.service"));
+    [drop_in(name), enabled]
+}
+
 /// Where a node keeps the builds that have served. Every release's unit can write there, and a node
 /// whose data is in the same directory ignores a name with a dot.
 pub(crate) fn builds(name: &str) -> PathBuf {

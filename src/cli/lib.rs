@@ -17,6 +17,7 @@ pub mod follow;
 mod install;
 pub mod launcher;
 mod layout;
+mod planted;
 mod program;
 mod security;
 mod tools;
@@ -158,6 +159,14 @@ enum Command {
     Simulate(simulate::Args),
 }
 
+impl Command {
+    /// Servers, clients and `init` write only the files of their own user.
+    const fn works_on_a_nodes_files(&self) -> bool {
+        let serves = matches!(self, Self::Node(_) | Self::Edge(_) | Self::Guard(_) | Self::Crew(_));
+        !serves && !matches!(self, Self::Init(_) | Self::Demo(_) | Self::Send(_) | Self::Client(_))
+    }
+}
+
 /// Runs the whole `quorate` command line with your service, and returns the exit code.
 ///
 /// `factory` creates the service in its initial state. The subcommand `node` runs it, handles
@@ -196,7 +205,11 @@ fn run(
     quorate_io::process::host_process::allow_process_tuning();
     quorate_tools::program::NAME.get_or_init(program::name);
     let own_service = || new_service().map(Codec::custom);
-    let outcome = match help::parse::<Cli>(GROUPS).command {
+    let command = help::parse::<Cli>(GROUPS).command;
+    if command.works_on_a_nodes_files() {
+        quorate_io::disk::links::guard();
+    }
+    let outcome = match command {
         Command::Init(args) => init::run(&args, own_service().map(Codec::name)),
         Command::Install(args) => install::run(&args, program),
         Command::Uninstall(args) => install::uninstall::run(&args),

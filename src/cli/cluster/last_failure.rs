@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use quorate_host::config::Settings;
 use quorate_io::disk::host_files::EVENTS_NAME;
+use quorate_io::disk::links;
 use quorate_runtime::node::process::announce_failure;
 use serde_json::Value;
 
@@ -37,13 +38,13 @@ pub(super) fn publish(settings: &Settings, why: &str) {
 pub(super) fn read(settings: &Settings, since: SystemTime) -> Option<String> {
     let path = settings.node.data_dir.join(FILE_NAME);
     let is_new = path.metadata().ok()?.modified().ok()? >= since;
-    fs::read_to_string(path).ok().filter(|why| is_new && !why.is_empty())
+    fs::read_to_string(links::target(path).ok()?).ok().filter(|why| is_new && !why.is_empty())
 }
 
 /// The reason of a node that has halted, which is its last error event.
 pub(super) fn of_halt(settings: &Settings) -> String {
     let find = || {
-        let mut file = File::open(settings.node.data_dir.join(EVENTS_NAME)).ok()?;
+        let mut file = links::open(settings.node.data_dir.join(EVENTS_NAME)).ok()?;
         let start = file.metadata().ok()?.len().saturating_sub(EVENT_BYTES_MAX);
         file.seek(SeekFrom::Start(start)).ok()?;
         let mut bytes = Vec::new();

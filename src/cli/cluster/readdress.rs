@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::counted;
 use quorate_host::config::{ConfigBuilder, Origin, Settings};
+use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_runtime::node::readdress;
 use quorate_runtime::terminal::with_stdout;
@@ -104,7 +105,7 @@ fn edit(config: &ConfigFlags, settings: &Settings, list: &Path) -> Result<Edit, 
 /// The text of a valid configuration file. UTF-8 with LF or CRLF stays byte-exact; anything else is
 /// converted to UTF-8 with LF.
 fn editable_text(path: &Path) -> io::Result<String> {
-    let bytes = fs::read(path)?;
+    let bytes = fs::read(links::target(path)?)?;
     let decoded = quorate_base::text::read_to_string(&bytes[..], bytes.len())?;
     let same_lines = |raw: &String| raw.lines().count() == decoded.lines().count();
     Ok(String::from_utf8(bytes)

@@ -1,12 +1,13 @@
 //! `quorate stop`: stops one node, or the whole cluster at one log position.
 
-use std::fs::{File, TryLockError};
+use std::fs::TryLockError;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use quorate_host::config::units;
 use quorate_io::disk::files::LOCK_NAME;
+use quorate_io::disk::links;
 use quorate_runtime::admin::deadline::Deadline;
 use quorate_runtime::admin::members::{LocatedMember, Members};
 use quorate_runtime::admin::protocol::views::{Accepted, StopStatus};
@@ -176,7 +177,7 @@ pub(crate) fn wait_for_unlock(data_dir: &Path, timeout: Duration) {
 }
 
 pub(super) fn is_locked(data_dir: &Path) -> bool {
-    let lock = File::open(data_dir.join(LOCK_NAME));
+    let lock = links::open(data_dir.join(LOCK_NAME));
     lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 

@@ -12,6 +12,7 @@ use quorate_base::text::escape;
 use quorate_base::types::GroupId;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::backup::read_manifest;
 use quorate_runtime::terminal::complain;
@@ -41,7 +42,7 @@ impl<'a> Series<'a> {
         for path in self.list(PARTIAL)? {
             // A backup that is being written holds the lock.
             if let Ok(_lock) = FileDisk::open_unchanged(&path) {
-                fs::remove_dir_all(&path).map_err(|error| Failure::file(&path, error))?;
+                links::remove_dir_all(&path).map_err(|error| Failure::file(&path, error))?;
             }
         }
         let now = || format!("{}{}", self.prefix, Timestamp::now().strftime(TIME_FORMAT));
@@ -72,7 +73,8 @@ impl<'a> Series<'a> {
         for path in earlier.into_iter().rev().skip(self.kept - 1) {
             let mut partial = path.clone().into_os_string();
             partial.push(PARTIAL);
-            let deleted = fs::rename(&path, &partial).and_then(|()| fs::remove_dir_all(&partial));
+            let deleted =
+                links::rename(&path, &partial).and_then(|()| links::remove_dir_all(&partial));
             deleted.map_err(|error| {
                 Failure::file(&path, error)
                     .hint("the new backup is complete, but this old one was not deleted")

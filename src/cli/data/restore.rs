@@ -11,6 +11,7 @@ use quorate_base::text::escape;
 use quorate_base::types::{Generation, GroupId, Timestamp};
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::{Successor, folders, remove_staging, staging};
 use quorate_journal::backup::point::{Plan, PlanError, Revival, Source, Target};
@@ -116,7 +117,7 @@ impl Job<'_> {
         }
         // A data directory holds old votes, so only a backup of it is restored.
         // An interrupted attempt may have left that copy. If it cannot be removed, the next step fails.
-        let _ = std::fs::remove_dir_all(directory.join(SOURCE_COPY));
+        let _ = links::remove_dir_all(directory.join(SOURCE_COPY));
         let folder = tempfile::Builder::new()
             .prefix(SOURCE_COPY)
             .rand_bytes(0)

@@ -6,6 +6,7 @@ use std::path::{Component, Path, PathBuf};
 
 use quorate_base::text::escape;
 use quorate_host::config::ConfigBuilder;
+use quorate_io::disk::links;
 use quorate_io::net::peer::user_number;
 use quorate_runtime::terminal::complain;
 
@@ -209,7 +210,7 @@ fn open_socket(host: &Host, node: &Node, all: &[Directory<'_>]) -> Result<(), Fa
 /// Follows a link that root has made, such as one to another disk.
 pub(super) fn resolved(host: &Host, path: &Path) -> PathBuf {
     let is_roots = host.is_live() && path.symlink_metadata().is_ok_and(|link| link.uid() == 0);
-    is_roots.then(|| path.canonicalize().ok()).flatten().unwrap_or_else(|| path.to_owned())
+    is_roots.then(|| links::canonicalize(path).ok()).flatten().unwrap_or_else(|| path.to_owned())
 }
 
 pub(super) fn mode(host: &Host, path: &Path) -> Result<u32, Failure> {

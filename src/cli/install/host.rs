@@ -10,6 +10,7 @@ use std::process::{Command, Stdio};
 use std::time::SystemTime;
 
 use quorate_base::text::escape;
+use quorate_io::disk::links;
 use quorate_io::net::peer::{Peer, group_number, user_number};
 use quorate_runtime::terminal::complain;
 
@@ -66,7 +67,7 @@ impl Host {
     pub(super) fn lock(&self, directory: &Path) -> Result<File, Failure> {
         self.create_directory(directory)?;
         let path = self.path(directory);
-        let file = File::open(&path).map_err(|error| Failure::file(&path, error))?;
+        let file = links::open(&path).map_err(|error| Failure::file(&path, error))?;
         match file.try_lock() {
             Ok(()) => Ok(file),
             Err(TryLockError::WouldBlock) => {
@@ -82,8 +83,8 @@ impl Host {
         if path.is_dir() {
             return Ok(());
         }
-        let created =
-            create_parents(&path).and_then(|()| DirBuilder::new().mode(0o700).create(&path));
+        let created = create_parents(&path)
+            .and_then(|()| DirBuilder::new().mode(0o700).create(links::entry(&path)?));
         created.map_err(|error| Failure::file(&path, error))
     }
 
@@ -110,15 +111,19 @@ impl Host {
         let replace = || {
             create_parents(&path)?;
             remove_if_present(&part)?;
-            let mut file = File::options().write(true).create_new(true).mode(0o600).open(&part)?;
+            let mut file = File::options()
+                .write(true)
+                .create_new(true)
+                .mode(0o600)
+                .open(links::entry(&part)?)?;
             file.write_all(content)?;
             self.assign(&file, access)?;
             file.sync_all()?;
-            fs::rename(&part, &path)?;
-            File::open(path.parent().unwrap_or(&path))?.sync_all()
+            links::rename(&part, &path)?;
+            links::open(path.parent().unwrap_or(&path))?.sync_all()
         };
         replace().map_err(|error| {
-            let _ = fs::remove_file(&part); // it may never have been made
+            let _ = links::remove_file(&part); // it may never have been made
             Failure::file(&path, error)
         })?;
         print_line(format_args!("wrote {}", escape::path(&path)));
@@ -137,7 +142,7 @@ impl Host {
     pub(super) fn remove_tree(&self, path: &Path) -> Result<(), Failure> {
         let path = self.path(path);
         if path.symlink_metadata().is_ok() {
-            fs::remove_dir_all(&path).map_err(|error| Failure::file(&path, error))?;
+            links::remove_dir_all(&path).map_err(|error| Failure::file(&path, error))?;
             print_line(format_args!("removed {}", escape::path(&path)));
         }
         Ok(())
@@ -145,7 +150,7 @@ impl Host {
 
     pub(super) fn touch(&self, path: &Path) -> Result<(), Failure> {
         let path = self.path(path);
-        let touched = File::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
+        let touched = links::open(&path).and_then(|file| file.set_modified(SystemTime::now()));
         touched.map_err(|error| Failure::file(&path, error))
     }
 
@@ -254,14 +259,14 @@ pub(super) fn run(command: &mut Command) -> Result<(), Failure> {
 fn create_parents(path: &Path) -> io::Result<()> {
     let Some(parent) = path.parent().filter(|parent| !parent.is_dir()) else { return Ok(()) };
     create_parents(parent)?;
-    fs::create_dir(parent)?;
-    fs::set_permissions(parent, Permissions::from_mode(0o755))
+    fs::create_dir(links::entry(parent)?)?;
+    open_without_link(parent)?.set_permissions(Permissions::from_mode(0o755))
 }
 
 /// The node's user can write to some of these directories, and must not be able to redirect a change of owner.
 fn open_without_link(path: &Path) -> io::Result<File> {
     let named = fs::symlink_metadata(path)?;
-    let file = (named.is_file() || named.is_dir()).then(|| File::open(path)).transpose()?;
+    let file = (named.is_file() || named.is_dir()).then(|| links::open(path)).transpose()?;
     let is_named = |file: &File| {
         file.metadata().is_ok_and(|it| (it.dev(), it.ino()) == (named.dev(), named.ino()))
     };
@@ -270,7 +275,7 @@ fn open_without_link(path: &Path) -> io::Result<File> {
 }
 
 fn remove_if_present(path: &Path) -> io::Result<bool> {
-    match fs::remove_file(path) {
+    match links::remove_file(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
         result => result.map(|()| true),
     }

@@ -21,6 +21,7 @@ use super::{CONFIG_DIR, directories, old_data, units};
 use crate::cluster::{config_files, delta_control};
 use crate::failure::Failure;
 use crate::layout;
+use crate::planted;
 use crate::program::Program;
 
 pub(super) const FILE_BYTES_MAX: usize = 1 << 20;
@@ -90,6 +91,7 @@ pub(super) fn installed_files(host: &Host) -> Result<Vec<PathBuf>, Failure> {
     let mut files: Vec<_> = entries.iter().map(fs::DirEntry::path).collect();
     files.retain(|file| file.extension().is_some_and(|kind| kind == "toml"));
     files.retain(|file| name_of(file).is_ok_and(|name| is_node(&name)));
+    files.retain(|file| planted::may_choose_below(&host.path("/"), file));
     files.sort();
     Ok(files)
 }

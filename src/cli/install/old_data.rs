@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use quorate_base::text::escape;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::links;
 use quorate_io::disk::set_aside::{Successor, folders, next_folder};
 use quorate_io::memory::hot_tier::{Cleanup, HOT_ID_FILE, free_default_tier, told_tier};
 use quorate_journal::backup::SET_ASIDE_MARK;
@@ -51,7 +52,7 @@ pub(super) fn delete(settings: &Settings) -> Result<(), Failure> {
     // No node starts on half of the data, because moving it is marked.
     set_aside(settings, true)?;
     for folder in folders(&settings.node.data_dir) {
-        fs::remove_dir_all(&folder).map_err(|error| Failure::file(&folder, error))?;
+        links::remove_dir_all(&folder).map_err(|error| Failure::file(&folder, error))?;
     }
     Ok(())
 }
@@ -87,7 +88,7 @@ fn other_clusters(directory: &Path) -> Vec<PathBuf> {
 }
 
 fn rename(from: &Path, to: &Path, what: &str) -> Result<(), Failure> {
-    fs::rename(from, to).map_err(|error| Failure::file(from, error))?;
+    links::rename(from, to).map_err(|error| Failure::file(from, error))?;
     print_line(format_args!("{what} is in {}", escape::path(to)));
     Ok(())
 }

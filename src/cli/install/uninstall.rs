@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use quorate_base::error::EXIT_DONE;
 use quorate_base::text::{escape, read_to_string};
 use quorate_host::config::{ConfigBuilder, Settings};
+use quorate_io::disk::links;
 
 use super::host::{Host, SYSCTL_FILE};
 use super::{COMMON_NAME, CONFIG_DIR, PROGRAM_DIR, gateway, node, old_data, units};
@@ -129,7 +130,7 @@ fn move_files(host: &Host, names: &[String], is_last: bool) -> Result<PathBuf, F
     let gateway = Some(host.path(gateway::DIR)).filter(|path| is_last && path.exists());
     for from in gateway.into_iter().chain(entries.iter().map(fs::DirEntry::path)) {
         let to = kept.join(from.file_name().unwrap_or_default());
-        fs::rename(&from, to).map_err(|error| Failure::file(&from, error))?;
+        links::rename(&from, to).map_err(|error| Failure::file(&from, error))?;
     }
     Ok(kept)
 }

@@ -63,9 +63,7 @@ pub(super) fn predates_builds(host: &Host, name: &str) -> bool {
 
 /// Whether a node of this name was installed or enabled.
 pub(super) fn exists(host: &Host, name: &str) -> bool {
-    let enabled =
-        Path::new(UNIT_DIR).join(format!("multi-user.target.wants/quorate@{name}.service"));
-    [drop_in(name), enabled].iter().any(|path| host.path(path).symlink_metadata().is_ok())
+    layout::signs_of_unit(name).iter().any(|path| host.path(path).symlink_metadata().is_ok())
 }
 
 /// The program that an earlier `install` gave to the node.

@@ -425,6 +425,15 @@ fn names_a_section(variable: &str) -> bool {
 /// # Errors
 /// [`Rule::NoFile`].
 pub fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, ConfigErrors> {
+    default_file_among(|_| true, variable)
+}
+
+/// Like [`default_file`], but the search of a directory sees only the files that `accepts` passes.
+#[doc(hidden)]
+pub fn default_file_among(
+    accepts: impl Fn(&Path) -> bool,
+    variable: impl Fn(&str) -> Option<OsString>,
+) -> Result<PathBuf, ConfigErrors> {
     let no_file = |origin, why| {
         let rule = Rule::NoFile { why };
         Err(ConfigErrors(vec![ConfigError { origin, key: String::new(), found: None, rule }]))
@@ -441,6 +450,7 @@ pub fn default_file(variable: impl Fn(&str) -> Option<OsString>) -> Result<PathB
     for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
         names.extend(entry.file_name().into_string().ok().filter(|name| is_node_file(name)));
     }
+    names.retain(|name| accepts(&folder.join(name)));
     names.sort();
     let own = variable(&keys::variable("node.id")).and_then(|id| id.into_string().ok());
     let own = own.map(|id| format!("node-{id}.toml"));

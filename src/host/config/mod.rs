@@ -47,6 +47,8 @@ pub use self::bootstrap::{Bootstrap, BootstrapMember, certificate_name, joining_
 pub use self::enums::{Idle, RungName, Scheduling, TransportKind};
 pub use error::{ConfigError, ConfigErrors, NoFile, Origin, Rule};
 pub use keys::{Default, KEYS, Key, SERVICES, VARIABLE_PREFIX, ValueKind, nearest, variable};
+#[doc(hidden)]
+pub use layers::default_file_among;
 pub use layers::{Assigned, ConfigBuilder, default_file};
 pub use members::read_members_and_sites;
 pub use members::{

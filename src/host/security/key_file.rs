@@ -8,6 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use quorate_base::text;
 use quorate_base::types::NodeId;
+use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_stream::auth::keys::{Key, KeyFault, KeyKind, Keyring, SECRET_BYTES};
 use quorate_stream::auth::rotation::Phase;
@@ -132,7 +133,7 @@ pub(crate) fn read_client_keys(path: &Path) -> Result<Keyring, KeyFileError> {
 /// leave the place that was chosen for it, and the old one would return with the link.
 #[must_use]
 pub fn behind_links(path: &Path) -> PathBuf {
-    let target = path.is_symlink().then(|| fs::canonicalize(path).ok()).flatten();
+    let target = path.is_symlink().then(|| links::canonicalize(path).ok()).flatten();
     target.unwrap_or_else(|| path.to_owned())
 }
 
@@ -160,7 +161,7 @@ pub fn check_writable(path: &Path, node: NodeId) -> Result<(), NotWritable> {
         }
         File::options().append(true).open(path)?;
         Owner::default().create_temporary(&probe, 0o600)?;
-        fs::remove_file(&probe)
+        links::remove_file(&probe)
     };
     test().map_err(|error| NotWritable { path: path.clone(), error })
 }
@@ -202,7 +203,7 @@ fn write_with_mode(path: &Path, mode: u32, text: &str) -> Result<(), KeyFileErro
     let fresh = path.with_extension("new");
     let written = Owner::default().replace(&fresh, path, mode, text.as_bytes());
     written.map_err(|error| {
-        let _ = fs::remove_file(&fresh); // it may never have been made
+        let _ = links::remove_file(&fresh); // it may never have been made
         KeyFileError::Host { path: path.to_owned(), error }
     })
 }

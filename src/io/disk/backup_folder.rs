@@ -7,6 +7,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::files::{DiskError, FileDisk, LOCK_NAME};
+use super::links;
 use super::ownership::create_directory_like;
 use quorate_base::frame::levels::level_of_backup_marker;
 use quorate_journal::Disk;
@@ -126,11 +127,11 @@ impl BackupFolder {
     pub fn finish(self) -> Result<(), BackupFolderError> {
         let Self { path, partial, disk } = self;
         disk.remove(UNFINISHED_NAME).map_err(host(&partial.join(UNFINISHED_NAME)))?;
-        fs::rename(&partial, &path).map_err(host(&partial))?;
+        links::rename(&partial, &path).map_err(host(&partial))?;
         // Unlock only after the rename, because another backup would clear an unlocked `.partial`
         // directory.
         let lock = path.join(LOCK_NAME);
-        fs::remove_file(&lock).map_err(host(&lock))?;
+        links::remove_file(&lock).map_err(host(&lock))?;
         drop(disk);
         for directory in [Some(path.as_path()), path.parent()].into_iter().flatten() {
             File::open(directory)

@@ -1,10 +1,11 @@
 //! The marker of a data directory whose log is on a custom storage. Without it, a command that works
 //! on files would take the node for an empty one.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
+use super::links;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 use quorate_journal::{Disk, parse_segment_name};
 
@@ -21,8 +22,10 @@ pub fn record(directory: &Path, disk: &impl Disk) -> io::Result<()> {
         disk.list()?.iter().filter(is_data).any(|name| !directory.join(name).exists());
     let marker = directory.join(MARKER);
     match (is_elsewhere, marker.exists()) {
-        (true, false) => File::create_new(marker).and_then(|_| File::open(directory)?.sync_all()),
-        (false, true) => fs::remove_file(marker),
+        (true, false) => {
+            File::create_new(links::entry(marker)?).and_then(|_| File::open(directory)?.sync_all())
+        }
+        (false, true) => links::remove_file(marker),
         _ => Ok(()),
     }
 }

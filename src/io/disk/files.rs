@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use super::file_system::{free_inodes, is_in_memory, overwrite_in_place};
 use super::host_files::is_host_file;
+use super::links;
 use super::ownership::Owner;
 use super::recyclable::{can_recycle, open_pinned};
 use crate::process::background;
@@ -153,7 +154,7 @@ impl Disk for FileDisk {
         let (mut options, path) = (OpenOptions::new(), self.directory.join(name));
         options.read(true).write(true);
         if parse_segment_name(name).is_none() {
-            return options.open(path).map(DiskFile::of);
+            return links::open_with(&options, path).map(DiskFile::of);
         }
         open_pinned(&options, &path).map(DiskFile::of)
     }
@@ -172,11 +173,11 @@ impl Disk for FileDisk {
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.create_folders(to)?;
-        fs::rename(self.directory.join(from), self.directory.join(to))
+        links::rename(self.directory.join(from), self.directory.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        fs::remove_file(self.directory.join(name))
+        links::remove_file(self.directory.join(name))
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -225,14 +226,14 @@ fn create_directory(directory: &Path, owner: Owner) -> io::Result<()> {
 /// `is_host_file`.
 pub(crate) fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(directory)? {
+    for entry in fs::read_dir(links::target(directory)?)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if is_host_file(&name) {
             continue;
         }
         if entry.file_type()?.is_dir() {
-            list_folder(&entry.path(), &name, &mut names)?;
+            list_folder(&directory.join(entry.file_name()), &name, &mut names)?;
         } else {
             names.push(name);
         }

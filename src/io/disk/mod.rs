@@ -6,6 +6,7 @@ pub mod custom_storage;
 pub(super) mod file_system;
 pub mod files;
 pub mod host_files;
+pub mod links;
 pub mod ownership;
 pub mod read_only;
 pub(super) mod recyclable;

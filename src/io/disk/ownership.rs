@@ -9,6 +9,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsE
 use std::path::Path;
 
 use super::file_system::explain_creation;
+use super::links;
 use crate::net::peer::Peer;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 
@@ -49,7 +50,7 @@ impl Owner {
 
     /// Creates a file for this owner. Fails with `AlreadyExists` if the name is taken.
     pub(crate) fn create(self, options: &OpenOptions, path: &Path, mode: u32) -> io::Result<File> {
-        let file = options.clone().create_new(true).mode(mode).open(path);
+        let file = options.clone().create_new(true).mode(mode).open(links::entry(path)?);
         let file = file.map_err(|error| explain_creation(path, error))?;
         self.assign(&file)?;
         Ok(file)
@@ -58,14 +59,16 @@ impl Owner {
     /// Opens a file, or creates it for this owner. An existing file keeps its owner and mode.
     pub fn open(self, options: &OpenOptions, path: &Path, mode: u32) -> io::Result<File> {
         match self.create(options, path, mode) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => options.open(path),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                links::open_with(options, path)
+            }
             created => created,
         }
     }
 
     /// Creates a temporary file for this owner, open for reading and writing. Removes a leftover of the same name.
     pub fn create_temporary(self, path: &Path, mode: u32) -> io::Result<File> {
-        match fs::remove_file(path) {
+        match links::remove_file(path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             _ => self.create(File::options().read(true).write(true), path, mode),
         }
@@ -79,9 +82,10 @@ impl Owner {
         target: &Path,
         mode: u32,
     ) -> io::Result<File> {
-        let Ok(replaced) = fs::metadata(target) else {
+        if !target.exists() {
             return self.create_temporary(temporary, mode);
-        };
+        }
+        let replaced = fs::metadata(links::target(target)?)?;
         let file = Self::default().create_temporary(temporary, 0o600)?;
         copy_access(&file, &replaced, 0o770 | mode)?;
         Ok(file)
@@ -98,14 +102,17 @@ impl Owner {
         let mut file = self.create_replacement(temporary, target, mode)?;
         file.write_all(bytes)?;
         file.sync_all()?;
-        fs::rename(temporary, target)?;
+        links::rename(temporary, target)?;
         let folder = target.parent().filter(|folder| !folder.as_os_str().is_empty());
         File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
     }
 
     /// Creates a directory for this owner. An existing one is left unchanged.
     pub(crate) fn create_directory(self, path: &Path, mode: u32) -> io::Result<()> {
-        match DirBuilder::new().mode(mode).create(path) {
+        if path.is_dir() {
+            return Ok(());
+        }
+        match DirBuilder::new().mode(mode).create(links::entry(path)?) {
             Ok(()) if self.0.is_some() => self.assign(&open_directory(path)?),
             Err(error) if error.kind() != ErrorKind::AlreadyExists => {
                 Err(explain_creation(path, error))
@@ -137,7 +144,7 @@ pub fn create_replacement(temporary: &Path, target: &Path, mode: u32) -> io::Res
 
 /// Creates a directory with the owner and mode of `model`. An existing one is left unchanged.
 pub(crate) fn create_directory_like(path: &Path, model: &Metadata) -> io::Result<()> {
-    match DirBuilder::new().mode(0o700).create(path) {
+    match DirBuilder::new().mode(0o700).create(links::entry(path)?) {
         Ok(()) => copy_access(&open_directory(path)?, model, 0o7777),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         Err(error) => Err(error),
@@ -145,7 +152,10 @@ pub(crate) fn create_directory_like(path: &Path, model: &Metadata) -> io::Result
 }
 
 fn open_directory(path: &Path) -> io::Result<File> {
-    File::options().read(true).custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW).open(path)
+    File::options()
+        .read(true)
+        .custom_flags(libc::O_DIRECTORY | libc::O_NOFOLLOW)
+        .open(links::entry(path)?)
 }
 
 /// Gives `file` the owner and group of `model`, and those of its mode bits that are in `mask`.

@@ -8,6 +8,7 @@ use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
 use super::file_system::overwrites_in_place;
+use super::links;
 
 /// `F_SETSIG` of linux/fcntl.h.
 const SET_SIGNAL: libc::c_int = 10;
@@ -26,7 +27,7 @@ pub(crate) fn can_recycle(path: &Path) -> bool {
 
 /// Opens a file that will not be recycled while it is open.
 pub(crate) fn open_pinned(options: &OpenOptions, path: &Path) -> io::Result<File> {
-    let file = options.open(path)?;
+    let file = links::open_with(options, path)?;
     // The kernel looks up the name before it counts the reader. A name that still exists proves
     // that the file was not recycled in between.
     fs::metadata(path).map(|_| file)

@@ -25,6 +25,7 @@ use std::path::{Path, PathBuf};
 
 use super::files::{DiskFile, FileDisk, LOCK_NAME};
 use super::host_files::is_host_file;
+use super::links;
 use super::ownership::Owner;
 use crate::memory::hot_tier::{HOT_PATH_FILE, list_segments, told_tier};
 use quorate_base::text::escape;
@@ -91,7 +92,7 @@ pub fn staging(disk: &FileDisk) -> io::Result<FileDisk> {
 /// Any I/O error.
 pub fn remove_staging(disk: &FileDisk) -> io::Result<()> {
     let path = disk.directory().join(STAGING);
-    match fs::remove_dir_all(&path) {
+    match links::remove_dir_all(&path) {
         Err(error) if error.kind() != ErrorKind::NotFound => Err(during("removing", &path)(error)),
         _ => Ok(()),
     }
@@ -117,6 +118,8 @@ fn set_aside_in_steps(
     if !mark.exists() {
         step()?;
         owner.create_directory(&aside, 0o777).map_err(during("creating", &aside))?;
+        // A refusal must come before the marker, which keeps the node from starting.
+        links::target(&aside)?;
         copy_hot_tier(directory, &aside, owner)?;
         sync(directory)?;
         step()?;
@@ -128,15 +131,15 @@ fn set_aside_in_steps(
     move_all(directory, &aside, step)?;
     step()?;
     if successor == Successor::Nothing {
-        fs::remove_file(&mark).map_err(during("removing", &mark))?;
+        links::remove_file(&mark).map_err(during("removing", &mark))?;
     } else {
-        fs::rename(&mark, &restore_mark).map_err(during("renaming", &mark))?;
+        links::rename(&mark, &restore_mark).map_err(during("renaming", &mark))?;
     }
     sync(directory)?;
     if successor == Successor::StagedRestore {
         move_all(&directory.join(STAGING), directory, step)?;
         step()?;
-        fs::remove_file(&restore_mark).map_err(during("removing", &restore_mark))?;
+        links::remove_file(&restore_mark).map_err(during("removing", &restore_mark))?;
         sync(directory)?;
     }
     remove_staging(disk)?;
@@ -145,7 +148,7 @@ fn set_aside_in_steps(
 
 /// After a crash the hot tier may have entries that the disk lacks, and the next start overwrites it.
 fn copy_hot_tier(directory: &Path, aside: &Path, owner: Owner) -> io::Result<()> {
-    let state = File::open(directory.join(NODE_STATE_NAME)).ok();
+    let state = links::open(directory.join(NODE_STATE_NAME)).ok();
     let state = state.and_then(|file| newest_state(&DiskFile::of(file)));
     let has_crashed = state.is_some_and(|state| state.clean_mark.is_none());
     let tier = told_tier(directory).ok().filter(|tier| has_crashed && tier.is_dir());
@@ -156,9 +159,11 @@ fn copy_hot_tier(directory: &Path, aside: &Path, owner: Owner) -> io::Result<()>
         list_segments(&tier).map_err(during("listing", &tier))?.into_iter().map(segment_name)
     {
         let from = tier.join(&name);
-        let copied = File::open(&from).and_then(|mut source| {
+        let copied = links::open(&from).and_then(|mut source| {
             // The node's user chooses this path, and must not get another user's file from root.
-            if source.metadata()?.uid() != fs::metadata(directory.join(HOT_PATH_FILE))?.uid() {
+            if source.metadata()?.uid()
+                != fs::symlink_metadata(directory.join(HOT_PATH_FILE))?.uid()
+            {
                 return Ok(());
             }
             let mut file = owner.create_temporary(&copy.join(&name), 0o600)?;
@@ -191,14 +196,14 @@ fn move_all(from: &Path, to: &Path, step: &mut dyn FnMut() -> io::Result<()>) ->
             name.push(".later");
         }
         step()?;
-        fs::rename(&source, to.join(&name)).map_err(during("moving", &source))?;
+        links::rename(&source, to.join(&name)).map_err(during("moving", &source))?;
     }
     sync(to)?;
     sync(from)
 }
 
 fn sync(directory: &Path) -> io::Result<()> {
-    File::open(directory).and_then(|file| file.sync_all()).map_err(during("syncing", directory))
+    links::open(directory).and_then(|file| file.sync_all()).map_err(during("syncing", directory))
 }
 
 fn during(action: &str, path: &Path) -> impl FnOnce(io::Error) -> io::Error {

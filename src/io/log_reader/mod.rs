@@ -6,7 +6,7 @@ mod place;
 mod repeats;
 mod runs;
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,7 @@ use super::disk::read_only::BesideDisk;
 use super::memory::hot_tier::told_tier;
 use super::memory::shared_page::SharedReader;
 use super::process::background::{self, Pace};
+use crate::disk::links;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::frame::{FrameHeader, Predecessor, run};
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
@@ -663,7 +664,7 @@ type Page = (Result<SegmentHeader, HeaderError>, Option<Seal>, u64);
 /// Reads a file's header, newest seal and length. If `base` is given, the header must be that of
 /// the segment at `base`.
 fn read_page(path: &Path, base: Option<Position>) -> io::Result<Page> {
-    let file = File::open(path)?;
+    let file = links::open(path)?;
     let mut page = [0; SEGMENT_HEADER_BYTES];
     let read = read_full(&file, &mut page, 0)?;
     let header = SegmentHeader::decode(&page[..read]).and_then(|header| match base {

@@ -22,7 +22,8 @@ use super::spares::Spares;
 use super::tier_place::{FALLBACK_DIRECTORY, Place, choose, memory_directory, prepare};
 use crate::disk::file_system::{copies_on_write, is_in_memory, overwrite_in_place, usage};
 use crate::disk::files::{FileDisk, Held};
-use crate::disk::ownership::Owner;
+use crate::disk::links;
+use crate::disk::ownership::{Owner, ROOT};
 use crate::process::background;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_base::types::Position;
@@ -171,7 +172,7 @@ impl MappedHotTier {
         settings: &HotTierSettings,
     ) -> Result<(Self, Option<HotTierWarning>), HotTierError> {
         let data = &settings.data_directory;
-        let canonical = data.canonicalize().map_err(host(data))?;
+        let canonical = links::canonicalize(data).map_err(host(data))?;
         let owner = Owner::of_node(&canonical);
         let Place { directory, warning, claim } = choose(settings, &canonical)?;
         let (lock, id, new) = identify(&directory, owner, crate::random::random_u64())?;
@@ -217,7 +218,7 @@ impl MappedHotTier {
     }
 
     fn open_file(&self, base: Position) -> io::Result<File> {
-        File::options().read(true).write(true).open(self.path(base))
+        links::open_with(File::options().read(true).write(true), self.path(base))
     }
 
     fn file_bytes(&self) -> u64 {
@@ -331,7 +332,7 @@ impl HotTier for MappedHotTier {
     fn remove(&mut self, base: Position) -> io::Result<()> {
         drop(self.take_wiped(base));
         let path = self.path(base);
-        if self.spares.keep(base, &path) { Ok(()) } else { fs::remove_file(path) }
+        if self.spares.keep(base, &path) { Ok(()) } else { links::remove_file(path) }
     }
 
     fn id(&self) -> u64 {
@@ -395,7 +396,7 @@ fn identify(directory: &Path, owner: Owner, id: u64) -> Result<(File, u64, bool)
         }
         Err(TryLockError::Error(error)) => return Err(host(&path)(error)),
     }
-    let text = fs::read_to_string(&path).map_err(host(&path))?;
+    let text = io::read_to_string(&file).map_err(host(&path))?;
     if text.is_empty() {
         file.write_all_at(format!("{id:016x}\n").as_bytes(), 0).map_err(host(&path))?;
         return Ok((file, id, true));
@@ -414,18 +415,32 @@ fn identify(directory: &Path, owner: Owner, id: u64) -> Result<(File, u64, bool)
 /// any other I/O error.
 pub fn told_tier(data_directory: &Path) -> io::Result<PathBuf> {
     use std::os::unix::ffi::OsStrExt;
-    let data = data_directory.canonicalize()?;
-    let text = fs::read(data.join(HOT_PATH_FILE))?;
+    let data = links::canonicalize(data_directory)?;
+    let file = links::target(data.join(HOT_PATH_FILE))?;
+    let text = fs::read(&file)?;
     let mut lines = text.split(|&byte| byte == b'\n');
     match (lines.next(), lines.next()) {
         (Some(tier), Some(of)) if of == data.as_os_str().as_encoded_bytes() => {
-            Ok(PathBuf::from(std::ffi::OsStr::from_bytes(tier)))
+            let tier = PathBuf::from(std::ffi::OsStr::from_bytes(tier));
+            if links::is_guarded() && is_foreign(&tier, &data, fs::metadata(&file)?.uid()) {
+                let why = "hot.path names a directory that does not belong to the node's user";
+                return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
+            }
+            Ok(tier)
         }
         _ => Err(io::Error::new(
             io::ErrorKind::InvalidData,
             "hot.path belongs to another data directory",
         )),
     }
+}
+
+/// Whether `author`, who wrote [`HOT_PATH_FILE`], has chosen another user's tier.
+fn is_foreign(tier: &Path, data: &Path, author: u32) -> bool {
+    let owns = |path: &Path| fs::metadata(path).is_ok_and(|found| found.uid() == author);
+    // A configured directory may be a volume of root's.
+    let is_own = owns(tier) || owns(&tier.join(SHARED_WORDS_FILE));
+    author != ROOT && !is_own && tier.exists() && tier != memory_directory(MEMORY_DIRECTORY, data)
 }
 
 /// What a clean stop deletes of the hot tier.
@@ -441,7 +456,7 @@ pub enum Cleanup {
 /// directory that an operator or a program has chosen stays as it is.
 #[doc(hidden)]
 pub fn free_default_tier(locked: &FileDisk, cleanup: Cleanup) {
-    let Ok(data) = locked.directory().canonicalize() else { return };
+    let Ok(data) = links::canonicalize(locked.directory()) else { return };
     let defaults = [memory_directory(MEMORY_DIRECTORY, &data), data.join(FALLBACK_DIRECTORY)];
     if let Some(tier) = told_tier(&data).ok().filter(|tier| defaults.contains(tier)) {
         let _ = clean_up(&tier, cleanup); // the next start reuses or removes what remains
@@ -452,7 +467,7 @@ fn clean_up(tier: &Path, cleanup: Cleanup) -> io::Result<()> {
     // The identity goes first, because without it the next start trusts nothing that remains.
     remove_if_present(&tier.join(HOT_ID_FILE))?;
     if cleanup == Cleanup::All {
-        return fs::remove_dir_all(tier);
+        return links::remove_dir_all(tier);
     }
     for entry in fs::read_dir(tier)? {
         let entry = entry?;
@@ -464,7 +479,7 @@ fn clean_up(tier: &Path, cleanup: Cleanup) -> io::Result<()> {
 }
 
 fn remove_if_present(file: &Path) -> io::Result<()> {
-    match fs::remove_file(file) {
+    match links::remove_file(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
@@ -480,7 +495,7 @@ fn write_path(file: &Path, directory: &Path, data: &Path, owner: Owner) -> io::R
     // Renamed into place: a tool never reads half of it.
     let new = file.with_extension("path.new");
     owner.create_replacement(&new, file, 0o666)?.write_all(&text)?;
-    fs::rename(new, file)
+    links::rename(new, file)
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ use std::path::Path;
 use memmap2::{MmapOptions, MmapRaw};
 
 use crate::disk::file_system::{copies_on_write, overwrite_in_place};
+use crate::disk::links;
 use crate::disk::ownership::Owner;
 use quorate_base::frame::crc::crc32c;
 use quorate_base::link::{Layout, SharedPage, SharedWords};
@@ -80,7 +81,7 @@ impl MappedWords {
             // Write the zeros instead of extending the file, so that a full disk causes an error
             // here and not SIGBUS later.
             file.write_all_at(&vec![0; FILE_BYTES - WORDS_AT], WORDS_AT as u64)?;
-            fs::rename(new, path)?;
+            links::rename(new, path)?;
         }
         let words = Self { raw: MmapOptions::new().len(FILE_BYTES).map_raw(&file)? };
         words.clear();
@@ -147,7 +148,7 @@ impl SharedReader {
     /// # Errors
     /// [`SharedPageError`]; `Host` with `NotFound` when there is none.
     pub fn open(tier: &Path) -> Result<Self, SharedPageError> {
-        let file = File::open(tier.join(SHARED_WORDS_FILE)).map_err(SharedPageError::Host)?;
+        let file = links::open(tier.join(SHARED_WORDS_FILE)).map_err(SharedPageError::Host)?;
         let metadata = file.metadata().map_err(SharedPageError::Host)?;
         let length = metadata.len();
         if !(WORDS_AT as u64..=FILE_BYTES_MAX).contains(&length) {

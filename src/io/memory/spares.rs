@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use super::mapping::{MappedMemory, MappedView, Retired, Watched};
+use crate::disk::links;
 use quorate_base::types::Position;
 
 /// The file names of the spares. There are two, because the sync thread holds the newest one until
@@ -80,7 +81,7 @@ impl Spares {
         };
         // A file that is mapped twice is not recycled, because a slot can track the holders of only
         // one mapping.
-        if mappings.len() == 1 && fs::rename(path, &slot.path).is_ok() {
+        if mappings.len() == 1 && links::rename(path, &slot.path).is_ok() {
             slot.held = mappings.pop();
         }
         slot.held.is_some()
@@ -100,7 +101,7 @@ impl Spares {
             }
             if taken.is_none() {
                 let wiped = slot.held.take().and_then(|retired| retired.wipe(wiped_bytes).ok());
-                taken = wiped.filter(|_| fs::rename(&slot.path, path).is_ok());
+                taken = wiped.filter(|_| links::rename(&slot.path, path).is_ok());
             }
             slot.clear();
         }
@@ -110,7 +111,7 @@ impl Spares {
 
 impl Slot {
     fn clear(&mut self) {
-        let _ = fs::remove_file(&self.path); // the next spare replaces a file that remains
+        let _ = links::remove_file(&self.path); // the next spare replaces a file that remains
         self.held = None; // unmap after the removal, so that the memory is freed in pieces
     }
 }

@@ -1,11 +1,12 @@
 //! Copies a hot tier to the heap, so that a dry run can use it without changing the files.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
+use crate::disk::links;
 use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_journal::{HeapHotTier, HotTier, SegmentMemory, segment_name};
 
@@ -26,7 +27,7 @@ pub fn copy_tier(data_directory: &Path, segment_bytes: u64) -> io::Result<HeapHo
     let mut copy = HeapHotTier::new(segment_bytes, id);
     for base in list_segments(&directory)? {
         let path = directory.join(segment_name(base));
-        let file = File::open(&path)?;
+        let file = links::open(&path)?;
         // A file of another size is not a segment of this log. A starting node ignores it too.
         if file.metadata()?.len() != SEGMENT_HEADER_BYTES as u64 + segment_bytes {
             continue;

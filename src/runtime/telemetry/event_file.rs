@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use quorate_io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 
 /// Size above which the file is rotated, in bytes.
@@ -42,7 +43,7 @@ impl EventFile {
         let Ok(open) = self.file.metadata() else { return };
         let path = self.directory.join(EVENTS_NAME);
         let is_current = fs::metadata(&path).is_ok_and(|named| named.ino() == open.ino());
-        let aside = || fs::rename(&path, self.directory.join(EVENTS_ASIDE_NAME)).is_ok();
+        let aside = || links::rename(&path, self.directory.join(EVENTS_ASIDE_NAME)).is_ok();
         if (!is_current || (open.len() > ROTATE_BYTES && aside()))
             && let Ok(reopened) = Self::open(&self.directory)
         {

@@ -1,6 +1,5 @@
 //! Reads a node's event files page by page, for callers that keep no file open between requests.
 
-use std::fs::File;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -8,6 +7,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use quorate_io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use quorate_io::disk::links;
 
 /// The most bytes of a page. A longer line is split.
 const PAGE_BYTES_MAX: usize = 128 * 1024;
@@ -27,7 +27,7 @@ impl EventPage {
         let mut files = Vec::new();
         // In this order a concurrent rotation yields one file twice, instead of hiding one.
         for name in [EVENTS_NAME, EVENTS_ASIDE_NAME] {
-            match File::open(directory.join(name)) {
+            match links::open(directory.join(name)) {
                 Ok(file) => files.insert(0, (file.metadata()?, file)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(error),

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use quorate_io::disk::host_files::{EVENTS_ASIDE_NAME, EVENTS_NAME};
+use quorate_io::disk::links;
 
 /// Longest line, in bytes. The rest of a longer line is skipped.
 const LINE_BYTES_MAX: usize = 1 << 20;
@@ -27,9 +28,9 @@ impl EventReader {
     /// # Errors
     /// An I/O error; `NotFound` if there is no event file.
     pub fn open(directory: &Path) -> io::Result<Self> {
-        let file = match File::open(directory.join(EVENTS_ASIDE_NAME)) {
+        let file = match links::open(directory.join(EVENTS_ASIDE_NAME)) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                File::open(directory.join(EVENTS_NAME))?
+                links::open(directory.join(EVENTS_NAME))?
             }
             opened => opened?,
         };
@@ -66,7 +67,7 @@ impl EventReader {
             if !core::mem::replace(&mut self.left, true) {
                 continue;
             }
-            (self.file, self.left) = (Some(BufReader::new(File::open(newest)?)), false);
+            (self.file, self.left) = (Some(BufReader::new(links::open(newest)?)), false);
             if !self.line.is_empty() {
                 return Ok(Some(self.take_line()));
             }

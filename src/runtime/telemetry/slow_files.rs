@@ -15,6 +15,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 use quorate_base::frame::crc::crc32c;
 use quorate_base::types::{GroupId, Nanos, NodeId, Timestamp};
 use quorate_io::disk::host_files::EVENTS_NAME;
+use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_io::disk::set_aside;
 use quorate_io::log_reader::{LogReader, ReadOptions, Target};
@@ -72,7 +73,7 @@ impl SlowRecord {
     pub fn read(directory: &Path, period: &Range<u64>) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
         for (name, _) in FILES {
-            match File::open(directory.join(name)) {
+            match links::open(directory.join(name)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 file => {
                     let records = Self::of_file(&file?)?;

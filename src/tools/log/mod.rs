@@ -59,6 +59,7 @@ pub enum Action {
 
 impl Action {
     pub fn run(&self) -> Outcome {
+        quorate_io::disk::links::guard();
         match self {
             Self::Info(args) => info::run(args),
             Self::Ls(args) => ls::run(args),

@@ -1,6 +1,6 @@
 //! Storage for recovering a node's log without changing a file.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -10,6 +10,7 @@ use quorate_base::limits::SEGMENT_HEADER_BYTES;
 use quorate_host::config::Settings;
 use quorate_host::environment::Storage;
 use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::memory::hot_tier::{HOT_ID_FILE, list_segments, told_tier};
 use quorate_io::random::random_u64;
@@ -51,7 +52,7 @@ fn copy(directory: &Path, id: u64, segment_bytes: u64) -> io::Result<HeapHotTier
     let mut tier = HeapHotTier::new(segment_bytes, id);
     let header_bytes = SEGMENT_HEADER_BYTES as u64;
     for base in list_segments(directory)? {
-        let file = File::open(directory.join(segment_name(base)))?;
+        let file = links::open(directory.join(segment_name(base)))?;
         // A crash can leave a segment that was never sized.
         if file.metadata()?.len() != header_bytes + segment_bytes {
             continue;

@@ -4,13 +4,13 @@
 //! restored data opens a new generation, which the line does not list. A leader of a listed
 //! generation therefore belongs to the old cluster, and still has the later entries.
 
-use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
 use quorate_base::generations::RestoredPoint;
 use quorate_base::types::{Generation, Sequence};
 use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::links;
 use quorate_journal::{Disk, DurableFile};
 
 /// Every release ignores a dot file in the data directory.
@@ -33,7 +33,7 @@ pub fn record(disk: &FileDisk, kept: Sequence, ended: &[Generation]) -> io::Resu
 /// # Errors
 /// The file exists, and cannot be removed.
 pub fn forget(data_dir: &Path) -> io::Result<()> {
-    match fs::remove_file(data_dir.join(NAME)) {
+    match links::remove_file(data_dir.join(NAME)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
@@ -41,7 +41,7 @@ pub fn forget(data_dir: &Path) -> io::Result<()> {
 
 /// Reads the record, which lasts until the node has had a leader. A damaged one still counts.
 pub(crate) fn read(data_dir: &Path) -> io::Result<Option<RestoredPoint>> {
-    let file = match fs::File::open(data_dir.join(NAME)) {
+    let file = match links::open(data_dir.join(NAME)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         file => file?,
     };

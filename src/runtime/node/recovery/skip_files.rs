@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use quorate_base::frame::entry_id::EntryId;
 use quorate_host::environment::error::NodeError;
 use quorate_io::disk::files::FileDisk;
+use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SkipFiles, TextFiles};
 
@@ -27,7 +28,7 @@ pub(crate) fn skip_files(data_dir: &Path) -> SkipFiles<DataDirectory> {
 impl TextFiles for DataDirectory {
     fn read(&self, name: &str) -> io::Result<String> {
         let mut bytes = Vec::new();
-        match File::open(self.path.join(name)) {
+        match links::open(self.path.join(name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => 0,
             file => file?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?,
         };
@@ -43,16 +44,16 @@ impl TextFiles for DataDirectory {
         let mut file = owner.open(File::options().append(true), &path, 0o600)?;
         file.write_all(format!("\n{line}\n").as_bytes())?;
         file.sync_all()?;
-        File::open(&self.path)?.sync_all()
+        links::open(&self.path)?.sync_all()
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         if self.dry_run {
             return Ok(());
         }
-        match fs::remove_file(self.path.join(name)) {
+        match links::remove_file(self.path.join(name)) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-            removed => removed.and_then(|()| File::open(&self.path)?.sync_all()),
+            removed => removed.and_then(|()| links::open(&self.path)?.sync_all()),
         }
     }
 }

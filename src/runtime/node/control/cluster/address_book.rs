@@ -17,6 +17,7 @@ use quorate_base::types::{Nanos, NodeId};
 use quorate_control::changes::Changes;
 use quorate_host::config::{MemberSettings, Settings};
 use quorate_host::names::{Endpoint, Names, Resolution};
+use quorate_io::disk::ownership::Owner;
 use quorate_replica::maintenance::skip_files::{PAUSE_NAME, SKIPPED_NAME, UNAPPLIED_NAME};
 
 /// Written by `quorate readdress`: the configuration's addresses override the logged ones.
@@ -152,7 +153,8 @@ fn report_differences(configured: &MemberList, logged: &MemberList, events: &mut
 
 /// Creates an empty file durably.
 pub(crate) fn write_marker(data_dir: &Path, name: &str) -> io::Result<()> {
-    File::create(data_dir.join(name))?.sync_all()?;
+    let path = data_dir.join(name);
+    Owner::of_node(data_dir).open(File::options().write(true), &path, 0o666)?.sync_all()?;
     File::open(data_dir)?.sync_all()
 }
 

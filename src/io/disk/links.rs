@@ -1,0 +1,332 @@
+//! Keeps a command that runs as root from being redirected by the node's user.
+//!
+//! That user can put a symbolic link wherever the node writes. Root follows a user's link only to
+//! what that user owns, or to a data directory. `openat2` can only forbid all links, so a path is
+//! resolved here, one component at a time and through descriptors. The operation then uses the last
+//! descriptor, so replacing a checked component has no effect.
+//!
+//! Until [`guard`] is called, every function behaves like that of the standard library.
+#![allow(unsafe_code)] // system calls that the standard library does not have
+
+use std::ffi::{CString, OsStr, OsString};
+use std::fs::{self, File, Metadata, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::os::fd::{AsRawFd, FromRawFd};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use super::ownership::ROOT;
+use crate::net::peer::Peer;
+use quorate_base::text::escape;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
+
+const DESCRIPTORS: &str = "/proc/self/fd";
+/// The kernel's limit for one path.
+const LINKS_MAX: u32 = 40;
+const SHARED_WRITE: u32 = 0o022;
+
+static GUARD: OnceLock<Guard> = OnceLock::new();
+
+#[derive(Default)]
+struct Guard {
+    /// The user who has run `sudo`.
+    caller: Option<u32>,
+    /// The device of `/proc`, whose links only the kernel can follow.
+    proc_device: u64,
+    /// The users who may be the node's. Until they are known, that is everybody.
+    node_users: OnceLock<Vec<u32>>,
+}
+
+/// Checks all later paths, if this process is root. A node that runs as root has no other user to
+/// distrust, so only the operator's commands call this.
+pub fn guard() {
+    if Peer::own().user == ROOT
+        && let Ok(descriptors) = fs::metadata(DESCRIPTORS)
+    {
+        let caller = std::env::var("SUDO_UID").ok().and_then(|id| id.parse().ok());
+        GUARD.get_or_init(|| Guard { caller, proc_device: descriptors.dev(), ..Guard::default() });
+    }
+}
+
+/// Trusts the links that other users than this node's have in their own directories, such as an
+/// operator's link to a backup disk.
+pub fn narrow_to_node(data_directory: &Path) {
+    if let Some(guard) = GUARD.get() {
+        guard.narrow(data_directory);
+    }
+}
+
+pub(crate) fn is_guarded() -> bool {
+    GUARD.get().is_some()
+}
+
+/// A checked path, which is valid while this value lives. It is not fit for messages.
+#[derive(Debug)]
+pub struct Checked {
+    path: PathBuf,
+    descriptor: Option<File>,
+}
+
+impl AsRef<Path> for Checked {
+    fn as_ref(&self) -> &Path {
+        &self.path
+    }
+}
+
+/// Checks the way to an existing file or directory.
+///
+/// # Errors
+/// Any I/O error, or `PermissionDenied` for a link that root does not follow.
+pub fn target(path: impl AsRef<Path>) -> io::Result<Checked> {
+    match GUARD.get() {
+        Some(guard) => guard.resolve(path.as_ref()),
+        None => Ok(Checked { path: path.as_ref().to_owned(), descriptor: None }),
+    }
+}
+
+/// Checks the way to a name, for an operation that follows no link of that name: an exclusive
+/// creation, a rename or a removal.
+///
+/// # Errors
+/// As for [`target`].
+pub fn entry(path: impl AsRef<Path>) -> io::Result<Checked> {
+    let path = path.as_ref();
+    let (Some(guard), Some(above), Some(name)) = (GUARD.get(), path.parent(), path.file_name())
+    else {
+        return target(path);
+    };
+    let mut checked = guard.resolve(above)?;
+    checked.path.push(name);
+    Ok(checked)
+}
+
+/// Like [`fs::canonicalize`].
+///
+/// # Errors
+/// As for [`target`].
+pub fn canonicalize(path: impl AsRef<Path>) -> io::Result<PathBuf> {
+    let checked = target(path)?;
+    if checked.descriptor.is_some() { fs::read_link(&checked) } else { fs::canonicalize(&checked) }
+}
+
+/// Like [`File::open`].
+///
+/// # Errors
+/// As for [`target`].
+pub fn open(path: impl AsRef<Path>) -> io::Result<File> {
+    open_with(File::options().read(true), path)
+}
+
+/// Opens an existing file.
+pub(crate) fn open_with(options: &OpenOptions, path: impl AsRef<Path>) -> io::Result<File> {
+    options.open(target(path)?)
+}
+
+/// Like [`fs::rename`].
+///
+/// # Errors
+/// As for [`target`].
+pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
+    fs::rename(entry(from)?, entry(to)?)
+}
+
+/// Like [`fs::remove_file`].
+///
+/// # Errors
+/// As for [`target`].
+pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
+    fs::remove_file(entry(path)?)
+}
+
+/// Like [`fs::remove_dir_all`].
+///
+/// # Errors
+/// As for [`target`].
+pub fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
+    fs::remove_dir_all(entry(path)?)
+}
+
+/// The links that one path has led through.
+#[derive(Default)]
+struct Followed {
+    count: u32,
+    /// The owner and the path of each link that has not led to its owner's files yet.
+    doubtful: Vec<(u32, PathBuf)>,
+}
+
+impl Guard {
+    fn narrow(&self, data_directory: &Path) {
+        let Ok(state) = std::path::absolute(data_directory.join(NODE_STATE_NAME)) else { return };
+        let both = |path: &Path| [fs::symlink_metadata(path), fs::metadata(path)];
+        let found: Vec<_> = state.ancestors().flat_map(both).flatten().collect();
+        // The owners do not show a user who has access through a group.
+        let is_shared = |it: &Metadata| {
+            let is_sticky = it.mode() & libc::S_ISVTX != 0;
+            it.is_dir() && it.uid() == ROOT && it.mode() & SHARED_WRITE != 0 && !is_sticky
+        };
+        if !found.iter().any(is_shared) {
+            self.node_users.get_or_init(|| found.iter().map(Metadata::uid).collect());
+        }
+    }
+
+    fn trusts(&self, link_owner: u32, directory: &Metadata) -> bool {
+        // `chown -R` also gives away a link that root has made.
+        let is_placed_by_root = directory.uid() == ROOT && directory.mode() & SHARED_WRITE == 0;
+        let is_bystander = directory.uid() == link_owner
+            && self.node_users.get().is_some_and(|users| !users.contains(&link_owner));
+        link_owner == ROOT || Some(link_owner) == self.caller || is_placed_by_root || is_bystander
+    }
+
+    fn resolve(&self, path: &Path) -> io::Result<Checked> {
+        let start = if path.is_absolute() { "/" } else { "." };
+        let mut at = locate(None, OsStr::new(start), 0)?;
+        let mut followed = Followed::default();
+        for name in path {
+            at = self.step(at, name, &mut followed)?;
+            if !followed.doubtful.is_empty() {
+                let owner = at.metadata()?.uid();
+                let is_data = name_of(&at).join(NODE_STATE_NAME).symlink_metadata().is_ok();
+                followed.doubtful.retain(|(user, _)| *user != owner && !is_data);
+            }
+        }
+        if let Some((user, link)) = followed.doubtful.first() {
+            let why = format!(
+                "root does not follow the link {}, because it belongs to user {user} and leads to \
+                 another user's files; remove it, or run `chown -h root` on it if you made it",
+                escape::path(link)
+            );
+            return Err(io::Error::new(ErrorKind::PermissionDenied, why));
+        }
+        Ok(Checked { path: name_of(&at), descriptor: Some(at) })
+    }
+
+    fn step(&self, directory: File, name: &OsStr, followed: &mut Followed) -> io::Result<File> {
+        let next = locate(Some(&directory), name, libc::O_NOFOLLOW)?;
+        let found = next.metadata()?;
+        if !found.is_symlink() {
+            return Ok(next);
+        }
+        if found.dev() == self.proc_device {
+            return locate(Some(&directory), name, 0);
+        }
+        followed.count += 1;
+        if followed.count > LINKS_MAX {
+            return Err(io::Error::from_raw_os_error(libc::ELOOP));
+        }
+        if !self.trusts(found.uid(), &directory.metadata()?) {
+            followed.doubtful.push((found.uid(), fs::read_link(name_of(&next))?));
+        }
+        let content = link_content(&next)?;
+        content.iter().try_fold(directory, |at, name| self.step(at, name, followed))
+    }
+}
+
+fn name_of(file: &File) -> PathBuf {
+    Path::new(DESCRIPTORS).join(file.as_raw_fd().to_string())
+}
+
+/// A descriptor that refers to `name` without opening it.
+fn locate(directory: Option<&File>, name: &OsStr, flags: libc::c_int) -> io::Result<File> {
+    let name = CString::new(name.as_bytes())?;
+    let directory = directory.map_or(libc::AT_FDCWD, File::as_raw_fd);
+    let attempt = |kind: libc::c_int| {
+        let flags = flags | kind | libc::O_PATH | libc::O_CLOEXEC;
+        // SAFETY: the name ends with a zero byte, and the directory's descriptor is open.
+        let descriptor = unsafe { libc::openat(directory, name.as_ptr(), flags) };
+        if descriptor < 0 {
+            return Err(io::Error::last_os_error());
+        }
+        // SAFETY: the descriptor is new, so nothing else owns it.
+        Ok(unsafe { File::from_raw_fd(descriptor) })
+    };
+    // Only a request for a directory triggers an automount.
+    attempt(libc::O_DIRECTORY).or_else(|_| attempt(0))
+}
+
+fn link_content(link: &File) -> io::Result<PathBuf> {
+    let mut bytes = vec![0_u8; libc::PATH_MAX as usize];
+    // SAFETY: the buffer has the given length, and the descriptor is open.
+    let length = unsafe {
+        libc::readlinkat(link.as_raw_fd(), c"".as_ptr(), bytes.as_mut_ptr().cast(), bytes.len())
+    };
+    bytes.truncate(usize::try_from(length).map_err(|_| io::Error::last_os_error())?);
+    Ok(OsString::from_vec(bytes).into())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{DirBuilderExt, lchown, symlink};
+
+    use super::*;
+    use crate::disk::test_directory::TestDirectory;
+
+    const USER: u32 = 4321;
+
+    /// The user's directories `own` and `roots/disk`, and root's `roots` and `data`. Each has a file.
+    fn host() -> Option<TestDirectory> {
+        let top = TestDirectory::new("links");
+        for (name, owner) in [("own", USER), ("roots", ROOT), ("roots/disk", USER), ("data", ROOT)]
+        {
+            let directory = top.path().join(name);
+            fs::DirBuilder::new().mode(0o755).create(&directory).unwrap();
+            fs::write(directory.join("file"), name).unwrap();
+            if lchown(&directory, Some(owner), None).is_err() {
+                println!("SKIPPED: changing owners needs root");
+                return None;
+            }
+        }
+        fs::write(top.path().join("data").join(NODE_STATE_NAME), "").unwrap();
+        Some(top)
+    }
+
+    fn link(path: &Path, content: &str, owner: u32) {
+        symlink(content, path).unwrap();
+        lchown(path, Some(owner), None).unwrap();
+    }
+
+    #[test]
+    fn users_link_leads_only_to_that_users_files_or_to_a_data_directory() {
+        let Some(top) = host() else { return };
+        for (name, content, owner, path, is_followed) in [
+            ("own/a", "../roots/file", USER, "own/a", false),
+            ("own/b", "../roots", USER, "own/b/file", false),
+            ("own/c", "b", ROOT, "own/c/file", false),
+            ("own/d", "../own/../roots/file", USER, "own/d", false),
+            ("own/e", "../data/file", USER, "own/e", false),
+            ("own/f", "f", ROOT, "own/f", false),
+            ("own/g", "../roots", ROOT, "own/g/file", true),
+            ("own/h", "../roots", USER, "own/h/disk/file", true),
+            ("own/i", "../data", USER, "own/i/file", true),
+            ("roots/j", "file", USER, "roots/j", true),
+        ] {
+            link(&top.path().join(name), content, owner);
+            let read = Guard::default().resolve(&top.path().join(path)).and_then(fs::read);
+            assert_eq!(read.is_ok(), is_followed, "{path}: {read:?}");
+        }
+    }
+
+    #[test]
+    fn links_of_the_operator_and_of_bystanders_are_followed() {
+        let Some(top) = host() else { return };
+        let path = top.path().join("own/link");
+        link(&path, "../roots", USER);
+        assert!(Guard { caller: Some(USER), ..Guard::default() }.resolve(&path).is_ok());
+        for (data, is_followed) in [(Path::new("/absent"), true), (path.as_path(), false)] {
+            let guard = Guard::default();
+            guard.narrow(data);
+            assert_eq!(guard.resolve(&path).is_ok(), is_followed);
+        }
+    }
+
+    #[test]
+    fn link_that_appears_after_the_check_has_no_effect() {
+        let Some(top) = host() else { return };
+        let path = top.path().join("own/file");
+        let checked = Guard::default().resolve(&path).unwrap();
+        fs::remove_file(&path).unwrap();
+        link(&path, "../roots/file", USER);
+        assert_eq!(fs::read_to_string(checked).unwrap(), "own");
+    }
+}
