@@ -23,6 +23,7 @@ use quorate_journal::hot::HotLog;
 use quorate_journal::recovery::Recovered;
 use quorate_journal::segment::allocator::SegmentAllocator;
 use quorate_journal::state::node_state::NodeStateStore;
+use quorate_journal::state::start_notes::StartNotes;
 use quorate_journal::sync::Syncer;
 use quorate_journal::{Disk, HotTier, SegmentMemory};
 use quorate_machine::service::{Capacity, Service};
@@ -43,6 +44,7 @@ pub struct RecoveredLog<D: Disk, H: HotTier> {
     pub store: Arc<NodeStateStore<D::File>>,
     pub recovered: Recovered<H::Memory, H::View>,
     pub markers: LevelMarkers,
+    pub notes: StartNotes,
 }
 
 /// A node's state after the replay.
@@ -100,7 +102,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         network: N,
         connections: Connections,
     ) -> Self {
-        let RecoveredLog { disk, hot, store, mut recovered, markers } = log;
+        let RecoveredLog { disk, hot, store, mut recovered, markers, notes } = log;
         let Connections { shared, wakers, outlet, output, recorder, identities, fix } = connections;
         let (log, views) = settings.hot_log(&mut recovered);
         let mut controller = controller_settings(settings, &recovered, &mut replayed, &markers);
@@ -111,6 +113,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         }
         let logged = in_force(&log, &state, applied.0).list;
         controller.has_logged_members = !logged.is_empty();
+        controller.wants_snapshot = notes.wants_snapshot;
         controller.ancestry = ancestry(&log, &state, applied.0);
 
         let start = Start {
@@ -130,6 +133,7 @@ impl<D: Disk + Clone, H: HotTier, N: Network, S: Service> Parts<D, H, N, S> {
         let CoreParts { mut core, control: link, sync, allocator, shared, .. } =
             CoreParts::connect(core_settings, network, log, state, shared, wakers, start);
         core.pause_before(controller.skips.pause());
+        core.resume_from(notes);
         core.set_outlet(outlet);
         core.link_fix_sessions(fix);
         core.share_usage(Arc::clone(&controller.limits.usage));
@@ -219,6 +223,7 @@ fn controller_settings<M, V, S: Service>(
         service_version: state.service_version(),
         skips,
         has_logged_members: false,
+        wants_snapshot: false,
         modes: Modes::default(),
         ancestry: Ancestry::default(),
         disk: settings.disk,

@@ -72,6 +72,9 @@ pub(crate) struct SourceFlags {
     #[arg(value_name = "ID", value_parser = identity)]
     #[allow(clippy::option_option)] // a flag with an optional value
     pub(super) as_new_group: Option<Option<GroupId>>,
+    /// Repeat the later revocations of credentials and grants, before any client can connect
+    #[arg(long, requires = "from")]
+    keep_revocations: bool,
     #[command(flatten)]
     pace: PaceFlags,
 }
@@ -204,6 +207,9 @@ impl Job<'_> {
             }
         })?;
         self.check_fit(&from, Some(plan.contents.service_version))?;
+        if self.source.keep_revocations {
+            plan.keep_revocations();
+        }
         let mut directories = witnesses.iter().chain(&sources);
         let in_snapshot =
             directories.find_map(|source| revival_in_snapshot(&plan, source, settings));
@@ -219,6 +225,7 @@ impl Job<'_> {
         if let Sequel::Follows(_) = sequel {
             // The log must stay a prefix of the cluster's, which supplies these.
             plan.undone.members = None;
+            plan.undone.repeated.clear();
             plan.contents.skips.clear();
         }
         let mut planned =

@@ -81,15 +81,20 @@ pub(super) fn print(
         let end = format!("up to entry {sequence} of {time}, in generation {generation}");
         row("drops", format!("the newer log in {source}, {end}"))?;
     }
-    for Decision { sequence, what, by, .. } in &undone.decisions.listed {
+    let repeated = undone.repeated.iter().map(|it| ("repeats", it));
+    let listed = undone.decisions.listed.iter().map(|it| ("undoes", it));
+    for (key, Decision { sequence, what, by, .. }) in repeated.chain(listed) {
         let by = if by.is_empty() { String::new() } else { format!(", by {by}") };
-        row("undoes", format!("{what} (entry {sequence}{by})"))?;
+        row(key, format!("{what} (entry {sequence}{by})"))?;
     }
     for kind in &undone.decisions.omitted {
         row(
             "undoes",
             format!("further entries of the kind {kind}; `quorate log dump` lists them"),
         )?;
+    }
+    if undone.decisions.listed.iter().any(|it| it.kind == "revocation") {
+        row("hint", "--keep-revocations keeps those credentials and grants revoked".to_owned())?;
     }
     if let Some(members) = &undone.members {
         let then = describe_members(&contents.members.unwrap_or_default().1);
@@ -131,6 +136,7 @@ pub(super) fn to_json(plan: &Plan<'_, BesideDisk>, set_aside: Option<&Path>) -> 
         "gap": log.gap.as_ref().map(ToString::to_string),
         "warnings": warnings(plan).chain(flaws).collect::<Vec<_>>(),
         "undoes": undone.decisions.listed.iter().map(decision).collect::<Vec<_>>(),
+        "repeats": undone.repeated.iter().map(decision).collect::<Vec<_>>(),
         "undoes_more": undone.decisions.omitted,
         "newer_log": undone.newer_log.as_ref().map(newer_log),
         "brings_back_after": undone.revival.as_ref().map(|revival| revival.after.0),

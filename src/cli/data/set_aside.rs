@@ -18,6 +18,8 @@ use quorate_journal::Disk;
 use quorate_journal::backup::{RESTORE_MARK, SET_ASIDE_MARK};
 use quorate_journal::state::node_state::{NODE_STATE_NAME, NodeState};
 use quorate_journal::state::recorded_end::newest_state;
+use quorate_journal::state::start_notes::request_snapshot;
+use quorate_runtime::node::has_diverged;
 use quorate_runtime::node::recovery::peers::{Copies, Peers};
 use quorate_runtime::node::recovery::restored_point;
 use quorate_runtime::node::recovery::stored_members::is_node_file;
@@ -123,7 +125,11 @@ pub(crate) fn empty(
         return Ok(EXIT_FINDINGS);
     }
     restored_point::forget(directory).map_err(|error| Failure::file(directory, error))?;
+    let had_diverged = has_diverged(settings);
     let folder = move_data(&disk, Successor::Nothing)?;
+    if had_diverged {
+        request_snapshot(&disk).map_err(|error| Failure::file(directory, error))?;
+    }
     let text = format!("{}: the old data is in {}", escape::path(directory), escape::path(&folder));
     Ok(if confirmation.json { report(true, Some(&folder)) } else { print_line(text) })
 }

@@ -180,6 +180,8 @@ pub struct CatchUpMachine {
     behind: Option<Behind>,
     sources: Sources,
     gone: GoneSources,
+    /// The leader is asked for a snapshot before any peer is asked for its log.
+    wants_snapshot: bool,
     /// The stall timeout of the next log sync, ns. It doubles after each timeout, so that a slow host succeeds.
     sync_stall_ns: u64,
     /// Keeps chunks alive until the core has answered, so that the core thread never frees them.
@@ -349,6 +351,7 @@ impl CatchUpMachine {
             behind: None,
             sources: Sources::new(own, nodes),
             gone: GoneSources::default(),
+            wants_snapshot: false,
             sync_stall_ns: SYNC_TIMEOUTS.stall_ns,
             held: VecDeque::new(),
             outputs: VecDeque::new(),
@@ -489,7 +492,8 @@ impl CatchUpMachine {
 
     fn on_core(&mut self, now: Nanos, notice: TransferNotice) {
         match notice {
-            TransferNotice::Behind { leadership, leader, lowest, .. } => {
+            TransferNotice::Behind { leadership, leader, lowest, tail } => {
+                self.wants_snapshot &= tail == Position(0);
                 self.on_fell_behind(now, leadership, leader, lowest);
             }
             TransferNotice::Answers { asker, number, reply, end } => {
@@ -793,7 +797,7 @@ impl CatchUpMachine {
             return;
         }
         let purpose = Purpose::CatchUp(leadership);
-        if let Some(ceiling) = self.gone.next(&self.sources) {
+        if let Some(ceiling) = self.snapshot_source(leader) {
             return self.fetch(now, purpose, ceiling);
         }
         let Some(from) = self.sources.next(leader) else { return };
@@ -806,6 +810,11 @@ impl CatchUpMachine {
             return self.fail_sync(&pull, why);
         }
         let Some(behind) = &mut self.behind else { return };
+        if why == CatchUpFailure::NothingMore && core::mem::take(&mut self.wants_snapshot) {
+            // A leader without a snapshot has computed its own state from the whole log.
+            self.gone = GoneSources::default();
+            return;
+        }
         self.gone.failed(pull.from, matches!(pull.step, Step::Fetching(_)), why);
         if self.sources.failed(pull.from) {
             behind.retry_at = now.plus(behind.pause_ns);

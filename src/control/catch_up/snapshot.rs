@@ -7,6 +7,9 @@
 //! A log sync has one source and the cluster has no leader meanwhile, so it fetches the snapshot at once. The
 //! node restarts from it and then copies the rest of the log.
 //!
+//! A node that was emptied after its state diverged asks for a snapshot first, because its build may compute
+//! other results from old entries than the cluster did.
+//!
 //! # Invariants
 //!
 //! * A snapshot never replaces a log of another generation whose divergence point is unknown.
@@ -293,6 +296,21 @@ impl Fetch {
 }
 
 impl CatchUpMachine {
+    pub(crate) const fn set_wants_snapshot(&mut self, wants: bool) {
+        self.wants_snapshot = wants;
+    }
+
+    /// The peer to ask for a snapshot, or `None` if the log should be requested instead.
+    pub(super) fn snapshot_source(&mut self, leader: NodeId) -> Option<Ceiling> {
+        if !self.wants_snapshot {
+            return self.gone.next(&self.sources);
+        }
+        // Without a divergence search, only the leader is known to have this generation's history.
+        // Any of its snapshots will do, and position 0 stands for none.
+        self.gone.note(leader, Position(1));
+        self.gone.of(leader)
+    }
+
     /// The source has purged the needed log.
     ///
     /// A snapshot replaces the whole log, and a newer generation must not silently discard entries. So the transfer

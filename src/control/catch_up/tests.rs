@@ -676,3 +676,22 @@ fn pause_between_rounds_stays_short_and_ends_with_its_catch_up() {
         catch_up.handle(now, CatchUpInput::Fenced(leadership(4)));
     }
 }
+
+#[test]
+fn wanted_snapshot_is_given_up_only_if_the_leader_has_none() {
+    let mut catch_up = new();
+    catch_up.set_wants_snapshot(true);
+    let mut now = Nanos(0);
+    behind(&mut catch_up, now, 0);
+    // The first two attempts get no answer.
+    let number = catch_up.number + 2;
+    while catch_up.number < number {
+        now = catch_up.deadline();
+        catch_up.handle(now, CatchUpInput::Tick);
+    }
+    assert!(outputs(&mut catch_up).iter().all(|it| !matches!(it, CatchUpOutput::ToCore(_))));
+    let asks = fetched(&mut catch_up, now, number, NOTHING);
+    assert!(matches!(asks[..], [CatchUpOutput::Ask(NodeId(1), CatchUpRequest::Snapshot(_))]));
+    let next = fetched(&mut catch_up, now, number, Fetched::Nothing);
+    assert!(matches!(next[..], [CatchUpOutput::ToCore(ControlToCore::TakeOver { .. })]));
+}

@@ -99,6 +99,8 @@ pub struct ControllerSettings {
     pub members: Changes,
     /// The log has a member list.
     pub has_logged_members: bool,
+    /// An empty log begins with the leader's snapshot, even if the peers still have all entries.
+    pub wants_snapshot: bool,
     /// The length of one second of a designated primary's wait, ns.
     pub primary_second_ns: u64,
     /// How often failed attempts have doubled that wait. They count until the cluster has a leader.
@@ -259,6 +261,7 @@ impl Controller {
         };
         controller.cue(&Cue::Time(now));
         controller.election.set_never_bootstraps(settings.modes.never_bootstraps);
+        controller.catch_up.set_wants_snapshot(settings.wants_snapshot);
         controller.members.number_from(seed);
         controller.update_electorate(now);
         controller

@@ -142,10 +142,10 @@ catalogue! {
         "After an error, run `quorate log dump` on the quarantined file and compare it with the replies that clients received.",
     1105 STATE_HASH_MISMATCH Error
         "This node's state hash differs from the majority's. The node halts."
-        "The service is not deterministic, or memory is faulty. Fix the cause, then run `quorate recover --rebuild-state`.",
+        "The service is not deterministic, a rule has changed without a new service version, or memory is faulty. Run `quorate rejoin` to copy the cluster's state, or fix the cause and run `quorate recover --rebuild-state`.",
     1106 NO_MAJORITY_STATE Error
         "No majority agrees on the state hash. Every node halts."
-        "As for Q-1105.",
+        "The service is not deterministic, or memory is faulty. Fix the cause, then run `quorate recover --rebuild-state`.",
     1107 DISK_FAILED Error
         "A write or sync failed. The node stops acknowledging and exits with code 3."
         "Repair the disk and restart the node. A failed sync is never retried; recovery rewrites the unsynced data.",

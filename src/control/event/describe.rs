@@ -108,7 +108,7 @@ describe! { Event:
     Self::StateHashMismatch { sequence, own, majority } => STATE_HASH_MISMATCH {
         entry: sequence, state_hash: format!("{own:016x}"), majority_hash: format!("{majority:016x}")
     } "the state hash after entry {sequence} is {own:016x}, but the majority has {majority:016x}; \
-       halting. Check that the service is deterministic";
+       halting. Check that the service is deterministic. `quorate rejoin` copies the majority's state";
     Self::NoMajorityState { sequence } => NO_MAJORITY_STATE { entry: sequence }
         "no majority agrees on the state hash after entry {sequence}; all nodes halt. Check that \
          the service is deterministic";

@@ -54,7 +54,8 @@ pub enum NodeError {
     /// The node has halted because its state differed from that of other nodes.
     #[error(
         "{}: this node halted because its state diverged (Q-1105 or Q-1106). Fix the cause, then \
-         run `quorate recover --rebuild-state`",
+         run `quorate recover --rebuild-state`. If the other nodes serve, `quorate rejoin` copies \
+         their state instead",
         directory.display()
     )]
     StateDiverged {

@@ -226,7 +226,8 @@ fn create_directory(directory: &Path, owner: Owner) -> io::Result<()> {
 /// `is_host_file`.
 pub(crate) fn list_directory(directory: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(links::target(directory)?)? {
+    let checked = links::target(directory)?;
+    for entry in fs::read_dir(&checked)? {
         let entry = entry?;
         let name = entry.file_name().to_string_lossy().into_owned();
         if is_host_file(&name) {

@@ -1,6 +1,7 @@
 //! Tests the reader on the files of a running node, of a crashed node, and on copies of them.
 
 use core::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::fs::File;
 use std::os::unix::fs::MetadataExt;
 use std::sync::Mutex;
 

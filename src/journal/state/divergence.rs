@@ -1,8 +1,8 @@
 //! The `parting` file: records where this node's log diverges from the cluster's, when the node
 //! will not discard its suffix without an operator.
 //!
-//! It is one line of text, read once by `quorate rejoin`. Every start of the node removes
-//! the file, and the divergence point is then determined again.
+//! It is one line of text, read once by `quorate rejoin`. Every start of the node replaces
+//! the file by a note (`start_notes`), and the divergence point is then determined again.
 
 use std::io;
 

@@ -7,3 +7,4 @@ pub mod node_state;
 pub mod recorded_end;
 pub mod replay_hashes;
 pub mod service_name;
+pub mod start_notes;

@@ -34,6 +34,7 @@ use quorate_base::mutants::Mutant;
 use quorate_base::types::{Commit, CutEpoch, Leadership, Nanos, NodeId, Position, Tail};
 use quorate_journal::SegmentMemory;
 use quorate_journal::hot::{BadFrame, HotLog};
+use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::{Role, Service};
 use quorate_stream::transport::datagram::{
     DatagramHeader, DatagramKind, FLAG_MTU_PROBE, FLAG_MULTICAST, FLAG_NAK_UNICAST, FLAG_PADS,
@@ -66,6 +67,8 @@ pub(super) struct FollowerPart {
     /// The number of truncations so far. It identifies durability reports that predate a truncation.
     pub(super) cut_epoch: CutEpoch,
     truncation: Option<Truncation>,
+    /// An empty log does not enter the stream, until control starts to copy the log after all.
+    wants_snapshot: bool,
 }
 
 impl FollowerPart {
@@ -77,6 +80,7 @@ impl FollowerPart {
             unsure_to: start.unsure_to,
             cut_epoch: start.cut_epoch,
             truncation: None,
+            wants_snapshot: false,
         }
     }
 
@@ -190,6 +194,12 @@ impl Following {
         self.leader_commit
     }
 
+    /// Asks control for a catch-up that reaches at least `lowest`.
+    fn leave_stream(&mut self, lowest: Position, now: Nanos) {
+        self.entering.give_up();
+        self.behind = Some(Behind { lowest, report_at: now, taking: None });
+    }
+
     /// Whether the follower needs a catch-up.
     fn is_behind(&self) -> bool {
         self.behind.is_some()
@@ -256,6 +266,13 @@ impl Following {
 }
 
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Takes over what an earlier run has found. Call it before the first duty cycle.
+    #[doc(hidden)]
+    pub fn resume_from(&mut self, notes: StartNotes) {
+        self.notifier.diverged = notes.has_diverged;
+        self.as_follower.wants_snapshot = notes.wants_snapshot;
+    }
+
     /// Becomes a follower of `leadership` and starts the divergence search. Nothing is acknowledged
     /// until the search ends.
     pub(super) fn start_following(&mut self, leadership: Leadership, leader: NodeId, now: Now) {
@@ -372,6 +389,11 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 following.asking = Asking::at(now.at);
             }
             Step::Cut(at) => self.start_truncation(at),
+            Step::Stream
+                if self.as_follower.wants_snapshot && self.log.tail().position == Position(0) =>
+            {
+                following.leave_stream(Position(0), now.at);
+            }
             Step::Stream => self.enter_stream(now),
             Step::Gone(lowest) => self.fall_behind(lowest, now),
             Step::Diverged { position, own, leaders } => {
@@ -429,8 +451,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Leaves the stream for a catch-up, because the hot log no longer has what this node needs.
     fn fall_behind(&mut self, lowest: Position, now: Now) {
         let Work::Follower(following) = &mut self.work else { return };
-        following.entering.give_up();
-        following.behind = Some(Behind { lowest, report_at: now.at, taking: None });
+        following.leave_stream(lowest, now.at);
         let needed = self.log.tail().position;
         self.event(CoreEvent::RangeGone { needed, lowest });
     }

@@ -53,6 +53,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         };
         if let (Work::Follower(following), Purpose::CatchUp(_)) = (&mut self.work, purpose) {
             following.take_over(begun);
+            self.as_follower.wants_snapshot = false;
         } else {
             self.leave_role();
             self.work = Work::LogSync(begun);

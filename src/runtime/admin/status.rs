@@ -14,6 +14,9 @@ use super::upgrade::UpgradeState;
 #[doc(hidden)]
 pub use self::VoterStatus as Standing;
 
+/// Ends the health problem of a node whose snapshots keep failing.
+pub(crate) const SNAPSHOTS_FAILED: &str = "snapshots have failed (Q-1132)";
+
 /// Counts by reason, in a fixed order.
 pub type Counts = Map<String, Value>;
 

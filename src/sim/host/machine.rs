@@ -58,6 +58,7 @@ use quorate_journal::segment::allocator::SegmentAllocator;
 use quorate_journal::snapshot::SNAPSHOT_FOLDER;
 use quorate_journal::snapshot::incoming::{INCOMING_FOLDER, Incoming, IncomingSettings, install};
 use quorate_journal::state::node_state::{BootId, NodeStateStore};
+use quorate_journal::state::start_notes::StartNotes;
 use quorate_journal::storage::memory_disk::{MemoryDisk, MemoryFile};
 use quorate_journal::sync::{Syncer, SyncerSettings};
 use quorate_journal::{HeapHotTier, HeapMemory, HeapView};
@@ -554,7 +555,10 @@ impl Machine {
         let replayed =
             ReplayedState { state, applied: Applied(replayed.at.before.position), pause };
         let (disk, hot, markers) = (self.disk.clone(), self.tier.clone(), self.files.0.levels());
-        let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers };
+        let notes = StartNotes::take(&disk, recovered.tail.position);
+        let action = "reading the notes".to_owned();
+        let notes = notes.map_err(|error| RecoveryError::Io { action, error })?;
+        let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers, notes };
 
         let shared: Shared = Arc::new(SharedWords::default());
         let (control_wake, sync_wake) = (Arc::<WakeFlag>::default(), Arc::<WakeFlag>::default());

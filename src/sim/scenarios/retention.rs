@@ -2,8 +2,9 @@
 
 use super::{MS, Script};
 use crate::faults::Fault;
-use crate::world::run_script;
+use crate::world::{Event, run_script};
 use quorate_base::mutants::Mutant;
+use quorate_journal::state::start_notes::request_snapshot;
 
 /// A busy cluster with small segments and a small retention limit.
 pub(super) fn trimming(nodes: usize) -> Script {
@@ -35,4 +36,43 @@ fn planted_trim_uncovered_is_detected() {
     let outcome = run_script(&script.plan, &script.strikes);
     let (_, violation) = outcome.violation.expect("a checker notices");
     assert_eq!(violation.checker, "recovery", "{violation:?}");
+}
+
+/// Empties node 1 as `rejoin` does after a diverged state, while the whole log is in one segment.
+/// `fault` strikes a node that many ms after its start. Returns how many snapshots were installed.
+fn rejoin(snapshot_interval_bytes: u64, fault: Option<(Fault, usize, u64)>) -> u64 {
+    let mut script = Script::of(3);
+    let plan = &mut script.plan;
+    plan.segment_bytes = 1024 * 1024;
+    plan.command_bytes_max = 200;
+    plan.commands = 300;
+    plan.think_ns = MS;
+    plan.retention_bytes = snapshot_interval_bytes;
+    if let Some((fault, node, after_ms)) = fault {
+        script = script.at(1_001 + after_ms, fault, node, 50);
+    }
+    let mut stage = script.serving();
+    stage.until(1_000).unwrap();
+    stage.world.wipe(1);
+    request_snapshot(&stage.world.machines[1].disk).unwrap();
+    stage.world.schedule(stage.world.now.plus(MS), Event::Start(1));
+    let coverage = stage.end().unwrap().outcome.coverage;
+    assert_eq!(coverage.of("segment-left"), 0);
+    coverage.of("snapshot-installed")
+}
+
+#[test]
+fn rejoined_node_begins_with_a_snapshot_from_the_first_segment() {
+    assert_eq!(rejoin(8 * 1024, None), 1);
+    for after_ms in [1, 4, 10, 25, 60] {
+        for (fault, node) in [(Fault::Crash, 1), (Fault::PowerLoss, 1), (Fault::Crash, 0)] {
+            let installed = rejoin(8 * 1024, Some((fault, node, after_ms)));
+            assert!(installed > 0, "{fault:?} of node {node} after {after_ms} ms");
+        }
+    }
+}
+
+#[test]
+fn rejoined_node_copies_the_log_if_the_leader_has_no_snapshot() {
+    assert_eq!(rejoin(0, None), 0);
 }

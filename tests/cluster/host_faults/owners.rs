@@ -1,12 +1,12 @@
 //! The node runs as an unprivileged user, and the operator runs tools as root.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
 
-use crate::group::{Group, SMALL, quorate};
+use crate::group::{Group, SMALL, err, quorate};
 use crate::host_faults::support::{Process, assert_serves, log_tool, run, succeeded};
 
 const USER: u32 = 4321;
@@ -119,4 +119,54 @@ fn hot_directory_that_another_user_controls_is_refused() {
     }
     create_directory(&group.hot(0), (0, GROUP, 0o2770));
     assert_runs_as_user(&group);
+}
+
+#[test]
+fn root_follows_the_users_link_to_the_data_but_none_to_its_own_files() {
+    let Some(group) = unprivileged_group() else { return };
+    let link = |target: &Path, name: &Path| {
+        symlink(target, name).unwrap();
+        lchown(name, Some(USER), None).unwrap();
+    };
+    let [disk, roots, kept] = ["disk", "roots", "kept"].map(|name| group.path().join(name));
+    create_directory(&disk, (USER, GROUP, 0o700));
+    link(&disk, group.data(0));
+    assert_runs_as_user(&group);
+    create_directory(&roots, (0, 0, 0o700));
+    let file = roots.join("file");
+    fs::write(&file, "untouched").unwrap();
+    let rebuild = ["recover", "--rebuild-state", "--yes"].as_slice();
+    for (name, target, command) in [
+        ("lock", &file, rebuild),
+        ("events.jsonl", &file, rebuild),
+        (".set-aside-1", &roots.join("empty"), ["set-aside", "--yes"].as_slice()),
+    ] {
+        fs::create_dir_all(roots.join("empty")).unwrap();
+        let path = disk.join(name);
+        let existed = fs::rename(&path, &kept).is_ok();
+        link(target, &path);
+        let refusal = err(&group.run(0, command[0], &command[1..]));
+        assert_eq!(fs::read_to_string(&file).unwrap(), "untouched", "{name}");
+        assert!(refusal.contains("root does not follow"), "{name}: {refusal}");
+        fs::remove_file(&path).unwrap();
+        if existed {
+            fs::rename(&kept, &path).unwrap();
+        }
+    }
+    succeeded(&group.run(0, rebuild[0], &rebuild[1..]));
+}
+
+#[test]
+fn install_ignores_a_configuration_that_the_nodes_user_has_left() {
+    let Some(group) = unprivileged_group() else { return };
+    let shared = group.path().join("etc/quorate");
+    fs::create_dir(group.path().join("etc")).unwrap();
+    create_directory(&shared, (0, GROUP, 0o1770));
+    let file = shared.join("node-9.toml");
+    fs::write(&file, "wrong = 1").unwrap();
+    for (owner, is_read) in [(USER, false), (0, true)] {
+        chown(&file, Some(owner), None).unwrap();
+        let said = err(&quorate().args(["install", "--root"]).arg(group.path()).output().unwrap());
+        assert_eq!([said.contains("wrong"), !said.contains("ignoring")], [is_read; 2], "{said}");
+    }
 }

@@ -316,3 +316,23 @@ fn every_data_directory_is_free_after_a_stop_of_the_cluster() {
         said(&group, node, "set-aside", &["--yes"], 0);
     }
 }
+
+#[test]
+fn recovery_keeps_a_later_revocation_on_request() {
+    let mut group = Group::start(1, "echo", &[SMALL, CALM].concat());
+    let folder = group.path().display().to_string();
+    said(&group, 0, "identity", &["issue", "alice", "mallory", "--dir", &folder], 0);
+    let point = group.client("first").call(b"good").sequence.to_string();
+    said(&group, 0, "identity", &["revoke", "mallory"], 0);
+    group.stop_all();
+    let backup = back_up(&group, "backup");
+    let args = ["--from", &backup, "--to-entry", &point, "--keep-revocations", "--yes"];
+    let plan = said(&group, 0, "recover", &args[..4], 1);
+    assert!(plan.contains("undoes     the revocation of mallory"), "{plan}");
+    let plan = said(&group, 0, "recover", &args, 0);
+    assert!(plan.contains("repeats    the revocation of mallory"), "{plan}");
+    let group = group.start_all();
+    group.client("second").call(b"later");
+    let listed = said(&group, 0, "identity", &["list"], 0);
+    assert!(listed.contains("alice") && !listed.contains("mallory"), "{listed}");
+}

@@ -164,6 +164,12 @@ fn succeed(group: &Group, node: usize, subcommand: &str, args: &[&str]) -> Strin
     out(&output)
 }
 
+fn has_stored(group: &Group, node: usize, message: &[u8]) -> bool {
+    let files = std::fs::read_dir(group.data(node).join("output")).into_iter().flatten().flatten();
+    let mut files = files.filter_map(|file| std::fs::read(file.path()).ok());
+    files.any(|bytes| bytes.windows(message.len()).any(|window| window == message))
+}
+
 fn at_least(at_least: Sequence) -> ReadConsistency {
     ReadConsistency { at_least, wait_ns: 10_000_000_000, ..ReadConsistency::default() }
 }
@@ -294,13 +300,8 @@ fn idle_nodes_that_diverge_stay_halted_until_their_state_is_rebuilt() {
     let _nodes = [0, 1, 2].map(rebuild);
     let client = connect(&group, None);
     assert_eq!([0, 1, 2].map(|node| total_on(&client, node)), ["9"; 3]);
-    let stored = |text: &[u8]| {
-        let files = std::fs::read_dir(group.data(0).join("output")).unwrap().flatten();
-        let mut files = files.filter_map(|file| std::fs::read(file.path()).ok());
-        files.any(|bytes| bytes.windows(text.len()).any(|window| window == text))
-    };
-    wait("the rebuilt message", || stored(b"clock 9"));
-    assert!(!stored(b"clock 1"));
+    wait("the rebuilt message", || has_stored(&group, 0, b"clock 9"));
+    assert!(!has_stored(&group, 0, b"clock 1"));
 }
 
 #[test]
@@ -311,4 +312,31 @@ fn divergence_is_noticed_in_a_trickle_of_commands() {
         client.execute(&Command::Add(1)).wait().unwrap();
         group.events(2).contains("Q-1105")
     });
+}
+
+#[test]
+fn node_that_cannot_recompute_an_old_entry_rejoins_with_the_leaders_snapshot() {
+    let (group, mut nodes, client) = start(&[1, 1, 2]);
+    total_on(&client, 2);
+    nodes.pop();
+    client.execute(&Command::Clock).wait().unwrap();
+    for node in 0..2 {
+        total_on(&client, node);
+        let node = usize::from(node);
+        let applied = group.word(node, "applied");
+        wait("the sync", || group.word(node, "durable") >= applied);
+        succeed(&group, node, "snapshot", &[]);
+    }
+    let halting = open(&group, 2, 2).unwrap();
+    wait("the mismatch", || {
+        client.execute(&Command::Add(0)).wait().unwrap();
+        group.events(2).contains("Q-1105")
+    });
+    assert_eq!(halting.wait(), Ended::Halted);
+    succeed(&group, 2, "rejoin", &["--yes"]);
+    let _rejoined = open(&group, 2, 2).unwrap();
+    wait("the catch-up", || group.run(2, "health", &["--synced"]).status.success());
+    assert_eq!(total_on(&client, 2), "1");
+    wait("the copied message", || has_stored(&group, 2, b"clock 1"));
+    assert!(!has_stored(&group, 2, b"clock 2"));
 }

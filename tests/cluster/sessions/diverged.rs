@@ -30,4 +30,15 @@ fn a_diverged_node_shows_it_in_its_status_and_refuses_queries() {
     assert_eq!(refused.status.code(), Some(1));
     assert!(out(&refused).contains("has diverged"), "{}", out(&refused));
     assert!(query(survivor).status.success());
+
+    // No leader is left to tell it again, and the first start removes the divergence point.
+    group.stop(survivor);
+    for _ in 0..2 {
+        group.stop(late);
+        group.start_node(late);
+        group.wait_until("it answers", |_| true);
+    }
+    assert!(group.data(late).join("snapshots/.diverged-log").exists());
+    let refused = group.run(late, "query", &["--input", input.to_str().unwrap()]);
+    assert!(out(&refused).contains("has diverged"), "{}{}", out(&refused), err(&refused));
 }

@@ -20,6 +20,7 @@ use quorate_base::types::{Generation, Sequence};
 
 /// The most decisions of one kind that are kept, so that a frequent kind cannot hide a rare one.
 const OF_A_KIND_MAX: usize = 100;
+const REVOCATION: &str = "revocation";
 const GENERATION: &str = "generation";
 
 /// An operator's decision, such as a revocation.
@@ -32,12 +33,14 @@ pub struct Decision {
     pub what: String,
     /// The operator, or empty.
     pub by: String,
+    /// The entry's payload, if it takes a right away from a client.
+    pub(super) revocation: Option<Vec<u8>>,
 }
 
 impl Decision {
     pub(super) fn new(sequence: Sequence, kind: &'static str, what: &str, by: Who) -> Self {
         let [what, by] = [what.as_bytes(), by.bytes()].map(|text| escape::text(text).into_owned());
-        Self { sequence, kind, what, by }
+        Self { sequence, kind, what, by, revocation: None }
     }
 
     /// `sequence` is the first entry of the generation that is at hand.
@@ -52,7 +55,8 @@ impl Decision {
             Some(Kind::Location) => location(found.payload)?,
             _ => return None,
         };
-        Some(Self::new(found.header.sequence(), kind, &what, by))
+        let revocation = (kind == REVOCATION).then(|| found.payload.to_vec());
+        Some(Self { revocation, ..Self::new(found.header.sequence(), kind, &what, by) })
     }
 }
 
@@ -71,7 +75,7 @@ fn setting(payload: &[u8]) -> Option<(&'static str, String, Who)> {
             Action::Withdraw(owner) => format!("the withdrawal of {} from {name}", streams(owner)),
         };
         let only_allows = matches!(action, Action::Issue { replaces: 0, .. } | Action::Grant(_));
-        return Some((if only_allows { "identity" } else { "revocation" }, what, Who::new(by)));
+        return Some((if only_allows { "identity" } else { REVOCATION }, what, Who::new(by)));
     }
     if let Some((change, by)) = NameChange::read(payload) {
         let kind = if matches!(change, NameChange::SetExpired(_)) { "setting" } else { "names" };

@@ -188,7 +188,17 @@ impl<'a, D: Disk> Plan<'a, D> {
     /// Whether the restored log gets entries that the cluster's log does not have at that place.
     #[must_use]
     pub fn appends(&self) -> bool {
-        !self.contents.skips.is_empty() || self.undone.members.is_some()
+        !self.contents.skips.is_empty()
+            || self.undone.members.is_some()
+            || !self.undone.repeated.is_empty()
+    }
+
+    /// Makes the restore append the listed revocations. Each names its credential, so it has no
+    /// effect on any other.
+    pub fn keep_revocations(&mut self) {
+        let Undone { decisions, repeated, .. } = &mut self.undone;
+        repeated.extend(decisions.listed.iter().filter(|it| it.revocation.is_some()).cloned());
+        decisions.listed.retain(|it| it.revocation.is_none());
     }
 }
 

@@ -29,6 +29,8 @@ use quorate_base::types::{Generation, Position, Sequence, Timestamp};
 #[non_exhaustive]
 pub struct Undone {
     pub decisions: Decisions,
+    /// The revocations that the restore appends, in log order.
+    pub repeated: Vec<Decision>,
     /// The newest log, if the joined log does not reach its end.
     pub newer_log: Option<NewerLog>,
     pub revival: Option<Revival>,

@@ -16,7 +16,8 @@ use crate::state::description::{Description, OF_BACKUP};
 use crate::state::replay_hashes::HASHES_NAME;
 use crate::state::service_name;
 use crate::storage::{Disk, DurableFile, segment_name, small_file};
-use quorate_base::frame::levels::BACKUP_MARKERS;
+use quorate_base::frame::identities::{Change, ChangeRecord};
+use quorate_base::frame::levels::{BACKUP_MARKERS, LEVEL_8};
 use quorate_base::frame::members::{ListedMember, MemberList};
 use quorate_base::frame::skip::Resolution;
 use quorate_base::frame::{FrameHeader, Kind, Predecessor, crc, span};
@@ -46,6 +47,10 @@ impl<D: Disk> Plan<'_, D> {
         let mut tail = Tail { disk: to, header, end, time: kept.time };
         for record in &self.contents.skips {
             tail.append_skip(record).map_err(failed("appending", "a skip record"))?;
+        }
+        for record in self.undone.repeated.iter().filter_map(|it| it.revocation.as_ref()) {
+            let appended = tail.append_revocation(record, self.contents.level);
+            appended.map_err(failed("appending", "a revocation"))?;
         }
         if let Some(members) = &self.undone.members {
             tail.append_members(members).map_err(failed("appending", "the member list"))?;
@@ -124,6 +129,14 @@ impl<T: Disk> Tail<'_, T> {
         let skip = Resolution::of_setting(record).ok_or(io::ErrorKind::InvalidData)?;
         let checksum = checksum_of(self.disk, group, segment_bytes, skip.entry)?;
         self.append_entry(Kind::GroupSetting, &Resolution::with_checksum(record, checksum))
+    }
+
+    /// Appends a copy of a revocation, in the form that every release at `level` understands.
+    fn append_revocation(&mut self, payload: &[u8], level: u64) -> io::Result<()> {
+        let (change, by) = Change::read(payload).ok_or(io::ErrorKind::InvalidData)?;
+        let holds_names = level >= LEVEL_8 && ChangeRecord::holds_names(payload);
+        let record = change.record().with_held_names(holds_names);
+        self.append_entry(Kind::GroupSetting, &[record.as_bytes(), by].concat())
     }
 
     fn append_members(&mut self, list: &MemberList) -> io::Result<()> {

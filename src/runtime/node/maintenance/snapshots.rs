@@ -13,7 +13,7 @@ use super::retention::RetentionWork;
 use super::run_search::RunSearch;
 use super::scrub::ScrubWorker;
 use crate::admin::protocol::response::Queued;
-use crate::admin::status::{Snapshot, SnapshotProgress, Snapshots};
+use crate::admin::status::{SNAPSHOTS_FAILED, Snapshot, SnapshotProgress, Snapshots};
 use crate::erased::{AnyDisk, AnyService};
 use crate::node::threads::Common;
 use crate::node::threads::cycle_timer::Cycles;
@@ -96,7 +96,7 @@ impl Failure {
     /// Without the error, which may quote the service's data: a probe needs no login.
     fn problem(&self) -> Option<String> {
         let count = self.count;
-        (count >= FAILURES_MAX).then(|| format!("the last {count} snapshots have failed (Q-1132)"))
+        (count >= FAILURES_MAX).then(|| format!("the last {count} {SNAPSHOTS_FAILED}"))
     }
 }
 

@@ -31,6 +31,7 @@ use quorate_journal::snapshot::snapshots;
 use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::state::history_notes::{store_discarded, store_wait};
 use quorate_journal::state::node_state::NodeState;
+use quorate_journal::state::start_notes::{forget_divergence, request_snapshot};
 use quorate_journal::sync::loss::Uncounted;
 use quorate_machine::service::Service;
 
@@ -293,6 +294,9 @@ pub(super) fn discard(
         report(surplus, by, None, events);
         let given = give_up_all(disk, hot, &recovery, store, boot);
         given.map_err(|error| ForcedRecoveryError::Log(error.into()))?;
+        if has_diverged(settings) {
+            request_snapshot(disk).map_err(host("recording that the node needs a snapshot"))?;
+        }
         divergence::clear(&settings.node.data_dir, disk)
             .map_err(host("removing the marker of a diverged state"))?;
     } else {
@@ -302,7 +306,7 @@ pub(super) fn discard(
     store_wait(disk, None)
         .and_then(|()| restored_point::forget(&settings.node.data_dir))
         .map_err(host("removing the records about other histories"))?;
-    DivergencePoint::forget(disk).map_err(host("cannot remove the recorded divergence point"))?;
+    forget_divergence(disk).map_err(host("cannot remove the recorded divergence point"))?;
     Ok(())
 }
 

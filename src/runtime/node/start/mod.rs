@@ -33,8 +33,8 @@ use quorate_host::config::Settings;
 use quorate_io::clock_sync::ClockSync;
 use quorate_journal::output::QueueWakers;
 use quorate_journal::snapshot::SnapshotError;
-use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::state::service_name;
+use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::Service;
 use quorate_machine::session::State;
 use quorate_node::parts::ReplayedState;
@@ -72,8 +72,8 @@ impl Node {
         let settings = &known_members::complete(&own.settings, &opened);
         #[cfg(feature = "http")]
         monitoring.open_http(settings, name)?;
-        DivergencePoint::forget(&opened.disk)
-            .map_err(host("removing the recorded divergence point"))?;
+        let notes = StartNotes::take(&opened.disk, opened.recovered.tail.position)
+            .map_err(host("updating the records of a divergence"))?;
         let bells = Wakers::new()?;
         let mut front = Front::open(environment, settings, &options, &opened, bells.core_waker())?;
         if let Some((host, loopback)) = own.replaced.as_ref() {
@@ -123,6 +123,7 @@ impl Node {
         let lock = handles.cleanup.map(|cleanup| (opened.lock.clone(), cleanup));
         let ready = Ready {
             opened,
+            notes,
             front,
             bells,
             assemble,

@@ -73,6 +73,7 @@ use quorate_io::disk::archive::ArchiveFolder;
 use quorate_io::wake::{Parker, Waker, parking};
 use quorate_journal::output::OutputFloor;
 use quorate_journal::snapshot::Stamp;
+use quorate_journal::state::start_notes::StartNotes;
 use quorate_machine::service::Service;
 use quorate_machine::service::schema::BuildSchema;
 use quorate_machine::session::State;
@@ -90,6 +91,7 @@ const SOLO_DOUBLINGS_MAX: u32 = 7;
 /// A node whose log is recovered, whose sockets are open and whose state is replayed.
 pub(crate) struct Ready {
     pub(crate) opened: Opened,
+    pub(crate) notes: StartNotes,
     pub(crate) front: Front,
     pub(crate) bells: Wakers,
     pub(crate) assemble: Assemble,
@@ -113,6 +115,7 @@ pub(crate) fn wire(
 ) -> Result<Threads, NodeError> {
     let Ready {
         opened,
+        mut notes,
         front,
         bells,
         assemble,
@@ -172,7 +175,9 @@ pub(crate) fn wire(
     // With a new disk, a founder cannot know whether its cluster has grown.
     let may_have_peers = recovered.stateless && settings.members.len() == 1 && carrier.is_some();
     let markers = level_markers(settings);
-    let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers };
+    // Without a catch-up transport, only the leader's stream can fill the log.
+    notes.wants_snapshot &= carrier.is_some();
+    let log = RecoveredLog { disk, hot, store: Arc::clone(&store), recovered, markers, notes };
     let connections = Connections {
         shared: Arc::clone(&shared),
         wakers,
@@ -257,7 +262,7 @@ pub(crate) fn wire(
         },
         storage: NodeStorage {
             disk: control_disk,
-            divergence: DivergenceRecord::default(),
+            divergence: DivergenceRecord { diverged: notes.has_diverged },
             restored: modes.restored.map(|_| settings.node.data_dir.clone()),
             snapshots,
             retention,

@@ -9,6 +9,7 @@ use quorate_base::types::Position;
 use quorate_journal::snapshot::incoming::adopt;
 use quorate_journal::state::divergence::DivergencePoint;
 use quorate_journal::state::node_state::NodeStateStore;
+use quorate_journal::state::start_notes::forget_divergence;
 use quorate_journal::sync::loss::count_log;
 
 pub(crate) struct ControlDisk {
@@ -20,7 +21,7 @@ pub(crate) struct ControlDisk {
 impl ControlDisk {
     /// Records the divergence point, or removes the record.
     pub(super) fn record_divergence(&self, point: Option<DivergencePoint>) -> io::Result<()> {
-        point.map_or_else(|| DivergencePoint::forget(&self.disk), |point| point.note(&self.disk))
+        point.map_or_else(|| forget_divergence(&self.disk), |point| point.note(&self.disk))
     }
 
     /// Lets a fetched snapshot replace the log at the next start.

@@ -14,10 +14,9 @@ use crate::telemetry::event_sink::EventSink;
 use quorate_base::types::{Position, Sequence};
 
 /// Keeps the record of where this node's log diverges from the cluster's.
-#[derive(Default)]
 pub(crate) struct DivergenceRecord {
-    /// The data directory has a record of the divergence point.
-    diverged: bool,
+    /// The data directory has a record of a divergence.
+    pub(crate) diverged: bool,
 }
 
 impl DivergenceRecord {
