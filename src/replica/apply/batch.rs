@@ -95,6 +95,13 @@ impl Batch {
         applied >= self.look_at.get() && (self.is_over() || self.look(applied) == applied)
     }
 
+    /// Ends the step with the entry after `applied`, whose own speed says nothing about the service.
+    pub(super) fn shorten_step(&self, applied: Sequence) {
+        if !self.is_over() {
+            self.look_at.set(applied.next());
+        }
+    }
+
     /// Times the last step. Returns the time of the slowest one.
     #[inline(always)]
     pub(super) fn end(&self, timing: &mut Timing, applied: Sequence) -> u64 {
@@ -153,5 +160,28 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[inline]
     pub fn take_slowest_step(&mut self) -> Step {
         core::mem::take(&mut self.applier.timing.slowest)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    thread_local! {
+        static NOW: Cell<Nanos> = const { Cell::new(Nanos(0)) };
+    }
+
+    #[test]
+    fn slow_entry_after_a_quick_one_ends_the_batch_only_if_the_step_was_shortened() {
+        for shortens in [false, true] {
+            let timing = Timing { clock: || NOW.get(), ..Timing::default() };
+            let batch = Batch::begin(&timing, Sequence(0));
+            assert!(!batch.ends_with(Sequence(1)));
+            if shortens {
+                batch.shorten_step(Sequence(1));
+            }
+            NOW.set(NOW.get().plus(BATCH_NS));
+            assert_eq!(batch.ends_with(Sequence(2)), shortens);
+        }
     }
 }

@@ -202,6 +202,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                 if kind == Kind::GroupSetting
                     && let Some(expiry) = Expiry::read(payload)
                 {
+                    batch.shorten_step(sequence);
                     self.applier.last_expiry = sequence;
                     self.as_leader.turns.note_applied_expiry();
                     if leads && let Some(channel) = self.clients.channels.find(expiry.session) {
