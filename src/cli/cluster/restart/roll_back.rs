@@ -4,7 +4,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_base::error::EXIT_DONE;
-use quorate_base::frame::levels::LEVEL_7;
 use quorate_runtime::admin::group::{GroupStatus, MemberRow};
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::response::RestartCheck;
@@ -134,7 +133,8 @@ impl Restart<'_> {
     }
 
     fn check_previous(&self, row: &MemberRow) -> Result<RestartCheck, Setback> {
-        if instance(row).is_none() || row.feature_level.is_some_and(|level| level < LEVEL_7) {
+        // Not by the feature level, which a node that has just started does not know of the others.
+        if instance(row).is_none() || row.version.as_deref() == Some("0.1.4") {
             return Err(Setback::Refused(Failure::refused(format!(
                 "node {} keeps no builds, because it is embedded in a program or runs a release \
                  before 0.1.5; on each host, put the old program back, and restart without --roll-back",
@@ -195,7 +195,7 @@ impl Restart<'_> {
             let after = self.await_previous(&before, serves(&table)).map_err(Setback::Silent)?;
             let is_back = match build(&after) {
                 Some(running) => check.next.is_some_and(|next| checksum_text(next) == running),
-                None if after.feature_level < before.feature_level => true,
+                None if after.version != before.version => true,
                 // Release 0.1.5 reports no build.
                 None => self.check_previous(&after)?.same_build,
             };
