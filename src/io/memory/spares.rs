@@ -8,8 +8,8 @@
 //! Readers in other processes may still have the file open. Its header page is zeroed first, and
 //! they check that page after each read.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use super::mapping::{MappedMemory, MappedView, Retired, Watched};
 use crate::disk::links;
@@ -124,6 +124,7 @@ impl Drop for Spares {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
     use std::io::ErrorKind;
     use std::os::unix::fs::MetadataExt;
 
