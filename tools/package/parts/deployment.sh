@@ -99,6 +99,7 @@ all_run first
 book_has acknowledged
 
 echo '=== a new build, and back'
+for n in 0 1 2; do on $n './first install'; done
 echo 'another build' >> exchange
 . <(grep -v ' restart ' page-on-builds)
 reboot_host 2
