@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::LazyLock;
 
 use quorate_base::frame::crc::crc32c;
 
@@ -31,6 +32,11 @@ pub(super) fn checksum(path: &Path) -> Option<u32> {
         file.consume(file.buffer().len());
     }
     Some(sum)
+}
+
+pub(super) fn own_checksum() -> Option<u32> {
+    static OWN: LazyLock<Option<u32>> = LazyLock::new(|| checksum(Path::new(OWN_PROGRAM)));
+    *OWN
 }
 
 pub(crate) fn checksum_text(checksum: u32) -> String {

@@ -17,7 +17,7 @@ use quorate_runtime::terminal::complain;
 
 use super::candidate::{Candidate, REPLAY_TIMEOUT, execute};
 use super::description::{check_level, fixed_keys};
-use super::file::{checksum, is_running};
+use super::file::{checksum, is_running, own_checksum};
 use super::store::Builds;
 use super::table::Event;
 use super::{OWN_PROGRAM, gateway, start_deadline};
@@ -120,8 +120,8 @@ impl NextProgram {
             passed: true,
             forwards: description.is_some(),
             same_build,
-            running: checksum(Path::new(OWN_PROGRAM)),
-            next: checksum(path),
+            running: own_checksum(),
+            next: if same_build { own_checksum() } else { checksum(path) },
             gateway_restarted: false,
         })
     }

@@ -1,6 +1,5 @@
 //! Gives the node's status its builds, because the control thread must not read programs.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -8,8 +7,7 @@ use std::{io, thread};
 use quorate_runtime::node::process::OwnProcess;
 use quorate_runtime::status::Build;
 
-use super::OWN_PROGRAM;
-use super::file::{checksum, checksum_text, edition};
+use super::file::{checksum, checksum_text, edition, own_checksum};
 use super::store::Builds;
 use crate::program;
 
@@ -18,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Reports the running build. For an installed node, a thread then follows the installed one.
 pub(crate) fn start(builds: Option<Builds>, process: Arc<OwnProcess>) -> io::Result<()> {
     let mut build = Build::default();
-    build.running = checksum(Path::new(OWN_PROGRAM)).map(checksum_text);
+    build.running = own_checksum().map(checksum_text);
     build.version = program::own_version().map(str::to_owned);
     process.set_build(build.clone());
     let Some(builds) = builds else { return Ok(()) };
