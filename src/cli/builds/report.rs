@@ -12,12 +12,24 @@ use super::store::Builds;
 use crate::program;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// An unoptimised program takes half a second for its checksum, which a test's nodes should not pay.
+const UNOPTIMISED_DELAY: Duration = Duration::from_secs(30);
 
 /// Reports the running build. For an installed node, a thread then follows the installed one.
 pub(crate) fn start(builds: Option<Builds>, process: Arc<OwnProcess>) -> io::Result<()> {
     let mut build = Build::default();
-    build.running = own_checksum().map(checksum_text);
     build.version = program::own_version().map(str::to_owned);
+    let thread = thread::Builder::new().name("quorate-builds".to_owned());
+    if cfg!(debug_assertions) && builds.is_none() {
+        process.set_build(build.clone());
+        let report_later = move || {
+            thread::sleep(UNOPTIMISED_DELAY);
+            build.running = own_checksum().map(checksum_text);
+            process.set_build(build);
+        };
+        return thread.spawn(report_later).map(drop);
+    }
+    build.running = own_checksum().map(checksum_text);
     process.set_build(build.clone());
     let Some(builds) = builds else { return Ok(()) };
     let follow = move || {
@@ -36,5 +48,5 @@ pub(crate) fn start(builds: Option<Builds>, process: Arc<OwnProcess>) -> io::Res
             thread::sleep(POLL_INTERVAL);
         }
     };
-    thread::Builder::new().name("quorate-builds".to_owned()).spawn(follow).map(drop)
+    thread.spawn(follow).map(drop)
 }

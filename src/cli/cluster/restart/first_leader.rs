@@ -58,7 +58,11 @@ impl Restart<'_> {
             Failure::refused(format!("the new build has failed as leader on node {node}: {why}"));
         // A build that has not served yet is replaced when its unit starts again.
         let now = self.answering(node);
-        if now.is_some_and(|now| build(&now) != build(tested)) {
+        let is_back = |now: MemberRow| match build(&now).zip(build(tested)) {
+            Some((running, new)) => running != new,
+            None => now.restart.as_ref().is_some_and(|it| it.failure.is_some()),
+        };
+        if now.is_some_and(is_back) {
             return Err(failure.hint(format_args!("node {node} runs the previous build again")));
         }
         Err(match self.take_back(node) {
