@@ -75,10 +75,10 @@ fn cluster_restarts_followers_first_with_the_new_program_and_raises_a_limit() {
     });
     assert!(output.status.success(), "{}", err(&output));
     let result: Value = serde_json::from_str(&out(&output)).unwrap();
-    assert_eq!(result, json!({"restarted": [2, 1, 0], "raised": {"sessions_max": 100}}));
+    assert_eq!(result, json!({"restarted": [2, 0, 1], "raised": {"sessions_max": 100}}));
     assert!(err(&output).contains("not 102, because node 0 has no more room"), "{}", err(&output));
     caller.assert_all_applied();
-    let started = [2, 1, 0].map(|node| format!("{node} {}\n", group.process(node)));
+    let started = [2, 0, 1].map(|node| format!("{node} {}\n", group.process(node)));
     assert_eq!(fs::read_to_string(marker).unwrap(), started.concat(), "the process ids stay");
     assert!(instances(&mut group).iter().all(|instance| !before.contains(instance)));
     assert!(group.events_with(0, "Q-1007") > 0, "{}", group.told(0));

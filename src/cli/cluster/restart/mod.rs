@@ -471,7 +471,19 @@ impl Restart<'_> {
 
     /// Raises each limit of `[capacity]` to the least room that a member has. Returns the new values.
     fn raise_limits(&self) -> Result<serde_json::Value, Failure> {
-        let (table, mut raised) = (self.table()?, json!({}));
+        let begin = Instant::now();
+        let mut table = self.table()?;
+        // A node that has just restarted may not have reached the others yet.
+        while let Some(silent) = table.members.iter().find(|row| !rows::answers(row)) {
+            if begin.elapsed() >= SETTLE_TIMEOUT {
+                let node = silent.node;
+                complain(&format_args!("warning: no limit is raised: node {node} does not answer"));
+                return Ok(json!({}));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+            table = self.table()?;
+        }
+        let mut raised = json!({});
         // In the order of the status, because one limit may bound a later one.
         let limits = self.target.admin().status()?.capacities;
         for limit in &limits {
