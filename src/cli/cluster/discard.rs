@@ -53,7 +53,7 @@ fn show(out: &mut dyn Write, settings: &Settings, found: &DiscardPlan) -> io::Re
     writeln!(out, "The cluster is running: node {} is in contact with the leader.\n", found.by)?;
     super::since_fork::show(out, found.since_fork().as_slice())?;
     if found.all {
-        writeln!(out, "kept      nothing: node {node} fetches the whole log from the cluster")?;
+        writeln!(out, "kept      nothing: node {node} fetches all its data from the cluster")?;
     } else {
         writeln!(
             out,

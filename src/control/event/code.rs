@@ -229,7 +229,7 @@ catalogue! {
         "Retention could not read or delete a file. It retries after 5 seconds."
         "Check the disk.",
     1153 SNAPSHOT_FETCH_STARTED Info
-        "The entries that this node needs were purged on the other nodes, so it fetches a snapshot."
+        "The entries that this node needs were purged on the other nodes, or it rejoins after Q-1105, so it fetches a snapshot."
         "If this follows short outages, raise `retention.member_bytes` on all nodes, or enlarge the disks that reported Q-1156.",
     1154 SNAPSHOT_INSTALLED Info
         "The fetched snapshot replaces this node's log, and the node restarts. Entries not known to be committed are saved in `quarantine/`."

@@ -129,8 +129,8 @@ describe! { Event:
         "cannot catch up from node {from}: {why}";
     Self::SnapshotFetched { from, position } => SNAPSHOT_FETCH_STARTED
         { peer: from, position: position }
-        "the other nodes have purged the entries that this node needs; fetching the snapshot at \
-         {position} from node {from}";
+        "the entries that this node needs are purged, or its state had diverged; fetching the \
+         snapshot at {position} from node {from}";
     Self::Foreign { version, group } => FOREIGN_DATAGRAMS {
         version: version.map(|(found, _)| found), group: group.map(|group| format!("{group:016x}"))
     } "ignoring {}", match (version, group) {

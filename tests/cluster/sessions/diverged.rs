@@ -31,14 +31,16 @@ fn a_diverged_node_shows_it_in_its_status_and_refuses_queries() {
     assert!(out(&refused).contains("has diverged"), "{}", out(&refused));
     assert!(query(survivor).status.success());
 
-    // No leader is left to tell it again, and the first start removes the divergence point.
+    // The third node has seen no newer generation, so only the record can make it refuse.
     group.stop(survivor);
+    group.stop(late);
+    let third = 3 - survivor - late;
+    std::fs::copy(group.data(late).join("parting"), group.data(third).join("parting")).unwrap();
     for _ in 0..2 {
-        group.stop(late);
-        group.start_node(late);
+        group.start_node(third);
         group.wait_until("it answers", |_| true);
+        let refused = group.run(third, "query", &["--input", input.to_str().unwrap()]);
+        assert!(out(&refused).contains("has diverged"), "{}{}", out(&refused), err(&refused));
+        group.stop(third);
     }
-    assert!(group.data(late).join("snapshots/.diverged-log").exists());
-    let refused = group.run(late, "query", &["--input", input.to_str().unwrap()]);
-    assert!(out(&refused).contains("has diverged"), "{}{}", out(&refused), err(&refused));
 }
