@@ -60,7 +60,7 @@ fn new_build_leads_first_and_goes_back_while_its_node_is_down() {
         back() { quorate restart --roll-back --config root/etc/quorate/node-2.toml --set node.data_dir=$PWD/node-2; }
         { cat "$first"; echo second; } > second; chmod +x second; ./second install --root root
         eventually shows '(staged '
-        restart --cluster > said; head -n 1 said | grep 'node 2'; grep 'node 2 has led with the new build' said
+        restart --cluster > said; grep -m 1 ^restarting said | grep 'node 2'; grep 'node 2 has led with the new build' said
         crash 2; back; back; unit; runs "$first"
         eventually shows '(declined '
         ./second install --root root 2> said; grep 'staged again' said
