@@ -70,6 +70,10 @@ pub(crate) fn run(settings: &Settings, program: &dyn Program) -> Result<(), Unpr
     let Some(recorded) = checkpoints.iter().map(|it| it.position).max() else { return Ok(()) };
     let _ = background::stand_back(background::Work::Paced); // only the node's latency depends on it
     let newest = snapshots(&disk).map_err(unreadable)?.pop();
+    // The entries before a peer's snapshot were never applied here, and an earlier build may have had other rules.
+    let has_applied_before =
+        |at: &Position| checkpoints.iter().any(|it| it.position <= *at && it.origin < it.sequence);
+    let newest = newest.filter(has_applied_before);
     let end = end_position(directory, None).map_err(Unproven::Unreadable)?;
     let log = ReplayLog {
         disk: &disk,
