@@ -10,8 +10,6 @@ pub(crate) const STREAM: StreamName = StreamName::public("bench");
 pub(crate) const MESSAGE_BYTES: usize = 64;
 /// The first byte of a slow command.
 const SLOW: u8 = 2;
-/// How late a sleep usually ends.
-const OVERSLEEP: Duration = Duration::from_micros(100);
 
 /// A command. Its first byte says whether it publishes.
 pub(crate) fn command(publishes: bool) -> [u8; 32] {
@@ -25,13 +23,14 @@ pub(crate) fn slow_command(cost_us: u64) -> Vec<u8> {
     [&[SLOW][..], &cost_us.to_le_bytes()].concat()
 }
 
-/// Sleeps for most of the time, so that nodes which share CPUs each keep their capacity.
-fn occupy(time: Duration) {
+/// Sleeps, so that nodes which share CPUs each keep their capacity. A sleep always ends late, so the
+/// next one is shorter by `overslept`, and the mean is `time`. Returns the next `overslept`.
+fn occupy(time: Duration, overslept: Duration) -> Duration {
     let begin = Instant::now();
-    std::thread::sleep(time.saturating_sub(OVERSLEEP));
-    while begin.elapsed() < time {
-        std::hint::spin_loop();
-    }
+    std::thread::sleep(time.saturating_sub(overslept));
+    let spent = overslept + begin.elapsed();
+    // Making up for a stall would turn many commands into quick ones.
+    spent.saturating_sub(time).min(time)
 }
 
 /// The sequence number of the entry that published `message`.
@@ -45,6 +44,8 @@ pub(crate) fn sequence_of(message: &[u8]) -> Option<u64> {
 pub(crate) struct OwnService {
     slow_commands: u64,
     at_begin: u64,
+    /// It differs between nodes, and is no part of the state.
+    overslept: Duration,
 }
 
 impl Service for OwnService {
@@ -67,7 +68,8 @@ impl Service for OwnService {
         if let [SLOW, rest @ ..] = command
             && let Some(cost_us) = rest.first_chunk()
         {
-            occupy(Duration::from_micros(u64::from_le_bytes(*cost_us)));
+            let cost = Duration::from_micros(u64::from_le_bytes(*cost_us));
+            self.overslept = occupy(cost, self.overslept);
             self.slow_commands += 1;
             return reply.write(&self.slow_commands.to_le_bytes());
         }
