@@ -10,7 +10,7 @@ use quorate::service::Echo;
 use quorate::{Context, Engine, Rejection, Reply, Service};
 
 use super::example::{Example, LEDGER, LEDGER_V2};
-use crate::group::{Folder, Group, err, out, quorate, quorate_at};
+use crate::group::{CALM, Folder, Group, SMALL, err, out, quorate, quorate_at};
 use crate::programs::installed;
 
 const DROP_IN: &str = "etc/systemd/system/quorate@node-1.service.d/10-install.conf";
@@ -550,6 +550,29 @@ fn build_with_other_results_is_not_installed_even_just_after_a_snapshot() {
     assert!(!err(&output).contains("start the previous build"), "{}", err(&output));
     assert_eq!(output.status.code(), Some(1));
     assert!(!site.path("usr").exists());
+}
+
+#[test]
+fn build_is_not_checked_against_entries_before_the_snapshot_that_rejoin_has_copied() {
+    let mut group = Group::found(3, "echo", &[SMALL, CALM].concat());
+    let engines = [0, 1].map(|node| {
+        let layers = ConfigBuilder::new().file(&group.nodes[node].file);
+        Engine::node_of(layers).open(Shout(Echo::new())).unwrap()
+    });
+    group.start_node(2);
+    let mut client = group.client("one");
+    let entry = client.call(b"quiet").sequence;
+    client.close();
+    assert!(!group.wait_end(2).success());
+    for engine in &engines {
+        // A snapshot covers only what is on disk.
+        assert!((0..1000).any(|_| engine.snapshot().unwrap().sequence >= entry));
+    }
+    succeeds(&group.run(2, "rejoin", &["--yes"]));
+    group.start_node(2);
+    succeeds(&group.run(2, "health", &["--synced", "--wait", "60"]));
+    group.stop(2);
+    succeeds(&group.run(2, "node", &["--verify"]));
 }
 
 #[test]
