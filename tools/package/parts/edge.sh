@@ -54,6 +54,19 @@ location reset london $two --reload
 runs 'two quorate-edge'
 location reload lamp --file drivers.toml
 
+echo '=== a new build of the edge, and back'
+on 5 <<< 'cp quorate first; echo another build >> quorate'
+sed 's/--nodes [^ ]*/--nodes 0=10.0.0.14:7500/' page-on-edges | on 5
+# restarts_with FILE
+restarts_with() {
+  on 5 <<< 'systemctl restart quorate-edge@london'
+  runs 'two quorate-edge'
+  on 5 <<< "cmp $1 /proc/\$(systemctl show --value -p MainPID quorate-edge@london)/exe"
+}
+restarts_with quorate
+on 5 <<< './quorate install --roll-back; ./quorate install --roll-back --edge london'
+restarts_with first
+
 echo '=== a failover without the origin, and the restore'
 on 4 <<< "until [ -d /var/lib/quorate/modules/code/$two ]; do [ \$SECONDS -lt 60 ]; sleep 1; done; rm -r /srv/origin"
 on 5 <<< 'systemctl stop quorate-edge@london'
