@@ -147,10 +147,10 @@ fn cells(row: &MemberRow) -> [String; 10] {
 
 fn build_text(build: &Build) -> Option<String> {
     let parts = [
-        Some(build.running.clone()?),
+        build.running.clone(),
         build.version.clone(),
         build.staged.as_ref().map(|staged| format!("(staged {staged})")),
         build.declined.as_ref().map(|declined| format!("(declined {declined})")),
     ];
-    Some(parts.into_iter().flatten().collect::<Vec<_>>().join(" "))
+    parts.into_iter().flatten().reduce(|text, part| format!("{text} {part}"))
 }

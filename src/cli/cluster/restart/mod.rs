@@ -229,7 +229,7 @@ impl Restart<'_> {
             let must_lead = |now: &MemberRow| {
                 // With --with, no check has said whether the build changes.
                 let is_new = self.args.with.is_none()
-                    || build(now) != build(before)
+                    || build(now).zip(build(before)).is_some_and(|(new, old)| new != old)
                     || now.version != before.version;
                 first.is_some() && is_new && may_lead(now) && instance(now).is_some()
             };
