@@ -12,6 +12,7 @@ use quorate_base::text::escape;
 use quorate_base::types::Position;
 use quorate_host::config::Settings;
 use quorate_io::disk::files::{DiskError, FileDisk, LOCK_NAME};
+use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::disk::set_aside::{Successor, next_folder, set_aside};
 use quorate_journal::Disk;
@@ -198,7 +199,7 @@ impl OldData {
 /// Gives a node that is exiting the time to unlock its data directory.
 fn wait_for_exit(settings: &Settings) {
     wait_for_unlock(&settings.node.data_dir, SOCKET_TIMEOUT);
-    if UnixStream::connect(&settings.node.admin_socket).is_err() {
+    if links::target(&settings.node.admin_socket).and_then(UnixStream::connect).is_err() {
         wait_for_unlock(&settings.node.data_dir, UNLOCK_TIMEOUT);
     }
 }

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use quorate_base::text::{escape, read_to_string};
 use quorate_host::config::systemd::SystemdSettings;
 use quorate_host::config::{ConfigBuilder, Settings, Value};
+use quorate_io::disk::links;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::state::service_name;
 use quorate_machine::service::ServiceKind;
@@ -309,7 +310,8 @@ fn update_advice(installed: &Path) -> String {
 /// Reads a small regular file.
 pub(super) fn read_at_most(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Failure> {
     let unreadable = |error| Failure::usage(error).at(path);
-    let found = fs::metadata(path).map_err(unreadable)?;
+    let checked = links::source(path).map_err(unreadable)?;
+    let found = fs::metadata(&checked).map_err(unreadable)?;
     if !found.is_file() || found.len() > bytes_max as u64 {
         return Err(
             Failure::usage(format_args!("expected a file of at most {bytes_max} bytes")).at(path)
@@ -317,7 +319,7 @@ pub(super) fn read_at_most(path: &Path, bytes_max: usize) -> Result<Vec<u8>, Fai
     }
     let mut content = Vec::new();
     let read =
-        File::open(path).and_then(|file| file.take(bytes_max as u64).read_to_end(&mut content));
+        File::open(&checked).and_then(|file| file.take(bytes_max as u64).read_to_end(&mut content));
     read.map_err(unreadable)?;
     Ok(content)
 }

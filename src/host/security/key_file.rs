@@ -79,7 +79,8 @@ pub fn read_secret(path: &Path) -> Result<String, KeyFileError> {
 /// Reads a text file of at most 64 KiB that has none of the `forbidden` permission bits.
 pub fn read_protected(path: &Path, forbidden: u32) -> Result<String, KeyFileError> {
     let host = |error| KeyFileError::Host { path: path.to_owned(), error };
-    let found = fs::metadata(path).map_err(host)?;
+    let checked = links::source(path).map_err(host)?;
+    let found = fs::metadata(&checked).map_err(host)?;
     let mode = found.mode() & 0o7777;
     if mode & forbidden != 0 {
         return Err(KeyFileError::Open { path: path.to_owned(), mode });
@@ -88,7 +89,7 @@ pub fn read_protected(path: &Path, forbidden: u32) -> Result<String, KeyFileErro
     if !found.is_file() {
         return Err(host(io::Error::new(io::ErrorKind::InvalidData, "not a regular file")));
     }
-    File::open(path)
+    File::open(&checked)
         .and_then(|file| text::read_to_string(file, SECRET_FILE_BYTES_MAX))
         .map_err(host)
 }
@@ -159,7 +160,7 @@ pub fn check_writable(path: &Path, node: NodeId) -> Result<(), NotWritable> {
         if fs::metadata(path)?.permissions().readonly() {
             return Err(io::Error::other("it has no write permission"));
         }
-        File::options().append(true).open(path)?;
+        File::options().append(true).open(links::target(path)?)?;
         Owner::default().create_temporary(&probe, 0o600)?;
         links::remove_file(&probe)
     };
@@ -227,7 +228,7 @@ pub fn first_probe_number(data_dir: &Path) -> io::Result<u64> {
 
 fn choose_number(data_dir: &Path, always_store: bool) -> io::Result<u64> {
     let path = data_dir.join(NUMBERS_NAME);
-    let last = match fs::read_to_string(&path) {
+    let last = match links::open(&path).and_then(io::read_to_string) {
         // If the file is corrupt or out of range, rely on the clock alone.
         Ok(text) => text.trim().parse().ok().filter(|last| *last < FIRST_MAX).unwrap_or(0),
         Err(error) if error.kind() == io::ErrorKind::NotFound => 0,

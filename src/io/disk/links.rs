@@ -1,9 +1,10 @@
 //! Keeps a command that runs as root from being redirected by the node's user.
 //!
 //! That user can put a symbolic link wherever the node writes. Root follows a user's link only to
-//! what that user owns, or to a data directory. `openat2` can only forbid all links, so a path is
-//! resolved here, one component at a time and through descriptors. The operation then uses the last
-//! descriptor, so replacing a checked component has no effect.
+//! what that user owns, or to a data directory, or to read what that user may read.
+//! `openat2` can only forbid all links, so a path is resolved here, one component at a time and
+//! through descriptors. The operation then uses the last descriptor, so replacing a checked
+//! component has no effect.
 //!
 //! Until [`guard`] is called, every function behaves like that of the standard library.
 #![allow(unsafe_code)] // system calls that the standard library does not have
@@ -18,7 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use super::ownership::ROOT;
-use crate::net::peer::Peer;
+use crate::net::peer::{Peer, listed_groups};
 use quorate_base::text::escape;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 
@@ -83,6 +84,17 @@ pub fn target(path: impl AsRef<Path>) -> io::Result<Checked> {
     match GUARD.get() {
         Some(guard) => guard.resolve(path.as_ref()),
         None => Ok(Checked { path: path.as_ref().to_owned(), descriptor: None }),
+    }
+}
+
+/// Like [`target`], for a file that is only read, such as a secret that root shares with the node's group.
+///
+/// # Errors
+/// As for [`target`].
+pub fn source(path: impl AsRef<Path>) -> io::Result<Checked> {
+    match GUARD.get() {
+        Some(guard) => guard.resolve_with(path.as_ref(), may_read),
+        None => target(path),
     }
 }
 
@@ -152,8 +164,8 @@ pub fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
 #[derive(Default)]
 struct Followed {
     count: u32,
-    /// The owner and the path of each link that has not led to its owner's files yet.
-    doubtful: Vec<(u32, PathBuf)>,
+    /// Each link that has not led to its owner's files yet.
+    doubtful: Vec<(Metadata, PathBuf)>,
 }
 
 impl Guard {
@@ -163,8 +175,7 @@ impl Guard {
         let found: Vec<_> = state.ancestors().flat_map(both).flatten().collect();
         // The owners do not show a user who has access through a group.
         let is_shared = |it: &Metadata| {
-            let is_sticky = it.mode() & libc::S_ISVTX != 0;
-            it.is_dir() && it.uid() == ROOT && it.mode() & SHARED_WRITE != 0 && !is_sticky
+            it.is_dir() && it.uid() == ROOT && it.mode() & SHARED_WRITE != 0 && !is_sticky(it)
         };
         if !found.iter().any(is_shared) {
             self.node_users.get_or_init(|| found.iter().map(Metadata::uid).collect());
@@ -180,18 +191,32 @@ impl Guard {
     }
 
     fn resolve(&self, path: &Path) -> io::Result<Checked> {
+        self.resolve_with(path, |_, _| false)
+    }
+
+    /// `is_harmless` gets a doubtful link, and the file at the end of the path.
+    fn resolve_with(
+        &self,
+        path: &Path,
+        is_harmless: fn(&Metadata, &Metadata) -> bool,
+    ) -> io::Result<Checked> {
         let start = if path.is_absolute() { "/" } else { "." };
         let mut at = locate(None, OsStr::new(start), 0)?;
         let mut followed = Followed::default();
         for name in path {
             at = self.step(at, name, &mut followed)?;
             if !followed.doubtful.is_empty() {
-                let owner = at.metadata()?.uid();
-                let is_data = name_of(&at).join(NODE_STATE_NAME).symlink_metadata().is_ok();
-                followed.doubtful.retain(|(user, _)| *user != owner && !is_data);
+                let found = at.metadata()?;
+                // In a shared directory such as `/etc/quorate`, the user could have made that file.
+                let is_data = !is_sticky(&found)
+                    && name_of(&at).join(NODE_STATE_NAME).symlink_metadata().is_ok();
+                followed.doubtful.retain(|(link, _)| link.uid() != found.uid() && !is_data);
             }
         }
-        if let Some((user, link)) = followed.doubtful.first() {
+        let end = at.metadata()?;
+        followed.doubtful.retain(|(link, _)| !is_harmless(link, &end));
+        if let Some((found, link)) = followed.doubtful.first() {
+            let user = found.uid();
             let why = format!(
                 "root does not follow the link {}, because it belongs to user {user} and leads to \
                  another user's files; remove it, or run `chown -h root` on it if you made it",
@@ -216,11 +241,22 @@ impl Guard {
             return Err(io::Error::from_raw_os_error(libc::ELOOP));
         }
         if !self.trusts(found.uid(), &directory.metadata()?) {
-            followed.doubtful.push((found.uid(), fs::read_link(name_of(&next))?));
+            followed.doubtful.push((found, fs::read_link(name_of(&next))?));
         }
         let content = link_content(&next)?;
         content.iter().try_fold(directory, |at, name| self.step(at, name, followed))
     }
+}
+
+fn is_sticky(directory: &Metadata) -> bool {
+    directory.mode() & libc::S_ISVTX != 0
+}
+
+/// Whether the mode of `file` lets the owner of `link` read it.
+fn may_read(link: &Metadata, file: &Metadata) -> bool {
+    let is_member = link.gid() == file.gid() || listed_groups(link.uid()).contains(&file.gid());
+    let readers = if is_member { libc::S_IRGRP } else { libc::S_IROTH };
+    file.is_file() && file.mode() & readers != 0
 }
 
 fn name_of(file: &File) -> PathBuf {

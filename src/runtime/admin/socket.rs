@@ -11,6 +11,7 @@ use mio::{Interest, Registry, Token};
 use serde_json::Value;
 use socket2::{Domain, SockAddr, Socket, Type};
 
+use quorate_io::disk::links;
 use quorate_io::net::peer::Peer;
 
 /// The most connections that are open at once.
@@ -154,7 +155,9 @@ fn ask_within(path: &Path, request: &str, limit: Duration) -> io::Result<String>
     socket.set_read_timeout(timeout)?;
     // This also limits `connect`, which blocks while the backlog of a frozen node is full.
     socket.set_write_timeout(timeout)?;
-    socket.connect(&SockAddr::unix(path)?)?;
+    // Another program's socket would take the request for one of root's.
+    let checked = links::target(path)?;
+    socket.connect(&SockAddr::unix(&checked)?)?;
     let mut stream = std::os::unix::net::UnixStream::from(socket);
     stream.write_all(format!("{request}\n").as_bytes())?;
     read_answer(stream)

@@ -1,6 +1,5 @@
 //! `quorate-log info`: summarizes a log and its node's state.
 
-use std::fs::File;
 use std::io::{self, Read, Write};
 use std::path::Path;
 
@@ -10,6 +9,7 @@ use crate::failure::{Failure, Outcome};
 use quorate_base::error::{EXIT_DONE, EXIT_FAILURE};
 use quorate_base::link::CoreRole;
 use quorate_base::types::Generation;
+use quorate_io::disk::links;
 use quorate_io::log_reader::{LogReader, Tier};
 use quorate_journal::segment::header::Content;
 use quorate_journal::state::node_state::{
@@ -132,7 +132,7 @@ pub fn node_state(data: &Path) -> Option<Result<(NodeState, u64), Failure>> {
     let mut bytes = Vec::new();
     // The file starts with two copies of the state.
     let length = 2 * NODE_STATE_COPY_BYTES as u64;
-    match File::open(&path).and_then(|file| file.take(length).read_to_end(&mut bytes)) {
+    match links::open(&path).and_then(|file| file.take(length).read_to_end(&mut bytes)) {
         Ok(_) => {}
         // `data` may also be a single segment file, which has no node state.
         Err(error) if !path.exists() || error.kind() == io::ErrorKind::NotFound => return None,

@@ -2,6 +2,7 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
+use std::os::unix::net::UnixListener;
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -45,6 +46,12 @@ fn create_directory(path: &Path, (user, group, mode): (u32, u32, u32)) {
     fs::create_dir(path).unwrap();
     chown(path, Some(user), Some(group)).unwrap();
     fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+/// Makes a link as [`USER`] would.
+fn link(target: &Path, name: &Path) {
+    symlink(target, name).unwrap();
+    lchown(name, Some(USER), Some(GROUP)).unwrap();
 }
 
 fn access(path: &Path) -> (u32, u32, u32) {
@@ -124,10 +131,6 @@ fn hot_directory_that_another_user_controls_is_refused() {
 #[test]
 fn root_follows_the_users_link_to_the_data_but_none_to_its_own_files() {
     let Some(group) = unprivileged_group() else { return };
-    let link = |target: &Path, name: &Path| {
-        symlink(target, name).unwrap();
-        lchown(name, Some(USER), None).unwrap();
-    };
     let [disk, roots, kept] = ["disk", "roots", "kept"].map(|name| group.path().join(name));
     create_directory(&disk, (USER, GROUP, 0o700));
     link(&disk, group.data(0));
@@ -154,6 +157,46 @@ fn root_follows_the_users_link_to_the_data_but_none_to_its_own_files() {
         }
     }
     succeeded(&group.run(0, rebuild[0], &rebuild[1..]));
+}
+
+#[test]
+fn root_uses_no_key_socket_or_directory_of_its_own_that_the_nodes_user_names() {
+    let Some(group) = unprivileged_group() else { return };
+    assert_runs_as_user(&group);
+    let settings = &group.nodes[0].settings;
+    let refuses = |why: &str, command: &[&str]| {
+        let said = err(&group.run(0, command[0], &command[1..]));
+        assert!(said.contains(why), "{command:?}: {said}");
+    };
+    // As `/etc/quorate`, in which the user can create any name.
+    let roots = group.path().join("roots");
+    create_directory(&roots, (0, GROUP, 0o1770));
+
+    let keys = group.nodes[0].file.with_file_name("group.key");
+    let secret = roots.join("secret");
+    fs::rename(&keys, &secret).unwrap();
+    chown(&secret, Some(0), Some(GROUP)).unwrap();
+    link(&secret, &keys);
+    let export = || {
+        quorate().args(["key", "clients", "--config"]).arg(&group.nodes[0].file).output().unwrap()
+    };
+    assert!(err(&export()).contains("root does not follow"));
+    fs::set_permissions(&secret, Permissions::from_mode(0o640)).unwrap();
+    succeeded(&export());
+
+    drop(UnixListener::bind(roots.join("socket")).unwrap());
+    link(&roots.join("socket"), &settings.node.admin_socket);
+    refuses("root does not follow", &["snapshot"]);
+
+    let data = group.data(0).canonicalize().unwrap();
+    fs::write(data.join("hot.path"), format!("{}\n{}\n", roots.display(), data.display())).unwrap();
+    let said = err(&quorate().args(["log", "counters"]).arg(&data).output().unwrap());
+    assert!(said.contains("does not belong to the node's user"), "{said}");
+
+    fs::write(roots.join("node.state"), "").unwrap();
+    fs::write(data.join("set-aside.unfinished"), "").unwrap();
+    link(&roots, &data.join(".set-aside-1"));
+    refuses("root does not follow", &["set-aside", "--yes"]);
 }
 
 #[test]

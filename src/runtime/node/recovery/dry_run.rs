@@ -1,6 +1,5 @@
 //! Storage for recovering a node's log without changing a file.
 
-use std::fs;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -44,7 +43,7 @@ impl Storage for DryRun {
 }
 
 fn id(directory: &Path) -> Option<u64> {
-    let text = fs::read_to_string(directory.join(HOT_ID_FILE)).ok()?;
+    let text = links::open(directory.join(HOT_ID_FILE)).and_then(io::read_to_string).ok()?;
     u64::from_str_radix(text.trim_end(), 16).ok()
 }
 
