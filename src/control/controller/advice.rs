@@ -230,11 +230,14 @@ impl Controller {
         })
     }
 
+    /// The first report waits, because a bootstrap or an election may begin only when the last voter answers.
     pub(super) fn report_incomplete(&mut self, now: Nanos) {
-        if now >= self.incomplete_report_at
-            && let Some(incomplete) = self.incomplete(now)
-            && self.superseded().is_none()
-        {
+        let Some(incomplete) = self.incomplete(now) else {
+            let earliest = now.plus(self.histories.memory_ns());
+            self.incomplete_report_at = self.incomplete_report_at.max(earliest);
+            return;
+        };
+        if now >= self.incomplete_report_at && self.superseded().is_none() {
             self.incomplete_report_at = now.plus(REPORT_NS);
             self.outputs.report(Report::Incomplete(incomplete));
         }
