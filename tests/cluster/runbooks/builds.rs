@@ -67,7 +67,7 @@ fn new_build_leads_first_and_goes_back_while_its_node_is_down() {
         # The build that was rolled back must not become the one to put back.
         echo third >> second; ./second install --root root
         for _ in 1 2; do quorate install --root root --roll-back; cmp "$first" "$program"; done
-        restart --roll-back --keep-results; runs "$first"
+        restart --roll-back --keep-results 2> said; grep 'keeps build' said; runs "$first"
     "#;
     Runbook::start(3, &[]).shell(INSTALLED).shell(script).run();
 }

@@ -4,6 +4,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use quorate_base::error::EXIT_DONE;
+use quorate_base::text::escape;
 use quorate_runtime::admin::group::{GroupStatus, MemberRow};
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::response::RestartCheck;
@@ -32,6 +33,26 @@ pub(super) fn run(restart: &Restart<'_>) -> Outcome {
     Ok(if restart.args.json { print_line(result) } else { EXIT_DONE })
 }
 
+fn build_name(row: &MemberRow) -> String {
+    let Some(checksum) = build(row) else {
+        return format!("release {}", row.version.as_deref().unwrap_or("unknown"));
+    };
+    match row.restart.as_ref().and_then(|it| it.build.version.as_ref()) {
+        Some(version) => format!("build {checksum} ({version})"),
+        None => format!("build {checksum}"),
+    }
+}
+
+/// The operator may have expected an earlier build.
+fn report_kept(row: &MemberRow) {
+    complain(&format_args!(
+        "warning: node {} keeps {}, because it has not taken the installed one or has gone back \
+         already; to go further back, install the earlier build",
+        row.node,
+        escape::text(&build_name(row))
+    ));
+}
+
 impl Restart<'_> {
     /// Returns the nodes that it has restarted.
     fn roll_back(&self) -> Result<Vec<u16>, Failure> {
@@ -43,6 +64,12 @@ impl Restart<'_> {
             },
         };
         let mut left = self.involved(&table)?;
+        for row in table.members.iter().filter(|row| left.contains(&row.node) && !answers(row)) {
+            let node = row.node;
+            self.say(&format!(
+                "node {node} does not answer; if it is down, run this on its host too"
+            ));
+        }
         let mut done = Vec::new();
         self.take_all_back(&table, &mut left, &mut done).map_err(|failure| {
             failure.hint(format_args!("restarted: {}; not gone back: {}", list(&done), list(&left)))
@@ -108,11 +135,19 @@ impl Restart<'_> {
         // Release 0.1.5 could not pass on that request.
         let last = self.args.keep_results.then_some(table.node);
         let mut untried = left.clone();
+        // The silent members come one after the other, and share one wait.
+        let mut has_waited = false;
         while !untried.is_empty() {
             let now = self.table().unwrap_or_else(|_| table.clone());
             let Some(node) = next(&now, &untried, last) else { break };
             untried.retain(|other| *other != node);
-            match self.take_back(node) {
+            let is_silent = !row(&now, node).is_ok_and(answers);
+            if is_silent && has_waited {
+                continue;
+            }
+            let result = self.take_back(node);
+            has_waited = is_silent && result.is_err();
+            match result {
                 Ok(has_restarted) => {
                     left.retain(|other| *other != node);
                     done.extend(has_restarted.then_some(node));
@@ -186,13 +221,13 @@ impl Restart<'_> {
             let before = self.answering(node).ok_or_else(|| silent("does not answer"))?;
             let check = self.check_previous(&before)?;
             if check.same_build && !self.gains_from_restart(&before) {
-                self.say(&format!("node {node} runs the previous build"));
+                report_kept(&before);
                 return Ok(false);
             }
             let table = self.turn(node, true)?;
             self.say(&format!("restarting node {node} ({})", before.name));
             self.request(&before).map_err(Setback::Silent)?;
-            let after = self.await_previous(&before, serves(&table)).map_err(Setback::Silent)?;
+            let after = self.await_previous(&before, &table).map_err(Setback::Silent)?;
             let is_back = match build(&after) {
                 Some(running) => check.next.is_some_and(|next| checksum_text(next) == running),
                 None if after.version != before.version => true,
@@ -200,7 +235,11 @@ impl Restart<'_> {
                 None => self.check_previous(&after)?.same_build,
             };
             if is_back {
-                self.say(&format!("node {node} runs the previous build"));
+                if check.same_build {
+                    report_kept(&after);
+                } else {
+                    self.say(&format!("node {node} has gone back to {}", build_name(&after)));
+                }
                 return Ok(true);
             }
         }
@@ -216,12 +255,20 @@ impl Restart<'_> {
     }
 
     /// Waits until a new process of the node answers, and is synced if the cluster serves.
-    fn await_previous(&self, before: &MemberRow, has_served: bool) -> Result<MemberRow, Failure> {
+    fn await_previous(
+        &self,
+        before: &MemberRow,
+        earlier: &GroupStatus,
+    ) -> Result<MemberRow, Failure> {
         let node = before.node;
         let begin = Instant::now();
-        let mut served_at = has_served.then_some(begin);
+        let mut served_at = serves(earlier).then_some(begin);
         let mut reports = 1;
         while begin.elapsed() < Duration::from_secs(self.args.wait) {
+            // During an outage, a node that keeps crashing must not hold up the others.
+            if !earlier.quorum && served_at.is_none() && begin.elapsed() >= SETTLE_TIMEOUT {
+                return Err(Failure::refused(format!("node {node} has not come back yet")));
+            }
             sleep(POLL_INTERVAL);
             if begin.elapsed() >= REPORT_INTERVAL * reports {
                 reports += 1;
