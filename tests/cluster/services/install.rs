@@ -608,11 +608,7 @@ fn upgrade_keeps_the_program_of_a_release_that_keeps_no_builds() {
 fn uninstall_frees_the_memory_of_a_node_unless_it_has_crashed_and_keeps_its_data() {
     for (crashes, flags) in [(false, &[][..]), (false, &["--delete-data"]), (true, &[])] {
         let site = Site::new(Path::new(env!("CARGO_BIN_EXE_quorate")), &[]);
-        let group = Group::found(
-            1,
-            "echo",
-            &[crate::group::SMALL, &["node.data_dir=/var/lib/quorate"]].concat(),
-        );
+        let group = Group::found(1, "echo", &[SMALL, &["node.data_dir=/var/lib/quorate"]].concat());
         let file = group.nodes[0].file.to_str().unwrap();
         // Only the default hot tier is freed.
         fs::write(file, fs::read_to_string(file).unwrap().replace("hot_dir", "# hot_dir")).unwrap();
