@@ -143,7 +143,8 @@ fn own_program_installs_itself_and_a_new_build_takes_its_place() {
     assert_eq!(fs::read_link(site.path("usr/local/bin/quorate")).unwrap(), Path::new("ledger"));
     let running = fs::File::open(&path).unwrap();
     is_refused(&site.install_with(&Example("credit").path(), &[]), "\"ledger\"");
-    assert_eq!(succeeds(&site.install_with(&LEDGER_V2.path(), &[])).matches("wrote").count(), 1);
+    assert_eq!(succeeds(&site.install_with(&LEDGER_V2.path(), &[])).matches("wrote").count(), 2);
+    assert!(fs::read(path.with_extension("previous")).unwrap() == fs::read(LEDGER.path()).unwrap());
     assert!(fs::read(&path).unwrap() == fs::read(LEDGER_V2.path()).unwrap());
     assert_ne!(
         path.metadata().unwrap().ino(),
