@@ -99,6 +99,9 @@ impl NextProgram {
         };
         fits.map_err(Failure::refused)?;
         let keeps_builds = description.as_ref().is_some_and(|it| it.keeps_builds);
+        if let Some(builds) = &self.builds {
+            builds.check_start(path, keeps_builds).map_err(Failure::refused)?;
+        }
         let same_build = is_running(path);
         let task = running.task;
         if task == Task::KeepResults {

@@ -63,6 +63,7 @@ fn switch(config: &ConfigFlags, keeps_results: bool) -> Result<(), Failure> {
         let description = candidate.describe()?;
         check_stored_level(description.as_ref(), &settings)?;
         let keeps_builds = description.is_some_and(|it| it.keeps_builds);
+        builds.check_start(path, keeps_builds).map_err(Failure::refused)?;
         if !is_same_build(path, &builds.serving) {
             // The replay also stops at a service version that the build lacks.
             candidate.replay_back(keeps_builds && !keeps_results)?;

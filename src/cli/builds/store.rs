@@ -47,6 +47,7 @@ pub(crate) struct Builds {
     pub(crate) installed: PathBuf,
     pub(crate) serving: PathBuf,
     previous: PathBuf,
+    replaced: PathBuf,
     /// The process before this one crashed while it served.
     follows_crash: bool,
     /// `install` has staged a build since the host booted.
@@ -68,6 +69,7 @@ impl Builds {
             gateway_socket: place(&layout::gateway_socket(name)),
             serving: directory.join(SERVING).join(installed.file_name()?),
             previous: directory.join(PREVIOUS).join(installed.file_name()?),
+            replaced: layout::replaced(&installed),
             directory,
             installed,
             follows_crash: false,
@@ -124,12 +126,11 @@ impl Builds {
     }
 
     fn facts(&self) -> Facts {
-        let replaced = layout::replaced(&self.installed);
-        let files = [&self.installed, &replaced, &self.serving, &self.previous];
+        let files = [&self.installed, &self.replaced, &self.serving, &self.previous];
         let build = |path: &Path| files.iter().position(|other| is_same_build(path, other));
         Facts {
             installed: build(&self.installed),
-            replaced: build(&replaced),
+            replaced: build(&self.replaced),
             serving: build(&self.serving),
             previous: build(&self.previous),
             is_tried: self.names_installed(TRIED),
@@ -142,7 +143,13 @@ impl Builds {
             Slot::Installed => self.installed.as_path(),
             Slot::Serving => self.serving.as_path(),
             Slot::Previous => self.previous.as_path(),
+            Slot::Replaced => self.replaced.as_path(),
         })
+    }
+
+    /// Refuses a release before 0.1.5 that root has yet to put back, because it cannot run as a copy.
+    pub(super) fn check_start(&self, path: &Path, keeps_builds: bool) -> Result<(), String> {
+        if path == self.replaced && !keeps_builds { Err(self.how_to_go_back()) } else { Ok(()) }
     }
 
     /// Whether an operator has rolled back from the installed file.
@@ -152,7 +159,7 @@ impl Builds {
 
     /// For a node that has no earlier build.
     pub(super) fn how_to_go_back(&self) -> String {
-        let step = if layout::replaced(&self.installed).exists() {
+        let step = if self.replaced.exists() {
             "run `quorate install --roll-back`"
         } else {
             "install that build"

@@ -9,6 +9,7 @@ pub(super) enum Slot {
     Installed,
     Serving,
     Previous,
+    Replaced,
 }
 
 /// What has become of the installed build.
@@ -65,7 +66,9 @@ impl Facts {
             }
             (Event::Start, _) => Some(Slot::Serving),
             (Event::RollBack, _) if self.is_put_back() => Some(Slot::Installed),
-            (Event::RollBack, _) | (Event::Restart, State::Declined) => self.other(),
+            // A node with a new disk has kept no earlier build, but its host has.
+            (Event::RollBack, _) => self.other().or(self.replaced.map(|_| Slot::Replaced)),
+            (Event::Restart, State::Declined) => self.other(),
         }
     }
 
@@ -99,6 +102,8 @@ mod tests {
             ("never taken", "3221", "declined", "222"),
             ("never taken, and put back", "2221", "", "222"),
             ("old build installed", "2332", "", "222"),
+            ("new disk", "323-", "", "332"),
+            ("new disk, rolled back", "322-", "declined", "222"),
             ("deleted", "--21", "", "2-2"),
         ] {
             let build = |index: usize| files[index..=index].parse().ok();
@@ -112,6 +117,7 @@ mod tests {
             };
             let select = |event| match facts.select(event) {
                 Some(Slot::Installed) => &files[..1],
+                Some(Slot::Replaced) => &files[1..2],
                 Some(Slot::Serving) => &files[2..3],
                 Some(Slot::Previous) => &files[3..],
                 None => "-",

@@ -7,6 +7,7 @@ mod first_leader;
 mod roll_back;
 mod rows;
 
+use std::cell::Cell;
 use std::io::{self, Write};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant, SystemTime};
@@ -98,7 +99,7 @@ pub(crate) fn run(args: &Args) -> Outcome {
         return Ok(offline::as_owner(&args.node.config, args.keep_results));
     }
     let target = args.node.target()?;
-    let restart = Restart { args, target: &target };
+    let restart = Restart { args, target: &target, revived: Cell::new(None) };
     if args.roll_back {
         return roll_back::run(&restart);
     }
@@ -141,6 +142,8 @@ fn not_restarted(node: u16, why: &str) -> Failure {
 struct Restart<'a> {
     args: &'a Args,
     target: &'a Target,
+    /// The local node, if a roll-back has changed its build while it was down.
+    revived: Cell<Option<u16>>,
 }
 
 impl Restart<'_> {

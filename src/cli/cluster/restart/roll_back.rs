@@ -43,17 +43,20 @@ fn build_name(row: &MemberRow) -> String {
     }
 }
 
-/// The operator may have expected an earlier build.
-fn report_kept(row: &MemberRow) {
-    complain(&format_args!(
-        "warning: node {} keeps {}, because it has not taken the installed one or has gone back \
-         already; to go further back, install the earlier build",
-        row.node,
-        escape::text(&build_name(row))
-    ));
-}
-
 impl Restart<'_> {
+    /// The operator may have expected an earlier build.
+    fn report_kept(&self, row: &MemberRow) {
+        if self.revived.get() == Some(row.node) {
+            return self.say(&format!("node {} has started with {}", row.node, build_name(row)));
+        }
+        complain(&format_args!(
+            "warning: node {} keeps {}, because it has not taken the installed one or has gone back \
+         already; to go further back, install the earlier build",
+            row.node,
+            escape::text(&build_name(row))
+        ));
+    }
+
     /// Returns the nodes that it has restarted.
     fn roll_back(&self) -> Result<Vec<u16>, Failure> {
         let table = match self.table() {
@@ -96,6 +99,7 @@ impl Restart<'_> {
         let unit = offline::roll_back(&self.args.node.config, self.args.keep_results)
             .map_err(|why| Failure::refused(silence).hint(why))?;
         self.say(&format!("node {node} does not answer; its unit now starts the previous build"));
+        self.revived.set(Some(node));
         let is_finished = !self.args.cluster && !is_locked(&settings.node.data_dir);
         let start = format!("unless it starts by itself, run `systemctl restart {unit}`");
         if is_finished {
@@ -221,7 +225,7 @@ impl Restart<'_> {
             let before = self.answering(node).ok_or_else(|| silent("does not answer"))?;
             let check = self.check_previous(&before)?;
             if check.same_build && !self.gains_from_restart(&before) {
-                report_kept(&before);
+                self.report_kept(&before);
                 return Ok(false);
             }
             let table = self.turn(node, true)?;
@@ -236,7 +240,7 @@ impl Restart<'_> {
             };
             if is_back {
                 if check.same_build {
-                    report_kept(&after);
+                    self.report_kept(&after);
                 } else {
                     self.say(&format!("node {node} has gone back to {}", build_name(&after)));
                 }
