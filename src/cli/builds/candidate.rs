@@ -31,13 +31,15 @@ if the new build has given results that the previous one does not give, choose o
 * To keep those results, stop the commands that the change affects, or the builds diverge. Then run,
   while the nodes are up:
     quorate restart --cluster --roll-back --keep-results
-* To compute them again with the previous build, although clients have seen them, run:
+* To compute them again with the previous build, although clients have seen them, stop the nodes
+  that are up:
     quorate stop --cluster
-  and then on each host:
+  Then run this on each host, with the same ENTRY: the first one that is named above.
     systemctl stop quorate@node-N
-    quorate recover --rebuild-state
+    quorate recover --rebuild-state --from-entry ENTRY
     quorate restart --roll-back
-    systemctl start quorate@node-N";
+    systemctl start quorate@node-N
+  Results before ENTRY are kept. So a later ENTRY also keeps those of a build that no longer stays up.";
 
 pub(crate) struct Candidate<'a> {
     pub(crate) path: &'a Path,

@@ -1,5 +1,6 @@
 //! `quorate recover`: forces a new cluster from one node after the quorum is lost, or from a backup.
 
+use std::num::NonZeroU64;
 use std::path::PathBuf;
 
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
@@ -67,6 +68,9 @@ pub(crate) struct Args {
     /// Instead, replay the log of a stopped node whose state has diverged
     #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes"])]
     rebuild_state: bool,
+    /// With --rebuild-state: keep this build's results before this entry, and replay from there
+    #[arg(long, value_name = "SEQUENCE", requires = "rebuild_state")]
+    from_entry: Option<NonZeroU64>,
     /// Instead, let the only voter start again without the synced entries that it has lost
     #[arg(long, conflicts_with_all = ["discard", "overwrite", "required_nodes", "rebuild_state", "assume_down"], hide = true)]
     accept_loss: bool,
@@ -88,7 +92,8 @@ pub(crate) fn run(args: &Args, program: &dyn Program) -> Outcome {
         return Job { settings, program, from, source: &args.source, confirmation, purpose }.run();
     }
     if args.rebuild_state {
-        return super::rebuild::run(target.local_settings("--rebuild-state")?, confirmation);
+        let settings = target.local_settings("--rebuild-state")?;
+        return super::rebuild::run(settings, program, args.from_entry, confirmation);
     }
     if args.accept_loss {
         return accept_loss::run(target.local_settings("--accept-loss")?, confirmation, program);

@@ -215,7 +215,7 @@ fn parse_queries(args: &Args, codec: Codec) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 /// The position after entry `to`, or the end of the log that is committed and on disk.
-pub(super) fn end_position(directory: &Path, to: Option<u64>) -> Result<Position, Failure> {
+pub(crate) fn end_position(directory: &Path, to: Option<u64>) -> Result<Position, Failure> {
     let options = ReadOptions { tiers: Tiers::Durable, ..ReadOptions::default() };
     let mut reader = LogReader::open(directory, options).map_err(Failure::failed)?;
     let Some(to) = to else { return Ok(reader.limit()) };

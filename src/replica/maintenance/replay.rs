@@ -56,6 +56,21 @@ impl Place {
     pub fn of(stamp: &Stamp) -> Self {
         Self { before: stamp.before, generation: stamp.generation }
     }
+
+    /// Describes a snapshot of `state` at this place. Its writer adds the size and the checksum.
+    pub(super) fn stamp<S: Service>(self, group: GroupId, state: &State<S>) -> Stamp {
+        Stamp {
+            group,
+            generation: self.generation,
+            before: self.before,
+            time: state.time(),
+            state_hash: state.state_hash(),
+            service: state.service().name().to_owned(),
+            service_version: state.service_version(),
+            state_bytes: 0,
+            blocks_crc: 0,
+        }
+    }
 }
 
 /// The log and snapshots in a data directory, as a source for replay.
@@ -107,6 +122,41 @@ impl<D: Disk> ReplayLog<'_, D> {
         let from = snapshot.as_ref().map_or_else(|| Place::genesis(self.group), Place::of);
         let at = self.apply(from, commit.position(), u64::MAX, state)?;
         Ok(Replayed { at, snapshot, refused })
+    }
+
+    /// Brings an initial state to the end of the last whole frame up to `limit`, where a snapshot can be taken.
+    ///
+    /// # Errors
+    /// The log could not be read, or the state has [stopped](State::stopped).
+    #[doc(hidden)]
+    pub fn replay_frames<S: Service>(
+        &self,
+        limit: Position,
+        state: &mut State<S>,
+    ) -> Result<Place, ReadFailure> {
+        let (snapshot, _) = self.restore(limit, state);
+        let from = snapshot.as_ref().map_or_else(|| Place::genesis(self.group), Place::of);
+        if let Ok(Some(first)) = gone_below(self.disk, from.before.position) {
+            return Err(ReadFailure { position: from.before.position, cause: Cause::Gone(first) });
+        }
+        let log = LogFiles::new(self.disk, self.segment_bytes);
+        let mut walker = FrameWalker::new(log, self.segment_bytes, from.before);
+        while walker.next_frame(limit)?.is_some() {}
+        // A later record can skip one of these entries. The search ends where the log does.
+        let _ = self.find_skipped(from, Position(u64::MAX), state.skipped_mut());
+        self.apply(from, walker.before().position, u64::MAX, state)
+    }
+
+    /// Writes `state` as the snapshot at a place of a stopped node's log.
+    ///
+    /// # Errors
+    /// The file could not be written.
+    #[doc(hidden)]
+    pub fn write_snapshot<S: Service>(&self, at: Place, state: &State<S>) -> io::Result<()> {
+        let mut pace = |_| Ok(());
+        let mut writer = SnapshotWriter::create(self.disk, at.before, &mut pace)?;
+        state.snapshot(&mut writer)?;
+        writer.finish(at.stamp(self.group, state)).map(drop)
     }
 
     /// Applies about `bytes` of entries, starting at `from` and ending at or below `limit`. Returns

@@ -454,17 +454,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         let mut writing = self.progress.counting("writing", None, pace);
         let mut writer = SnapshotWriter::create(&self.disk, at.before, &mut writing)?;
         state.snapshot(&mut writer)?;
-        let stamp = writer.finish(Stamp {
-            group: self.settings.group,
-            generation: at.generation,
-            before: at.before,
-            time: state.time(),
-            state_hash: state.state_hash(),
-            service: state.service().name().to_owned(),
-            service_version: state.service_version(),
-            state_bytes: 0,
-            blocks_crc: 0,
-        })?;
+        let stamp = writer.finish(at.stamp(self.settings.group, state))?;
         drop(writing);
         // Verify it first, because it lets older snapshots and segments be deleted.
         let mut verifying = self.progress.counting("verifying", Some(stamp.state_bytes), pace);

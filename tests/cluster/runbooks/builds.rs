@@ -22,7 +22,7 @@ const INSTALLED: &str = r#"
 "#;
 
 #[test]
-fn build_replaces_another_only_after_it_has_served_and_can_be_taken_back() {
+fn build_replaces_another_only_after_it_has_served() {
     let script = r#"
         stage 'case $* in *--verify*) echo other results; exit 1;; esac'
         refuses 'replay of the recent log failed.*other results' restart
@@ -36,7 +36,13 @@ fn build_replaces_another_only_after_it_has_served_and_can_be_taken_back() {
         # This build hangs, and only shortens its deadline.
         stage 'case $* in "node --config"*) exec perl -e "alarm 1 if alarm 0; sleep 60";; esac'
         down; launch; wait $! || signal=$(kill -l $?); [ "$signal" = ALRM ]; unit 2> said; grep 'hung at its start' said
+    "#;
+    Runbook::start(3, &[]).shell(INSTALLED).shell(script).run();
+}
 
+#[test]
+fn staged_build_waits_for_a_restart_and_can_be_taken_back() {
+    let script = r#"
         eventually grep -q serving "$builds/boot"
         { cat "$first"; echo second; } > second; chmod +x second; ./second install --root root
         crash 2; unit; runs "$first"
@@ -61,7 +67,8 @@ fn new_build_leads_first_and_goes_back_while_its_node_is_down() {
         { cat "$first"; echo second; } > second; chmod +x second; ./second install --root root
         eventually shows '(staged '
         restart --cluster > said; grep -m 1 ^restarting said | grep 'node 2'; grep 'node 2 has led with the new build' said
-        crash 2; back; back; unit; runs "$first"
+        # As with a new disk, only root has kept the earlier build.
+        crash 2; rm -r "$builds/previous"; back; back; unit; runs "$first"
         eventually shows '(declined '
         ./second install --root root 2> said; grep 'staged again' said
         # The build that was rolled back must not become the one to put back.
@@ -70,6 +77,25 @@ fn new_build_leads_first_and_goes_back_while_its_node_is_down() {
         restart --roll-back --keep-results 2> said; grep 'keeps build' said; runs "$first"
     "#;
     Runbook::start(3, &[]).shell(INSTALLED).shell(script).run();
+}
+
+#[test]
+fn nodes_with_different_snapshots_compute_results_again_from_the_same_state() {
+    let script = r#"
+        rebuild() { quorate recover --rebuild-state --yes --config "node-$1.toml" --from-entry "$2"; }
+        unload; quorate snapshot --config node-0.toml
+        # These arrive in packed runs, inside which no snapshot can be.
+        seq 2000 | quorate send --config node-0.toml > /dev/null
+        quorate snapshot --config node-1.toml; quorate stop --cluster --config node-0.toml
+        for n in 0 1 2; do flock --timeout 60 "node-$n/lock" true; done
+        end=$(quorate replay --config node-0.toml | awk '/^sequence/ { print $2 }')
+        refuses 'cannot compute the state before' rebuild 0 $((end + 2))
+        for n in 0 1 2; do rebuild $n $((end - 1000)) | grep kept > "kept-$n"; cmp kept-0 "kept-$n"; done
+        kept=$(sed -n 's/.*the state at entry //p' kept-0); ((kept < end - 1000 && kept > end - 1300))
+        quorate replay --config node-1.toml > said; grep -x "from_snapshot $kept" said
+        start 0 1 2; settle 0 1 2; load
+    "#;
+    Runbook::start(3, &[]).shell(script).run();
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use crate::node::recovery::divergence;
 use crate::telemetry::event_sink::EventSink;
+use quorate_base::frame::Predecessor;
 use quorate_base::link::NoWake;
 use quorate_base::types::{Position, Sequence};
 use quorate_host::config::Settings;
@@ -21,6 +22,12 @@ pub struct Base {
 }
 
 impl Base {
+    /// The base after `before`. Its snapshot must be on disk before [`Base::reset`].
+    #[must_use]
+    pub fn at(before: Predecessor) -> Self {
+        Self { entry: before.sequence, position: before.position }
+    }
+
     /// The newest base at or before `agreed` from which the log continues, or else the oldest.
     pub fn choose(settings: &Settings, disk: &FileDisk, agreed: Sequence) -> io::Result<Self> {
         let first = gone_below(disk, Position(0))?;
