@@ -61,6 +61,10 @@ pub enum Action {
 }
 
 impl Action {
+    /// States that the orders at a dialled counterparty are known again after a loss of entries. It
+    /// needs feature level 8. Programs match on this enum, so it is the value that sets neither number.
+    pub const RECONCILED: Self = Self::SetNumbers { inbound: 0, outbound: 0 };
+
     /// The name of its subcommand.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -70,6 +74,7 @@ impl Action {
             Self::Resume => "resume",
             Self::Cancel => "cancel",
             Self::Kill => "kill",
+            Self::RECONCILED => "reconciled",
             Self::SetNumbers { .. } => "set-numbers",
         }
     }

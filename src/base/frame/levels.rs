@@ -80,6 +80,8 @@ pub enum Capability {
     HistoryFacts,
     /// The member list marks the always-slave node that breaks ties.
     MarkedTieBreaker,
+    /// A dialled FIX session has declared cancel types, and its kill switch needs evidence.
+    DialledEvidence,
 }
 
 impl Capability {
@@ -93,6 +95,7 @@ impl Capability {
             | Self::OverloadNotice
             | Self::Deadlines
             | Self::HistoryFacts
+            | Self::DialledEvidence
             | Self::MarkedTieBreaker => LEVEL_8,
         }
     }

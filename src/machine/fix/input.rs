@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::dictionary::Dictionary;
 use super::message::{Fields, Message};
 use super::schedule::Schedule;
-use super::terms::{DialTerms, LineTerms, Options, Terms};
+use super::terms::{DialTerms, LineTerms, Options, Terms, VenueTerms};
 use super::{Version, tag};
 use quorate_base::types::{Nanos, Timestamp};
 
@@ -124,6 +124,8 @@ pub enum Request {
     },
     /// Like `Dial`, under the rules of feature level 7. Those then stay for as long as it is dialled.
     Claim(DialTerms, LineTerms),
+    /// Like `Claim`, under the rules of feature level 8.
+    Acquire(DialTerms, LineTerms, VenueTerms),
 }
 
 impl Request {

@@ -14,8 +14,19 @@ use quorate_base::types::{Nanos, Timestamp};
 const LOGON_AGE_MAX_NS: u64 = 5 * Nanos::SECOND;
 
 /// Whether a message of this type is harmful when it is late. A cancel is not.
-pub(super) fn can_expire(kind: &[u8]) -> bool {
+pub(super) fn can_expire(kind: &[u8], cancel_types: &[String]) -> bool {
     str::from_utf8(kind).is_ok_and(|kind| Class::of(kind, false) == Class::Order)
+        && !is_declared(kind, cancel_types)
+}
+
+pub(super) fn is_declared(kind: &[u8], cancel_types: &[String]) -> bool {
+    cancel_types.iter().any(|it| it.as_bytes() == kind)
+}
+
+/// Whether this standard type enters a new order, a list, a cross or a multileg order.
+#[must_use]
+pub fn is_new_order(kind: &[u8]) -> bool {
+    matches!(kind, b"D" | b"E" | b"s" | b"AB")
 }
 
 /// What has become of a message.
@@ -33,6 +44,7 @@ pub enum Passage {
 /// One connection's outbound side, from the grant of the right to dial.
 pub struct Outlet {
     pub additions: Additions,
+    pub cancel_types: Vec<String>,
     order_age_max_ns: u64,
     state: State,
     rate: Option<u32>,
@@ -54,6 +66,7 @@ impl Outlet {
     pub fn new(additions: Additions, order_age_max_ns: u64, rate: Option<u32>) -> Self {
         Self {
             additions,
+            cancel_types: Vec::new(),
             order_age_max_ns,
             state: State::LoggingOn,
             rate,
@@ -94,7 +107,9 @@ impl Outlet {
             }
             (State::LoggingOn, b"A" | b"5") => None,
             (State::LoggingOn | State::Withholding, _) => return Passage::Skipped,
-            (State::Transmitting, kind) => can_expire(kind).then(|| expiry(self.order_age_max_ns)),
+            (State::Transmitting, kind) => {
+                can_expire(kind, &self.cancel_types).then(|| expiry(self.order_age_max_ns))
+            }
         };
         if deadline.is_some_and(|deadline| deadline < now) {
             self.state = State::Withholding;

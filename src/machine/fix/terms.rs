@@ -59,6 +59,16 @@ pub struct LineTerms {
     pub is_changed: bool,
 }
 
+/// The longest `MsgType` in [`VenueTerms::cancel_types`].
+pub const KIND_BYTES_MAX: usize = 8;
+
+/// The further settings of a dialled counterparty from feature level 8.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct VenueTerms {
+    /// The venue's own message types that only cancel orders.
+    pub cancel_types: Vec<String>,
+}
+
 impl LineTerms {
     pub(super) fn interval_ns(&self) -> Option<u64> {
         self.rate.map(|rate| RATE_WINDOW_NS.div_ceil(rate.max(1).into()))

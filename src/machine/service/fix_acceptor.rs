@@ -21,6 +21,9 @@ pub trait FixAcceptor {
     fn operate(&mut self, context: &Context<'_>, operation: &Operation);
     /// Applies the start of a term, which may follow an outage or a recovery, and commits the changes.
     fn start_term(&mut self, _context: &Context<'_>) {}
+    /// Records that committed entries may be missing before the new term, and commits the changes.
+    #[doc(hidden)]
+    fn note_lost_entries(&mut self) {}
     /// Whether the service takes FIX messages under this version of its rules.
     fn accepts_fix(&self, version: u32) -> bool;
     /// Passes each session to `add`, in no particular order. It neither allocates nor changes the state.
@@ -50,6 +53,12 @@ pub struct OpenCancels {
     pub count: u64,
     /// How many of them the venue has refused.
     pub refused: u64,
+    /// `count` is the service's number of open orders instead.
+    pub is_counted_by_service: bool,
+    /// The venue may have orders that the cluster has lost.
+    pub is_unreconciled: bool,
+    /// A type that `cancel_orders` has sent, and that is not known as a cancel. Zeros pad it.
+    pub undeclared_type: Option<[u8; 8]>,
     /// The first ids, each followed by a zero. The core thread does not allocate.
     ids: [u8; 256],
 }
@@ -61,7 +70,15 @@ impl OpenCancels {
         refused: u64,
         ids: impl Iterator<Item = &'a str>,
     ) -> Self {
-        let mut cancels = Self { party, count, refused, ids: [0; 256] };
+        let mut cancels = Self {
+            party,
+            count,
+            refused,
+            is_counted_by_service: false,
+            is_unreconciled: false,
+            undeclared_type: None,
+            ids: [0; 256],
+        };
         let mut start = 0;
         for id in ids {
             let Some(room) = cancels.ids.get_mut(start..start + id.len()) else { break };

@@ -46,6 +46,12 @@ pub const LEVEL_7_QUERY: &[u8] =
 /// The answer if so.
 pub const LEVEL_7_ANSWER: &[u8] = b"quorate level 7\n";
 
+/// The same for feature level 8.
+pub const LEVEL_8_QUERY: &[u8] =
+    b"\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFF\xFFquorate admits 1?\xFF\xFF\xFF\xFF\xFF\xFFlevel 8?";
+/// The answer if so.
+pub const LEVEL_8_ANSWER: &[u8] = b"quorate level 8\n";
+
 /// The schema of this build.
 pub trait BuildSchema: Debug + Sync + RefUnwindSafe {
     /// The form in which it is recorded.

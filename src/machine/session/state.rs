@@ -38,7 +38,8 @@ use crate::service::schema::{
     BuildSchema, TypeRules, can_check_types, schema_of, unreadable_types,
 };
 use crate::service::schema::{
-    LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY, SERVICE_ANSWER, SERVICE_QUERY,
+    LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY, LEVEL_8_ANSWER, LEVEL_8_QUERY,
+    SERVICE_ANSWER, SERVICE_QUERY,
 };
 use crate::service::{
     CloseReason, Context, Effects, QueryContext, Rejection, Reply, Role, Service,
@@ -52,9 +53,9 @@ use quorate_base::frame::history::HistoryFacts;
 use quorate_base::frame::holder::HolderRecord;
 use quorate_base::frame::identities::{Change, ChangeRecord, SessionCredential};
 use quorate_base::frame::levels::{
-    IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6, IMAGE_VERSION_AT_LEVEL_7,
-    IMAGE_VERSION_AT_LEVEL_8, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7, LEVEL_8, OUTPUT_LEVEL,
-    switched_level,
+    Capability, IMAGE_MAGIC, IMAGE_VERSION_AT_LEVEL_5, IMAGE_VERSION_AT_LEVEL_6,
+    IMAGE_VERSION_AT_LEVEL_7, IMAGE_VERSION_AT_LEVEL_8, LEVEL_4, LEVEL_5, LEVEL_6, LEVEL_7,
+    LEVEL_8, OUTPUT_LEVEL, switched_level,
 };
 use quorate_base::frame::lineage::TermRecord;
 use quorate_base::frame::lineage::{Stamp, UncertainTail};
@@ -607,6 +608,11 @@ impl<S: Service> State<S> {
             let admits = self.feature_level >= LEVEL_7 && self.schema.admits(self.version, command);
             return if admits { reply.write(LEVEL_7_ANSWER) } else { Ok(()) };
         }
+        if let Some(command) = request.strip_prefix(LEVEL_8_QUERY) {
+            let admits = Capability::DialledEvidence.is_enabled_at(self.feature_level)
+                && self.schema.admits(self.version, command);
+            return if admits { reply.write(LEVEL_8_ANSWER) } else { Ok(()) };
+        }
         if let Some(answered) = self.schema.answer(request, self.version, reply) {
             return answered;
         }
@@ -1031,7 +1037,7 @@ impl<S: Service> State<S> {
             (start.service_version.get(), Generation::from_u64(start.generation.get()));
         let (entry, uncertain) = (self.stamp(), UncertainTail::read_from_bytes(rest).ok());
         self.output.get_mut().enter_term(term, entry, start, uncertain);
-        self.hold_calls_after_loss(start, uncertain.is_some());
+        self.react_to_loss(start, uncertain.is_some());
         self.raise_level(start.reserved.get().into(), generation);
         self.schema.start_term();
         if self.sequence.0 == 1

@@ -22,7 +22,7 @@ use quorate_base::types::{Nanos, Timestamp};
 use quorate_machine::fix::input::Request;
 use quorate_machine::fix::outlet::{Outlet, Passage};
 use quorate_machine::fix::record::{DISCONNECTED, Instruction, Stored};
-use quorate_machine::fix::terms::LineTerms;
+use quorate_machine::fix::terms::{LineTerms, VenueTerms};
 
 /// For resolving the name, connecting and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -81,15 +81,15 @@ impl Attempt {
         let party = &link.party;
         let mut additions = destination::additions(party)?;
         additions.hook = Some(link.shared.complete_logon);
+        let line = party.line_terms(&additions, is_changed)?;
+        let order_age_max_ns = party.order_age_max().as_nanos() as u64;
+        let mut outlet = Outlet::new(additions, order_age_max_ns, party.throttle_rate);
+        outlet.cancel_types.clone_from(&party.cancel_types);
         Ok(Self {
             step: Step::MustAsk,
-            line: party.line_terms(&additions, is_changed)?,
+            line,
             failures: None,
-            outlet: Outlet::new(
-                additions,
-                party.order_age_max().as_nanos() as u64,
-                party.throttle_rate,
-            ),
+            outlet,
             requests: Vec::new(),
             batch_expires_at: None,
             has_stood_by: false,
@@ -135,7 +135,7 @@ impl Attempt {
         let is_outdated = !self.is_granted() && !Arc::ptr_eq(&link.roster, turn.roster);
         // The upgrade may have been finalized while the gateway stood by.
         let must_ask_level =
-            matches!(self.step, Step::MustAsk) && self.has_stood_by && !commands.has_level_7();
+            matches!(self.step, Step::MustAsk) && self.has_stood_by && !commands.has_level_8();
         if is_outdated || must_ask_level || turn.is_stopping && !self.has_socket() {
             self.step = Step::Abandoned;
             return Err("abandoned".into());
@@ -144,7 +144,10 @@ impl Attempt {
         match &self.step {
             Step::MustAsk if !commands.has_level_6() => return Err(NEEDS_LEVEL_6.into()),
             Step::MustAsk => {
-                let request = if commands.has_level_7() {
+                let request = if commands.has_level_8() {
+                    let cancel_types = link.party.cancel_types.clone();
+                    Request::Acquire(terms()?, self.line, VenueTerms { cancel_types })
+                } else if commands.has_level_7() {
                     Request::Claim(terms()?, self.line)
                 } else {
                     Request::Dial(terms()?)

@@ -9,15 +9,16 @@ use super::turn::{Next, Turn};
 use super::uplink::Uplink;
 use super::{Result, TICK_NS};
 use crate::telemetry::event_sink::EventCode;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_6, LEVEL_7};
+use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_6, LEVEL_7};
 use quorate_base::types::{Nanos, SessionId};
 use quorate_client::{Answer, ClientState, Outcome, Refusal, SessionEvent, SessionKey};
 use quorate_machine::fix::input::{Input, Received, Request, is_session_message};
-use quorate_machine::fix::terms::{DialTerms, LineTerms};
+use quorate_machine::fix::terms::{DialTerms, LineTerms, VenueTerms};
 use quorate_machine::fix::window::{IN_FLIGHT_MAX, Window};
 use quorate_machine::service::Rejection;
 use quorate_machine::service::schema::{
-    ADMISSION_ANSWER, ADMISSION_QUERY, LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER, LEVEL_7_QUERY,
+    ADMISSION_ANSWER, ADMISSION_QUERY, LEVEL_6_ANSWER, LEVEL_6_QUERY, LEVEL_7_ANSWER,
+    LEVEL_7_QUERY, LEVEL_8_ANSWER, LEVEL_8_QUERY,
 };
 use quorate_machine::typed::{MACHINE_ERROR, UNKNOWN_MESSAGE};
 
@@ -113,6 +114,10 @@ impl Commands {
         self.level >= LEVEL_5
     }
 
+    pub(super) fn has_level_8(&self) -> bool {
+        Capability::DialledEvidence.is_enabled_at(self.level)
+    }
+
     pub(super) fn has_level_7(&self) -> bool {
         self.level >= LEVEL_7
     }
@@ -193,7 +198,10 @@ impl Commands {
         if matches!(self.admission, Admission::AskAt(at) if at <= turn.now)
             && self.session.is_some()
         {
-            let (prefix, request) = if self.has_level_7() {
+            let (prefix, request) = if self.has_level_8() {
+                let venue = VenueTerms::default();
+                (LEVEL_8_QUERY, Request::Acquire(DialTerms::default(), LineTerms::default(), venue))
+            } else if self.has_level_7() {
                 (LEVEL_7_QUERY, Request::Claim(DialTerms::default(), LineTerms::default()))
             } else if self.has_level_6() {
                 (LEVEL_6_QUERY, Request::Flood)
@@ -260,6 +268,7 @@ impl Commands {
 
     fn take_admission(&mut self, link: &Link, answer: &Answer<'_>, now: Nanos) {
         let yes = match self.level {
+            _ if self.has_level_8() => LEVEL_8_ANSWER,
             LEVEL_7 => LEVEL_7_ANSWER,
             LEVEL_6 => LEVEL_6_ANSWER,
             _ => ADMISSION_ANSWER,
@@ -303,7 +312,7 @@ impl Commands {
 
 /// The last feature level that has changed the rules for this kind of session.
 fn newest_level(link: &Link) -> u64 {
-    if link.party.is_dialled() { LEVEL_7 } else { LEVEL_6 }
+    if link.party.is_dialled() { Capability::DialledEvidence.level() } else { LEVEL_6 }
 }
 
 fn cause(link: &Link, answer: &Answer<'_>) -> String {

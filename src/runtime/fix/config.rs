@@ -132,6 +132,10 @@ pub struct Counterparty {
     pub target_comp_id: Option<String>,
     /// An order that is older than this is never transmitted. The default is 5,000.
     pub order_age_max_ms: Option<u32>,
+    /// Its own message types that only cancel orders, such as a batch cancel. They never expire, and
+    /// are sent during a suspension.
+    #[serde(default)]
+    pub cancel_types: Vec<String>,
     /// The `HeartBtInt`. The default is 30.
     pub heartbeat_s: Option<u32>,
     /// The longest pause between two attempts to connect. The default is 30, or 300 after a refused Logon.

@@ -19,10 +19,13 @@ use quorate_host::security::certificates::counterparty::SetupError;
 use quorate_host::security::certificates::dialled::client_config;
 use quorate_host::security::certificates::explain;
 use quorate_machine::fix::additions::{Additions, OWN_TAGS, ROUTING_TAGS};
-use quorate_machine::fix::terms::{DialTerms, LineTerms, Terms};
+use quorate_machine::fix::input::is_session_message;
+use quorate_machine::fix::outlet::is_new_order;
+use quorate_machine::fix::terms::{DialTerms, KIND_BYTES_MAX, LineTerms, Terms};
 use quorate_machine::fix::{Version, tag};
 
 const ADDRESSES_MAX: usize = 16;
+const CANCEL_TYPES_MAX: usize = 16;
 const FIELDS_MAX: usize = 32;
 const FIELD_BYTES_MAX: usize = 1024;
 const USERNAME: u32 = 553;
@@ -58,6 +61,8 @@ pub(super) enum DestinationError {
     Value(u32),
     #[error("{} cannot be the name of a certificate; set server_name", quoted(.0))]
     ServerName(String),
+    #[error("cancel_types has {}, which {why}", quoted(.kind))]
+    CancelType { kind: String, why: &'static str },
     #[error(transparent)]
     Certificate(#[from] SetupError),
 }
@@ -90,6 +95,7 @@ pub(super) fn check(
             ("sender_comp_id", party.sender_comp_id.is_some()),
             ("target_comp_id", party.target_comp_id.is_some()),
             ("order_age_max_ms", party.order_age_max_ms.is_some()),
+            ("cancel_types", !party.cancel_types.is_empty()),
             ("heartbeat_s", party.heartbeat_s.is_some()),
             ("reconnect_max_s", party.reconnect_max_s.is_some()),
             ("reconnect_min_s", party.reconnect_min_s.is_some()),
@@ -118,6 +124,7 @@ pub(super) fn check(
     }
     for (key, count, max) in [
         ("connect", party.connect.len(), ADDRESSES_MAX),
+        ("cancel_types", party.cancel_types.len(), CANCEL_TYPES_MAX),
         ("logon_fields", party.logon_fields.len(), FIELDS_MAX),
     ] {
         if count > max {
@@ -142,8 +149,25 @@ pub(super) fn check(
             server_name(party, address)?;
         }
     }
+    party.cancel_types.iter().try_for_each(|kind| check_cancel_type(kind))?;
     additions(party)?;
     tls_config(config, party).map(drop)
+}
+
+fn check_cancel_type(kind: &str) -> std::result::Result<(), DestinationError> {
+    let bytes = kind.as_bytes();
+    let is_type =
+        (1..=KIND_BYTES_MAX).contains(&bytes.len()) && bytes.iter().all(u8::is_ascii_alphanumeric);
+    let why = if !is_type {
+        "is not a MsgType; expected 1 to 8 letters or digits, such as \"U4\""
+    } else if is_new_order(bytes) || matches!(kind, "G" | "AC" | "t" | "S" | "i") {
+        "enters or changes orders, and must not pass a suspension; remove it"
+    } else if is_session_message(bytes) || matches!(kind, "H" | "AF" | "j") {
+        "cancels nothing; remove it"
+    } else {
+        return Ok(());
+    };
+    Err(DestinationError::CancelType { kind: kind.to_owned(), why })
 }
 
 fn host_of(address: &str) -> std::result::Result<&str, DestinationError> {

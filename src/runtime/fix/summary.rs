@@ -17,6 +17,9 @@ pub(super) fn summary(roster: &Roster, now: Timestamp) -> Vec<String> {
             let transport = if party.tls { "with" } else { "without" };
             lines.push(format!("  dialled at {}, {transport} TLS", party.connect.join(" or ")));
             lines.push(format!("  orders expire after {:?}", party.order_age_max()));
+            if !party.cancel_types.is_empty() {
+                lines.push(format!("  further cancel types: {}", party.cancel_types.join(", ")));
+            }
             lines.extend(
                 party.throttle_rate.map(|it| format!("  gets at most {it} messages a second")),
             );

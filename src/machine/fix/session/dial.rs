@@ -12,7 +12,7 @@ use super::turn::{Turn, too_low};
 use super::{Application, Connection, Gap, Party, PlantedBug, is_planted, publish};
 use crate::fix::input::{Received, Request};
 use crate::fix::record::{DISCONNECTED, Instruction};
-use crate::fix::terms::{DialTerms, LineTerms};
+use crate::fix::terms::{DialTerms, LineTerms, VenueTerms};
 use crate::fix::value::{self, Buffer, to_buffer};
 use crate::fix::{FieldValue, Message, Outgoing, tag};
 use quorate_base::types::SessionId;
@@ -48,11 +48,16 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Handles a request that precedes the connection of a dialled counterparty. Returns false for
     /// all other requests.
     pub(super) fn serve_dialler(&mut self, request: &Request) -> bool {
-        if let Request::Dial(terms) | Request::Claim(terms, _) = request {
-            let line = if let Request::Claim(_, line) = request { Some(*line) } else { None };
-            self.claim(terms, line);
-            return true;
+        match request {
+            Request::Dial(terms) => self.claim(terms, None, None),
+            Request::Claim(terms, line) => self.claim(terms, Some(*line), None),
+            Request::Acquire(terms, line, venue) => self.claim(terms, Some(*line), Some(venue)),
+            _ => return self.serve_grant(request),
         }
+        true
+    }
+
+    fn serve_grant(&mut self, request: &Request) -> bool {
         let Some(dial) = self.dial() else { return false };
         let Some(grant) = dial.grant.filter(|grant| grant.session == self.cx.session) else {
             return request.is_logon() && !self.stop_dialling(&dial);
@@ -84,7 +89,7 @@ impl<A: Application> Turn<'_, '_, A> {
         true
     }
 
-    fn claim(&mut self, terms: &DialTerms, line: Option<LineTerms>) {
+    fn claim(&mut self, terms: &DialTerms, line: Option<LineTerms>, venue: Option<&VenueTerms>) {
         if line.is_some() {
             self.report_refusal();
         }
@@ -99,6 +104,9 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         if self.dial().is_none() {
             self.start_dialling();
+        }
+        if let Some(venue) = venue.filter(|_| !is_planted::<A>(PlantedBug::GuessCancels)) {
+            self.set_venue_terms(venue);
         }
         if let Some(line) = line {
             self.set_line_terms(line);

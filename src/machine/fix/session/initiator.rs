@@ -7,13 +7,17 @@ use core::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
+use super::chains::Chains;
 use super::dial::Grant;
 use super::kill::OpenCancel;
 use super::line::Line;
 use super::queue::{Place, Queued};
+use super::reconcile::Loss;
 use super::unconfirmed::Bytes;
+use super::verdict::Verdict;
 use crate::fix::Message;
 use crate::fix::outlet::can_expire;
+use crate::fix::terms::VenueTerms;
 use crate::fix::value::split_once;
 use crate::fix::wire::SOH;
 use crate::service::IdentityName;
@@ -77,6 +81,11 @@ crate::state! {
         pending: OrderedMap<(IdentityName, u64), Kept>,
         /// The messages that wait for their notice, in the order in which they were given up.
         undelivered: OrderedMap<(IdentityName, u64), Kept>,
+        /// This and the next three are empty below feature level 8.
+        pub(super) venues: OrderedMap<IdentityName, VenueTerms>,
+        pub(super) verdicts: Map<IdentityName, Verdict>,
+        pub(super) losses: Map<IdentityName, Loss>,
+        pub(super) chains: Chains,
         /// This and the remaining collections are empty below feature level 7.
         pub(super) lines: Map<IdentityName, Line>,
         pub(super) queue: OrderedMap<Place, Queued>,
@@ -134,13 +143,18 @@ pub(super) struct Kept {
 }
 
 impl Kept {
-    pub(super) fn is_order(&self) -> bool {
+    pub(super) fn is_order(&self, cancel_types: &[String]) -> bool {
         let kind = split_once(&self.fields.0, SOH).and_then(|(it, _)| it.strip_prefix(b"35="));
-        kind.is_some_and(can_expire)
+        kind.is_some_and(|kind| can_expire(kind, cancel_types))
     }
 
-    pub(super) fn is_stale(&self, age_max_ns: u64, now: Timestamp) -> bool {
-        now.0.saturating_sub(self.time.0) > age_max_ns && self.is_order()
+    pub(super) fn is_stale(
+        &self,
+        age_max_ns: u64,
+        now: Timestamp,
+        cancel_types: &[String],
+    ) -> bool {
+        now.0.saturating_sub(self.time.0) > age_max_ns && self.is_order(cancel_types)
     }
 }
 
@@ -166,6 +180,10 @@ impl Initiator {
         }
         self.await_cancels(name, false);
         self.forget_lost_cancels(name);
+        self.venues.remove(&name);
+        self.verdicts.remove(&name);
+        self.losses.remove(&name);
+        self.chains.forget(name);
         self.lines.remove(&name);
         self.refusals.remove(&name);
         self.dials.remove(&name).is_some()
@@ -203,6 +221,7 @@ impl Initiator {
     }
 
     pub(super) fn add_undelivered(&mut self, name: IdentityName, copy: Kept) {
+        self.note_given_up(name, &copy);
         self.update(name, |dial| dial.given_up += 1);
         if let Some(dial) = self.dial(name) {
             self.undelivered.insert((name, dial.given_up), copy);
@@ -241,8 +260,9 @@ impl Initiator {
     /// Gives up the stale orders that no gateway has had. The others may yet turn out to have arrived.
     pub(super) fn expire_unsent(&mut self, name: IdentityName, now: Timestamp) {
         let age_max_ns = self.dial(name).map_or(u64::MAX, |dial| dial.order_age_max_ns);
+        let cancel_types = self.cancel_types(name).to_vec();
         self.give_up(name, 0..=u64::MAX, |it| {
-            it.offered_at.is_none() && it.is_stale(age_max_ns, now)
+            it.offered_at.is_none() && it.is_stale(age_max_ns, now, &cancel_types)
         });
     }
 

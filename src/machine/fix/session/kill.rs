@@ -13,7 +13,7 @@ use super::initiator::{COPIES_MAX, Initiator};
 use super::orders::NOTICES_MAX;
 use super::queue::{OUTPUT_BYTES_MAX, Priority, label};
 use super::turn::Turn;
-use super::{Application, Sessions};
+use super::{Application, PlantedBug, Sessions, is_planted};
 use crate::fix::wire::{SOH, find_field};
 use crate::fix::{Message, tag};
 use crate::service::IdentityName;
@@ -27,9 +27,9 @@ const ID_TAGS: [u32; 6] = [tag::ORIG_CL_ORD_ID, tag::ORDER_ID, tag::CL_ORD_ID, 5
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub(super) struct Kill {
     /// The operator waits for each new cancel: during `fix cancel`, and from `fix kill` on.
-    is_watching: bool,
+    pub(super) is_watching: bool,
     /// Cancels may be lost, or orders may be unknown so far, so the service must cancel once more.
-    must_repeat: bool,
+    pub(super) must_repeat: bool,
     /// The session's revision after the last of those commands.
     revision: u64,
     /// The cancels for which the operator waits, and the refused ones among them.
@@ -40,7 +40,7 @@ pub(super) struct Kill {
 }
 
 impl Kill {
-    fn is_unfinished(self) -> bool {
+    pub(super) fn is_unfinished(self) -> bool {
         self.open > 0 || self.is_watching && self.must_repeat
     }
 }
@@ -56,7 +56,16 @@ pub(super) struct OpenCancel {
     is_for_many: bool,
 }
 
+/// Whether the answers to this cancel can be understood here. Those to a declared type cannot.
+fn is_standard(cancel: &[u8]) -> bool {
+    Priority::of(cancel, &[]) == Priority::Cancel
+}
+
 fn subject(cancel: &[u8]) -> String {
+    // The answer about one order of a batch must not stand for the others.
+    if !is_standard(cancel) {
+        return label(cancel.split(|&byte| byte == SOH).next().unwrap_or_default());
+    }
     // A repeated mass cancel has another id, but the same scope.
     if cancel.starts_with(b"35=q\x01") {
         let is_scope =
@@ -95,6 +104,11 @@ fn ends_order(answer: Message<'_>) -> Option<bool> {
     }
 }
 
+/// Whether a message that ends its subject does so without showing that the venue has known it.
+fn is_denial(answer: Message<'_>) -> bool {
+    matches!(answer.text(tag::ORD_STATUS), None | Some("8")) && matches!(answer.kind(), "8" | "9")
+}
+
 fn answers_replace(answer: Message<'_>) -> bool {
     match answer.kind() {
         "8" => answer.text(tag::EXEC_TYPE) == Some("5"),
@@ -121,7 +135,8 @@ impl Initiator {
         let is_awaited = was_awaited || kill.is_watching && kill.open < 3 * COPIES_MAX;
         // Many venues never answer the cancel of a list or of quotes, which must not fail a later kill.
         if is_awaited || !is_for_many && kill.open + kill.unawaited < COPIES_MAX {
-            let request = find_field(fields, tag::CL_ORD_ID).map(label);
+            let request =
+                find_field(fields, tag::CL_ORD_ID).filter(|_| is_standard(fields)).map(label);
             self.open_cancel(
                 name,
                 id,
@@ -139,6 +154,13 @@ impl Initiator {
             {
                 self.open_cancel(name, id, OpenCancel { is_awaited, ..cancel });
             }
+        }
+    }
+
+    /// The service has said that their orders have ended.
+    pub(super) fn close_awaited_cancels(&mut self, name: IdentityName) {
+        for id in ids_of(&self.cancels, name, true).cloned().collect::<Vec<_>>() {
+            self.close_cancel(name, &id);
         }
     }
 
@@ -176,7 +198,7 @@ impl Initiator {
         }
         let sent = self.pending(name, 0..=u64::MAX).map(|(_, copy)| copy);
         for copy in sent.chain(self.queued(name).map(|(_, queued)| &queued.copy)) {
-            if Priority::of(&copy.fields.0) == Priority::Cancel {
+            if self.priority(name, &copy.fields.0) == Priority::Cancel {
                 lost.remove(&subject(&copy.fields.0));
             }
         }
@@ -199,14 +221,19 @@ impl Initiator {
     fn refuse_original(&mut self, name: IdentityName, refusal: Message<'_>) -> Option<()> {
         let original = label(refusal.get(tag::ORIG_CL_ORD_ID)?);
         let cancel = self.cancels.get(&(name, label(refusal.get(tag::CL_ORD_ID)?)))?.clone();
+        self.await_original(name, original, &cancel);
+        Some(())
+    }
+
+    /// This cancel has missed its order, which may be live under the id `original`.
+    fn await_original(&mut self, name: IdentityName, original: String, cancel: &OpenCancel) {
         if cancel.is_awaited && !self.cancels.contains_key(&(name, original.clone())) {
             self.open_cancel(
                 name,
                 original,
-                OpenCancel { request: None, is_refused: true, ..cancel },
+                OpenCancel { request: None, is_refused: true, ..*cancel },
             );
         }
-        Some(())
     }
 
     /// Looks for the answer to an open cancel in a message of the venue.
@@ -223,7 +250,7 @@ impl Initiator {
         let number = answer.number(tag::REF_SEQ_NUM).unwrap_or_default();
         let rejected = self.pending(name, number..=number).next().map(|(_, copy)| &copy.fields.0);
         let by_number =
-            rejected.filter(|it| Priority::of(it) == Priority::Cancel).map(|it| subject(it));
+            rejected.filter(|it| self.priority(name, it) == Priority::Cancel).map(|it| subject(it));
         // The venue's `OrderID` could equal the `ClOrdID` of another order, so it is not compared.
         let by_name = ID_TAGS.into_iter().filter(|&tag| tag != tag::ORDER_ID).find_map(named);
         // Some venues reject a cancel or a replace request by a report. Reason 5 is "unknown order".
@@ -234,25 +261,33 @@ impl Initiator {
             let cancel = self.cancels.get(&(name, id.clone()));
             cancel.is_some_and(|it| !(is_report && it.is_for_many))
         });
-        if let Some(id) = found
-            && let Some(cancel) = self.close_cancel(name, &id)
-            && cancel.is_awaited
-            && (!is_ended || rejects_request)
+        let Some(id) = found else { return };
+        let Some(cancel) = self.close_cancel(name, &id) else { return };
+        if !is_ended || rejects_request {
+            if cancel.is_awaited {
+                self.open_cancel(name, id, OpenCancel { is_refused: true, ..cancel });
+            }
+        } else if is_denial(answer)
+            && let Some(original) = self.chains.live_original(name, &id)
         {
-            self.open_cancel(name, id, OpenCancel { is_refused: true, ..cancel });
+            self.await_original(name, original, &cancel);
+        } else {
+            self.chains.note_report(name, id.as_bytes(), true);
         }
     }
 
     /// Whether the operation with this revision still waits for the venue.
     pub(super) fn is_unfinished(&self, name: IdentityName, revision: u64) -> bool {
-        self.line(name)
-            .is_some_and(|line| line.kill.revision == revision && line.kill.is_unfinished())
+        self.line(name).is_some_and(|line| line.kill.revision == revision)
+            && self.lacks_evidence(name)
     }
 
     pub(super) fn open_cancels(&self, name: IdentityName) -> Option<OpenCancels> {
         let kill = self.line(name)?.kill;
         let ids = ids_of(&self.cancels, name, true).map(String::as_str);
-        Some(OpenCancels::new(name, kill.open, kill.refused, ids))
+        let mut open = OpenCancels::new(name, kill.open, kill.refused, ids);
+        self.add_verdict(&mut open);
+        Some(open)
     }
 }
 
@@ -261,7 +296,7 @@ impl Sessions {
     pub(super) fn is_killing(&self, name: IdentityName) -> bool {
         self.initiator.line(name).is_some_and(|line| {
             line.kill.is_watching
-                && (line.kill.is_unfinished()
+                && (self.initiator.awaits_venue(name)
                     || self.initiator.head(name, Priority::Cancel).is_some())
         })
     }
@@ -275,6 +310,10 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Has the service cancel its orders, and follows those cancels.
     pub(super) fn cancel_on_line(&mut self) -> Ending {
         let name = self.name;
+        if self.has_level_8() {
+            self.withdraw_orders();
+            self.service.sessions().give_up_queued_orders(name);
+        }
         // The service must know which orders and replacements the venue will never get.
         self.service.sessions().expire_queued(name, self.cx.time);
         for _ in 0..=self.service.sessions().unconfirmed(name) / NOTICES_MAX {
@@ -288,11 +327,14 @@ impl<A: Application> Turn<'_, '_, A> {
             line.kill = Kill { is_watching: true, must_repeat, revision, ..line.kill };
         });
         let initiator = &mut self.service.sessions().initiator;
+        initiator.start_verdict(name, self.cx.time);
         initiator.await_cancels(name, true);
         // The queue may also hold mass cancels.
         let waiting = initiator.queued(name).map(|(_, queued)| &queued.copy.fields);
-        let waiting: Vec<_> =
-            waiting.filter(|it| Priority::of(&it.0) == Priority::Cancel).cloned().collect();
+        let waiting: Vec<_> = waiting
+            .filter(|it| initiator.priority(name, &it.0) == Priority::Cancel)
+            .cloned()
+            .collect();
         for cancel in waiting {
             initiator.watch_cancel(name, &cancel.0);
         }
@@ -317,12 +359,26 @@ impl<A: Application> Turn<'_, '_, A> {
                 self.service.sessions().initiator.refuse_original(name, message);
             }
         }
-        self.service.sessions().initiator.take_cancel_answer(name, message);
+        let initiator = &mut self.service.sessions().initiator;
+        if is_planted::<A>(PlantedBug::TrustUnknownOrder) {
+            initiator.chains.forget(name);
+        }
+        if message.kind() == "8"
+            && !is_denial(message)
+            && let Some(id) = message.get(tag::CL_ORD_ID)
+        {
+            initiator.chains.note_report(name, id, ends_order(message).is_some());
+        }
+        initiator.take_cancel_answer(name, message);
     }
 
-    fn may_lack_reports(&mut self) -> bool {
-        self.service.sessions().has_gap(self.name)
-            || self.party().generation != self.cx.stream_generation()
+    pub(super) fn may_lack_reports(&mut self) -> bool {
+        self.service.sessions().has_gap(self.name) || self.is_recovering()
+    }
+
+    /// Whether no Logon has been accepted since the last recovery of the cluster.
+    pub(super) fn is_recovering(&mut self) -> bool {
+        self.party().generation != self.cx.stream_generation()
             || self.dial().is_some_and(|dial| dial.may_be_behind)
     }
 
@@ -340,6 +396,7 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         if action == Action::Resume {
             self.service.sessions().initiator.await_cancels(self.name, false);
+            self.service.sessions().initiator.drop_verdict(self.name, self.cx.time);
         }
         if !matches!(action, Action::LogOut | Action::Suspend) {
             self.change_line(|line| line.retry.is_hurried = true);
@@ -351,6 +408,7 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Logs a suspended session out once its cancels are answered.
     pub(super) fn continue_kill(&mut self) {
         let name = self.name;
+        self.review_verdict();
         let sessions = self.service.sessions();
         if !sessions.is_suspended(name) || !sessions.is_logged_on(name) {
             return;
@@ -361,7 +419,8 @@ impl<A: Application> Turn<'_, '_, A> {
             |kill: Kill| kill.is_watching && kill.must_repeat && (is_quiet || kill.open == 0);
         if self.line().is_some_and(|line| is_due(line.kill)) && !self.may_lack_reports() {
             self.change_line(|line| line.kill.must_repeat = false);
-            self.with_headroom(|turn| turn.service.cancel_orders(turn.cx, name));
+            self.with_headroom(|turn| _ = turn.cancel());
+            self.review_verdict();
         }
         if !self.service.sessions().is_killing(name) {
             self.log_out(SUSPENDED);

@@ -2,6 +2,9 @@
 //!
 //! Its parts are the outbound `queue`, the recovery of inbound `gaps`, the `kill` switch and the `retry`
 //! clock. The session layer has no timers, so it has the connected gateway wake it.
+//!
+//! Feature level 8 adds the `verdict` on an operator's cancels, the `chains` of given-up ids, and the
+//! duty to `reconcile` after a loss.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,9 +14,10 @@ use super::kill::Kill;
 use super::queue::Outflow;
 use super::retry::Retry;
 use super::turn::Turn;
+use super::verdict::Verdict;
 use super::{Application, Sessions, publish};
 use crate::fix::record::Instruction;
-use crate::fix::terms::LineTerms;
+use crate::fix::terms::{LineTerms, VenueTerms};
 use crate::service::IdentityName;
 use crate::typed::{Cx, Machine};
 use quorate_base::types::{Nanos, Timestamp};
@@ -33,6 +37,14 @@ impl Initiator {
     #[inline]
     pub(super) fn line(&self, name: IdentityName) -> Option<&Line> {
         if self.lines.is_empty() { None } else { self.lines.get(&name) }
+    }
+
+    pub(super) fn has_level_8(&self, name: IdentityName) -> bool {
+        self.venues.contains_key(&name)
+    }
+
+    pub(super) fn cancel_types(&self, name: IdentityName) -> &[String] {
+        self.venues.get(&name).map(|venue| venue.cancel_types.as_slice()).unwrap_or_default()
     }
 }
 
@@ -62,6 +74,27 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().initiator.line(self.name).is_some()
     }
 
+    pub(super) fn has_level_8(&mut self) -> bool {
+        self.service.sessions().initiator.has_level_8(self.name)
+    }
+
+    /// Starts the rules of feature level 8, or takes a gateway's current settings.
+    pub(super) fn set_venue_terms(&mut self, terms: &VenueTerms) {
+        let name = self.name;
+        let may_have_lost = self.is_recovering();
+        let initiator = &mut self.service.sessions().initiator;
+        if !initiator.has_level_8(name) {
+            initiator.verdicts.insert(name, Verdict::new(self.cx.time));
+            if may_have_lost {
+                initiator.mark_unreconciled(name);
+            }
+        }
+        if initiator.venues.get(&name) != Some(terms) {
+            initiator.venues.insert(name, terms.clone());
+            initiator.retry_declared_cancel(name);
+        }
+    }
+
     pub(super) fn change_line(&mut self, change: impl FnOnce(&mut Line)) {
         self.service.sessions().initiator.lines.update(&self.name, change);
     }
@@ -80,6 +113,7 @@ impl<A: Application> Turn<'_, '_, A> {
             return self.announce();
         }
         self.recover_gap();
+        self.withdraw_uninformed_orders();
         self.service.sessions().expire_queued(self.name, self.cx.time);
         // The service learns of a loss before the orders that have waited behind it leave.
         self.announce();

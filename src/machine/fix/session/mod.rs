@@ -5,6 +5,7 @@
 
 mod backlog;
 mod carry;
+mod chains;
 mod copies;
 mod delivery;
 mod dial;
@@ -23,6 +24,7 @@ mod outage;
 mod probe;
 mod purge;
 mod queue;
+mod reconcile;
 mod recovery;
 mod renumber;
 mod retry;
@@ -31,6 +33,7 @@ mod seldom;
 mod tests;
 mod turn;
 mod unconfirmed;
+mod verdict;
 
 use serde::{Deserialize, Serialize};
 
@@ -97,6 +100,24 @@ pub trait Application: Machine {
         self.sessions().cannot_cancel(party);
     }
 
+    /// Returns how many orders may still be live at a dialled counterparty, among those that the
+    /// service has sent up to and including the cluster time `entered_until`. Count an order from
+    /// [`Sessions::send`] until the counterparty has ended it, or until it is known never to have arrived.
+    ///
+    /// From feature level 8, it is called while an operator's `fix cancel` or `fix kill` is unfinished,
+    /// which then succeeds only at `Some(0)`. A kill passes `Timestamp(u64::MAX)`. With `None`, the
+    /// session layer follows the answers to standard cancel requests instead.
+    ///
+    /// The answer decides when the session logs out, so add this method under a new service version.
+    fn open_orders(
+        &self,
+        _cx: &Cx<'_, Self>,
+        _party: IdentityName,
+        _entered_until: Timestamp,
+    ) -> Option<u64> {
+        None
+    }
+
     /// Adds computed fields, such as a signature, to each Logon for a counterparty that is dialled.
     ///
     /// It runs in the gateway, so it may use clocks and random numbers, and its fields never enter the
@@ -129,6 +150,9 @@ pub enum PlantedBug {
     KeepVoidNumbers,
     GrantTwice,
     HideSkips,
+    GuessCancels,
+    ForgetLoss,
+    TrustUnknownOrder,
 }
 
 fn is_planted<A: Application>(bug: PlantedBug) -> bool {
@@ -428,7 +452,7 @@ fn serve<A: Application>(turn: &mut Turn<'_, '_, A>, request: &Request, party: &
             turn.abort(FLOOD);
         }
         Request::Purged(purge) => turn.restore(purge),
-        Request::Dial(_) | Request::Claim(..) | Request::Connected(_) => {}
+        Request::Dial(_) | Request::Claim(..) | Request::Acquire(..) | Request::Connected(_) => {}
         Request::Withheld { record, number } => turn.take_withheld(*record, *number),
     }
 }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::renumber::Jump;
 use super::turn::Turn;
-use super::{Application, BusinessReject, Party, Sessions, dial, outage};
+use super::{Application, BusinessReject, Party, PlantedBug, Sessions, dial, is_planted, outage};
 use crate::fix;
 use crate::fix::input::{Input, Request};
 use crate::fix::tag;
@@ -15,7 +15,7 @@ use crate::fix::throttle::Class;
 use crate::fix::value::{Buffer, to_buffer};
 use crate::service::fix_acceptor::{Action, Ending, FixAcceptor, OpenCancels, Operation, Row, Who};
 use crate::service::{Context, IdentityName};
-use crate::typed::{Cx, Message};
+use crate::typed::{Cx, Message, Replicated};
 use quorate_base::types::Timestamp;
 
 const SUSPENDED: &str = "The session is suspended by the venue";
@@ -35,7 +35,7 @@ pub(super) struct Control {
     /// Resent orders are refused if they were first sent from the one time until the other.
     stale: Option<(Timestamp, Timestamp)>,
     /// Set while an operation calls the service, unless that has no `cancel_orders` of its own.
-    is_cancelling: bool,
+    pub(super) is_cancelling: bool,
     pub(super) jump: Option<Jump>,
 }
 
@@ -80,6 +80,17 @@ impl<A: Application> FixAcceptor for A {
                 outage::end_closed_connections(service, cx);
             });
         }
+    }
+
+    fn note_lost_entries(&mut self) {
+        let initiator = &mut self.sessions().initiator;
+        if initiator.venues.is_empty() || is_planted::<A>(PlantedBug::ForgetLoss) {
+            return;
+        }
+        for name in initiator.venues.keys().copied().collect::<Vec<_>>() {
+            initiator.mark_unreconciled(name);
+        }
+        Replicated::keep(self);
     }
 
     fn accepts_fix(&self, version: u32) -> bool {
@@ -210,6 +221,10 @@ impl<A: Application> Turn<'_, '_, A> {
             Action::LogOut | Action::Suspend | Action::Resume => Ending::Done,
             Action::Cancel | Action::Kill if self.has_line() => self.cancel_on_line(),
             Action::Cancel | Action::Kill => self.cancel(),
+            Action::RECONCILED => {
+                self.service.sessions().reconciled(self.cx, self.name);
+                Ending::Done
+            }
             Action::SetNumbers { inbound, outbound } => {
                 self.set_numbers(operation.ticket.next_inbound, inbound, outbound)
             }

@@ -12,7 +12,7 @@ use super::unconfirmed::Bytes;
 use super::{Application, PlantedBug, Sessions, is_planted, publish, store};
 use crate::fix::input::is_session_message;
 use crate::fix::message::{Fields, IN_BODY};
-use crate::fix::outlet::can_expire;
+use crate::fix::outlet::{can_expire, is_declared};
 use crate::fix::record::{Instruction, RESTORED, Stored};
 use crate::fix::value::{self, split_once, to_buffer};
 use crate::fix::wire::SOH;
@@ -77,7 +77,7 @@ impl Sessions {
             self.initiator.use_rate(to, 1, cx.time);
         }
         // Only below feature level 7 does an application message come this far.
-        if is_application && can_expire(kind) && self.refuses_orders(to) {
+        if is_application && can_expire(kind, &[]) && self.refuses_orders(to) {
             if keeps_copy {
                 // No message has the number 0.
                 self.keep_copy(cx, to, 0, copy(cx.time, None));
@@ -160,8 +160,10 @@ impl<A: Application> Turn<'_, '_, A> {
 
     /// Gives up the orders that wait for a Logon, so that none outlives a suspension.
     pub(super) fn withdraw_orders(&mut self) {
-        let waits = |copy: &Kept| copy.offered_at.is_none() && copy.is_order();
-        self.service.sessions().initiator.give_up(self.name, 0..=u64::MAX, waits);
+        let initiator = &mut self.service.sessions().initiator;
+        let cancel_types = initiator.cancel_types(self.name).to_vec();
+        let waits = |copy: &Kept| copy.offered_at.is_none() && copy.is_order(&cancel_types);
+        initiator.give_up(self.name, 0..=u64::MAX, waits);
     }
 
     /// Takes the evidence in a Heartbeat that arrived in sequence.
@@ -258,9 +260,10 @@ impl<A: Application> Turn<'_, '_, A> {
         let (name, now) = (self.name, self.cx.time);
         let is_suspended = self.service.sessions().is_suspended(name);
         let initiator = &mut self.service.sessions().initiator;
+        let cancel_types = initiator.cancel_types(name).to_vec();
         initiator.give_up(name, first..=last, |copy| {
-            copy.is_stale(age_max_ns, now)
-                || is_suspended && copy.is_order()
+            copy.is_stale(age_max_ns, now, &cancel_types)
+                || is_suspended && copy.is_order(&cancel_types)
                 // With its marker, a larger message might not fit into a record.
                 || copy.fields.0.len() > BODY_BYTES_MAX
         });
@@ -338,8 +341,10 @@ impl<A: Application> Turn<'_, '_, A> {
                 let message = fields.message();
                 self.service.sessions().initiator.forget_undelivered_cancel(self.name, message);
                 self.notify(Notice::Undelivered { message, may_have_arrived });
-                // A cancel may have named this replacement, which the venue does not know.
-                if message.kind() == "G" {
+                // A cancel may have named this replacement, which the venue does not know. A gateway
+                // of release 0.1.5 lets a declared cancel expire.
+                let cancel_types = self.service.sessions().initiator.cancel_types(self.name);
+                if message.kind() == "G" || is_declared(message.kind().as_bytes(), cancel_types) {
                     self.repeat_kill();
                 }
                 if !may_have_arrived

@@ -40,10 +40,10 @@ pub(super) enum Priority {
 }
 
 impl Priority {
-    pub(super) fn of(fields: &[u8]) -> Self {
+    pub(super) fn of(fields: &[u8], cancel_types: &[String]) -> Self {
         match find_field(fields, tag::MSG_TYPE).unwrap_or_default() {
             b"H" | b"AF" => Self::Status,
-            kind if can_expire(kind) => Self::Order,
+            kind if can_expire(kind, cancel_types) => Self::Order,
             _ => Self::Cancel,
         }
     }
@@ -61,7 +61,8 @@ pub(super) struct Queued {
 
 /// The texts by which a later message finds this one: each `ClOrdID` of an order, or a whole status request.
 fn labels(fields: &[u8]) -> Vec<String> {
-    match Priority::of(fields) {
+    // The declared cancel types can change while the message waits.
+    match Priority::of(fields, &[]) {
         Priority::Cancel => Vec::new(),
         Priority::Order => {
             let ids = fields.split(|&byte| byte == SOH).filter_map(|it| it.strip_prefix(b"11="));
@@ -76,6 +77,10 @@ pub(super) fn label(bytes: &[u8]) -> String {
 }
 
 impl Initiator {
+    pub(super) fn priority(&self, name: IdentityName, fields: &[u8]) -> Priority {
+        Priority::of(fields, self.cancel_types(name))
+    }
+
     pub(super) fn queued(&self, name: IdentityName) -> impl Iterator<Item = (&Place, &Queued)> {
         self.queue.range((name, Priority::Cancel, 0, 0)..=(name, Priority::Status, u64::MAX, 0))
     }
@@ -90,7 +95,7 @@ impl Initiator {
         let fields = &queued.copy.fields.0;
         let own = self.line(name).map_or(0, |line| line.outflow.arrivals);
         let find = |text: &[u8]| self.labels.get(&(name, label(text))).copied();
-        let place = match Priority::of(fields) {
+        let place = match self.priority(name, fields) {
             // One answer serves both requests.
             Priority::Status if find(fields).is_some() => return true,
             // A mass cancel may be meant for any earlier order.
@@ -124,11 +129,44 @@ impl Initiator {
     }
 
     fn give_up_queued(&mut self, place: Place) {
-        let Queued { copy, is_transient } = self.dequeue(place);
+        let queued = self.dequeue(place);
+        self.hand_back(place.0, queued);
+    }
+
+    fn hand_back(&mut self, name: IdentityName, Queued { copy, is_transient }: Queued) {
         if is_transient {
-            self.release(place.0, Some(&copy));
+            self.note_given_up(name, &copy);
+            self.release(name, Some(&copy));
         } else {
-            self.add_undelivered(place.0, copy);
+            self.add_undelivered(name, copy);
+        }
+    }
+
+    /// If this cancel request is for a new order in the queue, returns the places of that order and of
+    /// the replace requests that lead to it, newest first.
+    fn cancelled_in_queue(&self, name: IdentityName, cancel: &[u8]) -> Option<Vec<Place>> {
+        if !cancel.starts_with(b"35=F\x01") || !self.has_level_8(name) {
+            return None;
+        }
+        let mut places = Vec::<Place>::new();
+        let mut fields = cancel;
+        loop {
+            let id = label(find_field(fields, tag::ORIG_CL_ORD_ID)?);
+            let arrival = *self.labels.get(&(name, id))?;
+            let place = (name, Priority::Order, arrival, arrival);
+            // Without a notice, the service would wait for the end of a transient order for ever.
+            let queued = self.queue.get(&place).filter(|it| !it.is_transient)?;
+            // Reused ids could form a cycle.
+            if places.last().is_some_and(|later| later.3 <= arrival) {
+                return None;
+            }
+            places.push(place);
+            fields = &queued.copy.fields.0[..];
+            match find_field(fields, tag::MSG_TYPE)? {
+                b"D" => return Some(places),
+                b"G" => {}
+                _ => return None,
+            }
         }
     }
 
@@ -171,6 +209,20 @@ impl Initiator {
 }
 
 impl Sessions {
+    /// Gives up all orders that wait in the queue of a dialled counterparty. Each comes back as
+    /// [`Notice::Undelivered`](super::Notice::Undelivered), unless it is transient. Cancel requests
+    /// and status requests stay.
+    ///
+    /// Call it before you send a mass cancel, which otherwise leaves only after those orders.
+    pub fn withdraw_queued<M: Machine>(&mut self, cx: &mut Cx<'_, M>, party: IdentityName) {
+        self.give_up_queued_orders(party);
+        self.release_queued(cx, party);
+    }
+
+    pub(super) fn give_up_queued_orders(&mut self, name: IdentityName) {
+        self.expire_queued(name, Timestamp(u64::MAX));
+    }
+
     /// Takes an application message of the service.
     pub(super) fn submit<M: Machine>(
         &mut self,
@@ -180,9 +232,12 @@ impl Sessions {
         is_transient: bool,
     ) {
         let fields = message.as_bytes();
-        let priority = Priority::of(fields);
-        if priority == Priority::Cancel {
-            self.initiator.watch_cancel(to, fields);
+        let priority = self.initiator.priority(to, fields);
+        let cancelled = self.initiator.cancelled_in_queue(to, fields);
+        match priority {
+            Priority::Cancel if cancelled.is_none() => self.initiator.watch_cancel(to, fields),
+            Priority::Order => self.note_undeclared(to, message.kind()),
+            _ => {}
         }
         let copy = Kept { time: cx.time, offered_at: None, fields: Bytes(fields.into()) };
         let must_wait = self.initiator.queued(to).next().is_some()
@@ -190,7 +245,14 @@ impl Sessions {
             || self.initiator.free_at(to) > cx.time
             || cx.published_bytes() > OUTPUT_BYTES_MAX;
         let fits;
-        if must_wait {
+        if let Some(places) = cancelled {
+            for place in places.into_iter().rev() {
+                self.initiator.give_up_queued(place);
+            }
+            fits = self.initiator.reserve(to, &copy);
+            self.initiator.hand_back(to, Queued { copy, is_transient });
+            self.release_queued(cx, to);
+        } else if must_wait {
             fits = self.initiator.enqueue(to, Queued { copy, is_transient });
             self.release_queued(cx, to);
         } else {
@@ -208,7 +270,9 @@ impl Sessions {
         is_open
             && match priority {
                 Priority::Cancel => true,
-                Priority::Order => !self.has_gap(to) && !self.is_suspended(to),
+                Priority::Order => {
+                    !self.has_gap(to) && !self.is_suspended(to) && !self.initiator.awaits_fills(to)
+                }
                 Priority::Status => !self.has_gap(to),
             }
     }
@@ -221,7 +285,7 @@ impl Sessions {
             if never_sent == Some(place.2) {
                 // This cancel has nothing left to cancel.
                 self.initiator.give_up_queued(place);
-            } else if Priority::of(&copy.fields.0) == Priority::Cancel {
+            } else if self.initiator.priority(name, &copy.fields.0) == Priority::Cancel {
                 let cancel = self.initiator.dequeue(place);
                 self.initiator.queue.insert((name, Priority::Cancel, place.3, place.3), cancel);
             } else if is_withdrawn || self.initiator.expires_at(name, copy) <= now {
@@ -271,7 +335,7 @@ impl Sessions {
     fn transmit<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, queued: Queued) {
         let Queued { mut copy, is_transient } = queued;
         // Only an order ages while it waits.
-        if Priority::of(&copy.fields.0) != Priority::Order {
+        if self.initiator.priority(to, &copy.fields.0) != Priority::Order {
             copy.time = cx.time;
         }
         let number = self.next_outbound(to);
@@ -299,9 +363,11 @@ impl<A: Application> Turn<'_, '_, A> {
         self.update(|party| party.sent = first - 1);
         let sessions = self.service.sessions();
         for copy in sessions.initiator.take_pending(name, first) {
-            let is_blocked = !sessions.may_leave(self.cx, name, Priority::of(&copy.fields.0));
+            let cancel_types = sessions.initiator.cancel_types(name);
+            let priority = Priority::of(&copy.fields.0, cancel_types);
+            let is_blocked = !sessions.may_leave(self.cx, name, priority);
             let has_room = self.cx.published_bytes() <= OUTPUT_BYTES_MAX;
-            if is_blocked || !has_room || copy.is_stale(age_max_ns, now) {
+            if is_blocked || !has_room || copy.is_stale(age_max_ns, now, cancel_types) {
                 sessions.initiator.add_undelivered(name, copy);
             } else {
                 sessions.transmit(self.cx, name, Queued { copy, is_transient: false });

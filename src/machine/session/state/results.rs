@@ -56,8 +56,9 @@ impl<S: Service> State<S> {
         }
     }
 
-    /// Holds the calls if committed entries may be missing before the term that has just begun.
-    pub(super) fn hold_calls_after_loss(&mut self, start: &TermStart, has_uncertain_tail: bool) {
+    /// Holds the calls, and tells the FIX sessions, if committed entries may be missing before the term
+    /// that has just begun.
+    pub(super) fn react_to_loss(&mut self, start: &TermStart, has_uncertain_tail: bool) {
         // A designated primary has every committed entry. Any other new generation may not.
         let leader = NodeId(start.leader.get());
         let succession = self.output.get_mut().lineage().last_succession();
@@ -68,6 +69,9 @@ impl<S: Service> State<S> {
             && !self.mutants.has(Mutant::CallAfterLoss)
         {
             self.effects.get_mut().outbox.start_hold();
+        }
+        if may_have_lost && let Some(acceptor) = self.service.as_fix_acceptor() {
+            acceptor.note_lost_entries();
         }
     }
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::super::initiator::COPIES_MAX;
 use crate::fix::input::{Input, Received, Request};
 use crate::fix::message::Fields;
-use crate::fix::terms::{DialTerms, LineTerms, Options, Terms};
+use crate::fix::terms::{DialTerms, LineTerms, Options, Terms, VenueTerms};
 use crate::fix::{self, Application, BusinessReject, Message, Notice, Outgoing, Sessions};
 use crate::service::IdentityName;
 use crate::testing::Harness;
@@ -102,6 +102,7 @@ struct Line {
     gateway: SessionId,
     terms: DialTerms,
     level_7: Option<LineTerms>,
+    level_8: Option<VenueTerms>,
 }
 
 fn outgoing(text: &str) -> Outgoing {
@@ -131,7 +132,7 @@ impl Line {
             order_age_max_ns: u64::MAX,
             states_next_expected: false,
         };
-        let mut line = Self { cluster, gateway: SessionId(0), terms, level_7 };
+        let mut line = Self { cluster, gateway: SessionId(0), terms, level_7, level_8: None };
         line.dial();
         line.receive("35=A|34=1");
         line
@@ -152,9 +153,10 @@ impl Line {
 
     fn dial(&mut self) -> String {
         self.gateway = self.cluster.open(Some("venue"));
-        let claim = match self.level_7 {
-            Some(line) => Request::Claim(self.terms.clone(), line),
-            None => Request::Dial(self.terms.clone()),
+        let claim = match (self.level_7, self.level_8.clone()) {
+            (Some(line), Some(venue)) => Request::Acquire(self.terms.clone(), line, venue),
+            (Some(line), None) => Request::Claim(self.terms.clone(), line),
+            (None, _) => Request::Dial(self.terms.clone()),
         };
         self.request(claim) + &self.request(Request::Connected(self.terms.clone()))
     }

@@ -9,30 +9,30 @@ use crate::fix::terms::LineTerms;
 use crate::fix::wire::find_field;
 use crate::service::fix_acceptor::{Action, Ending, Operation, Ticket, Who};
 
-fn line(terms: LineTerms) -> Line {
+pub(super) fn line(terms: LineTerms) -> Line {
     Line::logged_on_with(Some(LineTerms { resend_request_max: 8, ..terms }))
 }
 
 impl Line {
-    fn send(&mut self, texts: &[&str]) {
+    pub(super) fn send(&mut self, texts: &[&str]) {
         for &text in texts {
             assert!(self.cluster.execute(self.gateway, &Command::Send(text.into())).is_ok());
         }
     }
 
-    fn wait(&mut self, ms: u64) -> String {
+    pub(super) fn wait(&mut self, ms: u64) -> String {
         self.cluster.advance(Duration::from_millis(ms)).unwrap();
         self.request(Request::CheckSchedule)
     }
 
     /// The `ClOrdID` of each message that has left the queue.
-    fn ids(&self) -> String {
+    pub(super) fn ids(&self) -> String {
         let sent = self.cluster.messages().iter().filter_map(|it| Stored::read(&it.bytes));
         sent.filter_map(|it| str::from_utf8(find_field(it.fields, 11)?).ok()).collect()
     }
 
     /// Dials from a new gateway each second. Returns the pause, and the records of the attempt.
-    fn redial(&mut self) -> (u64, String) {
+    pub(super) fn redial(&mut self) -> (u64, String) {
         for seconds in 0..400 {
             let records = self.dial();
             if records.contains("35=A") {
@@ -43,21 +43,21 @@ impl Line {
         panic!("no gateway may dial");
     }
 
-    fn operate(&mut self, action: Action) {
+    pub(super) fn operate(&mut self, action: Action) {
         let row = self.cluster.fix_session(venue()).unwrap();
         let ticket = Ticket { id: 1, revision: row.revision, next_inbound: row.next_inbound };
         let operation = Operation { party: venue(), action, ticket, by: Who::new(b"ann") };
         self.cluster.operate_fix_session(&operation).unwrap();
     }
 
-    fn open_cancels(&mut self) -> (String, u64) {
+    pub(super) fn open_cancels(&mut self) -> (String, u64) {
         let open = self.cluster.state().sessions.initiator.open_cancels(venue()).unwrap();
         let (_, ending) = self.cluster.fix_session(venue()).unwrap().last;
         assert_eq!(ending == Ending::Done, open.count == 0);
         (open.ids().collect(), open.refused)
     }
 
-    fn fills_and_interruptions(&self) -> (u32, u32) {
+    pub(super) fn fills_and_interruptions(&self) -> (u32, u32) {
         (*self.cluster.state().fills.get(), *self.cluster.state().interruptions.get())
     }
 }
