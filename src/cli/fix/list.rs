@@ -12,6 +12,7 @@ use quorate_runtime::terminal::complain;
 use serde_json::json;
 
 use super::Args;
+use super::cancels::findings;
 use crate::failure::{Failure, Outcome, with_output};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -67,13 +68,8 @@ pub(super) fn run(args: &Args, name: Option<&str>) -> Outcome {
         Ok(EXIT_DONE)
     })?;
     for session in sessions.iter().filter(|_| !args.json) {
-        if let Some(open) = session.open_cancels.as_ref().filter(|open| open.count > 0) {
-            complain(&format_args!(
-                "warning: {} has open cancels: {}, beginning with {}",
-                session.identity,
-                open.count,
-                escape::text(&open.first_ids.join(", "))
-            ));
+        for finding in findings(session) {
+            complain(&format_args!("warning: {}: {finding}", session.identity));
         }
     }
     match stale {

@@ -1,5 +1,6 @@
 //! `quorate fix`: shows and controls the FIX sessions of a service.
 
+mod cancels;
 mod list;
 mod messages;
 mod operate;
@@ -57,6 +58,12 @@ enum Command {
     Cancel(Party),
     /// Suspend a counterparty and cancel all of its orders, in one step
     Kill(Party),
+    /// Confirm that a dialled counterparty has no live order that the service does not know
+    ///
+    /// After the cluster has lost entries, `fix cancel` and `fix kill` report an unknown outcome
+    /// until you or the service confirm this. Compare the venue's open orders with the service's
+    /// first, and cancel the unknown ones at the venue.
+    Reconciled(Party),
     /// Set the next sequence numbers of a counterparty that is not logged on
     ///
     /// This needs the role `unsafe`. A lower inbound number can make the counterparty resend
@@ -94,6 +101,7 @@ pub(crate) fn run(args: &Args, service: Option<Codec>) -> Outcome {
         Command::Resume(party) => (party, Action::Resume),
         Command::Cancel(party) => (party, Action::Cancel),
         Command::Kill(party) => (party, Action::Kill),
+        Command::Reconciled(party) => (party, Action::RECONCILED),
         Command::SetNumbers { party, inbound, outbound } => {
             let (inbound, outbound) = (inbound.unwrap_or(0), outbound.unwrap_or(0));
             (party, Action::SetNumbers { inbound, outbound })

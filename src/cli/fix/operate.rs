@@ -11,7 +11,7 @@ use quorate_io::random::random_u64;
 use quorate_machine::service::fix_acceptor::{Action, Ending, Ticket};
 use quorate_machine::service::{IdentityName, Rejection};
 use quorate_runtime::admin::deadline::Deadline;
-use quorate_runtime::admin::fix_sessions::{Cancels, FixPage, FixSession, NOT_FINALIZED};
+use quorate_runtime::admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
 use quorate_runtime::admin::protocol::views::Accepted;
 use quorate_runtime::admin::protocol::{Hex, Refusal, Request, Route};
 use quorate_runtime::terminal::complain;
@@ -19,6 +19,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 use super::Args;
+use super::cancels::{failure_text, may_still_succeed};
 use super::list::{POLL_INTERVAL, current, show};
 use crate::admin::Admin;
 use crate::failure::{Failure, Outcome, print_line};
@@ -39,6 +40,7 @@ pub(super) fn run(args: &Args, name: &str, action: Action) -> Outcome {
     let mut session = only_session(current(&deadline, || leader.ask(&leader.show))?)?;
     // The Logout of a suspension ends within seconds.
     while matches!(action, Action::SetNumbers { .. })
+        && action != Action::RECONCILED
         && session.suspended.is_some()
         && session.logged_on
         && !deadline.has_passed()
@@ -90,6 +92,7 @@ fn request(party: IdentityName, action: Action, ticket: Ticket) -> Request {
         Action::Resume => Request::ResumeFix(party, ticket),
         Action::Cancel => Request::CancelFix(party, ticket),
         Action::Kill => Request::KillFix(party, ticket),
+        Action::RECONCILED => Request::ReconcileFix(party, ticket),
         Action::SetNumbers { inbound, outbound } => {
             Request::SetFixNumbers(party, inbound, outbound, ticket)
         }
@@ -104,6 +107,9 @@ impl Leader<'_> {
                 Err(Refusal::NoQuorum | Refusal::NoAnswer(_)) if !self.deadline.has_passed() => {
                     sleep(5 * POLL_INTERVAL);
                 }
+                Err(Refusal::UnknownCommand(_)) if matches!(request, Request::ReconcileFix(..)) => {
+                    return Err(Failure::refused(CANNOT_RECONCILE));
+                }
                 Err(Refusal::UnknownCommand(_)) => return Err(Failure::refused(NOT_FINALIZED)),
                 reply => return Ok(self.node.accept(reply)?),
             }
@@ -112,10 +118,7 @@ impl Leader<'_> {
 
     /// Returns the session once a venue has answered all cancels, or at the deadline.
     fn await_cancels(&self, mut session: FixSession) -> Result<FixSession, Failure> {
-        while session
-            .open_cancels
-            .as_ref()
-            .is_some_and(|open| open.count > open.refused || open.count == 0)
+        while may_still_succeed(&session)
             && session.last_operation.is_some_and(|last| last.ending == Ending::NotLoggedOn)
             && !self.deadline.has_passed()
         {
@@ -165,27 +168,6 @@ fn unknown_outcome(cause: &str) -> Failure {
     ))
 }
 
-fn still_open(session: &FixSession, open: &Cancels) -> String {
-    let Cancels { count, refused, first_ids } = open;
-    let name = session.identity;
-    let ids = first_ids.join(", ");
-    let more = if *count > first_ids.len() as u64 { " and more" } else { "" };
-    let state = if session.logged_on { "is logged on" } else { "is down" };
-    if *count == 0 {
-        return format!(
-            "reports are missing, so unknown orders may be live. The session {state}, and the \
-             cluster cancels again when it has them. Repeat the command to check"
-        );
-    }
-    format!(
-        "orders may still be live. Unanswered cancels: {}; refused cancels: {refused}; ids: \
-         {}{more}. The session {state}, and the cluster keeps waiting. Watch `fix list {name}`, \
-         repeat the command, or cancel at the counterparty",
-        count.saturating_sub(*refused),
-        escape::text(&ids)
-    )
-}
-
 /// The line for the operator: an error unless the operation has had its whole effect.
 fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<String, String> {
     let name = session.identity;
@@ -194,8 +176,8 @@ fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<Stri
         _ => String::new(),
     };
     match (&session.open_cancels, ending, action) {
-        (Some(open), Ending::NotLoggedOn, Action::Cancel | Action::Kill) => {
-            return Err(suspended + &still_open(session, open));
+        (Some(_), Ending::NotLoggedOn, Action::Cancel | Action::Kill) => {
+            return Err(suspended + &failure_text(session));
         }
         (Some(_), Ending::Done, Action::Cancel) => {
             return Ok(format!("{name} has confirmed all cancels"));
@@ -214,6 +196,7 @@ fn describe(session: &FixSession, action: Action, ending: Ending) -> Result<Stri
         (Ending::Done, Action::Kill) => {
             Ok(format!("suspended {name} and issued cancels for all its orders"))
         }
+        (Ending::Done, Action::RECONCILED) => Ok(format!("marked {name} as reconciled")),
         (Ending::Done, Action::SetNumbers { .. }) => Ok(format!(
             "set the numbers of {name}: next inbound {}, next outbound {}, backlog {}",
             session.next_inbound, session.next_outbound, session.backlog

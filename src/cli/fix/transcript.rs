@@ -84,7 +84,9 @@ impl Transcript {
 
 fn operation_text(Operation { action, by, .. }: &Operation) -> String {
     let numbers = match action {
-        Action::SetNumbers { inbound, outbound } => format!(" {inbound} {outbound}"),
+        Action::SetNumbers { inbound, outbound } if *action != Action::RECONCILED => {
+            format!(" {inbound} {outbound}")
+        }
         _ => String::new(),
     };
     format!("fix {}{numbers} by {}", action.name(), escape::text(by.bytes()))

@@ -12,6 +12,10 @@ use quorate_machine::service::fix_acceptor::{Ending, OpenCancels, Row};
 pub const NOT_FINALIZED: &str = "operating a FIX session needs a finalized upgrade \
                                         (feature level 5); run `quorate upgrade finalize`";
 
+/// The refusal of `fix reconciled` below feature level 8.
+pub const CANNOT_RECONCILE: &str = "`fix reconciled` needs a finalized upgrade (feature level 8); \
+                                    until then, no session is marked as unreconciled";
+
 /// A page of a node's FIX sessions, in the order of their names.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FixPage {
@@ -39,6 +43,8 @@ pub struct FixSession {
     pub revision: u64,
     pub last_operation: Option<LastOperation>,
     pub open_cancels: Option<Cancels>,
+    #[serde(default)]
+    pub unreconciled: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -46,6 +52,9 @@ pub struct Cancels {
     pub count: u64,
     pub refused: u64,
     pub first_ids: Vec<String>,
+    #[serde(default)]
+    pub counted_by_service: bool,
+    pub undeclared_type: Option<String>,
 }
 
 impl From<&OpenCancels> for Cancels {
@@ -54,6 +63,10 @@ impl From<&OpenCancels> for Cancels {
             count: open.count,
             refused: open.refused,
             first_ids: open.ids().map(str::to_owned).collect(),
+            counted_by_service: open.is_counted_by_service,
+            undeclared_type: open
+                .undeclared_type
+                .map(|padded| String::from_utf8_lossy(&padded).trim_end_matches('\0').to_owned()),
         }
     }
 }
@@ -86,6 +99,7 @@ impl From<&Row> for FixSession {
             backlog: row.backlog,
             revision: row.revision,
             open_cancels: None,
+            unreconciled: false,
             last_operation: (row.revision > 0).then_some(LastOperation { id: Hex(id), ending }),
         }
     }

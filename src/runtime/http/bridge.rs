@@ -27,6 +27,7 @@ use quorate_base::frame::locations::Assigned;
 use quorate_base::frame::output::StreamName;
 use quorate_base::link::Wake;
 use quorate_host::security::certificates::Credentials;
+use quorate_machine::service::IdentityName;
 use quorate_machine::service::fix_acceptor::Row;
 
 /// Jobs that wait for the control thread.
@@ -59,6 +60,8 @@ pub(crate) struct Sample {
     /// The ownership of each location.
     pub(crate) locations: Vec<Assigned>,
     pub(crate) fix_sessions: Arc<[Row]>,
+    /// For each dialled session, whether it is unreconciled.
+    pub(crate) fix_unreconciled: Arc<[(IdentityName, bool)]>,
     pub(crate) margins: Arc<[Measured]>,
     /// The time of the last backup in seconds since the epoch, or 0.
     pub(crate) backup_at_s: u64,

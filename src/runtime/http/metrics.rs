@@ -57,7 +57,7 @@ pub(super) fn render(
     locations(&mut page, sample);
     page.metric("http_refusals_total", "Refused HTTP requests and connections.")
         .by("reason", http_refusals.iter().copied());
-    fix_sessions(&mut page, &sample.fix_sessions);
+    fix_sessions(&mut page, sample);
     page.text
 }
 
@@ -374,7 +374,8 @@ fn storage(page: &mut Page, status: &Status) {
         .value(history.filled);
 }
 
-fn fix_sessions(page: &mut Page, all: &[Row]) {
+fn fix_sessions(page: &mut Page, sample: &Sample) {
+    let all = &sample.fix_sessions;
     let mut by_party = |name: &'static str, help: &str, value: fn(&Row) -> u64| {
         page.metric(name, help).by("identity", all.iter().map(|it| (it.party.as_str(), value(it))));
     };
@@ -393,6 +394,12 @@ fn fix_sessions(page: &mut Page, all: &[Row]) {
     by_party("fix_session_backlog_messages", "Reports that are not known to have arrived.", |it| {
         it.backlog
     });
+    let dialled = sample.fix_unreconciled.iter();
+    page.metric(
+        "fix_session_unreconciled",
+        "1 while a dialled venue may have orders that were lost.",
+    )
+    .by("identity", dialled.map(|(party, is_marked)| (party.as_str(), u64::from(*is_marked))));
 }
 
 fn locations(page: &mut Page, sample: &Sample) {

@@ -351,7 +351,9 @@ fn fix_session_change(Operation { party, action, ticket, by }: &Operation) -> Fi
         ("identity", json!(party.as_str())),
         ("revision", json!(ticket.revision)),
     ];
-    if let fix_operation::Action::SetNumbers { inbound, outbound } = action {
+    if let fix_operation::Action::SetNumbers { inbound, outbound } = action
+        && *action != fix_operation::Action::RECONCILED
+    {
         fields.extend([("inbound", json!(inbound)), ("outbound", json!(outbound))]);
     }
     fields.push(("by", json!(by.to_string())));

@@ -219,6 +219,8 @@ requests! {
     CancelFix(name: IdentityName, ticket: Ticket)
         = "fix cancel NAME TICKET", Operate, Leader, audited;
     KillFix(name: IdentityName, ticket: Ticket) = "fix kill NAME TICKET", Operate, Leader, audited;
+    ReconcileFix(name: IdentityName, ticket: Ticket)
+        = "fix reconciled NAME TICKET", Operate, Leader, audited;
     /// A number of 0 stays as it is. Other numbers can skip orders, or have them applied again.
     SetFixNumbers(name: IdentityName, inbound: u64, outbound: u64, ticket: Ticket)
         = "fix set-numbers NAME INBOUND OUTBOUND TICKET", Unsafe, Leader, audited;

@@ -75,6 +75,7 @@ fix suspend ann 00000000000000ff:1:2
 fix resume ann 00000000000000ff:2:3
 fix cancel ann 00000000000000ff:3:4
 fix kill ann 00000000000000ff:4:5
+fix reconciled ann 00000000000000ff:4:5
 fix set-numbers ann 7 0 00000000000000ff:5:6
 rotate show 1
 rotate again identity 2

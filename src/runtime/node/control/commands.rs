@@ -68,6 +68,8 @@ impl ControlThread {
                 let rows = self.fix.iter().flat_map(|fix| fix.rows.iter());
                 let time = quorate_io::clock::wall_time();
                 let fix_sessions = rows.map(|row| row.at(time)).collect();
+                let dialled = self.fix.iter().flat_map(|fix| fix.cancels.iter());
+                let fix_unreconciled = dialled.map(|it| (it.party, it.is_unreconciled)).collect();
                 let backup_at_s = self.admin.last_backup.at_s;
                 let margins =
                     self.subscribers.as_ref().map(|all| all.state().lock().margins.clone());
@@ -77,6 +79,7 @@ impl ControlThread {
                     members,
                     locations,
                     fix_sessions,
+                    fix_unreconciled,
                     margins,
                     backup_at_s,
                 });
@@ -389,8 +392,9 @@ impl ControlThread {
             Request::ResumeFix(name, ticket) => self.operate_fix(name, Action::Resume, ticket, by),
             Request::CancelFix(name, ticket) => self.operate_fix(name, Action::Cancel, ticket, by),
             Request::KillFix(name, ticket) => self.operate_fix(name, Action::Kill, ticket, by),
+            Request::ReconcileFix(name, ticket) => self.reconcile_fix(name, ticket, by),
             Request::SetFixNumbers(name, inbound, outbound, ticket) => {
-                self.operate_fix(name, Action::SetNumbers { inbound, outbound }, ticket, by)
+                self.set_fix_numbers(name, inbound, outbound, ticket, by)
             }
 
             Request::ShowRotation(node)

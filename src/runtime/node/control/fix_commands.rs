@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 
 use super::fix_sessions::FixHandler;
 use super::thread::ControlThread;
-use crate::admin::fix_sessions::{FixPage, FixSession, NOT_FINALIZED};
+use crate::admin::fix_sessions::{CANNOT_RECONCILE, FixPage, FixSession, NOT_FINALIZED};
 use crate::admin::protocol::{Answer, Refusal, Response};
-use quorate_base::frame::levels::LEVEL_5;
+use quorate_base::frame::levels::{Capability, LEVEL_5};
 use quorate_base::link::ControlToCore;
 use quorate_base::text::escape;
 use quorate_base::text::spelling::distance;
@@ -36,6 +36,30 @@ impl ControlThread {
         self.fix_page(&[self.find_fix_session(name)?], 0, now)
     }
 
+    /// The admin command `fix set-numbers`.
+    pub(super) fn set_fix_numbers(
+        &self,
+        party: IdentityName,
+        inbound: u64,
+        outbound: u64,
+        ticket: Ticket,
+        by: Who,
+    ) -> Answer {
+        if !(1..=SEQUENCE_NUMBER_MAX).contains(&inbound.max(outbound)) {
+            let why = format!("a sequence number must be from 1 to {SEQUENCE_NUMBER_MAX}");
+            return Err(Refusal::Invalid(why));
+        }
+        self.operate_fix(party, Action::SetNumbers { inbound, outbound }, ticket, by)
+    }
+
+    /// The admin command `fix reconciled`.
+    pub(super) fn reconcile_fix(&self, party: IdentityName, ticket: Ticket, by: Who) -> Answer {
+        if !Capability::DialledEvidence.is_enabled_at(self.controller.levels().in_force()) {
+            return Err(Refusal::declined(CANNOT_RECONCILE));
+        }
+        self.operate_fix(party, Action::RECONCILED, ticket, by)
+    }
+
     /// Gives an operation to the core. `fix show` reports when it has taken effect.
     pub(super) fn operate_fix(
         &self,
@@ -53,12 +77,6 @@ impl ControlThread {
                 "the service does not accept FIX at the version in force; see `quorate set \
                  service-version`",
             ));
-        }
-        if let Action::SetNumbers { inbound, outbound } = action
-            && !(1..=SEQUENCE_NUMBER_MAX).contains(&inbound.max(outbound))
-        {
-            let why = format!("a sequence number must be from 1 to {SEQUENCE_NUMBER_MAX}");
-            return Err(Refusal::Invalid(why));
         }
         self.find_fix_session(party.as_str())?;
         if handler.operations.try_send(Operation { party, action, ticket, by }).is_err() {
@@ -79,9 +97,13 @@ impl ControlThread {
 
     fn fix_page(&self, rows: &[Row], more: usize, now: Nanos) -> Answer {
         let handler = self.fix_handler()?;
-        let session = |row: &Row| FixSession {
-            open_cancels: handler.cancels.iter().find(|it| it.party == row.party).map(Into::into),
-            ..FixSession::from(&row.at(wall_time()))
+        let session = |row: &Row| {
+            let open = handler.cancels.iter().find(|it| it.party == row.party);
+            FixSession {
+                open_cancels: open.map(Into::into),
+                unreconciled: open.is_some_and(|it| it.is_unreconciled),
+                ..FixSession::from(&row.at(wall_time()))
+            }
         };
         Ok(Response::FixSessions(FixPage {
             sessions: rows.iter().map(session).collect(),

@@ -10,6 +10,7 @@ import { count } from "./format.js";
  * @property {string} identity
  * @property {boolean} logged_on
  * @property {{since: string, by: string} | null} suspended
+ * @property {boolean} unreconciled
  * @property {number} next_inbound
  * @property {number} next_outbound
  * @property {number} backlog
@@ -42,7 +43,7 @@ export function fixView({ sessions, more, omitted, stale }) {
     id: `fix-${session.identity}`,
     cells: [
       [html("strong", {}, session.identity)],
-      stateCell(session),
+      [...stateCell(session), session.unreconciled === true && badge("warning", "unreconciled")],
       [count(session.next_inbound)],
       [count(session.next_outbound)],
       [count(session.backlog)],

@@ -1,0 +1,77 @@
+//! Explains why `fix cancel` or `fix kill` has not succeeded at a dialled counterparty.
+
+use quorate_base::text::escape;
+use quorate_runtime::admin::fix_sessions::{Cancels, FixSession};
+
+/// Whether it is worth waiting for the counterparty's further answers.
+pub(super) fn may_still_succeed(session: &FixSession) -> bool {
+    session.open_cancels.as_ref().is_some_and(|open| {
+        // A service that counts its orders may also reconcile them, and its kill then goes on.
+        let may_reconcile = open.counted_by_service && session.suspended.is_some();
+        match open.count {
+            _ if open.undeclared_type.is_some() => false,
+            0 => !session.unreconciled || may_reconcile,
+            count => open.counted_by_service || count > open.refused,
+        }
+    })
+}
+
+/// The reasons why orders may be live, each with its remedy.
+pub(super) fn findings(session: &FixSession) -> Vec<String> {
+    let name = session.identity;
+    let mut findings = Vec::new();
+    let Some(open) = &session.open_cancels else { return findings };
+    if let Some(kind) = &open.undeclared_type {
+        let kind = escape::quoted(kind);
+        findings.push(format!(
+            "The service has cancelled with the message type {kind}, which is treated as an order, so \
+             a suspension drops it. If it only cancels, add it to cancel_types in the gateway file, \
+             reload the gateways, run `fix logout {name}`, and cancel again"
+        ));
+    }
+    if session.unreconciled {
+        findings.push(format!(
+            "The session is unreconciled: the cluster may have lost entries with orders that the \
+             service does not know. Cancel those at the counterparty, and run `fix reconciled {name}`"
+        ));
+    }
+    if open.count > 0 {
+        findings.push(open_text(open));
+    }
+    findings
+}
+
+fn open_text(open: &Cancels) -> String {
+    let Cancels { count, refused, first_ids, .. } = open;
+    let ids = escape::text(&first_ids.join(", ")).to_string();
+    if open.counted_by_service {
+        let lead = if ids.is_empty() { "" } else { "; first open cancels: " };
+        return format!("Orders that the service counts as open: {count}{lead}{ids}");
+    }
+    let more = if *count > first_ids.len() as u64 { " and more" } else { "" };
+    format!(
+        "Unanswered cancels: {}; refused cancels: {refused}; ids: {ids}{more}. To follow a batch \
+         cancel or a non-standard answer, the service needs `fix::Application::open_orders`",
+        count.saturating_sub(*refused)
+    )
+}
+
+pub(super) fn failure_text(session: &FixSession) -> String {
+    let name = session.identity;
+    let state = if session.logged_on { "is logged on" } else { "is down" };
+    let mut findings = findings(session);
+    if session.open_cancels.as_ref().is_some_and(|open| open.count > 0) {
+        return format!(
+            "orders may still be live. {}. The session {state}, and the cluster keeps waiting. Watch \
+             `fix list {name}`, repeat the command, or cancel at the counterparty",
+            findings.join(". ")
+        );
+    }
+    if findings.is_empty() {
+        findings.push(format!(
+            "Reports were missing, or cancels have yet to be sent. The session {state}. Repeat the \
+             command to check"
+        ));
+    }
+    format!("the outcome is unknown, and orders may be live. {}", findings.join(". "))
+}
