@@ -52,7 +52,7 @@
       <field name="Password" required="N"/>
     </message>
     <message name="ExecutionReport" msgtype="8" msgcat="app">
-      <field name="ClOrdID" required="Y"/>
+      <field name="ClOrdID" required="N"/>
       <field name="OrigClOrdID" required="N"/>
       <field name="ExecType" required="N"/>
       <field name="OrdStatus" required="Y"/>
@@ -60,9 +60,15 @@
       <field name="Side" required="Y"/>
       <field name="CumQty" required="Y"/>
       <field name="LeavesQty" required="Y"/>
+      <field name="MassStatusReqID" required="N"/>
+      <field name="TotNumReports" required="N"/>
+      <field name="LastRptRequested" required="N"/>
     </message>
     <message name="OrderCancelReject" msgtype="9" msgcat="app">
       <field name="ClOrdID" required="Y"/>
+      <field name="OrigClOrdID" required="N"/>
+      <field name="OrdStatus" required="N"/>
+      <field name="Text" required="N"/>
     </message>
     <message name="News" msgtype="B" msgcat="app">
       <field name="Headline" required="Y"/>
@@ -116,6 +122,9 @@
     <field number="380" name="BusinessRejectReason" type="INT"/>
     <field number="553" name="Username" type="STRING"/>
     <field number="554" name="Password" type="STRING"/>
+    <field number="584" name="MassStatusReqID" type="STRING"/>
     <field number="789" name="NextExpectedMsgSeqNum" type="SEQNUM"/>
+    <field number="911" name="TotNumReports" type="INT"/>
+    <field number="912" name="LastRptRequested" type="BOOLEAN"/>
   </fields>
 </fix>

@@ -2,16 +2,21 @@
 //! `docs/how-to/connect-to-a-venue.md` runs it against the exchange example.
 
 mod logon;
+mod reconcile;
 
+use quorate::Timestamp;
 use quorate::fix::{self, BusinessReject, Decimal, Message, Notice, Outgoing, tag};
 use quorate::service::{IdentityName, StreamName};
 use quorate::typed::prelude::*;
 
+/// From this service version, the router counts its open orders and reconciles them.
+const EVIDENCE_VERSION: u32 = 2;
 /// It bounds the status requests after a Logon.
 const OPEN_ORDERS_MAX: usize = 1000;
 const SYMBOL_BYTES_MAX: usize = 32;
 /// How long a closed order is kept for late reports and corrections, in microseconds like the ids.
 const KEEP_US: u64 = 7 * 24 * 3600 * 1_000_000;
+const UNREADABLE: BusinessReject = BusinessReject::new(0, "Unreadable report");
 
 /// The identity under which the gateways dial the venue.
 fn venue() -> IdentityName {
@@ -86,11 +91,15 @@ state! {
         /// The newest id at the time of closing, and the order's own.
         closed: OrderedMap<(u64, u64), ()>,
         last_id: Cell<u64>,
+        /// When each open order was entered, where that is known.
+        entered_at: Map<u64, Timestamp>,
+        listing: Cell<Option<reconcile::Listing>>,
     }
 }
 
 impl Machine for Router {
     const NAME: &'static str = "router";
+    const VERSIONS: RangeInclusive<u32> = 1..=EVIDENCE_VERSION;
     type Command = Command;
     /// The id of a new order.
     type Reply = Option<u64>;
@@ -147,8 +156,12 @@ impl fix::Application for Router {
         message: Message<'_>,
     ) -> Result<(), BusinessReject> {
         match message.kind() {
-            "8" => self.take_report(cx, message).ok_or(BusinessReject::new(0, "Unreadable report")),
-            // A cancel has come too late, or the venue has news.
+            _ if cx.version() >= EVIDENCE_VERSION && refuses_cancel(message) => {
+                self.take_refused_cancel(cx, message);
+                Ok(())
+            }
+            "8" if self.is_listed(message) => self.take_listed(cx, message).ok_or(UNREADABLE),
+            "8" => self.take_report(cx, message).ok_or(UNREADABLE),
             "9" | "B" => Ok(()),
             _ => Err(BusinessReject::UNSUPPORTED),
         }
@@ -157,9 +170,11 @@ impl fix::Application for Router {
     /// While the session was down, a reset or the venue's own rules may have ended any order.
     fn logged_on(&mut self, cx: &mut Cx<'_, Self>, _: IdentityName) {
         self.open_ids().into_iter().for_each(|id| self.ask_for_status(cx, id));
+        self.ask_for_listing(cx);
     }
 
     fn notice(&mut self, cx: &mut Cx<'_, Self>, party: IdentityName, notice: Notice<'_>) {
+        self.check_listing(cx, notice);
         match notice {
             Notice::Undelivered { message, may_have_arrived, .. } => {
                 let id = message.number(tag::CL_ORD_ID).unwrap_or_default();
@@ -200,6 +215,20 @@ impl fix::Application for Router {
             self.open_ids().into_iter().for_each(|id| self.cancel(cx, id));
         }
     }
+
+    /// Those commands succeed when this is zero. An order without a time of entry always counts.
+    fn open_orders(&self, cx: &Cx<'_, Self>, _: IdentityName, until: Timestamp) -> Option<u64> {
+        let count = self.open.count(|id, ()| self.entered_at.get(id).is_none_or(|&at| at <= until));
+        (cx.version() >= EVIDENCE_VERSION).then_some(count as u64)
+    }
+}
+
+/// Some venues refuse a cancel with a report, whose status "rejected" is not that of the order.
+fn refuses_cancel(message: Message<'_>) -> bool {
+    let is_rejected = message.kind() == "8" && message.text(tag::EXEC_TYPE) == Some("8");
+    let original = message.get(tag::ORIG_CL_ORD_ID);
+    message.kind() == "9"
+        || is_rejected && original.is_some() && original != message.get(tag::CL_ORD_ID)
 }
 
 impl Router {
@@ -224,6 +253,9 @@ impl Router {
         request.field(tag::ORD_TYPE, '2').field(tag::PRICE, Decimal(cents.into(), 2));
         self.sessions.send(cx, venue(), &request);
         self.track(id, order);
+        if cx.version() >= EVIDENCE_VERSION {
+            self.entered_at.insert(id, cx.time);
+        }
         self.forget_before(id.saturating_sub(KEEP_US));
         Ok(id)
     }
@@ -245,6 +277,17 @@ impl Router {
         let mut request = order.request("F", self.next_id(cx));
         request.field(tag::ORIG_CL_ORD_ID, id).field(tag::TRANSACT_TIME, cx.time);
         self.sessions.send(cx, venue(), request.field(tag::ORDER_QTY, order.shares));
+    }
+
+    /// The order may have been filled or may still be live, so only its status decides.
+    fn take_refused_cancel(&mut self, cx: &mut Cx<'_, Self>, refusal: Message<'_>) {
+        let id = refusal.number(tag::ORIG_CL_ORD_ID).unwrap_or_default();
+        let is_unknown = refusal.text(tag::TEXT).is_some_and(|it| it.starts_with("Unknown order"));
+        // Binance has no status requests, and gives its reason only in this form.
+        if is_unknown && refusal.get(tag::ORD_STATUS).is_none() {
+            self.close(id);
+        }
+        self.ask_for_status(cx, id);
     }
 
     fn ask_for_status(&mut self, cx: &mut Cx<'_, Self>, id: u64) {
@@ -312,6 +355,7 @@ impl Router {
         if let Some(Order { symbol, side, shares, filled, .. }) = self.open_order(id).cloned() {
             self.book(&symbol, |book| *book.working(side) -= i64::from(shares) - i64::from(filled));
             self.open.remove(&id);
+            self.entered_at.remove(&id);
             self.closed.insert((*self.last_id.get(), id), ());
         }
     }
