@@ -43,6 +43,9 @@ impl Sessions {
     /// States that the service knows all of its orders at this counterparty again, for example from
     /// a mass status request. An unfinished kill then calls [`Application::cancel_orders`] once more.
     /// It has no effect unless [`Sessions::is_unreconciled`] is true.
+    ///
+    /// Count the reports of such a request, because [`Notice::Interrupted`](super::Notice::Interrupted)
+    /// for a skipped one can follow the last one.
     pub fn reconciled<M: Machine>(&mut self, cx: &mut Cx<'_, M>, party: IdentityName) {
         if self.is_unreconciled(party) {
             let now = cx.time;

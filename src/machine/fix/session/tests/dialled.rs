@@ -1,6 +1,8 @@
 //! A seeded simulation of the other direction. A firm sends orders to a venue through several gateways,
 //! which stall and die, while connections break and operators intervene.
 
+mod kill_switch;
+
 use core::ops::Range;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -8,6 +10,7 @@ use std::sync::LazyLock;
 
 use serde::{Deserialize, Serialize};
 
+use super::dealer::{Dealer, Style};
 use super::lossy::Lossy;
 use super::peer::Text;
 use super::venue::{Habits, Venue};
@@ -16,7 +19,7 @@ use crate::fix::dialect::{Dialect, Validation};
 use crate::fix::input::{Input, Policy, Request};
 use crate::fix::outlet::{Outlet, Passage};
 use crate::fix::record::{Instruction, Route, Stored};
-use crate::fix::terms::{DialTerms, LineTerms, Terms};
+use crate::fix::terms::{DialTerms, LineTerms, Terms, VenueTerms};
 use crate::fix::{
     self, Application, BusinessReject, Dictionary, Frame, Message, Notice, Outgoing, PlantedBug,
     Sessions, Version, tag,
@@ -27,9 +30,10 @@ use crate::testing::Rng;
 use crate::typed::{Cell, Cx, Machine, OrderedMap};
 use quorate_base::types::{Nanos, SessionId, Timestamp};
 
-/// The seeds for the rules of feature level 6, and for those of level 7, whose venues have habits.
+/// The seeds for the rules of feature level 6, and for those of later levels, whose venues have habits.
 const LEVEL_6: Range<u64> = 0..120;
 const LEVEL_7: Range<u64> = 120..240;
+const LEVEL_8: Range<u64> = 240..280;
 const STEPS: u32 = 400;
 const RECORDS_MAX: usize = 3000;
 const AGE_MAX_NS: u64 = 2 * Nanos::SECOND;
@@ -56,6 +60,10 @@ enum Command {
     Fix(Input),
     /// Sends a message of this type, whose `ClOrdID` is the number.
     Send(String, u64),
+    /// Makes the firm a dealer.
+    Deal(Style),
+    /// Has the dealer use this `ClOrdID`.
+    Trade(u64),
 }
 
 /// What the firm knows about one of its messages.
@@ -73,10 +81,18 @@ crate::state! {
         sessions: Sessions,
         orders: OrderedMap<u64, Known>,
         counts: Cell<[u64; 3]>,
+        dealer: Dealer,
     }
 }
 
 impl Firm {
+    fn reconcile(&mut self, cx: &mut Cx<'_, Self>) {
+        if self.dealer.is_active() && self.sessions.is_unreconciled(venue()) {
+            let request = self.dealer.ask_for_listing(cx.time);
+            self.sessions.send(cx, venue(), &request);
+        }
+    }
+
     fn change(&mut self, message: Message<'_>, change: impl FnOnce(&mut Known)) {
         self.orders.update(&message.number(tag::CL_ORD_ID).unwrap(), change);
     }
@@ -104,6 +120,12 @@ impl Machine for Firm {
     fn apply(&mut self, cx: &mut Cx<'_, Self>, command: Command) -> Result<(), ()> {
         match command {
             Command::Fix(input) => fix::apply(self, cx, &input),
+            Command::Deal(style) => self.dealer.style.set(Some(style)),
+            Command::Trade(id) => {
+                let may_replace = !id.is_multiple_of(3) && !self.sessions.is_unreconciled(venue());
+                let request = self.dealer.trade(id, may_replace, cx.time);
+                self.sessions.send(cx, venue(), &request);
+            }
             Command::Send(kind, id) => {
                 self.orders.insert(id, Known::default());
                 self.sessions.send(cx, venue(), Outgoing::new(&kind).field(11, id));
@@ -130,20 +152,32 @@ impl Application for Firm {
 
     fn message(
         &mut self,
-        _: &mut Cx<'_, Self>,
-        _: IdentityName,
-        fill: Message<'_>,
+        cx: &mut Cx<'_, Self>,
+        party: IdentityName,
+        report: Message<'_>,
     ) -> Result<(), BusinessReject> {
-        self.change(fill, |known| known.fills += 1);
+        if !self.dealer.is_active() {
+            self.change(report, |known| known.fills += 1);
+        } else if self.dealer.take_listing(report, cx.time) {
+            self.sessions.reconciled(cx, party);
+        } else if let Some(cancel) = self.dealer.take_answer(report) {
+            self.sessions.send(cx, party, &cancel);
+        }
         Ok(())
     }
 
-    fn logged_on(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {
+    fn logged_on(&mut self, cx: &mut Cx<'_, Self>, _: IdentityName) {
         self.counts.update(|counts| counts[0] += 1);
+        self.reconcile(cx);
     }
 
     fn notice(&mut self, _: &mut Cx<'_, Self>, _: IdentityName, notice: Notice<'_>) {
         match notice {
+            Notice::Undelivered { message, may_have_arrived } if self.dealer.is_active() => {
+                if !may_have_arrived {
+                    self.dealer.take_unsent(message);
+                }
+            }
             Notice::Undelivered { message, may_have_arrived } => {
                 self.change(message, |known| {
                     known.undelivered = Some(may_have_arrived);
@@ -165,7 +199,15 @@ impl Application for Firm {
         }
     }
 
-    fn cancel_orders(&mut self, _: &mut Cx<'_, Self>, _: IdentityName) {}
+    fn cancel_orders(&mut self, cx: &mut Cx<'_, Self>, party: IdentityName) {
+        for cancel in self.dealer.cancel_all() {
+            self.sessions.send(cx, party, &cancel);
+        }
+    }
+
+    fn open_orders(&self, _: &Cx<'_, Self>, _: IdentityName, until: Timestamp) -> Option<u64> {
+        self.dealer.count(until)
+    }
 }
 
 fn simulate(seeds: Range<u64>, bug: Option<PlantedBug>) -> Result<Totals, String> {
@@ -239,6 +281,8 @@ struct World<'a> {
     holders: BTreeSet<SessionId>,
     /// For each order that the venue has filled, how many interruptions the firm knew of then.
     interruptions: BTreeMap<u64, u64>,
+    /// If the operator's last command cancels: the revision after it, and how many messages it covers.
+    awaited: Option<(u64, u64)>,
     faults: Vec<String>,
     totals: &'a mut Totals,
 }
@@ -247,7 +291,7 @@ impl<'a> World<'a> {
     fn new(seed: u64, totals: &'a mut Totals) -> Self {
         let mut rng = Rng::new(seed);
         let mut cluster = Lossy::<Firm>::new();
-        let has_line = LEVEL_7.contains(&seed);
+        let has_line = seed >= LEVEL_7.start;
         let habits = if has_line { Habits::draw(&mut rng) } else { Habits::default() };
         let line = LineTerms {
             rate: habits.rate,
@@ -270,7 +314,13 @@ impl<'a> World<'a> {
             gateways: Vec::new(),
             venue: Venue::new(seed.is_multiple_of(2), habits),
             socket: None,
-            claim: if has_line {
+            claim: if seed >= LEVEL_8.start {
+                Request::Acquire(
+                    terms.clone(),
+                    line,
+                    VenueTerms { cancel_types: vec!["U4".into()] },
+                )
+            } else if has_line {
                 Request::Claim(terms.clone(), line)
             } else {
                 Request::Dial(terms.clone())
@@ -280,6 +330,7 @@ impl<'a> World<'a> {
             written: BTreeSet::new(),
             holders: BTreeSet::new(),
             interruptions: BTreeMap::new(),
+            awaited: None,
             faults: Vec::new(),
             totals,
             rng,
@@ -306,6 +357,7 @@ impl<'a> World<'a> {
             return self.start_any();
         };
         match self.rng.range(0..200) {
+            0..30 if self.venue.book.is_some() => self.trade(),
             0..30 => {
                 let kind = if self.rng.one_in(8) { "F" } else { "D" };
                 let command = Command::Send(kind.to_owned(), self.sent.len() as u64);
@@ -361,7 +413,7 @@ impl<'a> World<'a> {
     }
 
     fn has_line(&self) -> bool {
-        matches!(self.claim, Request::Claim(..))
+        !matches!(self.claim, Request::Dial(_))
     }
 
     /// Whether the connected gateway has passed on a message that the cluster cannot apply yet.
@@ -422,6 +474,7 @@ impl<'a> World<'a> {
             self.cut(at);
             self.gateways[at].is_expired = true;
         }
+        self.awaited = None;
         self.cluster.take_over(self.rng.range(0..60) as usize);
         let survived = self.cluster.state().counts()[2];
         self.interruptions.values_mut().for_each(|count| *count = survived.min(*count));
@@ -437,6 +490,8 @@ impl<'a> World<'a> {
         let ticket = Ticket { id: 1, revision: row.revision, next_inbound: row.next_inbound };
         let operation = Operation { party: venue(), action, ticket, by: Who::new(b"ann") };
         self.cluster.apply(move |it| it.operate_fix_session(&operation).unwrap());
+        let cancels = matches!(action, Action::Cancel | Action::Kill);
+        self.awaited = cancels.then_some((row.revision + 1, self.sent.len() as u64));
     }
 
     /// Replaces all gateways until the session works, and all messages are confirmed or announced.
@@ -569,7 +624,11 @@ impl<'a> World<'a> {
             Some((_, Instruction::Dial)) => {
                 let logon = [(tag::PASSWORD, PASSWORD.to_owned())].into();
                 let additions = Additions { logon, ..Additions::default() };
-                gateway.outlet = Some(Outlet::new(additions, AGE_MAX_NS, self.venue.habits.rate));
+                let mut outlet = Outlet::new(additions, AGE_MAX_NS, self.venue.habits.rate);
+                if let Request::Acquire(.., venue) = &self.claim {
+                    outlet.cancel_types.clone_from(&venue.cancel_types);
+                }
+                gateway.outlet = Some(outlet);
                 gateway.commands.push_back(Request::Connected(self.terms.clone()));
             }
             Some((_, Instruction::Wake { after_ms })) => {
@@ -601,7 +660,9 @@ impl<'a> World<'a> {
         if self.venue.habits.rate.is_some_and(|rate| recent.len() > rate as usize) {
             self.faults.push("the venue's rate limit is exceeded".to_owned());
         }
-        if let kind @ ("D" | "F") = message.kind() {
+        if let kind @ ("D" | "F") = message.kind()
+            && self.venue.book.is_none()
+        {
             let id = message.number("11");
             let is_late = self.cluster.now().0 - self.sent[id as usize].1.0 > AGE_MAX_NS;
             if is_late && kind == "D" {
@@ -758,7 +819,7 @@ fn checker_finds_planted_bugs_of_the_initiator() {
 
 #[test]
 fn venue_with_habits_agrees_with_the_firm_or_the_service_gets_a_notice() {
-    let totals = simulate(LEVEL_7, None).unwrap();
+    let totals = simulate(LEVEL_7.start..LEVEL_8.end, None).unwrap();
     let Totals { filled, resent, withheld, never_sent, behind_gap, announced, .. } = totals;
     let counts = [filled, resent, withheld, never_sent, behind_gap, announced];
     assert!(counts.iter().all(|&count| count >= 5), "{totals:?}");

@@ -1,6 +1,7 @@
 //! Cases of a dialled session that the simulation does not reach.
 
 mod level_7;
+mod level_8;
 
 use core::time::Duration;
 
@@ -14,7 +15,7 @@ use crate::fix::{self, Application, BusinessReject, Message, Notice, Outgoing, S
 use crate::service::IdentityName;
 use crate::testing::Harness;
 use crate::typed::{Cell, Cx, Machine};
-use quorate_base::types::SessionId;
+use quorate_base::types::{SessionId, Timestamp};
 
 fn venue() -> IdentityName {
     "venue".parse().unwrap()
@@ -27,6 +28,11 @@ enum Command {
     Order,
     /// Sends a message with these fields.
     Send(String),
+    /// Has `cancel_orders` send this message instead.
+    CancelWith(String),
+    /// Sets the answer of `open_orders`.
+    Count(u64),
+    Withdraw,
 }
 
 crate::state! {
@@ -35,6 +41,10 @@ crate::state! {
         fills: Cell<u32>,
         undelivered: Cell<u32>,
         interruptions: Cell<u32>,
+        /// The `ClOrdID` of each undelivered message.
+        returned: Cell<String>,
+        cancel: Cell<Option<String>>,
+        open: Cell<Option<u64>>,
     }
 }
 
@@ -51,6 +61,9 @@ impl Machine for Firm {
         match command {
             Command::Fix(input) => fix::apply(self, cx, &input),
             Command::Send(text) => self.sessions.send(cx, venue(), &outgoing(&text)),
+            Command::CancelWith(text) => self.cancel.set(Some(text)),
+            Command::Count(count) => self.open.set(Some(count)),
+            Command::Withdraw => self.sessions.withdraw_queued(cx, venue()),
             Command::Order => self.sessions.send(cx, venue(), &Outgoing::new("D")),
         }
         Ok(())
@@ -79,9 +92,16 @@ impl Application for Firm {
     }
 
     fn cancel_orders(&mut self, cx: &mut Cx<'_, Self>, party: IdentityName) {
+        if let Some(text) = self.cancel.get() {
+            return self.sessions.send(cx, party, &outgoing(text));
+        }
         for text in ["35=F|11=x|41=a", "35=F|11=y|41=b"] {
             self.sessions.send(cx, party, &outgoing(text));
         }
+    }
+
+    fn open_orders(&self, _: &Cx<'_, Self>, _: IdentityName, _: Timestamp) -> Option<u64> {
+        *self.open.get()
     }
 
     fn logged_on(&mut self, cx: &mut Cx<'_, Self>, party: IdentityName) {
@@ -90,7 +110,10 @@ impl Application for Firm {
 
     fn notice(&mut self, _: &mut Cx<'_, Self>, _: IdentityName, notice: Notice<'_>) {
         match notice {
-            Notice::Undelivered { .. } => self.undelivered.update(|count| *count += 1),
+            Notice::Undelivered { message, .. } => {
+                self.undelivered.update(|count| *count += 1);
+                self.returned.update(|ids| ids.push_str(message.text(11).unwrap_or_default()));
+            }
             Notice::Interrupted => self.interruptions.update(|count| *count += 1),
             _ => {}
         }

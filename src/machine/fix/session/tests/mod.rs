@@ -3,7 +3,9 @@
 //! intervene, retention deletes messages, and standby sites take over.
 #![allow(clippy::struct_excessive_bools, clippy::unwrap_used)]
 
+mod book;
 mod checker;
+mod dealer;
 mod dialled;
 mod initiator;
 mod lossy;

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use super::book::Book;
 use super::peer::Text;
 use crate::testing::Rng;
 
@@ -60,6 +61,8 @@ pub(super) struct Venue {
     pub(super) output: Vec<Text>,
     /// How often each `ClOrdID` has taken effect.
     pub(super) handled: BTreeMap<u64, u32>,
+    /// With a book, orders rest instead of being filled.
+    pub(super) book: Option<Book>,
 }
 
 impl Venue {
@@ -167,7 +170,7 @@ impl Venue {
             (1..).zip(&self.sent).filter(|(it, _)| (first..=last).contains(it))
         {
             self.output.push(Text(match *kind {
-                "8" | "j" if self.habits.resends != Resends::GapFill => {
+                "8" | "9" | "j" if self.habits.resends != Resends::GapFill => {
                     format!("35={kind}|34={number}|43=Y|{fields}")
                 }
                 _ => format!("35=4|34={number}|43=Y|123=Y|36={}", number + 1),
@@ -193,6 +196,14 @@ impl Venue {
         match message.kind() {
             "1" => self.send("0", format!("112={}", message.get("112").unwrap())),
             "4" => self.received = message.number("36") - 1,
+            _ if self.book.is_some() => {
+                for (kind, fields) in self.book.as_mut().unwrap().handle(message) {
+                    self.send(kind, fields);
+                    if self.habits.drops_reports && self.sent.len().is_multiple_of(23) {
+                        self.output.pop();
+                    }
+                }
+            }
             "D" | "F" => {
                 let id = message.number("11");
                 *self.handled.entry(id).or_default() += 1;

@@ -191,9 +191,13 @@ fn kill_stops_later_orders_and_succeeds_only_with_the_venues_answer() {
     venue.send("A", ANSWER);
     let mut kill = firm.in_background(&["fix", "kill", "venue", "--wait", "60"]);
     while !next(&mut venue).starts_with("35=F|") {}
+    // This status is that of the cancel request, so the router asks for the order's own.
+    venue.send("8", &format!("41={id}|150=8|{}", fill("1", 0).replace("39=2", "39=8")));
+    while !next(&mut venue).starts_with("35=H|") {}
     venue.send("8", &fill(&id, 0).replace("39=2", "39=4"));
     assert!(kill.0.wait().unwrap().success());
     while !next(&mut venue).starts_with("35=5|") {}
+    assert!(firm.run(&["fix", "reconciled", "venue"], "").unwrap().contains("as reconciled"));
 }
 
 #[test]

@@ -65,6 +65,8 @@ fn check_shows_defaults_warnings_and_mistakes_without_a_cluster() {
         ("[defaults]\npassword = 'a'", "unknown field `password`"),
         ("connect = 'venue.example'", "expected a host and a port"),
         ("connect = []", "connect is empty"),
+        ("connect = 'a:1'\ncancel_types = ['35=U4']", "is not a MsgType"),
+        ("connect = 'a:1'\ncancel_types = ['U4', 'D']", "must not pass a suspension"),
         ("heartbeat_s = 5", "heartbeat_s needs connect"),
         ("connect = 'a:1'\nno_password = true", "no_password is for a counterparty that connects"),
         ("connect = 'a:1'\nserver_name = 'a'", "needs tls = true"),
