@@ -45,9 +45,12 @@ impl Router {
         }
     }
 
-    /// An unreadable report ends the listing, so that the session stays unreconciled.
+    /// A refusal or an unreadable report ends the listing, so that the session stays unreconciled.
     pub(super) fn take_listed(&mut self, cx: &mut Cx<'_, Self>, report: Message<'_>) -> Option<()> {
         let mut listing = self.listing.update(Option::take)?;
+        if report.text(tag::EXEC_TYPE) == Some("8") {
+            return Some(());
+        }
         let total = report.number(tag::TOT_NUM_REPORTS);
         // A report beyond the total only says that there are no further orders.
         if total != Some(listing.reports) || report.number(tag::CL_ORD_ID).is_some() {
