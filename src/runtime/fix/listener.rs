@@ -2,7 +2,6 @@
 //!
 //! Handshakes, the files that a Logon needs and floods of strangers thus delay no order.
 
-use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd;
@@ -22,16 +21,15 @@ use super::shared::Shared;
 use super::socket::Socket;
 use super::stranger::{Progress, Stranger};
 use super::tls::read_certificate;
+use super::waiting_list::WaitingList;
 use super::{Result, TICK};
 use crate::telemetry::event_sink::EventCode;
 use quorate_machine::fix::file::GatewayError;
 
-const STRANGERS_MAX: usize = 256;
+const EVENTS_MAX: usize = 256;
 const BACKLOG: i32 = 1024;
 /// Counterparties that connect together then finish their handshakes before they can be evicted.
 const ACCEPTS_PER_TURN: usize = 8;
-/// For the TLS handshake and the whole Logon together.
-const LOGON_TIMEOUT: Duration = Duration::from_secs(5);
 const CERTIFICATE_INTERVAL: Duration = Duration::from_secs(5);
 const PORT: Token = Token(0);
 
@@ -43,8 +41,7 @@ pub(super) struct Listener<'a> {
     /// It is closed while the gateway is cut off from the cluster.
     port: Option<TcpListener>,
     tls: Option<Arc<ServerConfig>>,
-    /// Tokens rise, so the first is the oldest.
-    strangers: BTreeMap<Token, Stranger>,
+    strangers: WaitingList<Stranger>,
     last_token: Token,
 }
 
@@ -55,7 +52,7 @@ impl<'a> Listener<'a> {
         port: TcpListener,
         tls: Option<Arc<ServerConfig>>,
     ) -> io::Result<Self> {
-        let (poll, address, strangers) = (Poll::new()?, port.local_addr()?, BTreeMap::new());
+        let (poll, address, strangers) = (Poll::new()?, port.local_addr()?, WaitingList::new());
         let mut listener =
             Self { shared, inbox, poll, address, port: None, tls, strangers, last_token: PORT };
         listener.open(port).map(|()| listener)
@@ -72,10 +69,11 @@ impl<'a> Listener<'a> {
     }
 
     pub(super) fn run(mut self, stop: &AtomicBool) {
-        let (shared, mut events) = (self.shared, Events::with_capacity(STRANGERS_MAX));
+        let (shared, mut events) = (self.shared, Events::with_capacity(EVENTS_MAX));
         let (mut read_at, mut read_for, mut problem) =
             (Instant::now(), Weak::<Roster>::new(), None);
         while !stop.load(Relaxed) {
+            let began = Instant::now();
             let roster = shared.roster();
             let is_reloaded = !read_for.ptr_eq(&Arc::downgrade(&roster));
             if is_reloaded || read_at.elapsed() >= CERTIFICATE_INTERVAL {
@@ -96,19 +94,20 @@ impl<'a> Listener<'a> {
                 shared.report.refusal(self.address, why);
             }
             let timeout = if self.accept() { Duration::ZERO } else { TICK };
+            let polled_at = Instant::now();
             // Only a signal can make it fail, and that leaves `events` empty.
             let _ = self.poll.poll(&mut events, Some(timeout));
+            // A longer wait was a stall of this process.
+            let idle = polled_at.elapsed().min(timeout);
             for event in &events {
                 self.serve(event);
             }
-            while let Some(oldest) = self.strangers.first_entry()
-                && oldest.get().since.elapsed() > LOGON_TIMEOUT
-            {
-                let reason = format_args!("no Logon within {LOGON_TIMEOUT:?}");
-                shared.report.refusal(oldest.remove().peer, reason);
+            self.strangers.advance(began.elapsed(), idle);
+            while let Some((stranger, limit)) = self.strangers.take_expired() {
+                shared.report.refusal(stranger.peer, format_args!("no Logon within {limit:?}"));
             }
         }
-        for stranger in self.strangers.values() {
+        for stranger in self.strangers.connections() {
             shared.report.refusal(stranger.peer, "the gateway is stopping");
         }
     }
@@ -140,36 +139,31 @@ impl<'a> Listener<'a> {
         true
     }
 
-    /// At the limit, the address with the most unauthenticated connections loses its oldest.
     fn admit(&mut self, tcp: TcpStream, peer: SocketAddr) -> Result {
-        if self.strangers.len() >= STRANGERS_MAX {
-            let mut counts = BTreeMap::<_, usize>::new();
-            for stranger in self.strangers.values() {
-                *counts.entry(stranger.peer.ip()).or_default() += 1;
-            }
-            let oldest = self.strangers.iter().rev().max_by_key(|(_, it)| counts[&it.peer.ip()]);
-            if let Some(evicted) =
-                oldest.map(|(at, _)| *at).and_then(|at| self.strangers.remove(&at))
-            {
-                self.shared.report.refusal(evicted.peer, "too many connections have not logged on");
-            }
+        let counterparties = self.shared.roster().config.counterparties.len();
+        if let Some(evicted) = self.strangers.make_room(counterparties) {
+            self.shared.report.refusal(evicted.peer, "too many connections have not logged on");
         }
         let tls = self.tls.clone().map(ServerConnection::new).transpose()?;
         let socket = Socket::new(tcp, tls.map(Into::into))?;
         self.last_token.0 += 1;
         socket.register(self.poll.registry(), self.last_token)?;
-        self.strangers.insert(self.last_token, Stranger::new(socket, peer));
+        self.strangers.add(self.last_token, peer.ip(), Stranger::new(socket, peer));
         Ok(())
     }
 
     fn serve(&mut self, event: &Event) {
-        let Some(mut stranger) = self.strangers.remove(&event.token()) else { return };
+        let Some(stranger) = self.strangers.get_mut(event.token()) else { return };
         stranger.socket.wake(event);
-        match stranger.advance(self.shared) {
-            Ok(Progress::Waiting) => drop(self.strangers.insert(event.token(), stranger)),
-            Ok(Progress::Probe) => {}
+        let progress = stranger.advance(self.shared);
+        if matches!(progress, Ok(Progress::Waiting)) {
+            return;
+        }
+        let Some(stranger) = self.strangers.remove(event.token()) else { return };
+        match progress {
+            Ok(Progress::Waiting | Progress::Probe) => {}
             Ok(Progress::Authenticated(found)) => {
-                let (Stranger { socket, reader, peer, .. }, (link, logon)) = (stranger, *found);
+                let (Stranger { socket, reader, peer }, (link, logon)) = (stranger, *found);
                 match socket.deregister(self.poll.registry()) {
                     Ok(()) => {
                         self.inbox.send(Mail::Arrival(Box::new(Arrival {

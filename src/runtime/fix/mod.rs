@@ -42,6 +42,7 @@ mod timetable;
 mod tls;
 mod turn;
 mod uplink;
+mod waiting_list;
 #[cfg(feature = "main")]
 mod watch;
 

@@ -4,7 +4,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Instant;
 
 use ring::digest::{SHA256, digest};
 
@@ -23,7 +22,6 @@ pub(super) struct Stranger {
     pub(super) socket: Socket,
     pub(super) reader: Reader,
     pub(super) peer: SocketAddr,
-    pub(super) since: Instant,
 }
 
 pub(super) enum Progress {
@@ -35,7 +33,7 @@ pub(super) enum Progress {
 
 impl Stranger {
     pub(super) fn new(socket: Socket, peer: SocketAddr) -> Self {
-        Self { socket, reader: Reader::new(), peer, since: Instant::now() }
+        Self { socket, reader: Reader::new(), peer }
     }
 
     /// Reads what has arrived, which also drives the TLS handshake.
