@@ -1,7 +1,6 @@
 //! `quorate replay`: rebuilds the state of the program's service at any entry.
 
 use std::io::{self, Write};
-use std::panic;
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
@@ -180,12 +179,7 @@ fn rebuild(
 
 /// Runs each query, even if an earlier one has panicked.
 fn answer<S: Service>(state: &mut State<S>, queries: &[Vec<u8>]) -> io::Result<Vec<Answer>> {
-    let previous = panic::take_hook();
-    panic::set_hook(Box::new(move |info| {
-        if !panic_shield::intercept(info) {
-            previous(info);
-        }
-    }));
+    panic_shield::install_hook();
     let (mut shield, mut buffer) = (Shield::new()?, vec![0; ANSWER_BYTES_MAX]);
     let answers = queries.iter().map(|query| {
         let mut answer = Answer::Answered(Vec::new());

@@ -8,6 +8,7 @@
 use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::panic::{self, AssertUnwindSafe, Location, PanicHookInfo};
+use std::sync::Once;
 use std::{fmt, io, thread};
 
 use crossbeam_channel::{Receiver, Sender, bounded};
@@ -111,6 +112,19 @@ impl Worker {
         };
         thread::Builder::new().name("quorate-shield".to_owned()).spawn(serve).map(drop)
     }
+}
+
+/// Puts [`intercept`] before the process's panic hook. Further calls do nothing.
+pub fn install_hook() {
+    static INSTALLED: Once = Once::new();
+    INSTALLED.call_once(|| {
+        let previous = panic::take_hook();
+        panic::set_hook(Box::new(move |info| {
+            if !intercept(info) {
+                previous(info);
+            }
+        }));
+    });
 }
 
 /// The panic hook must call this first. Returns whether a shield will catch the panic.

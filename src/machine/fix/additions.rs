@@ -1,7 +1,7 @@
 //! The fields that only a gateway knows. They may be secret, so they never enter the log.
 
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 
 use super::record::{Route, Stored};
 use super::value::{self, split_once, time_text, to_buffer};
@@ -22,7 +22,7 @@ const DATA_TAGS: [u32; 5] = [91, 96, 355, 1402, 1404];
 const OTHER_HEADER_TAGS: [u32; 3] = [90, 91, 369];
 const COMPUTED_BYTES_MAX: usize = 4096;
 
-pub type LogonHook = fn(&mut Logon) -> Result<(), LogonError>;
+pub type LogonHook = Arc<dyn Fn(&mut Logon) -> Result<(), LogonError> + Send + Sync>;
 
 #[derive(Clone, Default)]
 pub struct Additions {
@@ -89,7 +89,7 @@ impl Additions {
         route: Route<'_>,
         now: Timestamp,
     ) -> Result<(), LogonError> {
-        let Some(hook) = self.hook else { return Ok(()) };
+        let Some(hook) = &self.hook else { return Ok(()) };
         let number = message.number.to_string();
         let time = time_text(now);
         let header = [
@@ -106,10 +106,9 @@ impl Additions {
         });
         let configured = self.header.iter().chain(&self.logon).map(|(&tag, it)| (tag, it.as_str()));
         let mut logon = Logon::new(configured.chain(stored).chain(header), self.secret.as_deref());
-        // A panic must not end the gateway's other connections.
-        let result = catch_unwind(AssertUnwindSafe(|| hook(&mut logon)));
+        let result = hook(&mut logon);
         self.computed = logon.added;
-        if let Err(error) = result.unwrap_or_else(|_| Err("it has panicked".into())) {
+        if let Err(error) = result {
             return Err(self
                 .secrets()
                 .fold(error.to_string(), |text, it| text.replace(it, "***"))
@@ -156,9 +155,12 @@ mod tests {
 
     const LOGON: Stored<'_> = Stored { kind: b"A", number: 7, time: b"", fields: b"108=30\x01" };
 
-    fn computed(hook: LogonHook) -> Result<Additions, LogonError> {
-        let mut additions =
-            Additions { hook: Some(hook), secret: Some("hush".into()), ..Additions::default() };
+    fn computed(hook: fn(&mut Logon) -> Result<(), LogonError>) -> Result<Additions, LogonError> {
+        let mut additions = Additions {
+            hook: Some(Arc::new(hook)),
+            secret: Some("hush".into()),
+            ..Additions::default()
+        };
         let route = Route { version: Version::Fix44, sender: "US", target: "THEM" };
         additions.compute(LOGON, route, Timestamp(0)).map(|()| additions)
     }
@@ -183,7 +185,6 @@ mod tests {
     fn mistakes_of_the_hook_are_errors_without_the_secret() {
         let error = |hook| computed(hook).err().unwrap().to_string();
         assert_eq!(error(|it| Err(format!("bad {}", it.secret().unwrap()).into())), "bad ***");
-        assert!(error(|_| panic!("no key")).contains("panicked"));
         assert!(
             error(|it| {
                 it.set(34, "1");

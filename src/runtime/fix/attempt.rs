@@ -19,6 +19,7 @@ use super::{Result, TICK, TICK_NS, wall_time};
 use crate::telemetry::event_sink::EventCode;
 use quorate_base::text::escape;
 use quorate_base::types::{Nanos, Timestamp};
+use quorate_machine::fix::additions::LogonHook;
 use quorate_machine::fix::input::Request;
 use quorate_machine::fix::outlet::{Outlet, Passage};
 use quorate_machine::fix::record::{DISCONNECTED, Instruction, Stored};
@@ -77,10 +78,15 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    pub(super) fn new(link: &Link, is_changed: bool, outcome: Sender<Ending>) -> Result<Self> {
+    pub(super) fn new(
+        link: &Link,
+        hook: LogonHook,
+        is_changed: bool,
+        outcome: Sender<Ending>,
+    ) -> Result<Self> {
         let party = &link.party;
         let mut additions = destination::additions(party)?;
-        additions.hook = Some(link.shared.complete_logon);
+        additions.hook = Some(hook);
         let line = party.line_terms(&additions, is_changed)?;
         let order_age_max_ns = party.order_age_max().as_nanos() as u64;
         let mut outlet = Outlet::new(additions, order_age_max_ns, party.throttle_rate);

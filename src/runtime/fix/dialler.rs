@@ -14,6 +14,7 @@ use super::config::Counterparty;
 use super::connection::Arrival;
 use super::event_loop::{Inbox, Mail};
 use super::link::Link;
+use super::logon_hook::shielded;
 use super::reader::Reader;
 use super::roster::{Member, Roster};
 use super::shared::Shared;
@@ -22,6 +23,7 @@ use super::timetable::Timetable;
 use super::{Result, TICK, wall_time};
 use crate::telemetry::event_sink::EventCode;
 use quorate_host::security::credential::Credential;
+use quorate_machine::fix::additions::LogonHook;
 
 /// A connection that ends sooner counts as a failed attempt, so that the pauses keep growing.
 const STABLE: Duration = Duration::from_secs(10);
@@ -34,6 +36,7 @@ const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The attempts for one counterparty.
 struct Series {
     party: Counterparty,
+    hook: LogonHook,
     running: Option<Receiver<Ending>>,
     due_at: Instant,
     /// Since the last stable connection. It also selects the address.
@@ -51,6 +54,7 @@ pub(super) fn run(shared: &Arc<Shared>, inbox: &Inbox, stop: &AtomicBool) {
         for member in roster.members().filter(|it| it.party.is_dialled()) {
             let series = all.entry(member.party.comp_id.clone()).or_insert_with(|| Series {
                 party: member.party.clone(),
+                hook: shielded(shared.complete_logon, &shared.has_hook_panicked),
                 running: None,
                 due_at: Instant::now(),
                 failures: 0,
@@ -87,6 +91,7 @@ impl Series {
         if self.party != *member.party {
             (self.party, self.due_at, self.failures) = (member.party.clone(), Instant::now(), 0);
             self.is_changed = true;
+            self.hook = shielded(shared.complete_logon, &shared.has_hook_panicked);
         }
         if self.due_at <= Instant::now() {
             match self.start(shared, roster, member) {
@@ -110,7 +115,8 @@ impl Series {
         let credential = Credential::load(&member.party.credential)?;
         let mut link = Link::new(shared, roster, member, dialect, credential, self.address())?;
         let (sender, receiver) = bounded(1);
-        link.attempt = Some(Box::new(Attempt::new(&link, self.is_changed, sender)?));
+        link.attempt =
+            Some(Box::new(Attempt::new(&link, Arc::clone(&self.hook), self.is_changed, sender)?));
         self.is_changed = false;
         self.running = Some(receiver);
         Ok(Arrival {

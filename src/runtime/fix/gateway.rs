@@ -81,6 +81,7 @@ impl Gateway {
             activity: Activity::default(),
             encode: |input, bytes| A::command(input).encode(bytes),
             complete_logon: A::complete_logon,
+            has_hook_panicked: Arc::default(),
             describe_error: |bytes| A::Error::decode(bytes)?.to_text(),
         };
         let (shared, uplink) = (Arc::new(shared), Mutex::new(uplink));

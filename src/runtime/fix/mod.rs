@@ -22,6 +22,7 @@ mod gateway;
 mod inbound;
 mod link;
 mod listener;
+mod logon_hook;
 mod metrics;
 mod outbound;
 #[cfg(feature = "main")]

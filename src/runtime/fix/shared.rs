@@ -1,14 +1,15 @@
 //! What the threads of a gateway share.
 
 use std::io;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use super::detour::Detour;
+use super::logon_hook::CompleteLogon;
 use super::reach::Reach;
 use super::report::Report;
 use super::roster::Roster;
 use quorate_machine::fix::Input;
-use quorate_machine::fix::additions::LogonHook;
 use quorate_machine::fix::window::Activity;
 
 pub(super) struct Shared {
@@ -22,7 +23,8 @@ pub(super) struct Shared {
     pub(super) detour: Detour,
     pub(super) activity: Activity,
     pub(super) encode: fn(Input, &mut Vec<u8>) -> io::Result<()>,
-    pub(super) complete_logon: LogonHook,
+    pub(super) complete_logon: CompleteLogon,
+    pub(super) has_hook_panicked: Arc<AtomicBool>,
     pub(super) describe_error: fn(&[u8]) -> Option<String>,
 }
 
