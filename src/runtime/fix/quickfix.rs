@@ -102,7 +102,7 @@ pub(super) fn convert(text: &str) -> Result<Conversion, ConversionError> {
         session.keys.retain(|key, _| !IRRELEVANT.iter().any(|it| key.starts_with(it)));
         for (key, value) in &session.keys {
             let is_off =
-                matches!(value.as_str(), "" | "N") || key == "EncryptMethod" && value == "0";
+                matches!(value.as_str(), "" | "N" | "n") || key == "EncryptMethod" && value == "0";
             if !is_off && SECURITY_WORDS.iter().any(|word| key.to_lowercase().contains(word)) {
                 return Err(ConversionError::Security { line: session.line, key: key.clone() });
             }
@@ -164,9 +164,18 @@ impl Session {
         self.take(key).ok_or_else(|| ConversionError::Missing { line: self.line, key: key.into() })
     }
 
-    /// Whether any of these keys has this value. It takes all of them.
-    fn any_is(&mut self, keys: &[&str], wanted: &str) -> bool {
-        keys.iter().filter(|key| self.take(key).is_some_and(|it| it == wanted)).count() > 0
+    /// Whether any of these Boolean keys has this value. It takes all of them.
+    fn any_is(&mut self, keys: &[&'static str], wanted: bool) -> Result<bool, ConversionError> {
+        let mut is_found = false;
+        for &key in keys {
+            is_found |= match self.take(key).as_deref() {
+                None => false,
+                Some("Y" | "y") => wanted,
+                Some("N" | "n") => !wanted,
+                Some(other) => return Err(self.wrong(key, other.into(), "Y or N")),
+            };
+        }
+        Ok(is_found)
     }
 
     /// QuickFIX/Go takes a unit.
@@ -212,7 +221,7 @@ impl Session {
         keys.extend(is_repeated.then(|| ("target_comp_id", target.into())));
         self.dictionaries(&mut keys, notes)?;
         self.schedule(&mut keys, notes)?;
-        if self.any_is(&["ResetOnLogon", "ResetOnLogout", "ResetOnDisconnect"], "Y") {
+        if self.any_is(&["ResetOnLogon", "ResetOnLogout", "ResetOnDisconnect"], true)? {
             keys.push(("reset_on_logon", true.into()));
         }
         if is_initiator {
@@ -231,11 +240,7 @@ impl Session {
         keys: &mut Keys,
         notes: &mut BTreeSet<String>,
     ) -> Result<(), ConversionError> {
-        let is_asked = match self.take("SocketUseSSL").as_deref() {
-            None | Some("N") => false,
-            Some("Y") => true,
-            Some(other) => return Err(self.wrong("SocketUseSSL", other.into(), "Y or N")),
-        };
+        let is_asked = self.any_is(&["SocketUseSSL"], true)?;
         // QuickFIX/Go uses TLS as soon as it has a key and a certificate.
         let files = ["SocketCertificateFile", "SocketPrivateKeyFile"].map(|key| self.take(key));
         let has_own = files.iter().any(Option::is_some);
@@ -289,7 +294,7 @@ impl Session {
         if begin == "FIXT.1.1" {
             keys.push(("transport_dictionary", file(self.take("TransportDataDictionary"), &begin)));
         }
-        if self.any_is(&["UseDataDictionary", "ValidateIncomingMessage"], "N") {
+        if self.any_is(&["UseDataDictionary", "ValidateIncomingMessage"], false)? {
             keys.push(("validate", false.into()));
         }
         let checks = [
@@ -298,7 +303,7 @@ impl Session {
             "ValidateFieldsHaveValues",
             "ValidateUnorderedGroupFields",
         ];
-        if self.any_is(&checks, "N") | self.any_is(&["AllowUnknownMsgFields"], "Y") {
+        if self.any_is(&checks, false)? | self.any_is(&["AllowUnknownMsgFields"], true)? {
             keys.push(("lenient", true.into()));
         }
         Ok(())
@@ -312,12 +317,12 @@ impl Session {
     ) -> Result<(), ConversionError> {
         let (mut zone, weekdays) = (self.take("TimeZone"), self.take("Weekdays"));
         let days = [self.take("StartDay"), self.take("EndDay")];
-        if self.any_is(&["UseLocalTime"], "Y") {
+        if self.any_is(&["UseLocalTime"], true)? {
             notes.insert("UseLocalTime is left out; set time_zone, whose default is UTC".into());
         }
         // QuickFIX/Go runs a session without times around the clock.
         let has_times = ["StartTime", "EndTime"].iter().any(|key| self.keys.contains_key(*key));
-        if self.any_is(&["NonStopSession"], "Y") || !has_times {
+        if self.any_is(&["NonStopSession"], true)? || !has_times {
             self.keys.retain(|key, _| key != "StartTime" && key != "EndTime");
             return Ok(());
         }
@@ -437,7 +442,7 @@ impl Session {
         {
             keys.extend((!table.is_empty()).then(|| (key, table.into())));
         }
-        if self.any_is(&["EnableNextExpectedMsgSeqNum"], "Y") {
+        if self.any_is(&["EnableNextExpectedMsgSeqNum"], true)? {
             keys.push(("send_next_expected", true.into()));
         }
         Ok(())

@@ -146,6 +146,7 @@ fn conversion_keeps_or_refuses_each_security_setting() {
         ("SocketPrivateKeyFile=k\nSocketCertificateFile=c", "tls = true"),
         ("SocketUseSSL=Y\nSocketCAFile=ca.pem", "server_authority = \"ca.pem\""),
         ("ConnectionType=acceptor\nSocketUseSSL=Y", "\ncertificate = "),
+        ("ResetOnLogon=y\nSSLEnable=n", "reset_on_logon = true"),
         ("UseDataDictionary=N", "validate = false"),
         ("ReconnectInterval=3x5;60", "reconnect_min_s = 5\nreconnect_max_s = 60"),
         ("ResendRequestChunkSize=2500", "resend_request_max = 2500"),
@@ -153,6 +154,7 @@ fn conversion_keeps_or_refuses_each_security_setting() {
         assert_contains(&out(&convert(&format!("{start}{keys}"))), &[expected]);
     }
     for key in [
+        "ResetOnLogon",
         "SocketUseSSL",
         "SocketCAFile",
         "SocketKeyStore",
