@@ -152,16 +152,18 @@ enum Refused {
     Password,
     #[error("the current session is {0}")]
     Session(String),
+    #[error("the reports after number {0} may be lost; the current session is {1}")]
+    Cut(u64, String),
 }
 
 /// Other failures only close the connection, so that the trader tries another gateway.
 fn rejection_code(error: &Failure) -> Option<u8> {
-    use SubscribeError::{Cut, Denied, TooOld};
+    use SubscribeError::{Denied, TooOld};
     match (error.downcast_ref(), error.downcast_ref(), error.downcast_ref()) {
         (Some(Refused::Password), ..)
         | (_, Some(ConnectError::Credential(_)), _)
         | (.., Some(Denied(_))) => Some(NOT_AUTHORIZED),
-        (Some(Refused::Session(_)), ..) | (.., Some(TooOld { .. } | Cut { .. })) => {
+        (Some(Refused::Session(_) | Refused::Cut(..)), ..) | (.., Some(TooOld { .. })) => {
             Some(SESSION_NOT_AVAILABLE)
         }
         _ => error.is::<BadCredential>().then_some(NOT_AUTHORIZED),
@@ -197,22 +199,23 @@ fn login<'a>(
             None => subscriber,
         })
     };
+    let mut subscriber = subscribe(Start::At(next))?;
     if !wanted.is_empty() {
-        // The number of another session may be past the end, where no node would accept it.
-        check_session(&wanted, current_generation(subscribe(Start::New)?)?)?;
+        let current = current_generation(subscribe(Start::New)?)?;
+        // The node accepts an earlier generation if all reports before `next` have survived it.
+        // The number 0 does not say which reports the trader has.
+        let stated = generation_of(&wanted, current).filter(|&it| it == current || next > 0);
+        let stated = stated.ok_or_else(|| Refused::Session(session_name(current)))?;
+        subscriber = subscriber.in_generation(stated);
     }
     let mut orders = channel.open(&credential, args.max_age.map(Duration::from_millis))?;
     orders.send(&Command::Login)?;
     orders.wait()?;
 
-    let mut subscriber = subscribe(Start::At(next))?;
-    if !wanted.is_empty() {
-        subscriber = subscriber.in_current_generation();
-    }
     let mut first = Vec::new();
     let (next, generation) = loop {
         // The subscriber fails if no node has accepted it within the client's timeout.
-        if let Some(message) = subscriber.recv(Duration::from_millis(1))? {
+        if let Some(message) = subscriber.recv(Duration::from_millis(1)).map_err(explain_cut)? {
             Packet::Sequenced(message.bytes).append(&mut first);
             break (message.number, message.generation);
         }
@@ -221,7 +224,7 @@ fn login<'a>(
         }
         orders.poll()?;
     };
-    let session = check_session(&wanted, generation)?;
+    let session = session_name(generation);
     let mut pending = Vec::new();
     Packet::Accepted { session: session.as_bytes(), next }.append(&mut pending);
     pending.extend(first);
@@ -238,14 +241,26 @@ fn current_generation(mut subscriber: Subscriber) -> Result<Generation> {
     }
 }
 
-/// Returns the name of the current session, unless the trader wants another. A forced recovery may
-/// reuse sequence numbers, so each generation is a session of its own.
-fn check_session(wanted: &[u8], generation: Generation) -> Result<String> {
-    let session = format!("{:02}{:08X}", generation.counter % 100, generation.random);
-    if wanted.is_empty() || wanted.eq_ignore_ascii_case(session.as_bytes()) {
-        Ok(session)
-    } else {
-        Err(Refused::Session(session).into())
+/// A recovery may reuse sequence numbers, so each generation is a session of its own.
+fn session_name(generation: Generation) -> String {
+    format!("{:02}{:08X}", generation.counter % 100, generation.random)
+}
+
+/// Reads a session name, which has only the last two digits of the counter.
+fn generation_of(name: &[u8], current: Generation) -> Option<Generation> {
+    let name = str::from_utf8(name).ok()?;
+    let random = u32::from_str_radix(name.get(2..)?, 16).ok()?;
+    let mut recent =
+        (0..=current.counter).rev().take(100).map(|counter| Generation { counter, random });
+    recent.find(|&generation| session_name(generation).eq_ignore_ascii_case(name))
+}
+
+fn explain_cut(error: SubscribeError) -> Failure {
+    match error {
+        SubscribeError::Cut { last, generation, .. } => {
+            Refused::Cut(last, session_name(generation)).into()
+        }
+        error => error.into(),
     }
 }
 
@@ -318,7 +333,7 @@ impl Reports {
             let mut message = self.subscriber.recv(TICK)?;
             while let Some(report) = message {
                 if report.generation != self.generation {
-                    return Err("a forced recovery has started a new session".into());
+                    return Err("a recovery has started a new session".into());
                 }
                 Packet::Sequenced(report.bytes).append(&mut pending);
                 if pending.len() >= WRITE_BYTES_MAX {

@@ -240,6 +240,32 @@ fn trader_resumes_at_another_gateway_and_misses_or_repeats_nothing() {
 }
 
 #[test]
+fn power_cut_refuses_only_a_trader_that_has_read_lost_reports() {
+    let (group, settings) = open_market(1, &[]);
+    let mut venue = Venue::with_gateways(group, ["--node=0".to_owned()]);
+    let (mut alice, old, _) = venue.log_in(0, "alice", "", 1);
+    alice.send(&enter("a", 'B', 500, 10));
+    alice.expect(&["event S", "accepted a 500@10 #1 L"]);
+    drop(alice);
+    venue.group.take_snapshots();
+    venue.group.kill(0);
+    fs::remove_dir_all(venue.group.hot(0)).unwrap();
+    let outputs: Vec<_> = settings.iter().map(String::as_str).collect();
+    venue.group.start_node_as(0, EXCHANGE.command(), &outputs);
+    venue.group.wait_until("there is a leader", |all| all[0]["quorum"] == true);
+
+    let (mut alice, new, next) = venue.log_in(0, "alice", &old, 3);
+    assert!(next == 3 && new != old, "{next}, {new}");
+    alice.send(&cancel("a", 0));
+    alice.expect(&["canceled a 500 U"]);
+    assert_eq!(venue.log_in(0, "alice", &new, 4).1, new);
+    let refusal =
+        format!("+the reports after number 2 may be lost; the current session is {new}|JS");
+    assert_eq!(venue.request_login(0, "alice", &old, 4).rest(), refusal);
+    assert!(venue.request_login(0, "alice", &old, 0).rest().ends_with("|JS"));
+}
+
+#[test]
 fn malformed_input_gets_a_rejection_or_a_disconnection() {
     let mut venue = Venue::open(1);
     let order = enter("a", 'B', 100, 10);
