@@ -138,7 +138,7 @@ pub struct Counterparty {
     pub cancel_types: Vec<String>,
     /// The `HeartBtInt`. The default is 30.
     pub heartbeat_s: Option<u32>,
-    /// The longest pause between two attempts to connect. The default is 30, or 300 after a refused Logon.
+    /// The longest pause between two attempts to connect. The default is 30, or 20 after a failed Logon.
     pub reconnect_max_s: Option<u32>,
     /// The shortest pause before an attempt, at any gateway and address.
     pub reconnect_min_s: Option<u32>,

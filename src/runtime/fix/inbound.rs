@@ -38,6 +38,7 @@ const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const GARBLED_BYTES_MAX: usize = 64 * 1024;
 /// Per connection. Further rejects are only counted.
 const REJECT_EVENTS_MAX: u32 = 100;
+const LOGOUT_TEXT_BYTES_MAX: usize = 200;
 /// A connection that cancels orders sends at least this many commands within the cluster timeout.
 const PULSES_PER_TIMEOUT: u32 = 5;
 
@@ -317,7 +318,7 @@ impl Inbound {
     }
 
     /// Runs the throttle, and checks the header of a message that it does not delay.
-    fn admit(&mut self, link: &Link, mut received: Received, now: Nanos) -> Step {
+    fn admit(&mut self, link: &mut Link, mut received: Received, now: Nanos) -> Step {
         if let Some(limit) = self.changes.limit() {
             match self.gate.admit(link, received.message(), limit, self.commands.has_terms()) {
                 Verdict::Pass => {}
@@ -360,13 +361,20 @@ impl Inbound {
     }
 
     /// Checks the header, and reports a message that the service will get only as a notice.
-    fn check_venue_message(&mut self, link: &Link, received: &mut Received) {
+    fn check_venue_message(&mut self, link: &mut Link, received: &mut Received) {
         // A late fill is still a fill, so only the Logon is compared with the clock.
         let sent =
             received.message().time(tag::SENDING_TIME).filter(|_| received.message().kind() != "A");
         let route = link.route();
         received.check_header(route.target, route.sender, sent.unwrap_or_else(wall_time));
         let message = received.message();
+        // The socket usually closes before the cluster's reason comes back.
+        if message.kind() == "5"
+            && let Some(text) = message.get(tag::TEXT)
+        {
+            let text = String::from_utf8_lossy(&text[..text.len().min(LOGOUT_TEXT_BYTES_MAX)]);
+            link.state.record(format_args!("The counterparty logged out: {text}"));
+        }
         let is_application =
             !is_session_message(message.kind().as_bytes()) && message.kind() != "j";
         let Some(why) = received.fault_text().filter(|_| is_application) else { return };

@@ -15,6 +15,7 @@ use crate::fix::record::{DISCONNECTED, Instruction};
 use crate::fix::terms::{DialTerms, LineTerms, VenueTerms};
 use crate::fix::value::{self, Buffer, to_buffer};
 use crate::fix::{FieldValue, Message, Outgoing, tag};
+use crate::service::fix_acceptor::SEQUENCE_NUMBER_MAX;
 use quorate_base::types::SessionId;
 
 pub(super) const SUSPENDED: &str = "An operator has suspended the session";
@@ -252,15 +253,21 @@ impl<A: Application> Turn<'_, '_, A> {
             self.consume(number);
         }
         let sent = self.party().sent;
+        let stated = answer.number(tag::NEXT_EXPECTED_MSG_SEQ_NUM).filter(|_| self.has_level_8());
+        let stated = stated.filter(|next| (sent + 1..=SEQUENCE_NUMBER_MAX).contains(next));
         // Only after a loss is the counterparty's number more trustworthy than ours.
-        if let Some(next) = expected_in(text)
+        if let Some(next) = stated.or_else(|| expected_in(text))
             && self.dial().is_some_and(|dial| dial.may_be_behind)
         {
             self.update(|party| party.sent = party.sent.max(next - 1));
         }
         let text = (!text.is_empty()).then(|| (": ", &text[..text.len().min(TEXT_BYTES_MAX)]));
-        let reason = to_buffer(("The counterparty refused the Logon", text));
+        let expectation = stated.map(|next| (", and expects MsgSeqNum ", next));
+        let reason = to_buffer((("The counterparty refused the Logon", expectation), text));
         self.end_grant(&reason[..]);
+        if stated.is_some() {
+            self.change_line(|line| line.retry.was_too_low = true);
+        }
         if self.party().sent > sent {
             self.change_line(|line| line.retry.is_hurried = true);
         }
@@ -316,5 +323,5 @@ fn objection(
 fn expected_in(text: &[u8]) -> Option<u64> {
     let (_, rest) = str::from_utf8(text).ok()?.split_once("too low, expecting ")?;
     let next = value::number(rest.split(' ').next()?.as_bytes())?;
-    (1..=crate::service::fix_acceptor::SEQUENCE_NUMBER_MAX).contains(&next).then_some(next)
+    (1..=SEQUENCE_NUMBER_MAX).contains(&next).then_some(next)
 }

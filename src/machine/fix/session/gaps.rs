@@ -76,7 +76,9 @@ impl<A: Application> Turn<'_, '_, A> {
             let party = self.party();
             let first = party.received + 1;
             let mut inflow = line.inflow;
-            if let Some(time) = inflow.paused_until.filter(|&time| self.cx.time < time) {
+            let is_delayed = self.setbacks().delays_resend && self.phase() == Some(Phase::Open);
+            let paused_until = inflow.paused_until.max(line.stable_at().filter(|_| is_delayed));
+            if let Some(time) = paused_until.filter(|&time| self.cx.time < time) {
                 return self.service.sessions().wake(self.cx, self.name, time);
             }
             if inflow.request.1 != first {
@@ -114,6 +116,9 @@ impl<A: Application> Turn<'_, '_, A> {
             self.change_line(|line| line.inflow.has_skipped = false);
             self.change_dial(|dial| dial.is_interrupted = true);
         }
+        if self.setbacks().delays_resend && self.party().connection.is_some() {
+            self.change_setbacks(|setbacks| setbacks.delays_resend = false);
+        }
         if inflow.reduced_chunk.is_some() && self.party().connection.is_some() {
             self.change_line(|line| line.inflow.reduced_chunk = None);
         }
@@ -133,6 +138,10 @@ impl<A: Application> Turn<'_, '_, A> {
         let is_unasked = is_logout && !self.phase().is_some_and(Phase::has_sent_logout);
         if first != party.received + 1 || !(is_reject || is_unasked) {
             return;
+        }
+        // It may refuse the Logon instead, and that must not cost the messages of the gap.
+        if is_logout && self.has_level_8() && line.stable_at().is_some_and(|at| self.cx.time < at) {
+            return self.change_setbacks(|setbacks| setbacks.delays_resend = true);
         }
         // The range may have been too long, so only the refusal of a single message counts.
         let size = gap.last.saturating_sub(party.received);

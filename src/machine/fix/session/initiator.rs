@@ -13,6 +13,7 @@ use super::kill::OpenCancel;
 use super::line::Line;
 use super::queue::{Place, Queued};
 use super::reconcile::Loss;
+use super::retry::Setbacks;
 use super::unconfirmed::Bytes;
 use super::verdict::Verdict;
 use crate::fix::Message;
@@ -97,6 +98,8 @@ crate::state! {
         pub(super) cancel_subjects: OrderedMap<(IdentityName, String), String>,
         /// Why the last Logon has failed.
         pub(super) refusals: Map<IdentityName, String>,
+        /// It is empty below feature level 8.
+        pub(super) setbacks: Map<IdentityName, Setbacks>,
     }
 }
 
@@ -184,6 +187,7 @@ impl Initiator {
         self.verdicts.remove(&name);
         self.losses.remove(&name);
         self.chains.forget(name);
+        self.setbacks.remove(&name);
         self.lines.remove(&name);
         self.refusals.remove(&name);
         self.dials.remove(&name).is_some()

@@ -19,8 +19,13 @@ use quorate_base::types::{Nanos, Timestamp};
 const STABLE: Duration = Duration::from_secs(10);
 /// The first and the longest pause after failures, in seconds.
 const FAILURE_PAUSES_S: (u64, u64) = (1, 30);
-/// The same after refusals. Venues lock an account after about five in a minute.
+/// The same after refusals, below feature level 8.
 const REFUSAL_PAUSES_S: (u64, u64) = (5, 300);
+/// The pause after the first failed Logon, and after each further one.
+const LOGON_PAUSES_S: (u64, u64) = (5, 20);
+/// CME closes a session's ports at the fifth invalid Logon in 60 seconds.
+const FAILED_LOGONS_MAX: usize = 4;
+const FAILED_LOGONS_WINDOW: Duration = Duration::from_secs(62);
 /// A waiting gateway asks this often, because each request gives up stale orders.
 const POLL_MS: u64 = 1000;
 const SESSION_STATUS: u32 = 1409;
@@ -44,11 +49,21 @@ pub(super) struct Retry {
     /// The highest number that a Logon has used, while none has been accepted since a reset.
     pub(super) opening: Option<u64>,
     /// The last refusal has said that the number is too low.
-    was_too_low: bool,
+    pub(super) was_too_low: bool,
     /// The digest of the new password, and what is known about it.
     password: Option<(u64, PasswordChange)>,
     /// What that was before the last accepted Logon, which the venue may still refuse.
     earlier_password: Option<(u64, PasswordChange)>,
+}
+
+/// What a line remembers of its failed Logons, from feature level 8.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+pub(super) struct Setbacks {
+    /// Oldest first. An accepted Logon keeps them, because a venue's count may go on.
+    failed_at: [Option<Timestamp>; FAILED_LOGONS_MAX],
+    /// A Logout has refused either the Logon or the ResendRequest that followed it. Until the gap is
+    /// closed, only a stable connection requests it.
+    pub(super) delays_resend: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,7 +77,12 @@ enum PasswordChange {
 }
 
 impl Line {
-    fn pause(&self, is_killing: bool) -> Duration {
+    /// When the current connection will have shown that the venue has accepted its Logon for good.
+    pub(super) fn stable_at(&self) -> Option<Timestamp> {
+        self.retry.logged_on_at.map(|at| at + STABLE)
+    }
+
+    fn pause(&self, is_killing: bool, has_level_8: bool) -> Duration {
         let Self { terms, retry, .. } = self;
         let minimum = u64::from(terms.reconnect_min_s.unwrap_or(0));
         let grown = |(first, longest): (u64, u64), doublings: u64| {
@@ -74,6 +94,15 @@ impl Line {
             u64::from(terms.rate.is_some())
         } else if retry.is_hurried || is_killing && retry.refusals == 0 {
             1
+        } else if retry.refusals > 0 && has_level_8 {
+            let (first, further) = LOGON_PAUSES_S;
+            if !is_killing && terms.reconnect_max_s.is_some_and(|it| u64::from(it) > further) {
+                grown(LOGON_PAUSES_S, retry.refusals - 1)
+            } else if retry.refusals == 1 {
+                first
+            } else {
+                further
+            }
         } else if retry.refusals > 0 {
             // A short `reconnect_max_s` must not lock the account.
             let least = (REFUSAL_PAUSES_S.0 << (retry.refusals - 1).min(3)).min(FAILURE_PAUSES_S.1);
@@ -127,6 +156,18 @@ impl<A: Application> Turn<'_, '_, A> {
         self.service.sessions().initiator.lines.insert(self.name, line);
     }
 
+    pub(super) fn setbacks(&mut self) -> Setbacks {
+        self.service.sessions().initiator.setbacks.get(&self.name).copied().unwrap_or_default()
+    }
+
+    pub(super) fn change_setbacks(&mut self, change: impl FnOnce(&mut Setbacks)) {
+        if self.has_level_8() {
+            let mut setbacks = self.setbacks();
+            change(&mut setbacks);
+            self.service.sessions().initiator.setbacks.insert(self.name, setbacks);
+        }
+    }
+
     /// Tells the gateway why the last Logon has failed, or that it has not.
     pub(super) fn report_refusal(&mut self) {
         let text = self.service.sessions().initiator.refusals.get(&self.name).cloned();
@@ -137,9 +178,11 @@ impl<A: Application> Turn<'_, '_, A> {
     /// release 0.1.4 cannot wait, and asks again by itself.
     pub(super) fn start_attempt(&mut self, can_wait: bool) -> bool {
         let Some(line) = self.line() else { return true };
-        let pause = line.pause(self.service.sessions().is_killing(self.name));
-        let left_ns =
-            line.retry.ended_at.map_or(0, |at| (at + pause).0.saturating_sub(self.cx.time.0));
+        let is_killing = self.service.sessions().is_killing(self.name);
+        let pause = line.pause(is_killing, self.has_level_8());
+        let allowed_at = self.setbacks().failed_at[0].map(|at| at + FAILED_LOGONS_WINDOW);
+        let due_at = line.retry.ended_at.map(|at| at + pause).max(allowed_at);
+        let left_ns = due_at.map_or(0, |at| at.0.saturating_sub(self.cx.time.0));
         self.instruct(if left_ns == 0 {
             Instruction::Attempt {
                 failures: line.retry.failures,
@@ -201,14 +244,21 @@ impl<A: Application> Turn<'_, '_, A> {
             line.retry.refusals += 1;
             line.retry.was_too_low = text.contains("too low");
         });
+        let now = self.cx.time;
+        self.change_setbacks(|setbacks| {
+            setbacks.failed_at[0] = Some(now);
+            setbacks.failed_at.rotate_left(1);
+        });
         self.service.sessions().initiator.refusals.insert(self.name, text);
     }
 
     /// Some venues answer a Logon first, and refuse it with their next message.
     pub(super) fn take_late_refusal(&mut self, number: u64, logout: Message<'_>) {
-        let Some((line, text)) = self.line().zip(logout.get(tag::TEXT)) else { return };
+        let unexplained = b"The counterparty logged out right after its Logon".as_slice();
+        let text = logout.get(tag::TEXT).or(self.has_level_8().then_some(unexplained));
+        let Some((line, text)) = self.line().zip(text) else { return };
         let (logon, refusals) = line.retry.accepted;
-        let is_prompt = line.retry.logged_on_at.is_some_and(|at| self.cx.time < at + STABLE);
+        let is_prompt = line.stable_at().is_some_and(|at| self.cx.time < at);
         if is_prompt && number == logon + 1 && self.phase() == Some(Phase::Open) {
             self.change_line(|line| {
                 line.retry.refusals = refusals;

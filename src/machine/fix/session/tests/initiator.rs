@@ -2,6 +2,7 @@
 
 mod level_7;
 mod level_8;
+mod logons;
 
 use core::time::Duration;
 
