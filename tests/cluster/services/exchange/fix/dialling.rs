@@ -24,20 +24,20 @@ use crate::group::{PATIENCE, err, send_signal};
 const ANSWER: &str = "98=0|108=30";
 const PASSWORD: &str = "hunter2-is-secret";
 
-struct Port(TcpListener);
+pub(super) struct Port(TcpListener);
 
 impl Port {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         listener.set_nonblocking(true).unwrap();
         Self(listener)
     }
 
-    fn address(&self) -> String {
+    pub(super) fn address(&self) -> String {
         self.0.local_addr().unwrap().to_string()
     }
 
-    fn socket(&self) -> TcpStream {
+    pub(super) fn socket(&self) -> TcpStream {
         let mut found = None;
         wait_until("a connection", || {
             found = self.0.accept().ok();

@@ -11,6 +11,7 @@ mod event_loop;
 mod file;
 mod firm;
 mod gateway;
+mod manual;
 mod matrices;
 mod operate;
 mod operations;

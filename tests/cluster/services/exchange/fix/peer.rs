@@ -19,7 +19,7 @@ pub(super) fn frame(body: &str) -> String {
     frame_as("FIX.4.4", body)
 }
 
-fn frame_as(version: &str, body: &str) -> String {
+pub(super) fn frame_as(version: &str, body: &str) -> String {
     with_checksum(&format!("8={version}\x019={}\x01{body}", body.len()))
 }
 

@@ -21,19 +21,19 @@ fn without(xml: &str, first: &str, next: &str) -> String {
     format!("{}{}", &xml[..start], &xml[start + xml[start..].find(next).unwrap()..])
 }
 
-fn fix42() -> String {
+pub(super) fn fix42() -> String {
     with_root(r#"major="4" minor="2""#)
 }
 
 /// The exchange's application messages, with the field 9001.
-fn fix50(service_pack: &str) -> String {
+pub(super) fn fix50(service_pack: &str) -> String {
     let xml = with_root(&format!(r#"major="5" minor="0" {service_pack}"#));
     let xml = without(&xml, "<header>", "<messages>");
     without(&xml, r#"<message name="Heartbeat""#, r#"<message name="NewOrderSingle""#)
         .replace("<fields>", r#"<fields><field number="9001" name="Desk" type="STRING"/>"#)
 }
 
-fn transport() -> String {
+pub(super) fn transport() -> String {
     let logon = r#"<field name="HeartBtInt" required="Y"/>"#;
     let field = r#"<fields><field number="1137" name="DefaultApplVerID" type="STRING"/>"#;
     let xml = with_root(r#"type="FIXT" major="1" minor="1""#);
