@@ -201,6 +201,36 @@ fn kill_stops_later_orders_and_succeeds_only_with_the_venues_answer() {
 }
 
 #[test]
+fn kill_after_a_power_cut_cancels_the_orders_of_a_mass_status() {
+    let port = Port::new();
+    let mut firm = Firm::open(1, &[], &format!("connect = '{}'", port.address()));
+    firm.group.take_snapshots();
+    firm.group.kill(0);
+    fs::remove_dir_all(firm.group.hot(0)).unwrap();
+    firm.start_node(0);
+    let _gateway = firm.gateway("first");
+    let (mut venue, _) = port.accept(1);
+    venue.send("A", ANSWER);
+    firm.wait_for_event("first", "Q-1540", "BROKER");
+    let cancelled = ROUTER.run(&firm.group, 0, &["fix", "cancel", "venue", "--wait", "60"], "");
+    assert!(err(&cancelled).contains("fix reconciled venue"), "{cancelled:?}");
+
+    let mut kill = firm.in_background(&["fix", "kill", "venue", "--wait", "60"]);
+    let request = next(&mut venue);
+    let listed =
+        format!("150=I|39=0|55=ACME|54=1|14=0|151=5|584={}", value(&request, "584").unwrap());
+    venue.send("8", &format!("11=7|{listed}|911=2"));
+    firm.wait_for_book([0, 5, 0]);
+    assert!(firm.run(&["fix", "list", "--json"], "").unwrap().contains(r#""unreconciled":true"#));
+    venue.send("8", &format!("11=8|{listed}|911=2"));
+    for id in ["7", "8"] {
+        while value(&next(&mut venue), "41") != Some(id) {}
+        venue.send("8", &fill(id, 0).replace("39=2", "39=4"));
+    }
+    assert!(kill.0.wait().unwrap().success());
+}
+
+#[test]
 fn long_or_invalid_message_is_delivered_or_reported_and_blocks_nothing() {
     let port = Port::new();
     let firm = Firm::open(

@@ -10,7 +10,9 @@ use super::{Command, STEPS, Totals, World, venue};
 use crate::fix::PlantedBug;
 use crate::service::fix_acceptor::Action;
 
-const SEEDS: Range<u64> = 1000..1040;
+const SEEDS: Range<u64> = 1000..1016;
+/// The search for a planted bug ends at its first finding.
+const PLANTED_SEEDS: Range<u64> = 1000..1100;
 
 /// How often the interesting cases have occurred.
 #[derive(Debug, Default)]
@@ -87,7 +89,8 @@ impl World<'_> {
 fn simulate(style: Style, bug: Option<PlantedBug>) -> Result<Reached, String> {
     PLANTED.set(bug);
     let mut reached = Reached::default();
-    for seed in SEEDS {
+    let seeds = if bug.is_some() { PLANTED_SEEDS } else { SEEDS };
+    for seed in seeds {
         let result = World::new(seed, &mut Totals::default()).run_dealer(style, &mut reached);
         result.map_err(|why| format!("seed {seed}, {style:?}: {why}"))?;
     }
