@@ -73,7 +73,6 @@ impl<'a> Listener<'a> {
         let (mut read_at, mut read_for, mut problem) =
             (Instant::now(), Weak::<Roster>::new(), None);
         while !stop.load(Relaxed) {
-            let began = Instant::now();
             let roster = shared.roster();
             let is_reloaded = !read_for.ptr_eq(&Arc::downgrade(&roster));
             if is_reloaded || read_at.elapsed() >= CERTIFICATE_INTERVAL {
@@ -94,16 +93,15 @@ impl<'a> Listener<'a> {
                 shared.report.refusal(self.address, why);
             }
             let timeout = if self.accept() { Duration::ZERO } else { TICK };
-            let polled_at = Instant::now();
             // Only a signal can make it fail, and that leaves `events` empty.
             let _ = self.poll.poll(&mut events, Some(timeout));
-            // A longer wait was a stall of this process.
-            let idle = polled_at.elapsed().min(timeout);
             for event in &events {
                 self.serve(event);
             }
-            self.strangers.advance(began.elapsed(), idle);
-            while let Some((stranger, limit)) = self.strangers.take_expired() {
+            let counterparties = roster.config.counterparties.len();
+            while let Some((stranger, limit)) =
+                self.strangers.take_expired(counterparties, Instant::now())
+            {
                 shared.report.refusal(stranger.peer, format_args!("no Logon within {limit:?}"));
             }
         }
@@ -148,7 +146,7 @@ impl<'a> Listener<'a> {
         let socket = Socket::new(tcp, tls.map(Into::into))?;
         self.last_token.0 += 1;
         socket.register(self.poll.registry(), self.last_token)?;
-        self.strangers.add(self.last_token, peer.ip(), Stranger::new(socket, peer));
+        self.strangers.add(self.last_token, peer.ip(), Stranger::new(socket, peer), Instant::now());
         Ok(())
     }
 
