@@ -241,7 +241,7 @@ fn trader_resumes_at_another_gateway_and_misses_or_repeats_nothing() {
 
 #[test]
 fn power_cut_refuses_only_a_trader_that_has_read_lost_reports() {
-    let (group, settings) = open_market(1, &[]);
+    let (group, settings) = open_market(1, &["group.durability.leader=memory"]);
     let mut venue = Venue::with_gateways(group, ["--node=0".to_owned()]);
     let (mut alice, old, _) = venue.log_in(0, "alice", "", 1);
     alice.send(&enter("a", 'B', 500, 10));

@@ -39,7 +39,7 @@ fn configure(firm: &Firm, heading: &str, port: &Port, without: &[&str]) {
 }
 
 fn firm() -> Firm {
-    let mut firm = Firm::open(1, &[], "");
+    let mut firm = Firm::open(1, &["group.durability.leader=memory"], "");
     firm.group.wait_until("level 8", |all| all[0]["words"]["feature_level"].as_u64() >= Some(8));
     for (name, xml) in [
         ("42.xml", fix42()),
