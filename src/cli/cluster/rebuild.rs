@@ -100,7 +100,7 @@ fn state_before(
     let place = place.map_err(|failure| {
         failure.hint(format_args!(
             "this node cannot compute the state before entry {first}. Choose another entry for all nodes, \
-             or run `quorate rejoin` here in place of this command, once the others serve"
+             or run `quorate set-aside` here in place of this command, once the others serve"
         ))
     })?;
     Ok((place, state))
