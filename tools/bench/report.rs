@@ -42,9 +42,9 @@ pub(crate) fn missed_rate(outcome: &Outcome, plan: &Plan) -> Option<(f64, u64)> 
 
 /// Ratios as a line of the same table.
 pub(crate) fn ratio_row(name: &str, ratios: &[(&'static str, Option<f64>)]) -> String {
-    ratios.iter().fold(format!("{name:<30}{:>10}", ""), |mut line, (_, ratio)| {
+    ratios.iter().fold(format!("{name:<30} {:>10}", ""), |mut line, (_, ratio)| {
         let text = ratio.map_or_else(|| "-".to_owned(), |ratio| format!("{ratio:.2} x"));
-        let _ = write!(line, "{text:>10}");
+        let _ = write!(line, " {text:>10}");
         line
     })
 }
@@ -143,6 +143,6 @@ mod tests {
         let width = heading("x").len();
         assert_eq!(row("x", &distribution, Unit::Microseconds).len(), width);
         let ratios = [("p50", Some(1.0)), ("p90", None), ("p99", None), ("p99_9", None)];
-        assert_eq!(ratio_row("x", &ratios).len() + 10, width);
+        assert_eq!(ratio_row("x", &ratios).len() + 11, width);
     }
 }

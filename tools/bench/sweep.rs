@@ -190,7 +190,7 @@ impl Rung {
         let columns = self.all.iter().map(|load| {
             let shown = [0, 2, 3].map(|place| UNIT.to_text(load.at_ns(&PERCENTILES[place])));
             let [p50, p99, p99_9] = shown;
-            format!("{:>14.0}{p50:>9}{p99:>9}{p99_9:>9}", load.series.per_second())
+            format!("{:>14.0} {p50:>8} {p99:>8} {p99_9:>8}", load.series.per_second())
         });
         format!("{:<24}{}", format!("  {} /s", self.rate), columns.collect::<String>())
     }

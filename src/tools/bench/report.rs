@@ -82,18 +82,18 @@ impl Validity {
 pub fn heading(what: &str) -> String {
     let columns = ["count", "p50", "p90", "p99", "p99.9", "max"];
     columns.iter().fold(format!("{what:<30}"), |mut line, column| {
-        let _ = write!(line, "{column:>10}");
+        let _ = write!(line, " {column:>10}");
         line
     })
 }
 
 /// One distribution as a line of a table.
 pub fn row(name: &str, distribution: &Distribution, unit: Unit) -> String {
-    let mut line = format!("{name:<30}{:>10}", distribution.count());
+    let mut line = format!("{name:<30} {:>10}", distribution.count());
     for percentile in &PERCENTILES {
-        let _ = write!(line, "{:>10}", unit.to_text(distribution.at_ns(percentile)));
+        let _ = write!(line, " {:>10}", unit.to_text(distribution.at_ns(percentile)));
     }
-    let _ = write!(line, "{:>10}", unit.to_text(distribution.max_ns()));
+    let _ = write!(line, " {:>10}", unit.to_text(distribution.max_ns()));
     line
 }
 
@@ -110,5 +110,14 @@ mod tests {
         validity.insert(&mut report);
         assert_eq!(report["valid"], false);
         assert_eq!(report["why"][0], "the reason");
+    }
+
+    #[test]
+    fn columns_stay_apart_and_aligned_for_long_waits() {
+        let mut waits = Distribution::new();
+        waits.record_many_ns(50_000_000_000, 100_000);
+        let line = row("1000/s", &waits, Unit::Microseconds);
+        assert_eq!(line.split_whitespace().count(), 7, "{line}");
+        assert_eq!(line.len(), heading("").len());
     }
 }
