@@ -7,11 +7,16 @@ use crate::protocols::fix::{SOH, field, text};
 
 /// The tags of the framing, the header and `TransactTime`, which the session writes itself.
 const OWN_TAGS: [&str; 10] = ["8", "9", "10", "34", "43", "49", "52", "56", "60", "122"];
+/// The tags by which an answer names its request: `ClOrdID`, `QuoteID`, `QuoteReqID`, `MDReqID`, `SecurityReqID`,
+/// `SecurityStatusReqID`, `TradSesReqID`, `TradeRequestID`, `TradeReportID`, `MassStatusReqID` and `PosReqID`.
+/// A request is known by the first of these that it has.
+const ID_TAGS: [&str; 11] =
+    ["11", "117", "131", "262", "320", "324", "335", "568", "571", "584", "710"];
 const TRAILER_BYTES: usize = 7;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "expected TAG=VALUE fields that start with 35 and include 11, as in 35=D|11={{n}}|55=ACME|54=1|38=100|40=2|44=10"
+    "expected TAG=VALUE fields that start with 35 and include an id such as 11, 117, 131 or 262, as in 35=D|11={{n}}|55=ACME|54=1|38=100|40=2|44=10"
 )]
 pub(super) struct NoOrder;
 
@@ -31,7 +36,20 @@ pub(super) fn encode(line: &[u8]) -> Result<Vec<u8>, NoOrder> {
             order.push(SOH);
         }
     }
-    (order.starts_with(b"35=") && field(&order, "11").is_some()).then_some(order).ok_or(NoOrder)
+    (order.starts_with(b"35=") && !ids(&order).is_empty()).then_some(order).ok_or(NoOrder)
+}
+
+/// Each id includes its tag, because an order and a quote may have the same number.
+fn ids(message: &[u8]) -> Vec<Key> {
+    let mut found: Vec<_> = message
+        .split(|byte| *byte == SOH)
+        .filter_map(|part| {
+            let tag = part.split(|byte| *byte == b'=').next()?;
+            Some((ID_TAGS.iter().position(|it| it.as_bytes() == tag)?, part))
+        })
+        .collect();
+    found.sort_by_key(|(rank, _)| *rank);
+    found.into_iter().map(|(_, part)| Key::Id(part.to_vec())).collect()
 }
 
 pub(super) struct FixSession {
@@ -63,6 +81,20 @@ impl FixSession {
     }
 }
 
+fn is_rejection(kind: &[u8], message: &[u8]) -> bool {
+    let (tag, value) = match kind {
+        b"9" | b"AG" | b"Y" => return true,
+        b"AI" | b"b" => ("297", 5),
+        b"d" => ("323", 5),
+        b"h" => ("340", 6),
+        b"AQ" => ("750", 2),
+        b"AR" => ("939", 1),
+        b"AO" => ("729", 2),
+        _ => ("150", 8),
+    };
+    number_in(message, tag) == Some(value)
+}
+
 fn number_in(message: &[u8], tag: &str) -> Option<u32> {
     str::from_utf8(field(message, tag)?).ok()?.parse().ok()
 }
@@ -87,7 +119,8 @@ impl Protocol for FixSession {
 
     fn order(&mut self, order: &[u8], out: &mut Vec<u8>) -> [Key; 2] {
         self.write(order, out);
-        [Key::Id(field(order, "11").unwrap_or_default().to_vec()), Key::Number(self.number)]
+        let id = ids(order).into_iter().next();
+        [id.unwrap_or(Key::Number(self.number)), Key::Number(self.number)]
     }
 
     fn read(&mut self, input: &[u8], out: &mut Vec<u8>) -> io::Result<Option<(Inbound, usize)>> {
@@ -101,29 +134,55 @@ impl Protocol for FixSession {
             let given = field(message, "58").map(|text| text.escape_ascii().to_string());
             given.or_else(|| text(message)).unwrap_or_default()
         };
-        let inbound = match (field(message, "35").unwrap_or_default(), field(message, "11")) {
-            (b"A", _) => Inbound::LoggedOn,
-            (b"1", _) => {
+        let inbound = match field(message, "35").unwrap_or_default() {
+            b"A" => Inbound::LoggedOn,
+            b"1" => {
                 self.write(
                     &[b"35=0\x01112=", field(message, "112").unwrap_or_default(), &[SOH]].concat(),
                     out,
                 );
                 Inbound::Other
             }
-            (b"2", _) => return Err(io::Error::other("the gateway asks for a resend")),
-            (b"5", _) => {
+            b"2" => return Err(io::Error::other("the gateway asks for a resend")),
+            b"5" => {
                 return Err(io::Error::other(format!("the gateway logged out: {}", reason())));
             }
-            (b"3" | b"j", _) => Inbound::Report(
-                Key::Number(number_in(message, "45").unwrap_or(0).into()),
+            b"3" | b"j" => Inbound::Report(
+                vec![Key::Number(number_in(message, "45").unwrap_or(0).into())],
                 Some(reason()),
             ),
-            (kind, Some(id)) => {
-                let is_rejected = kind == b"9" || field(message, "150") == Some(b"8");
-                Inbound::Report(Key::Id(id.to_vec()), is_rejected.then(reason))
-            }
-            _ => Inbound::Other,
+            kind => Inbound::Report(ids(message), is_rejection(kind, message).then(reason)),
         };
         Ok(Some((inbound, message.len())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quote_request_is_answered_by_a_message_with_its_id() {
+        let mut session = FixSession {
+            begin_string: "FIX.4.4".into(),
+            sender: "A".into(),
+            target: "B".into(),
+            password: None,
+            number: 0,
+        };
+        let request = encode(b"35=R|131=7|146=1|55=ACME").unwrap();
+        let [id, _] = session.order(&request, &mut Vec::new());
+        for (line, expected) in [
+            ("35=S|117=1|131=7", [true, false]),
+            ("35=AG|131=7", [true, true]),
+            ("35=8|11=7|150=8", [false, true]),
+        ] {
+            let mut answer = Vec::new();
+            session.write(&encode(line.as_bytes()).unwrap(), &mut answer);
+            let read = session.read(&answer, &mut Vec::new()).unwrap();
+            let Some((Inbound::Report(keys, rejection), _)) = read else { panic!("{line}") };
+            assert_eq!([keys.contains(&id), rejection.is_some()], expected, "{line}");
+        }
+        assert!(encode(b"35=R|55=ACME").is_err());
     }
 }

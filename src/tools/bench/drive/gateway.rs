@@ -29,7 +29,7 @@ pub(super) enum Key {
 pub(super) enum Inbound {
     LoggedOn,
     /// With the reason, if the order is rejected.
-    Report(Key, Option<String>),
+    Report(Vec<Key>, Option<String>),
     Other,
 }
 
@@ -130,7 +130,7 @@ impl Gateway {
             used += bytes;
             match inbound {
                 Inbound::LoggedOn => self.is_logged_on = true,
-                Inbound::Report(key, rejection) => self.answer(&key, rejection, now, replies),
+                Inbound::Report(named, rejection) => self.answer(&named, rejection, now, replies),
                 Inbound::Other => {}
             }
         }
@@ -139,9 +139,17 @@ impl Gateway {
         Ok(())
     }
 
-    fn answer(&mut self, key: &Key, rejection: Option<String>, now: Nanos, replies: &mut Replies) {
-        let order =
-            self.orders.iter_mut().find(|(keys, reply)| reply.is_none() && keys.contains(key));
+    fn answer(
+        &mut self,
+        named: &[Key],
+        rejection: Option<String>,
+        now: Nanos,
+        replies: &mut Replies,
+    ) {
+        let order = self
+            .orders
+            .iter_mut()
+            .find(|(keys, reply)| reply.is_none() && keys.iter().any(|key| named.contains(key)));
         let Some((_, reply)) = order else { return };
         let outcome =
             if rejection.is_some() { Outcome::Rejected { code: 0 } } else { Outcome::Applied };

@@ -57,7 +57,7 @@ impl Protocol for OuchSession {
             Packet::Sequenced(report @ [kind @ (b'A' | b'U' | b'C' | b'J'), .., last]) => {
                 let reason =
                     (*kind == b'J').then(|| format!("OUCH reason {}", last.escape_ascii()));
-                Inbound::Report(token(report, REPORT_TOKEN), reason)
+                Inbound::Report(vec![token(report, REPORT_TOKEN)], reason)
             }
             _ => Inbound::Other,
         };
