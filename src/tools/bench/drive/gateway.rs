@@ -201,6 +201,11 @@ impl Link for Gateway {
         }
     }
 
+    fn abandon(&mut self, replies: &mut Replies) {
+        let unanswered = Reply::from(Outcome::Unknown);
+        replies.all.extend(self.orders.drain(..).map(|(_, reply)| reply.unwrap_or(unanswered)));
+    }
+
     fn ended(&self) -> Option<String> {
         self.error.as_ref().map(ToString::to_string)
     }
@@ -222,5 +227,51 @@ impl Link for Gateway {
             self.protocol.log_out(&mut self.output);
         }
         self.wait(wait_ns, |_| false);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader};
+    use std::net::TcpListener;
+
+    use super::super::fix_session::FixSession;
+    use super::super::generator::Generator;
+    use super::super::tally::Pace;
+    use super::*;
+
+    #[test]
+    fn answers_behind_an_unanswered_order_count_when_the_run_is_aborted() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let venue = std::thread::spawn(move || {
+            let (socket, _) = listener.accept().unwrap();
+            let send = |body: &str| {
+                write!(&socket, "8=FIX.4.4\x019={}\x01{body}10=000\x01", body.len()).unwrap()
+            };
+            send("35=A\x01");
+            let mut fields = BufReader::new(&socket).split(1).map(Result::unwrap);
+            assert!(fields.any(|field| field == b"11=2"));
+            send("35=8\x0111=2\x01");
+            send("35=5\x01");
+            socket
+        });
+        let session = FixSession {
+            begin_string: "FIX.4.4".into(),
+            sender: "A".into(),
+            target: "B".into(),
+            password: None,
+            number: 0,
+        };
+        let stop = AtomicBool::new(false);
+        let timeout = Duration::from_secs(50);
+        let gateway = Gateway::connect(&address, Box::new(session), 9, timeout, &stop).unwrap();
+        let orders = vec![b"35=D\x0111=1\x01".to_vec(), b"35=D\x0111=2\x01".to_vec()];
+        let mut generator = Generator::new(orders, timeout);
+        generator.links.push(Box::new(gateway));
+        let pace = Pace { rate: 1_000, warm_up_ns: 0, measure_ns: 2 * Nanos::MILLISECOND };
+        let counts = generator.measure(pace, &stop).unwrap().tally.counts;
+        assert_eq!([counts.applied, counts.unanswered, counts.unsent], [1, 1, 0]);
+        venue.join().unwrap();
     }
 }

@@ -85,6 +85,12 @@ impl Generator {
                 _ => {}
             }
         };
+        for (index, link) in self.links.iter_mut().enumerate() {
+            link.abandon(&mut self.replies);
+            for reply in self.replies.all.drain(..) {
+                tally.answer(index, reply, reply.at.map_or(now_ns, |at| at.since(start)));
+            }
+        }
         tally.finish(now_ns);
         self.sent += pace.due_before(now_ns);
         let rejection = self.replies.first_rejection.take();

@@ -45,6 +45,8 @@ pub(super) trait Link {
     /// Transmits the queued commands, unless they are to wait for more. Returns whether it did.
     fn flush(&mut self, now: Nanos) -> bool;
     fn poll(&mut self, replies: &mut Replies);
+    /// Gives up waiting, and hands over the replies that were kept behind an unanswered command.
+    fn abandon(&mut self, _replies: &mut Replies) {}
     /// Why it has ended, if it has.
     fn ended(&self) -> Option<String>;
     /// What may keep a command from being answered.
