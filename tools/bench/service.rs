@@ -20,7 +20,7 @@ use serde_json::{Map, json};
 use self::series::Comparison;
 use self::turn::{Candidate, Offer};
 use crate::crowd::{SATURATING, Workload, deep};
-use crate::drive::commands::{CommandArgs, Syntax};
+use crate::drive::commands::{CommandArgs, Counter, Syntax};
 use crate::drive::{RATES_MAX, SESSIONS_MAX};
 use crate::environment::Environment;
 use crate::group::{GroupSettings, program_beside};
@@ -98,12 +98,11 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
     };
     let schema = schema_of(&settings.program)?;
     let codec = schema.clone().map_or(Codec::BuiltIn(ServiceKind::Echo), Codec::json);
-    let commands = args.commands.load(&mut || Ok(Syntax::Service(codec)), None)?;
-    let setup = args
-        .setup
-        .as_ref()
-        .map(|path| args.commands.load_lines(path, &mut || Ok(Syntax::Service(codec)), None));
+    let syntax = &mut || Ok(Syntax::Service(codec));
+    let counter = &mut Counter { next: 1, is_asked_for: false, commands: 0, sessions: 1, stop };
+    let setup = args.setup.as_ref().map(|path| args.commands.load_lines(path, syntax, counter));
     let setup = setup.transpose()?.unwrap_or_default();
+    let commands = args.commands.load(syntax, counter)?;
     let bytes = commands.iter().map(Vec::len).sum::<usize>() / commands.len();
     let offers = args.offers(bytes)?;
     let program = settings.program.to_string_lossy().into_owned();

@@ -4,6 +4,8 @@ use std::error::Error;
 use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
 
 use quorate_base::error::EXIT_USAGE;
 use quorate_base::limits::COMMAND_BYTES_MAX;
@@ -23,6 +25,8 @@ use crate::protocols::nasdaq;
 pub(super) const INPUT_BYTES_MAX: usize = 1 << 30;
 /// A short input with a counter is encoded this many commands at a time, because starting a parser is slow.
 const CHUNK_COMMANDS: usize = 4096;
+const FIRST_PROGRESS: Duration = Duration::from_secs(1);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct CommandArgs {
@@ -66,12 +70,24 @@ pub enum Syntax {
 }
 
 /// Fills in `{n}`, for as many commands as a run sends.
-#[derive(Clone, Copy)]
-pub struct Counter {
-    pub(super) next: u64,
+pub struct Counter<'a> {
+    /// The first number that no command has yet.
+    pub next: u64,
     /// The user has chosen the first number.
-    pub(super) is_asked_for: bool,
-    pub(super) commands: u64,
+    pub is_asked_for: bool,
+    pub commands: u64,
+    /// The sessions that take turns at sending them.
+    pub sessions: usize,
+    pub stop: &'a AtomicBool,
+}
+
+/// The numbers of one copy of the input. The copies take turns at drawing those of a whole pass.
+struct Numbers {
+    first: u64,
+    per_pass: i128,
+    copy: i128,
+    copies: i128,
+    taken: i128,
 }
 
 type Commands = Result<Vec<Vec<u8>>, Failure>;
@@ -80,7 +96,7 @@ type AskSyntax<'a> = &'a mut dyn FnMut() -> Result<Syntax, Failure>;
 
 impl CommandArgs {
     /// Returns at least one command.
-    pub fn load(&self, syntax: AskSyntax<'_>, counter: Option<Counter>) -> Commands {
+    pub fn load(&self, syntax: AskSyntax<'_>, counter: &mut Counter<'_>) -> Commands {
         match (&self.payload_file, &self.input) {
             (Some(path), _) => {
                 whole_file(path).map(|one| vec![one]).map_err(|why| Failure::usage(why).at(path))
@@ -98,7 +114,7 @@ impl CommandArgs {
         &self,
         path: &Path,
         syntax: AskSyntax<'_>,
-        counter: Option<Counter>,
+        counter: &mut Counter<'_>,
     ) -> Commands {
         let text = read_text(path).map_err(|why| Failure::usage(why).at(path))?;
         let syntax = match self.format {
@@ -106,19 +122,17 @@ impl CommandArgs {
             Format::Book => Syntax::Service(Codec::BuiltIn(ServiceKind::Book)),
             Format::Text | Format::Hex => Syntax::Hex,
         };
-        let commands = match counter.filter(|_| placeholder(&text).is_some()) {
+        let takes_bytes = matches!(syntax, Syntax::Service(codec) if codec.is_assumed());
+        let commands = if placeholder(&text).is_none() {
+            syntax.encode(path, &text)?
+        } else if takes_bytes && !counter.is_asked_for {
             // Any bytes are a valid command of such a service, and earlier releases sent them unchanged.
-            Some(counter)
-                if !counter.is_asked_for
-                    && matches!(syntax, Syntax::Service(codec) if codec.is_assumed()) =>
-            {
-                complain(
-                    &"warning: this service takes bytes, so {n} is a counter only with --first-id",
-                );
-                syntax.encode(path, &text)?
-            }
-            Some(counter) => counter.encode(syntax, path, &text)?,
-            None => syntax.encode(path, &text)?,
+            complain(
+                &"warning: this service takes bytes, so {n} is a counter only with --first-id",
+            );
+            syntax.encode(path, &text)?
+        } else {
+            counter.encode(syntax, path, &text)?
         };
         if commands.is_empty() {
             return Err(Failure::usage("contains no command").at(path));
@@ -127,32 +141,70 @@ impl CommandArgs {
     }
 }
 
-impl Counter {
-    fn encode(mut self, syntax: Syntax, path: &Path, text: &[u8]) -> Commands {
+impl Counter<'_> {
+    /// Encodes everything before the run, because parsing would limit its rate and add to its latencies.
+    fn encode(&mut self, syntax: Syntax, path: &Path, text: &[u8]) -> Commands {
         let wanted = self.commands as usize;
-        let hint = format!("{{n}} counts from {}; --first-id changes that", self.next);
-        let mut encode =
-            |passes| syntax.encode(path, &self.fill(text, passes)).map_err(|it| it.hint(&hint));
-        // The first pass is alone, so that an error has the line number of the file.
-        let mut commands = encode(1)?;
-        let Some(each) =
-            commands.iter().map(|it| memory(it)).sum::<usize>().checked_div(commands.len())
-        else {
-            return Ok(commands);
-        };
-        if wanted > INPUT_BYTES_MAX / each {
-            let why =
-                format!("{wanted} different commands need over 1 GiB of memory; lower --seconds");
-            return Err(Failure::usage(why).at(path));
-        }
+        let first = self.next;
+        let hint = format!("{{n}} counts from {first}; --first-id changes that");
+        // Only one session's commands keep their order, so a reference must stay in its session.
+        let copies = if distances(text).any(|back| back > 0) { self.sessions } else { 1 };
+        let share = wanted.div_ceil(copies);
         // A file of orders may have a title, which is valid only at its start.
         let is_book = matches!(syntax, Syntax::Service(codec) if codec.is_book());
-        let per_pass = commands.len();
-        while commands.len() < wanted {
-            let passes = (wanted - commands.len()).min(CHUNK_COMMANDS).div_ceil(per_pass);
-            commands.extend(encode(if is_book { 1 } else { passes })?);
+        let mut report_at = Instant::now() + FIRST_PROGRESS;
+        let mut all = Vec::new();
+        for copy in 0..copies {
+            let mut numbers = Numbers::new(first, text, copy, copies);
+            let mut encode = |passes| {
+                if self.stop.load(Ordering::Relaxed) {
+                    return Err(Failure::interrupted());
+                }
+                syntax.encode(path, &numbers.fill(text, passes)).map_err(|it| it.hint(&hint))
+            };
+            // The first pass is alone, so that an error has the line number of the file.
+            let mut commands = encode(1)?;
+            let per_pass = commands.len();
+            let bytes: usize = commands.iter().map(|it| memory(it)).sum();
+            let Some(each) = bytes.checked_div(per_pass) else { return Ok(commands) };
+            if wanted > INPUT_BYTES_MAX / each {
+                let why = format!(
+                    "{wanted} different commands need over 1 GiB of memory; lower --seconds"
+                );
+                return Err(Failure::usage(why).at(path));
+            }
+            while commands.len() < share {
+                let passes = (share - commands.len()).min(CHUNK_COMMANDS).div_ceil(per_pass);
+                commands.extend(encode(if is_book { 1 } else { passes })?);
+                if Instant::now() >= report_at {
+                    report_at = Instant::now() + PROGRESS_INTERVAL;
+                    let done = wanted.min(copy * share + commands.len());
+                    complain(&format_args!("encoding commands before the run: {done} of {wanted}"));
+                }
+            }
+            self.next = numbers.at(numbers.taken);
+            if copies == 1 {
+                return Ok(commands);
+            }
+            commands.truncate(share);
+            commands.shrink_to_fit();
+            all.push(commands.into_iter());
         }
-        Ok(commands)
+        Ok((0..copies).cycle().map_while(|copy| all[copy].next()).collect())
+    }
+}
+
+impl Numbers {
+    fn new(first: u64, text: &[u8], copy: usize, copies: usize) -> Self {
+        let per_pass = distances(text).filter(|back| *back == 0).count().max(1) as i128;
+        Self { first, per_pass, copy: copy as i128, copies: copies as i128, taken: 0 }
+    }
+
+    /// A negative index gives a number from before the run.
+    fn at(&self, index: i128) -> u64 {
+        let pass = index.div_euclid(self.per_pass) * self.copies + self.copy;
+        let offset = pass * self.per_pass + index.rem_euclid(self.per_pass);
+        (i128::from(self.first) + offset).max(0).unsigned_abs() as u64
     }
 
     /// Repeats `text`. Each `{n}` takes the next number, and `{n-K}` is the Kth last number of the earlier lines.
@@ -160,18 +212,25 @@ impl Counter {
         let mut filled = Vec::new();
         let lines = text.split_inclusive(|byte| *byte == b'\n');
         for mut rest in std::iter::repeat_n(lines, passes).flatten() {
-            let first = self.next;
+            let earlier = self.taken;
             while let Some((before, back, after)) = placeholder(rest) {
                 filled.extend_from_slice(before);
-                let number = if back == 0 { self.next } else { first.saturating_sub(back) };
+                let index = if back == 0 { self.taken } else { earlier - i128::from(back) };
+                let number = self.at(index);
                 write!(filled, "{number}").expect("writes to memory");
-                self.next = self.next.wrapping_add((back == 0).into());
+                self.taken += i128::from(back == 0);
                 rest = after;
             }
             filled.extend_from_slice(rest);
         }
         filled
     }
+}
+
+/// 0 for each `{n}`, and K for each `{n-K}`.
+fn distances(text: &[u8]) -> impl Iterator<Item = u64> {
+    std::iter::successors(placeholder(text), |&(_, _, after)| placeholder(after))
+        .map(|(_, back, _)| back)
 }
 
 /// The text before the first `{n}` or `{n-K}`, then 0 or K, and the text after it.
@@ -241,8 +300,8 @@ impl Syntax {
         // A mistake in JSON must remain an error, or the run would measure rejections.
         let is_json = matches!(text.trim_ascii_start(), [b'{' | b'[' | b'"', ..]);
         let may_be_bytes = are_commands || (allows_rejections && !is_json);
-        let mut counter = Counter { next: 1, is_asked_for: false, commands: 0 };
-        if may_be_bytes && let Err(why) = Self::Service(codec).encode(path, &counter.fill(text, 1))
+        let mut numbers = Numbers::new(1, text, 0, 1);
+        if may_be_bytes && let Err(why) = Self::Service(codec).encode(path, &numbers.fill(text, 1))
         {
             complain(&format_args!("warning: {why}\nsending each line as the bytes of a command"));
             return bytes;
@@ -290,16 +349,29 @@ impl Syntax {
 mod tests {
     use super::*;
 
+    fn counted(text: &str, commands: u64, sessions: usize, is_stopped: bool) -> Commands {
+        let raw = Syntax::Service(Codec::BuiltIn(ServiceKind::Echo));
+        let stop = &AtomicBool::new(is_stopped);
+        let mut counter = Counter { next: 7, is_asked_for: true, commands, sessions, stop };
+        counter.encode(raw, Path::new("load"), text.as_bytes())
+    }
+
+    #[test]
+    fn reference_stays_in_the_session_of_its_number() {
+        let encode = |text| counted(text, 6, 2, false).unwrap().join(&b',');
+        assert_eq!(encode("+{n}\n-{n-1}\n"), b"+7,+8,-7,-8,+9,+10");
+        assert_eq!(encode("{n-1}>{n}\n"), b"5>7,6>8,7>9,8>10,9>11,10>12");
+        assert_eq!(encode("a{n}\nb{n}\n"), b"a7,b8,a9,b10,a11,b12");
+    }
+
+    #[test]
+    fn signal_ends_the_encoding() {
+        assert!(counted("{n}\n", 9, 1, true).is_err());
+    }
+
     #[test]
     fn counter_gives_new_ids_and_refers_to_earlier_ones() {
-        let raw = Syntax::Service(Codec::BuiltIn(ServiceKind::Echo));
-        let encode = |commands| {
-            Counter { next: 7, is_asked_for: true, commands }.encode(
-                raw,
-                Path::new("load"),
-                b"new {n} {no}\n\ncancel {n} {n-1}\n",
-            )
-        };
+        let encode = |commands| counted("new {n} {no}\n\ncancel {n} {n-1}\n", commands, 1, false);
         assert_eq!(encode(3).unwrap().join(&b','), b"new 7 {no},cancel 8 7,new 9 {no},cancel 10 9");
         assert!(encode(1 << 30).is_err());
     }

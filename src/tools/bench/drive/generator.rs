@@ -92,7 +92,11 @@ impl Generator {
             }
         }
         tally.finish(now_ns);
-        self.sent += pace.due_before(now_ns);
+        let due = pace.due_before(now_ns);
+        self.sent += due;
+        // The next rate starts with the session whose turn it is.
+        let turn = due as usize % self.links.len();
+        self.links.rotate_left(turn);
         let rejection = self.replies.first_rejection.take();
         Ok(Measured {
             tally,

@@ -76,10 +76,12 @@ pub(super) fn connect(
     let paces = args.rates.iter().map(|&rate| Pace { rate, warm_up_ns, measure_ns });
     let by_clock = (since_epoch(SystemTime::now()).as_micros() % FIRST_ID_MODULUS) as u64;
     let commands = paces.clone().map(|pace| pace.due_before(u64::MAX)).sum();
-    let counter = Counter {
+    let counter = &mut Counter {
         next: args.first_id.unwrap_or(by_clock),
         is_asked_for: args.first_id.is_some(),
         commands,
+        sessions: args.sessions,
+        stop,
     };
     let tallies = paces.map(|pace| Tally::new(pace, args.sessions)).collect();
     let Some(Cluster { config, .. }) = cluster else {
@@ -93,7 +95,7 @@ pub(super) fn connect(
         Some(_) => Syntax::Service(codec),
         None => Syntax::ServiceOrBytes { codec, allows_rejections: args.allow_rejections },
     };
-    let commands = args.commands.load(&mut || codec().map(syntax), Some(counter))?;
+    let commands = args.commands.load(&mut || codec().map(syntax), counter)?;
     let mut generator = Generator::new(commands, config.timeout);
     (0..args.sessions).try_for_each(|_| generator.open(config, codec()?, stop))?;
     Ok((generator, tallies))
@@ -119,7 +121,11 @@ fn ask_codec(config: &ClientConfig, stop: &AtomicBool) -> Result<Codec, Failure>
     codec
 }
 
-fn gateway(args: &DriveArgs, counter: Counter, stop: &AtomicBool) -> Result<Generator, Failure> {
+fn gateway(
+    args: &DriveArgs,
+    counter: &mut Counter<'_>,
+    stop: &AtomicBool,
+) -> Result<Generator, Failure> {
     let credential =
         args.credential.as_ref().map(Credential::load).transpose().map_err(Failure::usage)?;
     let (syntax, protocol): (_, Box<dyn Protocol>) = match credential {
@@ -139,8 +145,7 @@ fn gateway(args: &DriveArgs, counter: Counter, stop: &AtomicBool) -> Result<Gene
         }
     };
     let timeout = Duration::from_secs(args.timeout);
-    let mut generator =
-        Generator::new(args.commands.load(&mut || Ok(syntax), Some(counter))?, timeout);
+    let mut generator = Generator::new(args.commands.load(&mut || Ok(syntax), counter)?, timeout);
     let address = args.fix.as_deref().or(args.ouch.as_deref()).unwrap_or_default();
     let in_flight_max = args.in_flight.unwrap_or(PIPELINE_MAX);
     generator.links.push(Box::new(Gateway::connect(
