@@ -14,6 +14,7 @@ use quorate::io::process::cpu::pin_thread;
 use quorate::limits::PIPELINE_MAX;
 use quorate::service::{ServiceKind, StreamName};
 use quorate::typed::Schema;
+use quorate::types::Nanos;
 use quorate_tools::codec::Codec;
 use serde_json::{Map, json};
 
@@ -53,6 +54,12 @@ pub(crate) struct ServiceArgs {
     setup: Option<PathBuf>,
     #[command(flatten)]
     commands: CommandArgs,
+    /// First number of the counter in --setup and --input, which is the letter n in braces [default: 1]
+    #[arg(long, value_name = "NUMBER", requires = "input")]
+    first_id: Option<u64>,
+    /// Encode this many commands for the full rate, if the input has a counter
+    #[arg(long, value_name = "COMMANDS", default_value_t = 1_000_000)]
+    distinct: u64,
     /// Also measure the latency at these numbers of commands per second, sent by one session
     #[arg(long, value_delimiter = ',')]
     rates: Vec<u64>,
@@ -99,14 +106,24 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
     let schema = schema_of(&settings.program)?;
     let codec = schema.clone().map_or(Codec::BuiltIn(ServiceKind::Echo), Codec::json);
     let syntax = &mut || Ok(Syntax::Service(codec));
-    let counter = &mut Counter { next: 1, is_asked_for: false, commands: 0, sessions: 1, stop };
+    let counter = &mut Counter {
+        next: args.first_id.unwrap_or(1),
+        is_asked_for: args.first_id.is_some(),
+        commands: 0,
+        sessions: 1,
+        stop,
+    };
     let setup = args.setup.as_ref().map(|path| args.commands.load_lines(path, syntax, counter));
     let setup = setup.transpose()?.unwrap_or_default();
+    let first_id = counter.next;
+    counter.commands = args.commands_wanted(plan.warm_up_ns + plan.measure_ns)?;
     let commands = args.commands.load(syntax, counter)?;
+    let has_counter = counter.next != first_id;
     let bytes = commands.iter().map(Vec::len).sum::<usize>() / commands.len();
     let offers = args.offers(bytes)?;
     let program = settings.program.to_string_lossy().into_owned();
-    let candidates = args.candidates(settings, schema.as_ref(), codec, &setup, &commands)?;
+    let candidates =
+        args.candidates(settings, schema.as_ref(), codec, &setup, &commands, has_counter)?;
     turns.output.prepare()?;
     let environment = Environment::read();
     if let Some(first) = cpus.first() {
@@ -161,11 +178,18 @@ pub(crate) fn run(args: &ServiceArgs, stop: &AtomicBool) -> Result<bool, Failure
 }
 
 impl ServiceArgs {
+    /// The most commands that a load of `length_ns` needs. Each load has a new cluster, so they share their ids.
+    fn commands_wanted(&self, length_ns: u64) -> Result<u64, Failure> {
+        self.rates.iter().try_for_each(|rate| within("--rates", *rate, 1, RATE_MAX))?;
+        let fixed =
+            self.rates.iter().map(|rate| rate.saturating_mul(length_ns).div_ceil(Nanos::SECOND));
+        Ok(fixed.fold(if self.no_full_rate { 0 } else { self.distinct }, u64::max))
+    }
+
     /// The loads, for commands of `payload` bytes on average.
     fn offers(&self, payload: usize) -> Result<Vec<Offer>, Failure> {
         within("the number of --rates", self.rates.len() as u64, 0, RATES_MAX)?;
         distinct("--rates", &self.rates)?;
-        self.rates.iter().try_for_each(|rate| within("--rates", *rate, 1, RATE_MAX))?;
         within("--sessions", self.sessions as u64, 1, SESSIONS_MAX)?;
         if let Some(in_flight) = self.in_flight {
             within("--in-flight", in_flight as u64, 1, PIPELINE_MAX as u64)?;
@@ -190,6 +214,7 @@ impl ServiceArgs {
         codec: Codec,
         setup: &'a [Vec<u8>],
         commands: &'a [Vec<u8>],
+        has_counter: bool,
     ) -> Result<Vec<Candidate<'a>>, Failure> {
         let own = Candidate {
             name: "service",
@@ -198,6 +223,7 @@ impl ServiceArgs {
             codec,
             setup,
             commands,
+            has_counter,
             stream: self.subscribe,
             allows_rejections: self.allow_rejections,
         };

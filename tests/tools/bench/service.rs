@@ -78,3 +78,16 @@ fn line_that_is_no_command_of_the_service_is_named() {
     assert_eq!(output.status.code(), Some(2), "{}", err(&output));
     assert!(err(&output).contains("orders.txt: line 1: "), "{}", err(&output));
 }
+
+#[test]
+fn counter_gives_each_command_a_new_id_or_says_that_it_ran_out() {
+    let folder = TempDir::new().unwrap();
+    symlink(Example("ledger").path(), folder.path().join("ledger")).unwrap();
+    fs::write(folder.path().join("load"), r#"{"Open":{"account":{n},"balance":1}}"#).unwrap();
+    let line = "quorate-bench service --program ./ledger --nodes 1 --seconds 0.3 --warm-up-ms 0 --setup load --input load";
+    let fixed = shell(folder.path(), &format!("{line} --rates 100 --no-full-rate --json"));
+    assert!(out(&fixed).contains(r#""rejected":0.0"#), "{}{}", out(&fixed), err(&fixed));
+    let full = shell(folder.path(), &format!("{line} --distinct 2"));
+    let text = out(&full) + &err(&full);
+    assert!(text.contains("the ids repeated after 2 commands"), "{text}");
+}

@@ -20,6 +20,8 @@ pub(crate) struct Script {
     expected: Expected,
     /// Commands that the service has rejected so far.
     pub(crate) rejected: u64,
+    /// It has started again after its last command.
+    pub(crate) has_wrapped: bool,
 }
 
 impl Script {
@@ -36,7 +38,14 @@ impl Script {
     }
 
     pub(super) fn once(commands: Vec<Vec<u8>>) -> Self {
-        Self { commands, next: 0, repeats: false, expected: Expected::Applied, rejected: 0 }
+        Self {
+            commands,
+            next: 0,
+            repeats: false,
+            expected: Expected::Applied,
+            rejected: 0,
+            has_wrapped: false,
+        }
     }
 
     /// Offers the next command to `send`. A refused command is offered again. The end of the script counts as back
@@ -51,6 +60,7 @@ impl Script {
         self.next += 1;
         if self.next == self.commands.len() && self.repeats {
             self.next = 0;
+            self.has_wrapped = true;
         }
         Ok(sequence)
     }

@@ -41,6 +41,8 @@ pub(super) struct Candidate<'a> {
     pub(super) codec: Codec,
     pub(super) setup: &'a [Vec<u8>],
     pub(super) commands: &'a [Vec<u8>],
+    /// The commands have ids from `{n}`, which must not repeat.
+    pub(super) has_counter: bool,
     /// The stream that a subscriber reads.
     pub(super) stream: Option<StreamName>,
     pub(super) allows_rejections: bool,
@@ -101,7 +103,17 @@ impl Candidate<'_> {
             Offer::Full(load) => {
                 let mut crowd = Crowd::open(node, load, None, stop)?;
                 crowd.script = Script::repeated(self.commands.to_vec(), self.allows_rejections);
-                watch(&mut || saturate(&mut crowd, plan, stop))
+                let turn = watch(&mut || saturate(&mut crowd, plan, stop));
+                if !(self.has_counter && crowd.script.has_wrapped) {
+                    return turn;
+                }
+                let count = self.commands.len();
+                let why = format!(
+                    "the ids repeated after {count} commands; raise --distinct, or lower --seconds"
+                );
+                let mut turn = turn.map_err(|failure| failure.hint(&why))?;
+                turn.answered.faults.push(why);
+                Ok(turn)
             }
             Offer::Fixed { rate, in_flight } => {
                 let mut config = ClientConfig::of(node);

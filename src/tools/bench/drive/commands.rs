@@ -169,7 +169,7 @@ impl Counter<'_> {
             let Some(each) = bytes.checked_div(per_pass) else { return Ok(commands) };
             if wanted > INPUT_BYTES_MAX / each {
                 let why = format!(
-                    "{wanted} different commands need over 1 GiB of memory; lower --seconds"
+                    "{wanted} different commands need over 1 GiB of memory; lower --seconds, or --distinct of `service`"
                 );
                 return Err(Failure::usage(why).at(path));
             }
