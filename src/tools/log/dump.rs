@@ -92,6 +92,9 @@ impl Look {
             Some(Decoder::Program(Program::start(command)?))
         } else if self.service.is_none() && !self.no_schema {
             let printer = Printer::of(source.path());
+            if !printer.decodes() && printer.service.is_none() {
+                super::schema::advise(source.path());
+            }
             printer.decodes().then(|| Decoder::Typed(printer.into()))
         } else {
             None

@@ -60,7 +60,7 @@ pub struct Recorded {
 }
 
 impl Recorded {
-    /// Looks in the log, beside a slice, and in the data directory above a quarantined file or data that was set aside.
+    /// Looks in the log, beside it, and in the data directory above a quarantined file or data that was set aside.
     pub fn find(path: &Path) -> Option<Self> {
         let group = open(path)?.group();
         let path = std::path::absolute(path).ok()?;
@@ -95,11 +95,30 @@ impl Recorded {
     }
 }
 
-/// The file that holds the schema of a slice.
+/// The file that holds the schema of a slice or an archive.
 pub fn beside(slice: &Path) -> PathBuf {
-    let mut name = slice.as_os_str().to_owned();
+    let mut name = slice.components().as_path().as_os_str().to_owned();
     name.push(".schema");
     name.into()
+}
+
+/// Whether a directory has neither the first segment nor a snapshot, which are where a schema is stored.
+fn lacks_start(path: &Path) -> bool {
+    path.is_dir()
+        && !path.join("0000000000000000.qlog").exists()
+        && snapshots(&BesideDisk::new(path)).is_ok_and(|all| all.is_empty())
+}
+
+/// Says how to supply the schema, if it may have been deleted with the start of this log.
+pub(super) fn advise(path: &Path) {
+    if lacks_start(path)
+        && let Ok(path) = std::path::absolute(path)
+    {
+        complain(&format_args!(
+            "this log lacks its first segment, where a typed service records its schema; to decode its commands, run `quorate-log schema NODE_OR_BACKUP > {}`",
+            escape::path(&beside(&path))
+        ));
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -133,7 +152,7 @@ fn search(
         may_follow &= recorded.is_none();
         (json, parts) = recorded.unwrap_or_default();
     }
-    if path.is_file()
+    if (path.is_file() || lacks_start(path))
         && let Ok(file) = File::open(beside(path))
         && let Err(error) = file.take(SCHEMA_BYTES_MAX as u64 + 1).read_to_end(&mut json)
     {

@@ -102,6 +102,27 @@ fn rejection_is_traced_and_printed_wherever_the_log_is() {
 }
 
 #[test]
+fn archive_without_its_first_segment_is_decoded_with_the_schema_beside_it() {
+    let small =
+        ["group.segment_bytes=65536", "group.window_bytes=32768", "group.command_bytes_max=8192"];
+    let mut group = LEDGER.start(1, &small);
+    fs::write(group.path().join("load"), r#"{"Open":{"account":{n},"balance":999999999999}}"#)
+        .unwrap();
+    let load = "--config group/node-0.toml --input load --rates 20000 --seconds 0.5";
+    drive(LEDGER.command(), &group, load, [10_000, 0]);
+    group.stop(0);
+    let archive = group.path().join("archive");
+    let segment = "0000000000010000.qlog";
+    fs::create_dir(&archive).unwrap();
+    fs::copy(group.data(0).join(segment), archive.join(segment)).unwrap();
+    let tool = |line: &str| printed(log_tool(), &group, line);
+    let dump = || tool("dump archive/ --uncommitted --kind command -n 1");
+    assert!(dump().contains("/archive.schema`"), "{}", dump());
+    fs::write(group.path().join("archive.schema"), tool("schema group/node-0")).unwrap();
+    assert!(dump().contains("balance") && !dump().contains("archive.schema"), "{}", dump());
+}
+
+#[test]
 fn driven_commands_are_replayed_only_to_another_cluster() {
     let [group, other] = [(); 2].map(|()| LEDGER.start(1, &[]));
     fs::write(group.path().join("load"), "{\"Open\": {\n\"account\": {n}, \"balance\": 5}}")
