@@ -186,8 +186,17 @@ fn followers(batch: &SlowBatch) -> Vec<u16> {
 }
 
 /// What the batch has mostly waited for.
-pub(crate) fn awaited(SlowRecord { node, batch, .. }: &SlowRecord) -> String {
-    match batch.cause() {
+pub(crate) fn awaited(record: &SlowRecord) -> String {
+    describe(record, record.batch.cause())
+}
+
+/// Whether the leader made one session wait, while it may have served the others.
+pub(crate) fn is_of_one_session(record: &SlowRecord) -> bool {
+    matches!(record.batch.cause(), Cause::Overload | Cause::Events)
+}
+
+fn describe(SlowRecord { node, batch, .. }: &SlowRecord, cause: Cause) -> String {
+    match cause {
         Cause::Disk => format!("the disk of node {node}"),
         Cause::Followers => {
             let ids: Vec<_> = followers(batch).iter().map(u16::to_string).collect();
@@ -213,13 +222,23 @@ pub(crate) fn awaited(SlowRecord { node, batch, .. }: &SlowRecord) -> String {
 /// A sentence on an entry of the batch that has waited `measured_ns` since the leader read it.
 pub(crate) fn sentence(record: &SlowRecord, measured_ns: u64) -> String {
     let batch = &record.batch;
+    // The times before and after the leader read the entry each have their own cause.
+    let in_log = SlowBatch { unread_ns: 0, ..*batch };
+    let after = match in_log.measured_ns() {
+        0 => String::new(),
+        _ => format!(" for {}", describe(record, in_log.cause())),
+    };
+    let before = Cause::ALL.get(batch.unread_cause as usize);
+    let before = before.map_or("an unknown cause".to_owned(), |cause| describe(record, *cause));
     let unread = match batch.unread_ns {
         0 => String::new(),
-        ns => format!(", and up to {} before the leader read it,", milliseconds(ns)),
+        ns => {
+            format!("up to {} for {before} before the leader read it, and then ", milliseconds(ns))
+        }
     };
     let ending =
         if batch.applied_ns == SlowBatch::UNREACHED { ", until the leadership ended" } else { "" };
-    format!("waited {}{unread} for {}{ending}", milliseconds(measured_ns), awaited(record))
+    format!("waited {unread}{}{after}{ending}", milliseconds(measured_ns))
 }
 
 pub(crate) fn to_json(record: &SlowRecord) -> Value {
@@ -243,4 +262,22 @@ pub(crate) fn to_json(record: &SlowRecord) -> Value {
         "followers": followers(batch),
         "slow_entries": (batch.slow_entries != [0; 2]).then_some(batch.slow_entries),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn waits_before_and_in_the_log_keep_their_own_causes() {
+        let mut record = SlowRecord::default();
+        record.batch.waits_ns[Cause::Disk as usize] = 9_000_000;
+        record.batch.unread_ns = 8_000_000;
+        for (number, words) in [(Cause::Events as u64, "room in"), (99, "an unknown cause")] {
+            record.batch.unread_cause = number;
+            let text = sentence(&record, 9_000_000);
+            assert!(text.starts_with(&format!("waited up to 8.0 ms for {words}")), "{text}");
+            assert!(text.ends_with("9.0 ms for the disk of node 0"), "{text}");
+        }
+    }
 }

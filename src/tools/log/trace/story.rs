@@ -213,7 +213,12 @@ impl<'a> Story<'a> {
             longest_ns = longest_ns.max(record.batch.longest_ns());
             let mut detail = slow::to_json(record);
             detail["waited_ns"] = waited_ns.into();
-            detail["text"] = slow::sentence(record, waited_ns).into();
+            let earlier = if record.batch.unread_ns == 0 {
+                "; any wait before the leader read it is unknown"
+            } else {
+                ""
+            };
+            detail["text"] = (slow::sentence(record, waited_ns) + earlier).into();
             events.push(Event::new("slow", detail));
         }
         let precedes = |SlowRecord { batch, .. }: &&SlowRecord| {
@@ -227,8 +232,9 @@ impl<'a> Story<'a> {
             let mut detail = slow::to_json(record);
             let length = slow::milliseconds(record.batch.longest_ns());
             let awaited = slow::awaited(record);
+            let who = if slow::is_of_one_session(record) { "a session" } else { "the cluster" };
             detail["text"] = format!(
-                "the cluster waited {length} for {awaited}, which may have delayed this command"
+                "{who} waited {length} for {awaited}; whether that delayed this command is unknown"
             )
             .into();
             events.push(Event::new("just before", detail));
