@@ -1,6 +1,6 @@
 //! Explains the slowest commands of a run by the waits that the leaders have recorded in the same time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::ops::Range;
 use std::path::Path;
@@ -13,10 +13,12 @@ use quorate_runtime::SlowRecord;
 
 use super::svg::{Axis, Chart, Line, escape};
 use crate::failure::Failure;
-use crate::slow::{Recorders, awaited, milliseconds};
+use crate::slow::{Recorders, awaited, is_of_one_session, milliseconds};
 
 const QUICK: &str = "under 1 ms";
 const GENERATOR: &str = "generator";
+/// The wait of other entries counts only if it alone covers a latency divided by this.
+const OUTAGE_DIVISOR: u64 = 8;
 const HEADINGS: [&str; 5] = ["tail by cause", "samples", "slowest", "entry", "waited for"];
 
 /// The slowest command of one slice of a run.
@@ -57,8 +59,8 @@ impl Sample {
         self.due_ns..self.due_ns.saturating_add(self.latency_ns)
     }
 
-    /// `records` are in the order of their beginnings.
-    fn explain(&mut self, records: &[SlowRecord]) {
+    /// `records` are in the order of their beginnings. `sent` has the entries that are known to be of this run.
+    fn explain(&mut self, records: &[SlowRecord], sent: &BTreeSet<u64>) {
         let period = self.period();
         let shared =
             |it: &SlowRecord| it.batch.began().max(period.start)..it.batch.ended().min(period.end);
@@ -67,26 +69,44 @@ impl Sample {
             self.entry.is_none_or(|entry| it.batch.first <= entry)
                 || it.batch.cause() == Cause::Election
         };
-        let near: Vec<_> =
+        let mut near: Vec<_> =
             records.iter().filter(|it| !shared(it).is_empty() && is_ahead(it)).collect();
+        let is_own = |it: &SlowRecord| sent.range(it.batch.first..=it.batch.last).next().is_some();
+        let own_holds: BTreeSet<_> = near
+            .iter()
+            .filter(|it| is_of_one_session(it) && is_own(it))
+            .map(|it| it.batch.cause())
+            .collect();
+        // Many short waits of other entries show that the cluster was serving, not what held this command.
+        near.retain(|&it| {
+            if is_of_one_session(it) {
+                own_holds.contains(&it.batch.cause())
+            } else {
+                is_own(it) || covered_ns([shared(it)]) >= self.latency_ns / OUTAGE_DIVISOR
+            }
+        });
         let of = |cause: Cause| near.iter().copied().filter(move |it| it.batch.cause() == cause);
-        let cause = Cause::ALL.into_iter().max_by_key(|cause| covered_ns(of(*cause).map(shared)));
-        let longest = of(cause.unwrap_or_default()).max_by_key(|it| covered_ns([shared(it)]));
-        let explained_ns = covered_ns(near.iter().copied().map(shared));
+        let shares = Cause::ALL.map(|cause| (cause, covered_ns(of(cause).map(shared))));
+        let large = shares.into_iter().filter(|(_, ns)| *ns > self.latency_ns / 3);
+        // While the leader holds a session back, nothing else delays its commands.
+        let best = large.max_by_key(|(cause, ns)| {
+            (own_holds.contains(cause) && *ns > self.latency_ns / 2, *ns)
+        });
+        let recorded_ns = covered_ns(near.iter().copied().map(shared));
         // A generator that shares its CPU pauses often, but that matters only while no node waits.
         let rival_ns = if self.cause == GENERATOR {
             (self.explained_ns / 4 * 3).min(self.latency_ns / 2)
         } else {
             self.explained_ns
         };
-        if let Some(record) = longest.filter(|_| explained_ns > rival_ns.max(self.latency_ns / 3)) {
+        if let Some((cause, explained_ns)) = best.filter(|_| recorded_ns > rival_ns)
+            && let Some(record) = of(cause).max_by_key(|it| covered_ns([shared(it)]))
+        {
             self.explained_ns = explained_ns;
             self.cause = record.batch.cause().name().into();
             self.waited_for = awaited(record);
         } else if self.explained_ns == 0 {
-            self.cause = "elsewhere".into();
-            self.waited_for =
-                "the network, a gateway, a client's queue, or a node that was not read".into();
+            self.waited_for = "no measured wait explains it".into();
         }
     }
 }
@@ -112,13 +132,13 @@ pub(super) fn explain(
     let periods = samples.iter().map(Sample::period);
     let period = periods.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end));
     let collected = recorders.collect(own, group, &period.unwrap_or_default())?;
+    let sent: BTreeSet<_> = samples.iter().filter_map(|it| it.entry).collect();
     for sample in samples.iter_mut().filter(|it| collected.nodes > 0 && it.cause != QUICK) {
-        sample.explain(&collected.records);
+        sample.explain(&collected.records, &sent);
         let is_lost = |&(time, bound_ns): &(u64, u64)| {
             sample.due_ns < time && sample.latency_ns / 3 < bound_ns
         };
         if sample.explained_ns == 0 && collected.overwritten.iter().any(is_lost) {
-            sample.cause = "unknown".into();
             sample.waited_for = "the node has overwritten its records".into();
         }
     }
@@ -194,6 +214,7 @@ mod tests {
         let records = waits.map(|(cause, at, ms)| {
             let mut record = SlowRecord::default();
             record.batch.first = 5;
+            record.batch.last = 5;
             record.batch.received = at * MS;
             record.batch.waits_ns[cause as usize] = ms * MS;
             record
@@ -201,13 +222,13 @@ mod tests {
         for (latency, entry, paused, cause) in [
             (21, 5, 0, "disk"),
             (21, 5, 21, "disk"),
-            (21, 4, 0, "elsewhere"),
-            (90, 5, 0, "elsewhere"),
+            (21, 4, 0, "unknown"),
+            (90, 5, 0, "unknown"),
             (30, 5, 30, "disk"),
             (50, 5, 45, "generator"),
         ] {
             let mut sample = Sample::new(100 * MS, latency * MS, Some(entry), paused * MS);
-            sample.explain(&records);
+            sample.explain(&records, &BTreeSet::from([entry]));
             assert_eq!(sample.cause, cause, "{sample:?}");
         }
     }
@@ -217,5 +238,26 @@ mod tests {
         let sample =
             Sample { cause: "<b>".into(), waited_for: "<b>".into(), ..Sample::new(0, MS, None, 0) };
         assert_eq!(to_html(&[sample]).matches("&lt;b&gt;").count(), 3);
+    }
+
+    #[test]
+    fn waits_of_other_sessions_do_not_explain_a_held_command() {
+        let record = |entry| {
+            let mut record = SlowRecord::default();
+            record.batch.first = entry;
+            record.batch.last = entry;
+            record.batch.received = entry * MS;
+            record.batch.waits_ns[Cause::Cpu as usize] = MS;
+            record
+        };
+        let mut records: Vec<_> = (0..100_u64).map(record).collect();
+        records[90].batch.unread_ns = 80 * MS;
+        records[90].batch.unread_cause = Cause::Events as u64;
+        records.sort_by_key(|it| it.batch.began());
+        for (entry, cause) in [(Some(90), "events"), (Some(91), "unknown"), (None, "unknown")] {
+            let mut sample = Sample::new(0, 92 * MS, entry, 0);
+            sample.explain(&records, &entry.into_iter().collect());
+            assert_eq!(sample.cause, cause, "{sample:?}");
+        }
     }
 }

@@ -45,6 +45,15 @@ impl Effort {
         self.longest_turn_ns = self.longest_turn_ns.max(turn_ns);
     }
 
+    /// How much of a command's latency the generator can have caused. It sends within two turns, and reads a reply
+    /// within two. During the stalls in between, the command was waiting for something else.
+    fn delay_ns(&self, from: u64, to: u64) -> u64 {
+        let stalls = &self.stalls[self.stalls.partition_point(|it| it.end <= from)..];
+        let stalls = &stalls[..stalls.partition_point(|it| it.start < to)];
+        let ends = stalls.iter().take(2).chain(&stalls[stalls.len().saturating_sub(2)..]);
+        covered_ns(ends.map(|it| it.start.max(from)..it.end.min(to)))
+    }
+
     /// The busy and the paused share.
     fn percents(&self) -> [u64; 2] {
         [self.busy_ns, self.paused_ns].map(|ns| 100 * ns / self.total_ns.max(1))
@@ -123,10 +132,7 @@ impl Measured {
         self.tally.slowest.iter().filter(|it| it.latency_ns > 0).map(|slowest| {
             let from = slowest.due_ns - self.tally.pace.warm_up_ns;
             let to = from + slowest.latency_ns;
-            let stalls =
-                &self.effort.stalls[self.effort.stalls.partition_point(|it| it.end <= from)..];
-            let stalls = stalls.iter().take_while(|it| it.start < to);
-            let paused_ns = covered_ns(stalls.map(|it| it.start.max(from)..it.end.min(to)));
+            let paused_ns = self.effort.delay_ns(from, to);
             let due_ns = since_epoch(self.begin).as_nanos() as u64 + from;
             Sample::new(
                 due_ns,
@@ -248,5 +254,15 @@ mod tests {
         assert_eq!(faults(1_000, false, Outcome::Rejected { code: 7 }), "");
         let full = Outcome::Rejected { code: Rejection::REPLY_SPACE.0 };
         assert!(faults(1_000, false, full).starts_with("1000 commands were rejected"));
+    }
+
+    #[test]
+    fn short_pauses_of_the_generator_do_not_explain_a_long_wait() {
+        let mut effort = Effort::default();
+        for _ in 0..100 {
+            effort.add(PAUSE_NS, false);
+        }
+        assert_eq!(effort.delay_ns(0, 90 * PAUSE_NS), 4 * PAUSE_NS);
+        assert_eq!(effort.delay_ns(0, 3 * PAUSE_NS), 3 * PAUSE_NS);
     }
 }
