@@ -856,6 +856,14 @@ impl<S: Service> State<S> {
         Ok(self.output().lineage().terms().to_vec())
     }
 
+    /// The authenticated sessions in an image, which may be of any service.
+    #[doc(hidden)]
+    pub fn identities_in(mut self, reader: &mut dyn Read) -> io::Result<Vec<(u64, String)>> {
+        self.restore_engine(reader, false)?;
+        let name = |session| Some(self.identities.of_session(session)?.0.to_string());
+        Ok(self.sessions.iter().filter_map(|info| Some((info.id.0, name(info.id)?))).collect())
+    }
+
     /// Reads an image up to the service's part. `checks_build` refuses what this build cannot run.
     fn restore_engine(&mut self, reader: &mut dyn Read, checks_build: bool) -> io::Result<()> {
         let image_version = read_version(reader)?;

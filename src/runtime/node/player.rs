@@ -145,7 +145,7 @@ impl Player {
 }
 
 /// The recorded limits, or the defaults where there are none.
-fn recorded_limits(description: &Description) -> Fallible<StateLimits> {
+pub fn recorded_limits(description: &Description) -> Fallible<StateLimits> {
     let read = |key: &str, limit: &mut usize, max: usize| {
         let text = description.get(key).map_or_else(|| limit.to_string(), str::to_owned);
         let value = text.parse().ok().filter(|value| (1..=max).contains(value));

@@ -26,6 +26,7 @@ pub mod render;
 pub mod resume;
 pub mod schema;
 pub mod select;
+pub(crate) mod senders;
 pub mod sessions;
 pub mod snapshots;
 pub mod streams;

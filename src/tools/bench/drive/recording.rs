@@ -9,8 +9,10 @@ use serde_json::Value;
 
 use quorate_base::frame::Kind;
 use quorate_base::types::Nanos;
+use quorate_io::log_reader::LogReader;
 use quorate_runtime::terminal::complain;
 
+use super::DriveArgs;
 use super::commands::{INPUT_BYTES_MAX, memory};
 use super::lineage::{descends_from, last_shared};
 use super::setup::Cluster;
@@ -19,7 +21,8 @@ use crate::failure::Failure;
 use crate::log::args::Source;
 use crate::log::ignored::mark;
 use crate::log::printer::Printer;
-use crate::log::select::{Stretch, own_bytes};
+use crate::log::select::own_bytes;
+use crate::log::senders::Senders;
 use crate::log::trace::entry::client;
 use crate::log::walk::{Step, walk};
 
@@ -39,11 +42,11 @@ impl Recording {
     /// Reads the commands that are due within `length`, for `cluster`.
     pub(super) fn read(
         path: &Path,
-        stretch: &Stretch,
-        speed: f64,
+        args: &DriveArgs,
         length: Option<Duration>,
         cluster: &Cluster,
     ) -> Result<Self, Failure> {
+        let stretch = &args.stretch;
         let source = Source::at(path);
         let mut reader = source.open()?;
         let target = cluster.config.group;
@@ -58,6 +61,7 @@ impl Recording {
         }
         let mut starts = source.open()?;
         let shared = last_shared(&mut starts, &cluster.directory, target);
+        let senders = Senders::new([path], None);
         let mut ignored = reader.ignored_commands();
         let mut recording = Self::default();
         let mut sessions = BTreeMap::new();
@@ -87,7 +91,7 @@ impl Recording {
             }
             let time = found.header.timestamp().0;
             let due = Duration::from_nanos(time.saturating_sub(*first_time.get_or_insert(time)))
-                .div_f64(speed);
+                .div_f64(args.speed);
             if length.is_some_and(|length| due >= length) {
                 return Ok(ControlFlow::Break(()));
             }
@@ -100,9 +104,9 @@ impl Recording {
                 .into());
             }
             logons.check(session.0, own_bytes(&found))?;
-            let place = sessions
-                .entry(session)
-                .or_insert_with(|| recording.place_of(session.0, client(&mut starts, session.0)));
+            let place = sessions.entry(session).or_insert_with(|| {
+                recording.place_of(session.0, sender(args, &senders, &mut starts, session.0))
+            });
             recording.timetable.push(due.as_nanos() as u64, *place);
             if found.header.kind() == Some(Kind::CommandBatch) {
                 recording.batches.insert(recording.commands.len());
@@ -129,6 +133,24 @@ impl Recording {
             self.identities.len() - 1
         })
     }
+}
+
+/// As [`Senders::of`]. Scripts may lack the credential of an identity that only a snapshot names, so that is optional.
+fn sender(
+    args: &DriveArgs,
+    senders: &Senders,
+    log: &mut LogReader,
+    session: u64,
+) -> Option<(String, bool)> {
+    client(log, session).or_else(|| {
+        let name = senders.in_snapshot(log.group(), session)?;
+        let file = format!("{name}.credential");
+        if args.credentials.as_ref().is_some_and(|directory| directory.join(&file).exists()) {
+            return Some((name, true));
+        }
+        complain(&format_args!("to keep the identity of session {session}, pass --credentials with a directory that has {file}"));
+        None
+    })
 }
 
 /// A service ignores the FIX messages of a connection whose Logon it has not seen, so they would measure nothing.

@@ -169,7 +169,7 @@ fn replay(
     let length =
         args.seconds.map(seconds).transpose()?.map(|it| it + Duration::from_nanos(warm_up_ns));
     // A thread that reads a running node's log lowers its priority for good, which the generator must not.
-    let read = || Recording::read(path, &args.stretch, args.speed, length, cluster);
+    let read = || Recording::read(path, args, length, cluster);
     let read = std::thread::scope(|scope| scope.spawn(read).join());
     let Recording { commands, batches, timetable, identities } =
         read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;

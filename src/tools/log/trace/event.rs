@@ -22,6 +22,12 @@ impl Event {
         Self { what, time: None, detail }
     }
 
+    /// Lists the first of `count` entries that match except for their sender.
+    pub(super) fn skipped(entries: &[u64], count: u64) -> Self {
+        let why = "the value matches, but the sender is unknown; see --entry";
+        Self::new("skipped", json!({ "count": count, "entries": entries, "value": why }))
+    }
+
     /// Flushes the line, because a long replay may follow.
     pub(super) fn print(&self, out: &mut dyn Write, as_json: bool) -> io::Result<()> {
         let members = self.detail.as_object().into_iter().flatten();

@@ -27,6 +27,7 @@ use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_machine::service::IdentityName;
 use quorate_machine::testing::Action;
 use quorate_machine::testing::probe::Probe;
+use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
 
 use self::entry::Command;
@@ -40,6 +41,7 @@ use super::get::gone;
 use super::parse::{number, time};
 use super::printer::Printer;
 use super::render;
+use super::senders::Senders;
 use crate::codec::Codec;
 use crate::failure::{Failure, Outcome};
 use crate::program::{NAME, OWN_CODEC};
@@ -140,6 +142,7 @@ pub fn run(
     source.read(|_, reader| {
         let printer = &Printer::of(args.backup.as_deref().unwrap_or(path));
         let story = Story::new(printer, Vec::new());
+        let directories = [path].into_iter().chain(args.backup.as_deref());
         let mut tracer = Tracer {
             args,
             settings,
@@ -148,6 +151,8 @@ pub fn run(
             out,
             reader,
             story,
+            senders: Senders::new(directories, settings.map(state_limits)),
+            skipped: Vec::new(),
             code: EXIT_DONE,
             reached: None,
         };
@@ -165,6 +170,9 @@ struct Tracer<'a> {
     out: &'a mut dyn Write,
     reader: &'a mut LogReader,
     story: Story<'a>,
+    senders: Senders,
+    /// The entries that were last listed as skipped. Another search may find them again.
+    skipped: Vec<u64>,
     code: u8,
     /// The last entry that a search or the replay has read. A copy or a follower may end early.
     reached: Option<(u64, Timestamp)>,
@@ -276,20 +284,31 @@ impl Tracer<'_> {
 
     fn search(&mut self, from: u64) -> io::Result<Option<Command>> {
         let Story { printer, terms, .. } = &self.story;
-        let hit =
-            Search { source: self.source, printer, terms, from, until: self.args.until }.run()?;
+        let hit = Search {
+            source: self.source,
+            printer,
+            senders: &self.senders,
+            terms,
+            from,
+            until: self.args.until,
+        }
+        .run()?;
         self.reached = hit.last;
         for problem in &hit.problems {
             render::problem(self.out, self.source.json, problem)?;
             self.code = self.code.max(problem.what.code(false));
         }
+        if !hit.skipped.is_empty() && hit.skipped != self.skipped {
+            self.print([Event::skipped(&hit.skipped, hit.skipped_count)])?;
+            self.skipped = hit.skipped;
+        }
         let Some(sequence) = hit.entry else { return Ok(None) };
         Ok(entry::by_sequence(self.reader, sequence).map_err(|error| gone(self.reader, &error))?)
     }
 
-    /// The lines of a command, and its sender's identity as far as the log shows it.
+    /// The lines of a command, and its sender's identity if that is known.
     fn describe(&mut self, command: &Command) -> (Vec<Event>, Option<String>) {
-        let client = entry::client(self.reader, command.prefix.session.get());
+        let client = self.senders.of(self.reader, command.prefix.session.get());
         let events = self.story.commands(&command.parts, client.as_ref().map(|(name, _)| &**name));
         (events, client.and_then(|(name, is_identity)| is_identity.then_some(name)))
     }
@@ -351,7 +370,7 @@ impl Tracer<'_> {
             .into());
         }
         let mut events = vec![Event::new("replayed", replay.basis.take())];
-        // The snapshot still knows a session whose start retention has deleted.
+        // The session may have started in the backup from which the replay comes.
         if let (None, Some(name)) =
             (&identity, applied.entry.identity.as_ref().map(IdentityName::as_str))
         {

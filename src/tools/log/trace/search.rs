@@ -10,17 +10,20 @@ use quorate_io::log_reader::LogReader;
 use quorate_journal::segment::reader::Found;
 use quorate_machine::service::MessageKind;
 
-use super::entry::client;
-use super::term::Term;
+use super::term::{Party, Term};
 use crate::log::args::Source;
 use crate::log::parallel::{Jobs, Pieces, each};
 use crate::log::printer::Printer;
 use crate::log::problem::Problem;
+use crate::log::senders::Senders;
 use crate::log::walk::{End, Step, start_at};
+
+const SKIPPED_LISTED_MAX: usize = 20;
 
 pub(super) struct Search<'a> {
     pub(super) source: &'a Source,
     pub(super) printer: &'a Printer,
+    pub(super) senders: &'a Senders,
     pub(super) terms: &'a [Term],
     /// The first entry that counts.
     pub(super) from: u64,
@@ -34,6 +37,9 @@ pub(super) struct Hit {
     pub(super) last: Option<(u64, Timestamp)>,
     /// The ranges before it that could not be searched.
     pub(super) problems: Vec<Problem>,
+    /// The first entries that have the value, but whose sender is unknown.
+    pub(super) skipped: Vec<u64>,
+    pub(super) skipped_count: u64,
     /// The last session whose client was looked up.
     client: Option<(u64, Option<String>)>,
 }
@@ -58,6 +64,9 @@ impl Search<'_> {
                     first.entry = hit.entry;
                     first.last = hit.last.or(first.last);
                     first.problems.extend(hit.problems);
+                    first.skipped.extend(hit.skipped);
+                    first.skipped.truncate(SKIPPED_LISTED_MAX);
+                    first.skipped_count += hit.skipped_count;
                 }
                 Ok(())
             },
@@ -70,15 +79,28 @@ impl Search<'_> {
         let entries =
             (frame.header.first_sequence().0..).zip(run::commands(&frame.header, frame.payload));
         for (sequence, (prefix, body)) in entries.filter(|(sequence, _)| *sequence >= self.from) {
+            let mut is_skipped = false;
             for term in self.terms.iter().filter(|term| term.may_be_in(body)) {
                 let has = |bytes| term.is_in(&self.printer.value(MessageKind::Command, bytes));
                 let matches =
                     if is_batch { batch_items(body).flatten().any(has) } else { has(body) };
-                if matches
-                    && (term.party.is_none() || term.admits(self.sender(prefix.session.get(), hit)))
-                {
+                if !matches {
+                    continue;
+                }
+                let sender = if term.party.is_some() {
+                    self.sender(prefix.session.get(), hit)
+                } else {
+                    None
+                };
+                if term.admits(Party::Sender(sender)) {
                     return Some(sequence);
                 }
+                is_skipped |= sender.is_none();
+            }
+            if is_skipped {
+                hit.skipped.push(sequence);
+                hit.skipped.truncate(SKIPPED_LISTED_MAX);
+                hit.skipped_count += 1;
             }
         }
         None
@@ -86,7 +108,7 @@ impl Search<'_> {
 
     fn sender<'a>(&self, session: u64, hit: &'a mut Hit) -> Option<&'a str> {
         hit.client.take_if(|(known, _)| *known != session);
-        let look_up = || Some(client(&mut self.source.open().ok()?, session)?.0);
+        let look_up = || Some(self.senders.of(&mut self.source.open().ok()?, session)?.0);
         hit.client.get_or_insert_with(|| (session, look_up())).1.as_deref()
     }
 }

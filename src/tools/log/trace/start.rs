@@ -8,14 +8,16 @@ use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_base::types::Sequence;
 use quorate_io::log_reader::Target;
-use quorate_machine::service::{IdentityName, MessageKind};
+use quorate_machine::service::MessageKind;
+use quorate_machine::testing::Entry;
 use quorate_machine::typed::Schema;
 use quorate_runtime::terminal::complain;
 
 use super::Tracer;
-use super::entry::Command;
+use super::entry::{Command, client};
+use super::event::Event;
 use super::story::Story;
-use super::term::{ORDER_ID, Term};
+use super::term::{ORDER_ID, Party, Term};
 use crate::failure::Failure;
 use crate::log::render;
 
@@ -68,8 +70,9 @@ impl Tracer<'_> {
 
     /// The entry since the last snapshot whose result has assigned the id that `command` uses.
     /// The trace's own replay will report any error.
-    fn assigner(&self, command: &Command, from: Sequence) -> Option<Sequence> {
-        let Story { printer, terms, .. } = &self.story;
+    fn assigner(&mut self, command: &Command, from: Sequence) -> Option<Sequence> {
+        let printer = self.story.printer;
+        let terms = &self.story.terms;
         let mut values =
             command.parts.iter().map(|bytes| printer.value(MessageKind::Command, bytes));
         let field = values.find_map(|value| terms[0].assignable_field(&value))?;
@@ -86,9 +89,9 @@ impl Tracer<'_> {
         replay.approach(from).ok()?;
         while replay.next_entry() < end {
             let applied = replay.step().ok()??;
-            if story.is_in_reply(&applied.entry)
-                || (field == ORDER_ID && story.is_in_output(&applied))
-            {
+            let assigns = story.is_in_reply(&applied.entry, Party::Anyone)
+                || (field == ORDER_ID && story.is_in_output(&applied, Party::Anyone));
+            if assigns && self.is_of_sender(&applied.entry).ok()? {
                 return Some(applied.entry.sequence);
             }
         }
@@ -111,12 +114,26 @@ impl Tracer<'_> {
         while let Some(applied) = replay.step()?
             && self.args.until.is_none_or(|until| applied.entry.time < until)
         {
-            let sender = applied.entry.identity.as_ref().map(IdentityName::as_str);
-            if self.story.terms[0].admits(sender) && self.story.is_in_output(&applied) {
+            if self.story.is_in_output(&applied, Party::Anyone)
+                && self.is_of_sender(&applied.entry)?
+            {
                 return Ok(Ok(applied.entry.sequence));
             }
         }
         Ok(Err(self.absent(what, from, Some(first))))
+    }
+
+    /// Whether `--sender` admits a replayed entry. Lists the entry if its sender is unknown.
+    fn is_of_sender(&mut self, entry: &Entry) -> io::Result<bool> {
+        let Some(session) = entry.session.filter(|_| self.args.sender.is_some()) else {
+            return Ok(true);
+        };
+        let identity = entry.identity.map(|name| name.to_string());
+        let sender = identity.or_else(|| Some(client(self.reader, session.0)?.0));
+        if sender.is_none() && !self.skipped.contains(&entry.sequence.0) {
+            self.print([Event::skipped(&[entry.sequence.0], 1)])?;
+        }
+        Ok(self.story.terms[0].admits(Party::Sender(sender.as_deref())))
     }
 
     fn absent(&self, what: &str, from: Sequence, replayed_from: Option<Sequence>) -> Failure {

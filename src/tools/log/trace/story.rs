@@ -10,7 +10,7 @@ use quorate_runtime::SlowRecord;
 
 use super::event::Event;
 use super::replay::{Applied, Started};
-use super::term::{Term, value_of};
+use super::term::{Party, Term, value_of};
 use crate::log::printer::Printer;
 use crate::slow;
 
@@ -33,19 +33,25 @@ impl<'a> Story<'a> {
     }
 
     /// Whether the entry's reply has a term.
-    pub(super) fn is_in_reply(&self, entry: &Entry) -> bool {
-        let identity = entry.identity.as_ref().map(IdentityName::as_str);
-        replies(entry).iter().any(|reply| self.is_in(MessageKind::Reply, reply, identity))
+    pub(super) fn is_in_reply(&self, entry: &Entry, sender: Party<'_>) -> bool {
+        replies(entry).iter().any(|reply| self.is_in(MessageKind::Reply, reply, sender))
     }
 
     /// Whether anything but a client's command has a term.
-    pub(super) fn is_in_output(&self, Applied { entry, call_result, .. }: &Applied) -> bool {
-        self.is_in_reply(entry)
+    pub(super) fn is_in_output(
+        &self,
+        Applied { entry, call_result, .. }: &Applied,
+        sender: Party<'_>,
+    ) -> bool {
+        self.is_in_reply(entry, sender)
             || entry.messages.iter().any(|message| self.is_published_in(message))
-            || entry.emitted.iter().any(|event| self.is_in(MessageKind::Event, event, None))
+            || entry
+                .emitted
+                .iter()
+                .any(|event| self.is_in(MessageKind::Event, event, Party::Anyone))
             || call_result
                 .iter()
-                .any(|(command, _)| self.is_in(MessageKind::Command, command, None))
+                .any(|(command, _)| self.is_in(MessageKind::Command, command, Party::Anyone))
     }
 
     /// A FIX message uses up its sequence number even if it is refused, so the engine sees a success.
@@ -83,17 +89,17 @@ impl<'a> Story<'a> {
             .collect()
     }
 
-    fn mentions(&self, bytes: &[u8], party: Option<&str>, decode: impl Fn() -> Value) -> bool {
+    fn mentions(&self, bytes: &[u8], party: Party<'_>, decode: impl Fn() -> Value) -> bool {
         self.terms.iter().any(|it| it.admits(party) && it.may_be_in(bytes) && it.is_in(&decode()))
     }
 
-    fn is_in(&self, kind: MessageKind, bytes: &[u8], party: Option<&str>) -> bool {
+    fn is_in(&self, kind: MessageKind, bytes: &[u8], party: Party<'_>) -> bool {
         self.mentions(bytes, party, || self.printer.value(kind, bytes))
     }
 
     fn is_published_in(&self, Published { stream, bytes, .. }: &Published) -> bool {
         let owner = stream.owner();
-        self.mentions(bytes, owner.as_ref().map(IdentityName::as_str), || {
+        self.mentions(bytes, Party::or_anyone(owner.as_ref().map(IdentityName::as_str)), || {
             self.printer.published(*stream, bytes)
         })
     }
@@ -111,21 +117,25 @@ impl<'a> Story<'a> {
             (_, Some((command, _))) => core::slice::from_ref(command),
             _ => &[],
         };
-        let has_value =
-            |party| commands.iter().any(|it| self.is_in(MessageKind::Command, it, party));
+        let has_value = |party: Party<'_>| {
+            commands.iter().any(|it| self.is_in(MessageKind::Command, it, party))
+        };
         let is_caused = applied.finishes.is_some_and(|it| self.started.contains(&it));
-        let is_mentioned = is_caused || self.is_in_output(applied);
-        if !is_mentioned && !has_value(identity) {
+        let is_mentioned = |party: Party<'_>| is_caused || self.is_in_output(applied, party);
+        let presumed = Party::or_anyone(identity);
+        if !is_mentioned(presumed) && !has_value(presumed) {
             return Vec::new();
         }
         // The name of an anonymous client takes a search, so it is only now compared.
         let session = entry.session.map(|session| session.0);
         let sender = identity.map(str::to_owned).or_else(|| client(session?));
-        let is_own = has_value(sender.as_deref());
+        let party = session.map_or(Party::Anyone, |_| Party::Sender(sender.as_deref()));
+        let is_own = has_value(party);
         if is_own {
             self.follow_ids(commands, identity);
-        } else if !is_mentioned {
-            return Vec::new();
+        } else if !is_mentioned(party) {
+            let skipped = sender.is_none().then(|| Event::skipped(&[entry.sequence.0], 1));
+            return skipped.into_iter().collect();
         }
         let cause = match (&entry.action, applied.finishes) {
             (Action::Commands { .. }, _) => None,
@@ -181,7 +191,7 @@ impl<'a> Story<'a> {
             events.push(Event::new("published", detail));
         }
         for (number, bytes) in (*first_event..).zip(&entry.emitted) {
-            if is_own || self.is_in(MessageKind::Event, bytes, None) {
+            if is_own || self.is_in(MessageKind::Event, bytes, Party::Anyone) {
                 let value = self.printer.value(MessageKind::Event, bytes);
                 events
                     .push(Event::new("call or event", json!({ "number": number, "value": value })));

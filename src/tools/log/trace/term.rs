@@ -19,6 +19,21 @@ fn is_id(name: &str) -> bool {
     [&SENDERS_IDS[..], &SHARED_IDS, &REFERENCES].iter().any(|ids| ids.contains(&name))
 }
 
+/// Whose a command or a message is.
+#[derive(Clone, Copy)]
+pub(super) enum Party<'a> {
+    /// A public message, an event or a timer may concern every sender.
+    Anyone,
+    /// `None` if the sender's name is not known.
+    Sender(Option<&'a str>),
+}
+
+impl<'a> Party<'a> {
+    pub(super) fn or_anyone(name: Option<&'a str>) -> Self {
+        if name.is_some() { Self::Sender(name) } else { Self::Anyone }
+    }
+}
+
 #[derive(Clone)]
 enum Fields {
     Any,
@@ -99,12 +114,13 @@ impl Term {
         self.encodings.is_empty() || self.encodings.iter().any(|it| it.find(bytes).is_some())
     }
 
-    /// An unknown party may be anyone.
-    pub(super) fn admits(&self, party: Option<&str>) -> bool {
-        self.party
-            .as_deref()
-            .zip(party)
-            .is_none_or(|(wanted, found)| wanted.eq_ignore_ascii_case(found))
+    pub(super) fn admits(&self, party: Party<'_>) -> bool {
+        match (&self.party, party) {
+            (Some(wanted), Party::Sender(name)) => {
+                name.is_some_and(|name| wanted.eq_ignore_ascii_case(name))
+            }
+            _ => true,
+        }
     }
 
     pub(super) fn is_in(&self, message: &Value) -> bool {
@@ -220,7 +236,9 @@ mod tests {
     fn order_id_belongs_to_its_sender_and_is_no_quantity() {
         let id = Term::id_in(&json!("35=D|11=100|"), Some("alice")).unwrap();
         assert!(id.is_in(&json!("35=F|11=101|41=100|")) && !id.is_in(&json!("35=D|11=5|38=100|")));
-        assert!(id.admits(Some("alice")) && !id.admits(Some("bob")));
+        let senders = [Some("alice"), Some("bob"), None];
+        assert_eq!(senders.map(|name| id.admits(Party::Sender(name))), [true, false, false]);
+        assert!(id.admits(Party::Anyone));
     }
 
     #[test]
