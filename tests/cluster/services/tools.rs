@@ -203,7 +203,8 @@ fn service_with_its_own_printer_is_traced_by_any_number_although_it_prints_and_p
     assert!(!rejected.contains('\x1b'), "{rejected}");
     let story = ["buy seats=500", r#""ticket":9001"#, "noted 500", "return ticket=9001"];
     let text = shows(&story, || trace("500"));
-    shows(&story, || trace("9001"));
+    assert!(text.contains("guess="), "{text}");
+    assert!(!shows(&story, || trace("9001")).contains("guess="));
     shows(&["buy seats=600"], || trace("ticket=9002"));
     shows(&["buy seats=500"], || printed(TICKETS.command(), &group, "log dump group/node-0"));
 

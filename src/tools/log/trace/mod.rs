@@ -392,8 +392,13 @@ impl Tracer<'_> {
                 None => self.next_logged(&mut after)?,
             };
             if events.is_empty() {
-                let values: BTreeSet<_> =
-                    self.story.terms.iter().map(|term| term.value.clone()).collect();
+                let values: BTreeSet<_> = self
+                    .story
+                    .terms
+                    .iter()
+                    .chain(&self.story.guess)
+                    .map(|term| term.value.clone())
+                    .collect();
                 let end = |(sequence, time)| Event {
                     what: "searched to",
                     time: Some(time),
@@ -413,7 +418,7 @@ impl Tracer<'_> {
     }
 
     fn next_replayed(&mut self, replay: &mut Replay) -> io::Result<Vec<Event>> {
-        while !(self.story.terms.is_empty() && self.story.started.is_empty())
+        while self.story.is_open()
             && let Some(applied) = replay.step()?
             && self.args.until.is_none_or(|until| applied.entry.time < until)
         {

@@ -21,6 +21,8 @@ pub(super) struct Story<'a> {
     pub(super) printer: &'a Printer,
     /// What the user has asked for, and the ids of the orders found.
     pub(super) terms: Vec<Term>,
+    /// A value of the reply that may be an id.
+    pub(super) guess: Option<Term>,
     pub(super) started: Vec<Started>,
     pub(super) slow: Vec<SlowRecord>,
     /// Only the first reply assigns the order's id.
@@ -29,7 +31,14 @@ pub(super) struct Story<'a> {
 
 impl<'a> Story<'a> {
     pub(super) fn new(printer: &'a Printer, terms: Vec<Term>) -> Self {
-        Self { printer, terms, started: Vec::new(), slow: Vec::new(), has_reply: false }
+        Self {
+            printer,
+            terms,
+            guess: None,
+            started: Vec::new(),
+            slow: Vec::new(),
+            has_reply: false,
+        }
     }
 
     /// Whether the entry's reply has a term.
@@ -108,6 +117,30 @@ impl<'a> Story<'a> {
     pub(super) fn later(
         &mut self,
         applied: &Applied,
+        mut client: impl FnMut(u64) -> Option<String>,
+    ) -> Vec<Event> {
+        let certain = self.related(applied, &mut client);
+        let Some(guess) = self.guess.take_if(|_| certain.is_empty()) else { return certain };
+        // A separate story takes the entry's ids, timers and calls, so that this one does not follow them.
+        let mut aside = Self::new(self.printer, vec![guess]);
+        let mut events = aside.related(applied, client);
+        let guess = aside.terms.swap_remove(0);
+        if let Some(heading) = events.first_mut() {
+            heading.detail["guess"] = json!(guess.value);
+            events.extend(self.waits(applied.entry.sequence, applied.entry.time));
+        }
+        self.guess = Some(guess);
+        events
+    }
+
+    /// Whether any later entry could belong to the trace.
+    pub(super) fn is_open(&self) -> bool {
+        !self.terms.is_empty() || !self.started.is_empty() || self.guess.is_some()
+    }
+
+    fn related(
+        &mut self,
+        applied: &Applied,
         client: impl FnOnce(u64) -> Option<String>,
     ) -> Vec<Event> {
         let entry = &applied.entry;
@@ -179,10 +212,12 @@ impl<'a> Story<'a> {
         if let Some(bytes) = replies(entry).first().filter(|_| is_own && !self.has_reply) {
             self.has_reply = true;
             let identity = entry.identity.as_ref().map(IdentityName::as_str);
-            self.terms.extend(Term::assigned_by(
-                &self.printer.value(MessageKind::Reply, bytes),
-                identity,
-            ));
+            let reply = self.printer.value(MessageKind::Reply, bytes);
+            let id = Term::id_in(&reply, identity);
+            if id.is_none() {
+                self.guess = Term::guessed_from(&reply);
+            }
+            self.terms.extend(id);
         }
         for message in entry.messages.iter().filter(|it| is_own || self.is_published_in(it)) {
             let Published { stream, number, bytes, .. } = message;

@@ -72,17 +72,15 @@ impl Term {
         Self { fields: Fields::Ids, ..self.clone() }
     }
 
-    /// The id that a reply assigns: a field with the name of an id, or the only field of a struct.
-    pub(super) fn assigned_by(reply: &Value, identity: Option<&str>) -> Option<Self> {
-        Self::id_in(reply, identity).or_else(|| {
-            let (name, value) = reply.as_object().filter(|it| it.len() == 1)?.iter().next()?;
-            if name.starts_with(char::is_uppercase) {
-                return Self::assigned_by(value, identity);
-            }
-            let may_be_id = value.as_u64() > Some(0)
-                || value.as_str().is_some_and(|it| it.contains(char::is_numeric));
-            may_be_id.then(|| Self::new(Fields::Named(name.clone()), &plain(value), None))
-        })
+    /// The only field of a reply that is a struct. It may be an id, but also a price.
+    pub(super) fn guessed_from(reply: &Value) -> Option<Self> {
+        let (name, value) = reply.as_object().filter(|it| it.len() == 1)?.iter().next()?;
+        if name.starts_with(char::is_uppercase) {
+            return Self::guessed_from(value);
+        }
+        let may_be_id = value.as_u64() > Some(0)
+            || value.as_str().is_some_and(|it| it.contains(char::is_numeric));
+        may_be_id.then(|| Self::new(Fields::Named(name.clone()), &plain(value), None))
     }
 
     /// The field in which `command` has the value, if the service may have assigned that earlier.
