@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use quorate_base::text::escape;
 use quorate_machine::service::describe::{Description, Value};
 use quorate_machine::service::{
-    MessageKind, Rejection, Service, ServiceKind, StreamName, TextForm,
+    IdFields, MessageKind, Rejection, Service, ServiceKind, StreamName, TextForm,
 };
 use quorate_machine::typed::schema::Shape;
 use quorate_machine::typed::{MACHINE_ERROR, Schema, UNKNOWN_MESSAGE};
@@ -60,6 +60,10 @@ impl Codec {
             return Some(schema.clone());
         }
         self.with_text_form(|form| Schema::from_json(form.schema()?.json()).ok())?
+    }
+
+    pub(crate) fn id_fields(self) -> Option<&'static [IdFields]> {
+        self.with_text_form(|form| form.id_fields())?
     }
 
     fn with_text_form<T>(self, call: impl FnOnce(&dyn TextForm) -> T) -> Option<T> {

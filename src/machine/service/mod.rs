@@ -59,7 +59,7 @@ pub use hash::Fingerprint;
 pub use image::{read_words, write_words};
 pub use output::{OutputRecorder, Published};
 pub use query::QueryContext;
-pub use text_form::{MessageKind, TextForm};
+pub use text_form::{IdFields, MessageKind, TextForm};
 pub use timers::TIMER_RETRY_NS;
 
 pub use quorate_base::frame::output::{IdentityName, NameError, StreamName};

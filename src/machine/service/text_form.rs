@@ -19,10 +19,38 @@ pub trait TextForm {
         None
     }
 
+    /// Declares the ids by which `trace` follows an order. With `None`, the default, it guesses them.
+    fn id_fields(&self) -> Option<&'static [IdFields]> {
+        None
+    }
+
     /// The schema of a typed service.
     #[doc(hidden)]
     fn schema(&self) -> Option<&'static dyn super::schema::BuildSchema> {
         None
+    }
+}
+
+/// The names of the fields that hold one kind of id, as the text form prints them.
+///
+/// The first name is the field in which a command or its reply gives its own id. The others refer
+/// to such an id, as in `IdFields::Global(&["order_id", "maker", "taker"])`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub enum IdFields {
+    /// A value means the same for all senders.
+    Global(&'static [&'static str]),
+    /// Two identities may use the same value for different things.
+    PerSender(&'static [&'static str]),
+}
+
+impl IdFields {
+    /// Returns the names in their declared order.
+    #[must_use]
+    pub const fn names(self) -> &'static [&'static str] {
+        match self {
+            Self::Global(names) | Self::PerSender(names) => names,
+        }
     }
 }
 

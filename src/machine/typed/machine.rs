@@ -14,7 +14,7 @@ use crate::service::fix_acceptor::FixAcceptor;
 use crate::service::output::Output;
 use crate::service::schema::{BuildSchema, TypeFaults};
 use crate::service::{
-    Capacity, CloseReason, Context, MessageKind, QueryContext, Rejection, Reply, Service,
+    Capacity, CloseReason, Context, IdFields, MessageKind, QueryContext, Rejection, Reply, Service,
     StreamName, TextForm,
 };
 use quorate_base::frame::capacity::SERVICE_LIMITS_MAX;
@@ -101,6 +101,13 @@ pub trait Machine: Replicated + Sized {
     /// Adds the types of published messages to the [schema](super::Schema), with [`Types::stream`].
     /// All other types are found without it.
     fn declare(_types: &mut Types) {}
+
+    /// Declares the ids by which `trace` follows an order. With `None`, the default, it guesses them.
+    /// The declaration is not stored, so it also applies to existing logs.
+    #[must_use]
+    fn id_fields() -> Option<&'static [IdFields]> {
+        None
+    }
 
     /// Returns the text that `subscribe` prints for a published message, usually
     /// `Type::decode(message)?.to_text()`. With `None` it prints the bytes.
@@ -488,6 +495,10 @@ impl<M: Machine> TextForm for Text<M> {
             MessageKind::Command => schema.encode_request(&M::Command::from_text(line)?),
             _ => schema.encode_request(&M::Query::from_text(line)?),
         }
+    }
+
+    fn id_fields(&self) -> Option<&'static [IdFields]> {
+        M::id_fields()
     }
 
     fn schema(&self) -> Option<&'static dyn BuildSchema> {

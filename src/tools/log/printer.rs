@@ -7,7 +7,7 @@ use serde_json::Value;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_journal::state::service_name;
 use quorate_machine::service::describe::Description;
-use quorate_machine::service::{MessageKind, ServiceKind, StreamName};
+use quorate_machine::service::{IdFields, MessageKind, ServiceKind, StreamName};
 use quorate_machine::typed::schema::Shape;
 use quorate_machine::typed::{MACHINE_ERROR, Schema};
 
@@ -43,6 +43,10 @@ impl Printer {
 
     pub(crate) fn schema(&self) -> Option<&Schema> {
         self.own_schema.as_ref().or(self.recorded.as_ref().map(Recorded::first))
+    }
+
+    pub(crate) fn id_fields(&self) -> Option<&'static [IdFields]> {
+        self.own?.id_fields()
     }
 
     pub(crate) fn built_in(&self) -> Option<ServiceKind> {

@@ -1,9 +1,9 @@
 //! A node program for the tests of `trace`. Its service has its own encoding and printer, assigns
-//! ids, and prints. With `FRAGILE` set, it panics on 13 seats.
+//! ids, and prints. With `FRAGILE` set, it panics on 13 seats. `ID` chooses the id that it declares.
 
 use std::io::{self, Read, Write};
 
-use quorate::service::{MessageKind, StreamName, TextForm};
+use quorate::service::{IdFields, MessageKind, StreamName, TextForm};
 use quorate::{Context, Rejection, Reply, Service};
 
 #[derive(Clone, Default)]
@@ -26,6 +26,10 @@ impl TextForm for Tickets {
             (MessageKind::Command, ticket) => format!("return ticket={}", ticket?),
             (_, ticket) => format!(r#"{{"ticket":{}}}"#, ticket?),
         })
+    }
+    fn id_fields(&self) -> Option<&'static [IdFields]> {
+        const TICKET: &[IdFields] = &[IdFields::Global(&["ticket"])];
+        std::env::var_os("ID").map(|id| if id == "ticket" { TICKET } else { &[] })
     }
     fn message_text(&self, _: StreamName, message: &[u8]) -> Option<String> {
         Some(format!("noted {}", number(message)?))

@@ -205,6 +205,13 @@ fn service_with_its_own_printer_is_traced_by_any_number_although_it_prints_and_p
     let text = shows(&story, || trace("500"));
     assert!(text.contains("guess="), "{text}");
     assert!(!shows(&story, || trace("9001")).contains("guess="));
+    for id in ["ticket", "none"] {
+        let mut declaring = TICKETS.command();
+        declaring.env("ID", id);
+        let text = printed(declaring, &group, "trace --hurry group/node-0 seats=500");
+        assert_eq!(text.contains("return ticket"), id == "ticket", "{text}");
+        assert!(text.contains("noted 500") && !text.contains("guess="), "{text}");
+    }
     shows(&["buy seats=600"], || trace("ticket=9002"));
     shows(&["buy seats=500"], || printed(TICKETS.command(), &group, "log dump group/node-0"));
 

@@ -43,7 +43,7 @@ impl Tracer<'_> {
         let mut attempts = Vec::new();
         // The order 100 matters more than an earlier quantity of 100.
         if what.trim_start_matches('=').parse::<u128>().is_ok() {
-            attempts.push(term.as_id());
+            attempts.push(term.as_id(printer.id_fields()));
         }
         attempts.push(term.clone());
         // The equals sign may be a part of an id.
@@ -75,7 +75,8 @@ impl Tracer<'_> {
         let terms = &self.story.terms;
         let mut values =
             command.parts.iter().map(|bytes| printer.value(MessageKind::Command, bytes));
-        let field = values.find_map(|value| terms[0].assignable_field(&value))?;
+        let field =
+            values.find_map(|value| terms[0].assignable_field(&value, printer.id_fields()))?;
         // The schema usually saves this second replay.
         if field != ORDER_ID
             && printer.schema().is_some_and(|schema| !reply_may_have(schema, &field))

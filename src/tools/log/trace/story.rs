@@ -88,7 +88,8 @@ impl<'a> Story<'a> {
     /// From now on, also looks for the ids in these commands. That follows an order through its replacements.
     pub(super) fn follow_ids(&mut self, commands: &[Vec<u8>], identity: Option<&str>) {
         let values = commands.iter().map(|bytes| self.printer.value(MessageKind::Command, bytes));
-        self.terms.extend(values.filter_map(|command| Term::id_in(&command, identity)));
+        let declared = self.printer.id_fields();
+        self.terms.extend(values.flat_map(|command| Term::ids_in(&command, identity, declared)));
     }
 
     pub(super) fn commands(&self, commands: &[Vec<u8>], sender: Option<&str>) -> Vec<Event> {
@@ -213,11 +214,12 @@ impl<'a> Story<'a> {
             self.has_reply = true;
             let identity = entry.identity.as_ref().map(IdentityName::as_str);
             let reply = self.printer.value(MessageKind::Reply, bytes);
-            let id = Term::id_in(&reply, identity);
-            if id.is_none() {
+            let declared = self.printer.id_fields();
+            let ids = Term::ids_in(&reply, identity, declared);
+            if ids.is_empty() && declared.is_none() {
                 self.guess = Term::guessed_from(&reply);
             }
-            self.terms.extend(id);
+            self.terms.extend(ids);
         }
         for message in entry.messages.iter().filter(|it| is_own || self.is_published_in(it)) {
             let Published { stream, number, bytes, .. } = message;

@@ -3,6 +3,8 @@
 use memchr::memmem::Finder;
 use serde_json::Value;
 
+use quorate_machine::service::IdFields;
+
 use crate::log::render::plain;
 use crate::protocols::fix::{printed_fields, tag_named};
 
@@ -14,6 +16,13 @@ const REFERENCES: [&str; 4] = ["41", "old", "maker", "order"];
 
 /// The FIX tag of the id that a venue gives an order.
 pub(super) const ORDER_ID: &str = "37";
+
+/// A service's own kinds of ids, and those of FIX and OUCH.
+fn kinds(declared: &[IdFields]) -> impl Iterator<Item = IdFields> {
+    const BUILT_IN: [IdFields; 2] =
+        [IdFields::PerSender(&["11", "41"]), IdFields::PerSender(&["token", "old"])];
+    declared.iter().copied().chain(BUILT_IN)
+}
 
 fn is_id(name: &str) -> bool {
     [&SENDERS_IDS[..], &SHARED_IDS, &REFERENCES].iter().any(|ids| ids.contains(&name))
@@ -38,7 +47,9 @@ impl<'a> Party<'a> {
 enum Fields {
     Any,
     Named(String),
+    /// The usual names of ids.
     Ids,
+    Declared(Vec<&'static str>),
 }
 
 #[derive(Clone)]
@@ -68,8 +79,11 @@ impl Term {
     }
 
     /// The same value, but only as an order's id.
-    pub(super) fn as_id(&self) -> Self {
-        Self { fields: Fields::Ids, ..self.clone() }
+    pub(super) fn as_id(&self, declared: Option<&[IdFields]>) -> Self {
+        let fields = declared.map_or(Fields::Ids, |declared| {
+            Fields::Declared(kinds(declared).flat_map(IdFields::names).copied().collect())
+        });
+        Self { fields, ..self.clone() }
     }
 
     /// The only field of a reply that is a struct. It may be an id, but also a price.
@@ -83,20 +97,45 @@ impl Term {
         may_be_id.then(|| Self::new(Fields::Named(name.clone()), &plain(value), None))
     }
 
-    /// The field in which `command` has the value, if the service may have assigned that earlier.
-    pub(super) fn assignable_field(&self, command: &Value) -> Option<String> {
+    /// The field in which the service may have assigned the value that `command` has.
+    pub(super) fn assignable_field(
+        &self,
+        command: &Value,
+        declared: Option<&[IdFields]>,
+    ) -> Option<String> {
         let mut field = String::new();
         let is_found = any_field(command, "", &mut |name, value| {
             name.clone_into(&mut field);
             self.is(name, value)
         });
+        if let Some(declared) = declared.filter(|_| is_found && field != ORDER_ID) {
+            let kind = declared.iter().find(|kind| kind.names().contains(&&*field))?;
+            return Some(kind.names()[0].to_owned());
+        }
         let is_assignable = field == ORDER_ID
             || (field.starts_with(char::is_lowercase) && !SENDERS_IDS.contains(&&*field));
         (is_found && is_assignable).then_some(field)
     }
 
-    /// The id that a command gives its order.
-    pub(super) fn id_in(command: &Value, identity: Option<&str>) -> Option<Self> {
+    /// The ids that a command or a reply gives its order.
+    pub(super) fn ids_in(
+        message: &Value,
+        identity: Option<&str>,
+        declared: Option<&[IdFields]>,
+    ) -> Vec<Self> {
+        let Some(declared) = declared else {
+            return Self::id_in(message, identity).into_iter().collect();
+        };
+        let id = |kind: IdFields| {
+            let value = value_of(message, kind.names().first()?).filter(|it| !it.is_empty())?;
+            let party = identity.filter(|_| matches!(kind, IdFields::PerSender(_)));
+            Some(Self::new(Fields::Declared(kind.names().to_vec()), &value, party))
+        };
+        kinds(declared).filter_map(id).collect()
+    }
+
+    /// The first field with a usual name of an id.
+    fn id_in(command: &Value, identity: Option<&str>) -> Option<Self> {
         let mut id = None;
         any_field(command, "", &mut |name, value| {
             let is_senders = SENDERS_IDS.contains(&name);
@@ -134,6 +173,7 @@ impl Term {
                     wanted.eq_ignore_ascii_case(name) || tag_named(wanted) == Some(name)
                 }
                 Fields::Ids => is_id(name),
+                Fields::Declared(names) => value == self.value && names.contains(&name),
             }
     }
 }
@@ -237,6 +277,16 @@ mod tests {
         let senders = [Some("alice"), Some("bob"), None];
         assert_eq!(senders.map(|name| id.admits(Party::Sender(name))), [true, false, false]);
         assert!(id.admits(Party::Anyone));
+    }
+
+    #[test]
+    fn declared_ids_replace_the_usual_names_and_keep_their_kinds_apart() {
+        let declared = [IdFields::Global(&["deal", "parent"]), IdFields::PerSender(&["tag"])];
+        let command = json!({"id": 1, "parent": 2, "deal": 3, "tag": 4, "fix": "35=D|11=5|"});
+        let ids = Term::ids_in(&command, Some("alice"), Some(&declared));
+        let found: Vec<_> = ids.iter().map(|id| (&*id.value, id.party.is_some())).collect();
+        assert_eq!(found, [("3", false), ("4", true), ("5", true)]);
+        assert!(ids[0].is_in(&json!({"parent": 3})) && !ids[0].is_in(&json!({"tag": 3, "id": 3})));
     }
 
     #[test]
