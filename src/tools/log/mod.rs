@@ -4,6 +4,7 @@ pub mod args;
 pub mod backup;
 pub mod by_hand;
 pub mod counters;
+pub(crate) mod coverage;
 pub mod cursor;
 pub mod decode;
 pub mod decoder;

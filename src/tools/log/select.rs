@@ -39,7 +39,7 @@ pub struct Stretch {
     /// Select entries at or after this time: 2026-11-22T09:30:00Z, 09:30 (today, UTC), 5m, "2 hours ago", or nanoseconds
     /// since 1970
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = SELECTION)]
-    since: Option<Timestamp>,
+    pub(crate) since: Option<Timestamp>,
     /// Select entries before this time
     #[arg(long, value_name = "TIME", value_parser = time, help_heading = SELECTION)]
     until: Option<Timestamp>,

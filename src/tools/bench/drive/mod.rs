@@ -26,6 +26,7 @@ use super::environment::Environment;
 use super::report::{Validity, heading};
 use super::{show, tail};
 use crate::failure::Failure;
+use crate::log::coverage::LateStart;
 use crate::program::spelled;
 
 /// Within this time, a leader has written its slow batches to its files.
@@ -40,7 +41,7 @@ pub fn run(args: &DriveArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     args.check()?;
     let cluster = Cluster::of(args)?;
     args.output.prepare()?;
-    let (mut generator, tallies) = setup::connect(args, cluster.as_ref(), stop)?;
+    let (mut generator, tallies, late_start) = setup::connect(args, cluster.as_ref(), stop)?;
     let environment = Environment::read();
     let rates: Vec<_> = tallies.iter().map(|tally| tally.pace.rate).collect();
     let seconds = (tallies[0].pace.measure_ns / 1_000_000) as f64 / 1e3;
@@ -93,6 +94,7 @@ pub fn run(args: &DriveArgs, stop: &AtomicBool) -> Result<bool, Failure> {
     });
     report.insert("settings".to_owned(), settings);
     report.insert("environment".to_owned(), environment.to_json());
+    report.insert("log_begins".to_owned(), json!(late_start.map(LateStart::to_json)));
     report.insert("tail".to_owned(), json!(samples));
     args.output.give(report, &all.iter().map(Measured::recorded).collect::<Vec<_>>())?;
     Ok(validity.is_valid())

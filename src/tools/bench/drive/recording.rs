@@ -19,6 +19,7 @@ use super::setup::Cluster;
 use super::tally::Timetable;
 use crate::failure::Failure;
 use crate::log::args::Source;
+use crate::log::coverage::LateStart;
 use crate::log::ignored::mark;
 use crate::log::printer::Printer;
 use crate::log::select::own_bytes;
@@ -36,6 +37,8 @@ pub(super) struct Recording {
     pub(super) timetable: Timetable,
     /// The identity of each session of the timetable. Anonymous clients share one, which keeps their order.
     pub(super) identities: Vec<Option<String>>,
+    /// Set if the log begins after `--since`.
+    pub(super) late_start: Option<LateStart>,
 }
 
 impl Recording {
@@ -63,7 +66,11 @@ impl Recording {
         let shared = last_shared(&mut starts, &cluster.directory, target);
         let senders = Senders::new([path], None);
         let mut ignored = reader.ignored_commands();
-        let mut recording = Self::default();
+        let late_start = LateStart::of(&reader).filter(|start| start.misses(stretch.since));
+        if let Some(start) = late_start {
+            complain(&format_args!("warning: {}", start.warning()));
+        }
+        let mut recording = Self { late_start, ..Self::default() };
         let mut sessions = BTreeMap::new();
         let mut logons = Logons { printer: Printer::of(path), settled: BTreeSet::new() };
         let mut first_time = None;

@@ -24,6 +24,7 @@ use crate::bench::output::since_epoch;
 use crate::codec::Codec;
 use crate::failure::Failure;
 use crate::leader_schema::{check_leader, of_leader, service_of_leader};
+use crate::log::coverage::LateStart;
 use crate::log::printer::Printer;
 use crate::program::{NAME, OWN_CODEC};
 
@@ -62,12 +63,12 @@ impl Cluster {
     }
 }
 
-/// Returns the generator, and the schedule of each measurement.
+/// Returns the generator, the schedule of each measurement, and the start of a replayed log if that is after `--since`.
 pub(super) fn connect(
     args: &DriveArgs,
     cluster: Option<&Cluster>,
     stop: &AtomicBool,
-) -> Result<(Generator, Vec<Tally>), Failure> {
+) -> Result<(Generator, Vec<Tally>, Option<LateStart>), Failure> {
     let warm_up_ns = args.warm_up_ms() * Nanos::MILLISECOND;
     if let Some((path, cluster)) = args.replay.as_ref().zip(cluster) {
         return replay(args, path, cluster, warm_up_ns, stop);
@@ -85,7 +86,7 @@ pub(super) fn connect(
     };
     let tallies = paces.map(|pace| Tally::new(pace, args.sessions)).collect();
     let Some(Cluster { config, .. }) = cluster else {
-        return Ok((gateway(args, counter, stop)?, tallies));
+        return Ok((gateway(args, counter, stop)?, tallies, None));
     };
 
     let mut known = None;
@@ -98,7 +99,7 @@ pub(super) fn connect(
     let commands = args.commands.load(&mut || codec().map(syntax), counter)?;
     let mut generator = Generator::new(commands, config.timeout);
     (0..args.sessions).try_for_each(|_| generator.open(config, codec()?, stop))?;
-    Ok((generator, tallies))
+    Ok((generator, tallies, None))
 }
 
 /// The text form of the cluster's service, as `send` finds it.
@@ -164,14 +165,14 @@ fn replay(
     cluster: &Cluster,
     warm_up_ns: u64,
     stop: &AtomicBool,
-) -> Result<(Generator, Vec<Tally>), Failure> {
+) -> Result<(Generator, Vec<Tally>, Option<LateStart>), Failure> {
     let config = &cluster.config;
     let length =
         args.seconds.map(seconds).transpose()?.map(|it| it + Duration::from_nanos(warm_up_ns));
     // A thread that reads a running node's log lowers its priority for good, which the generator must not.
     let read = || Recording::read(path, args, length, cluster);
     let read = std::thread::scope(|scope| scope.spawn(read).join());
-    let Recording { commands, batches, timetable, identities } =
+    let Recording { commands, batches, timetable, identities, late_start } =
         read.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
     within("the number of identities", identities.len() as u64, 1, SESSIONS_MAX)?;
     let names: Vec<_> = identities.iter().flatten().map(String::as_str).collect();
@@ -200,5 +201,5 @@ fn replay(
         }
         generator.open(&config, codec, stop)?;
     }
-    Ok((generator, vec![Tally::of_replay(timetable, warm_up_ns)]))
+    Ok((generator, vec![Tally::of_replay(timetable, warm_up_ns)], late_start))
 }

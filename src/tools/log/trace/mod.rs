@@ -37,6 +37,7 @@ use self::search::Search;
 use self::story::Story;
 use self::term::Term;
 use super::args::Source;
+use super::coverage::LateStart;
 use super::get::gone;
 use super::parse::{number, time};
 use super::printer::Printer;
@@ -184,6 +185,8 @@ impl Tracer<'_> {
     }
 
     fn trace(&mut self, what: &str) -> io::Result<()> {
+        let late = LateStart::of(self.reader).filter(|start| start.misses(self.args.since));
+        self.print(late.map(|start| Event::new("log begins", start.to_json())))?;
         // Scripts rely on `quorate-log` to read a number as an entry, and to fail if that is no command.
         let may_be_value = NAME.get().is_some() && !self.args.entry;
         let found = match (self.args.session.zip(self.args.client_sequence), number(what)) {

@@ -1,0 +1,41 @@
+//! Which part of the history a directory holds.
+
+use serde_json::{Value, json};
+
+use quorate_base::types::Timestamp;
+use quorate_io::log_reader::LogReader;
+
+use super::render::time_text;
+
+/// The first entry of a log that lacks earlier ones.
+#[derive(Clone, Copy)]
+pub(crate) struct LateStart {
+    pub(crate) sequence: u64,
+    pub(crate) time: Timestamp,
+}
+
+impl LateStart {
+    pub(crate) fn of(reader: &LogReader) -> Option<Self> {
+        let before = reader.segments().iter().find_map(|segment| segment.header.ok())?.before;
+        let time = reader.time_at(before.position)?;
+        (before.sequence.0 > 0)
+            .then(|| Self { sequence: before.sequence.0.saturating_add(1), time })
+    }
+
+    /// Whether entries from `since` on may be missing. Several entries can have the same time.
+    pub(crate) fn misses(self, since: Option<Timestamp>) -> bool {
+        since.is_some_and(|since| since <= self.time)
+    }
+
+    pub(crate) fn warning(self) -> String {
+        format!(
+            "--since reaches before this log, which begins with entry {} at {}; earlier entries are not read",
+            self.sequence,
+            time_text(self.time)
+        )
+    }
+
+    pub(crate) fn to_json(self) -> Value {
+        json!({ "sequence": self.sequence, "time": time_text(self.time), "text": self.warning() })
+    }
+}
