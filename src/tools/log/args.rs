@@ -20,7 +20,7 @@ pub struct Source {
     path: PathBuf,
     /// Read past the commit position; a new leader may still truncate those entries
     #[arg(long)]
-    uncommitted: bool,
+    pub(crate) uncommitted: bool,
     /// Read only the segments on disk, not the hot segments in memory
     #[arg(long)]
     durable: bool,

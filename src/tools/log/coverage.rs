@@ -1,11 +1,19 @@
 //! Which part of the history a directory holds.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use quorate_base::types::Timestamp;
 use quorate_io::log_reader::LogReader;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
 
 use super::render::time_text;
+
+/// Whether the directory holds copied segments, and is neither a node's nor a backup.
+pub(crate) fn is_archive(path: &Path) -> bool {
+    path.is_dir() && !path.join(NODE_STATE_NAME).exists() && !super::backup::is_one(path)
+}
 
 /// The first entry of a log that lacks earlier ones.
 #[derive(Clone, Copy)]

@@ -40,6 +40,15 @@ pub(super) struct Command {
     pub(super) parts: Vec<Vec<u8>>,
 }
 
+impl Command {
+    /// The label of a command after the last commit position that the log records.
+    pub(super) fn doubt(&self, reader: &LogReader) -> Option<Event> {
+        let commit = reader.commit()?.position();
+        let label = || Event::new("not known to be committed", json!({ "known_commit": commit.0 }));
+        (commit < self.end).then(label)
+    }
+}
+
 /// The command's session, term and place in the log.
 pub(super) fn origin(reader: &mut LogReader, command: &Command) -> Result<Vec<Event>, ReadFailure> {
     let mut events = Vec::new();
@@ -222,7 +231,7 @@ fn afterwards(reader: &mut LogReader, command: &Command) -> Vec<Event> {
 
 /// Whether the command is committed, durable and covered by a snapshot on this node.
 fn facts(path: &Path, reader: &LogReader, command: &Command) -> Vec<Event> {
-    let mut events = Vec::new();
+    let mut events: Vec<_> = command.doubt(reader).into_iter().collect();
     let mut fact = |what, yes: bool, detail| {
         if yes {
             events.push(Event { what, time: None, detail });
@@ -231,7 +240,6 @@ fn facts(path: &Path, reader: &LogReader, command: &Command) -> Vec<Event> {
     if let Some(commit) = reader.commit() {
         let here = commit.position() >= command.end;
         fact("committed", here, json!({ "known_commit": commit.position().0 }));
-        fact("not known to be committed", !here, json!({ "known_commit": commit.position().0 }));
     }
     if let Some(seal) = reader.seal() {
         let certain = seal.certain.position;

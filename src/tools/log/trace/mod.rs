@@ -37,7 +37,7 @@ use self::search::Search;
 use self::story::Story;
 use self::term::Term;
 use super::args::Source;
-use super::coverage::LateStart;
+use super::coverage::{LateStart, is_archive};
 use super::get::gone;
 use super::parse::{number, time};
 use super::printer::Printer;
@@ -134,7 +134,10 @@ pub fn run(
         ));
     }
     args.recorders.operator()?;
-    let source = &args.source.beside(path);
+    let mut source = args.source.beside(path);
+    // The commit of an archive's last entries is recorded in a segment that is still on the node.
+    source.uncommitted |= is_archive(path);
+    let source = &source;
     let out = &mut guard::install(source.json)?;
     // Even the service's constructor may print, so it follows the guard.
     if let Some(service) = new_service() {
@@ -296,7 +299,7 @@ impl Tracer<'_> {
             until: self.args.until,
         }
         .run()?;
-        self.reached = hit.last;
+        self.reached = hit.last.or(self.reached);
         for problem in &hit.problems {
             render::problem(self.out, self.source.json, problem)?;
             self.code = self.code.max(problem.what.code(false));
@@ -390,10 +393,16 @@ impl Tracer<'_> {
     fn show_later(&mut self, mut after: u64, mut replay: Option<Replay>) -> io::Result<()> {
         guard::IS_ANSWERED.store(self.code == EXIT_DONE, Relaxed);
         for shown in 1..=self.args.limit {
-            let events = match &mut replay {
-                Some(replay) => self.next_replayed(replay)?,
-                None => self.next_logged(&mut after)?,
-            };
+            let mut events = Vec::new();
+            if let Some(replay) = &mut replay {
+                events = self.next_replayed(replay)?;
+                after = after.max(replay.next_entry().0 - 1);
+            }
+            // A replay ends at the commit position.
+            if events.is_empty() && (replay.is_none() || self.source.uncommitted) {
+                replay = None;
+                events = self.next_logged(&mut after)?;
+            }
             if events.is_empty() {
                 let values: BTreeSet<_> = self
                     .story
@@ -449,6 +458,7 @@ impl Tracer<'_> {
         self.story.follow_ids(&command.parts, identity.as_deref());
         let detail = json!({ "sequence": after, "session": command.prefix.session.get() });
         events.insert(0, Event { what: "later entry", time: Some(header.timestamp()), detail });
+        events.extend(command.doubt(self.reader));
         events.extend(self.story.waits(header.sequence(), header.timestamp()));
         Ok(events)
     }
