@@ -1,5 +1,6 @@
 //! Reads a node's log from another thread or process. Start with [`LogReader`].
 
+mod archive;
 mod files;
 mod ignored;
 mod place;
@@ -33,6 +34,8 @@ use quorate_journal::segment::sync_marker::Seal;
 use quorate_journal::state::node_state::NODE_STATE_NAME;
 use quorate_journal::state::recorded_end::{RecordedEnd, newest_state};
 
+#[doc(hidden)]
+pub use archive::JoinedArchive;
 pub use ignored::{Ignored, IgnoredCommands};
 pub use place::{Reads, Target};
 pub use repeats::Repeats;
@@ -163,6 +166,7 @@ pub struct LogReader {
     /// Sorted by base position. If both tiers have a segment, the file on disk comes first.
     segments: Vec<SegmentFile>,
     tier: Option<PathBuf>,
+    archive: Option<JoinedArchive>,
     shared: Option<SharedReader>,
     /// Commit position that an orderly stop left in the node state.
     marked: Option<Commit>,
@@ -223,6 +227,7 @@ impl LogReader {
             group: first.group,
             segments,
             tier,
+            archive: None,
             shared: None,
             marked: None,
             is_assembled: false,
@@ -518,14 +523,17 @@ impl LogReader {
         }
         let tier = told_tier(&self.path).ok().filter(|tier| tier.is_dir());
         let place = directories(&self.path, tier.as_deref(), self.options);
-        let place = place.map_err(host(&self.path))?;
-        let segments = list(&place)?;
+        let mut place = place.map_err(host(&self.path))?;
+        let mut segments = list(&place)?;
         let first = segments.iter().find_map(|segment| segment.header.ok());
         if let Some(header) = first.filter(|header| header.group != self.group) {
             return Err(host(&self.path)(io::Error::other(format!(
                 "the log of cluster {:016x} has been replaced by that of cluster {:016x}; read the new log afresh",
                 self.group.0, header.group.0
             ))));
+        }
+        if let Some(archive) = &self.archive {
+            archive.add_to(&mut place, &mut segments)?;
         }
         self.segments = segments;
         self.tier = tier;

@@ -66,6 +66,7 @@ impl LogReader {
             path: self.path.clone(),
             segments: self.segments.clone(),
             tier: self.tier.clone(),
+            archive: self.archive.clone(),
             shared: None,
             end: Position(u64::MAX),
             walker: FrameWalker::new(files, source.segment_bytes, self.walker.before()),

@@ -44,8 +44,20 @@ impl Player {
         if path.is_file() {
             return Err("expected a data directory or a backup, not a file".into());
         }
+        let reader = LogReader::open(path, ReadOptions::default())?;
+        Self::over(path, reader, probe, limits, after, is_checked)
+    }
+
+    /// As [`Player::open`], with a new reader of `path` that may begin in an archive.
+    pub fn over(
+        path: &Path,
+        mut reader: LogReader,
+        probe: Probe,
+        limits: Option<StateLimits>,
+        after: Option<Sequence>,
+        is_checked: bool,
+    ) -> Fallible<Self> {
         let disk = BesideDisk::new(path);
-        let mut reader = LogReader::open(path, ReadOptions::default())?;
         reader.end_here();
         let (group, segment_bytes) = (reader.group(), reader.segment_bytes());
         service_name::check(&disk, group, segment_bytes, probe.name())?;

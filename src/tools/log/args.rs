@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 use crate::failure::{Failure, Outcome, with_output};
 use quorate_base::text::escape;
-use quorate_io::log_reader::{LogReader, OpenError, ReadOptions, Target, Tiers};
+use quorate_io::log_reader::{JoinedArchive, LogReader, OpenError, ReadOptions, Target, Tiers};
 use quorate_io::memory::hot_tier::told_tier;
 use quorate_io::memory::shared_page::SharedReader;
 use quorate_io::process::background;
@@ -27,12 +27,20 @@ pub struct Source {
     /// Print one JSON object per line
     #[arg(long)]
     pub json: bool,
+    #[arg(skip)]
+    archive: Option<JoinedArchive>,
 }
 
 impl Source {
     /// The log at `path`, as read without flags.
     pub fn at(path: &Path) -> Self {
-        Self { path: path.to_owned(), uncommitted: false, durable: false, json: false }
+        Self {
+            path: path.to_owned(),
+            uncommitted: false,
+            durable: false,
+            json: false,
+            archive: None,
+        }
     }
 
     pub fn path(&self) -> &Path {
@@ -41,7 +49,21 @@ impl Source {
 
     /// The log at `path`, with the same flags as this one.
     pub fn beside(&self, path: &Path) -> Self {
-        Self { path: path.to_owned(), ..*self }
+        Self { path: path.to_owned(), archive: None, ..*self }
+    }
+
+    /// From now on, takes the entries that the log lacks at its start from `archive`.
+    pub(crate) fn join(&mut self, archive: &Path) -> Result<(), Failure> {
+        if self.path.is_file() {
+            return Err(
+                Failure::usage("an archive can only be joined to a directory").at(&self.path)
+            );
+        }
+        let reader = self.open()?;
+        if reader.before().position.0 > 0 {
+            self.archive = Some(reader.check_archive(archive).map_err(Failure::usage)?);
+        }
+        Ok(())
     }
 
     /// What to read, as the flags say.
@@ -73,6 +95,9 @@ impl Source {
             page.is_some_and(|page| page.node_runs())
         });
         let mut reader = LogReader::open(&self.path, options).map_err(|error| refused(&error))?;
+        if let Some(archive) = &self.archive {
+            reader.join(archive.clone()).map_err(|error| refused(&error))?;
+        }
         reader.end_here();
         Ok(reader)
     }

@@ -46,6 +46,20 @@ impl SegmentPaths {
         Ok(paths)
     }
 
+    /// The current history in `archive`, if its checksum chain leads to the segment `next`.
+    pub(crate) fn leading_to(archive: &Path, next: &SegmentHeader) -> io::Result<Self> {
+        let history = history_of(archive, next.group)?;
+        let disk = BesideDisk::new(&history);
+        let files = LogFiles::new(&disk, next.segment_bytes);
+        if files.predecessor_at(next.group, next.before.position)? != Some(next.before) {
+            return Err(io::Error::other(format!(
+                "the archive does not lead to entry {}, with which the log begins; it has a gap, or is of another history",
+                next.before.sequence.next()
+            )));
+        }
+        Self::of(&history)
+    }
+
     pub(crate) fn is_history(&self) -> bool {
         self.history.is_some()
     }

@@ -103,6 +103,9 @@ pub struct DriveArgs {
     #[arg(long, value_name = "PATH", help_heading = REPLAY)]
     #[arg(conflicts_with_all = ["rates", "sessions", "input", "payload", "payload_file"])]
     pub(super) replay: Option<PathBuf>,
+    /// Take the commands before the start of that log from this archive
+    #[arg(long, value_name = "DIR", requires = "replay", help_heading = REPLAY)]
+    pub(super) archive: Option<PathBuf>,
     /// Send them this many times as fast as they were logged
     #[arg(long, default_value = "1x", value_parser = speed, requires = "replay", help_heading = REPLAY)]
     pub(super) speed: f64,

@@ -50,7 +50,10 @@ impl Recording {
         cluster: &Cluster,
     ) -> Result<Self, Failure> {
         let stretch = &args.stretch;
-        let source = Source::at(path);
+        let mut source = Source::at(path);
+        if let Some(archive) = &args.archive {
+            source.join(archive)?;
+        }
         let mut reader = source.open()?;
         let target = cluster.config.group;
         if descends_from(path, reader.group(), target) {

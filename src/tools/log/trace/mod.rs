@@ -3,6 +3,7 @@
 //! `start` finds the first entry with a `term`, and `entry` reads what the engine knows of it. `replay`
 //! then runs the service from the nearest snapshot, and `story` picks what concerns the command.
 
+mod backups;
 pub(crate) mod entry;
 mod event;
 mod guard;
@@ -30,6 +31,7 @@ use quorate_machine::testing::probe::Probe;
 use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
 
+use self::backups::Backups;
 use self::entry::Command;
 use self::event::Event;
 use self::replay::{Replay, Started, Unavailable};
@@ -94,7 +96,10 @@ pub struct Args {
     /// Show at most this many later entries; with 0, the replay ends at the command
     #[arg(short = 'n', long, value_name = "N", default_value_t = 20)]
     limit: u64,
-    /// Start the replay in this backup, if PATH is an archive that continues it
+    /// Also read this archive, which leads up to PATH [default: the configured one, if --since or --entry needs it]
+    #[arg(long, value_name = "DIR")]
+    archive: Option<PathBuf>,
+    /// Start the replay in this backup, which the log continues, or in one from this directory of backups
     #[arg(long, value_name = "DIR")]
     backup: Option<PathBuf>,
     /// Also query the other members; the node at PATH must be running
@@ -105,6 +110,12 @@ pub struct Args {
 }
 
 impl Args {
+    /// A value alone never leads into the archive, where a reused id would find a much older order.
+    fn reaches_before(&self, start: LateStart, what: Option<&str>) -> bool {
+        let entry = what.filter(|_| self.entry).and_then(number);
+        start.misses(self.since) || entry.is_some_and(|entry| entry < start.sequence)
+    }
+
     /// Whether the only word, if there is one, names the command instead of the log.
     pub fn lacks_path(&self) -> bool {
         let is_absent = self.source.path() == Path::new(NO_PATH);
@@ -137,6 +148,14 @@ pub fn run(
     let mut source = args.source.beside(path);
     // The commit of an archive's last entries is recorded in a segment that is still on the node.
     source.uncommitted |= is_archive(path);
+    if let Some(archive) = &args.archive {
+        source.join(archive)?;
+    } else if let Some(archive) = configured_archive(settings, path)
+        && LateStart::of(&source.open()?).is_some_and(|start| args.reaches_before(start, what))
+        && let Err(why) = source.join(archive)
+    {
+        complain(&format_args!("warning: the archive is not read: {why}"));
+    }
     let source = &source;
     let out = &mut guard::install(source.json)?;
     // Even the service's constructor may print, so it follows the guard.
@@ -144,10 +163,16 @@ pub fn run(
         OWN_CODEC.get_or_init(|| Codec::custom(service));
     }
     source.read(|_, reader| {
-        let printer = &Printer::of(args.backup.as_deref().unwrap_or(path));
+        let backups = &args
+            .backup
+            .as_deref()
+            .map(|path| Backups::at(path, reader.group()))
+            .unwrap_or_default();
+        let printer = &Printer::of(backups.newest_first().next().unwrap_or(path));
         let story = Story::new(printer, Vec::new());
-        let directories = [path].into_iter().chain(args.backup.as_deref());
+        let directories = [path].into_iter().chain(backups.newest_first());
         let mut tracer = Tracer {
+            backups,
             args,
             settings,
             new_service,
@@ -166,7 +191,12 @@ pub fn run(
     })
 }
 
+fn configured_archive<'a>(settings: Option<&'a Settings>, log: &Path) -> Option<&'a Path> {
+    settings?.retention.archive.as_deref().filter(|_| log.is_dir() && !is_archive(log))
+}
+
 struct Tracer<'a> {
+    backups: &'a Backups,
     args: &'a Args,
     settings: Option<&'a Settings>,
     new_service: &'a dyn Fn() -> Option<Probe>,
@@ -273,19 +303,30 @@ impl Tracer<'_> {
     /// See [`Replay::open`].
     fn open_replay(&self, entry: Option<Sequence>) -> Result<Replay, Unavailable> {
         let path = self.source.path();
-        let backup = self.args.backup.as_deref().filter(|_| path.is_dir());
+        let backup = self.backups.before(entry).filter(|_| path.is_dir()).map(Source::at);
         let service = (self.new_service)();
         let mut replay = Replay::open(
-            backup.unwrap_or(path),
+            backup.as_ref().unwrap_or(self.source),
             self.story.printer,
             service,
             self.settings,
             entry,
         )?;
-        let continuation = backup.map(|_| self.source.open_with(ReadOptions::default()));
+        let continuation = backup.map(|_| self.open_continuation());
         replay.continuation =
             continuation.transpose().map_err(|error| Unavailable::Replay(error.into()))?;
         Ok(replay)
+    }
+
+    /// The archive may hold the entries between a backup and the log, even if it is not searched.
+    fn open_continuation(&self) -> Result<LogReader, Failure> {
+        let mut reader = self.source.open_with(ReadOptions::default())?;
+        let archive = configured_archive(self.settings, self.source.path());
+        // The replay reports the gap if it needs an archive that does not fit.
+        if let Some(archive) = archive.and_then(|path| reader.check_archive(path).ok()) {
+            reader.join(archive).map_err(Failure::failed)?;
+        }
+        Ok(reader)
     }
 
     fn search(&mut self, from: u64) -> io::Result<Option<Command>> {

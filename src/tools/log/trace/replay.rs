@@ -1,7 +1,6 @@
 //! Applies the log to the service, because replies and the causes of messages are not stored.
 
 use std::ops::Range;
-use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
@@ -13,7 +12,7 @@ use quorate_base::frame::payload::{TimerFired, call_result};
 use quorate_base::types::{Position, Sequence};
 use quorate_host::config::Settings;
 use quorate_io::disk::read_only::BesideDisk;
-use quorate_io::log_reader::LogReader;
+use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_io::process::background::Pace;
 use quorate_journal::state::description::Description;
 use quorate_machine::service::built_in::book::BookLimits;
@@ -26,6 +25,7 @@ use quorate_runtime::terminal::complain;
 
 use super::guard::APPLYING;
 use crate::failure::Failure;
+use crate::log::args::Source;
 use crate::log::printer::Printer;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
@@ -75,12 +75,13 @@ pub(super) struct Replay {
 impl Replay {
     /// Restores the last snapshot before `entry`. Without one, it starts as early as possible.
     pub(super) fn open(
-        path: &Path,
+        source: &Source,
         printer: &Printer,
         own: Option<Probe>,
         settings: Option<&Settings>,
         entry: Option<Sequence>,
     ) -> Result<Self, Unavailable> {
+        let path = source.path();
         if path.is_file() {
             return Err(Unavailable::File);
         }
@@ -95,7 +96,10 @@ impl Replay {
         let service =
             own.or_else(built_in).ok_or_else(|| Unavailable::OtherService(name.to_owned()))?;
         let before = entry.map(|entry| Sequence(entry.0.saturating_sub(1)));
-        let player = Player::open(path, service, settings.map(state_limits), before, true);
+        let reader = source
+            .open_with(ReadOptions::default())
+            .map_err(|error| Unavailable::Replay(error.into()))?;
+        let player = Player::over(path, reader, service, settings.map(state_limits), before, true);
         let player = player.map_err(Unavailable::Replay)?;
         let is_guess = description.is_none() && settings.is_none();
         let basis = json!({

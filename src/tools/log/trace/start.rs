@@ -148,12 +148,13 @@ impl Tracer<'_> {
         let text =
             format!("no command{sender} from entry {from} on has {}{end}", escape::quoted(what));
         let failure = Failure::new(self.code.max(EXIT_FINDINGS), text);
+        let earlier = if from.0 > 1 { "earlier entries (see --since and --archive), " } else { "" };
         match replayed_from {
             Some(first) => failure.hint(format_args!(
-                "nor has a reply or message from entry {first} on; the archive, quarantine/ and .set-aside-N/ were not searched"
+                "nor has a reply or message from entry {first} on; {earlier}quarantine/ and .set-aside-N/ were not searched"
             )),
             None if printer.decodes() || printer.built_in().is_some() => failure.hint(
-                "replies, messages, the archive, quarantine/ and .set-aside-N/ were not searched",
+                format_args!("replies, messages, {earlier}quarantine/ and .set-aside-N/ were not searched"),
             ),
             None => failure.hint(
                 "this log has no schema, so only commands of plain text were searched; use the service's own program, or keep FILE.schema beside a slice",
