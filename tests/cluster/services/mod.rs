@@ -1,6 +1,7 @@
 //! Groups of real processes that run a service which is not built in.
 
 mod aca;
+mod aged_log;
 mod backlog;
 mod calls;
 mod client_file;

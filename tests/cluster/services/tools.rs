@@ -188,7 +188,7 @@ fn paused_followers_explain_the_tail_and_the_trace_after_a_restart() {
     }
 }
 
-fn first_entry(trace: &str) -> &str {
+pub(super) fn first_entry(trace: &str) -> &str {
     trace.split_once(" sequence=").unwrap().1.split(' ').next().unwrap()
 }
 
