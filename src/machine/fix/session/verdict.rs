@@ -21,6 +21,10 @@ use quorate_base::types::Timestamp;
 /// operator is likely to wait. Later, it is asked at each command of the gateway, such as a heartbeat.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_TIME: Duration = Duration::from_secs(60);
+/// A service may visit every order to answer. After a larger count, it is therefore not asked again at
+/// each report, but after a pause that grows with the count.
+const CHEAP_COUNT_MAX: u64 = 64;
+const PAUSE_PER_ORDER_US: u64 = 50;
 
 /// What is known about the last of those commands.
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -28,6 +32,7 @@ pub(super) struct Verdict {
     since: Timestamp,
     /// The service's last answer.
     open_orders: Option<u64>,
+    asked_at: Timestamp,
     /// The service must be asked again.
     is_counting: bool,
     /// The session was unreconciled, so the cancels may have missed orders.
@@ -38,7 +43,20 @@ pub(super) struct Verdict {
 
 impl Verdict {
     pub(super) fn new(since: Timestamp) -> Self {
-        Self { since, open_orders: None, is_counting: false, is_doubted: false, undeclared: None }
+        Self {
+            since,
+            open_orders: None,
+            asked_at: since,
+            is_counting: false,
+            is_doubted: false,
+            undeclared: None,
+        }
+    }
+
+    fn paused_until(&self) -> Option<Timestamp> {
+        let count = self.open_orders.filter(|&count| count > CHEAP_COUNT_MAX)?;
+        let pause = Duration::from_micros(count.saturating_mul(PAUSE_PER_ORDER_US));
+        Some(self.asked_at + pause.min(POLL_INTERVAL))
     }
 }
 
@@ -127,12 +145,16 @@ impl<A: Application> Turn<'_, '_, A> {
             return;
         }
         let Some(mut verdict) = initiator.verdicts.get(&name).copied() else { return };
+        if let Some(time) = verdict.paused_until().filter(|&time| now < time) {
+            return self.service.sessions().wake(self.cx, name, time);
+        }
         let Some(kill) = initiator.line(name).map(|line| line.kill) else { return };
         let is_premature = initiator.head(name, Priority::Cancel).is_some()
             || kill.is_watching && (kill.must_repeat || verdict.is_doubted)
             || self.may_lack_reports();
         let entered_until = if kill.is_watching { Timestamp(u64::MAX) } else { verdict.since };
         verdict.open_orders = self.service.open_orders(self.cx, name, entered_until);
+        verdict.asked_at = now;
         verdict.is_counting = verdict.open_orders.is_some_and(|count| count > 0 || is_premature);
         let sessions = self.service.sessions();
         if verdict.open_orders.is_some() {

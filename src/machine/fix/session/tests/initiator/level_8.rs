@@ -83,6 +83,18 @@ fn batch_cancel_passes_a_suspension_and_ends_by_the_services_count() {
 }
 
 #[test]
+fn service_with_many_orders_is_not_asked_at_each_report() {
+    let mut line = line(None, &[]);
+    line.tell(&Command::Count(10_000));
+    line.operate(Action::Kill);
+    line.tell(&Command::Count(0));
+    assert!(line.receive_next("35=8").contains("#wake"));
+    assert_eq!(line.shown().count, 10_000);
+    line.wait(500);
+    assert!(line.has_succeeded());
+}
+
+#[test]
 fn answer_about_one_order_does_not_end_a_batch_cancel() {
     let mut line = line(None, &["U4"]);
     line.tell(&Command::CancelWith(BATCH.into()));
