@@ -45,13 +45,13 @@ fn open_text(open: &Cancels) -> String {
     let Cancels { count, refused, first_ids, .. } = open;
     let ids = escape::text(&first_ids.join(", ")).to_string();
     if open.counted_by_service {
-        let lead = if ids.is_empty() { "" } else { "; first open cancels: " };
+        let lead = if ids.is_empty() { "" } else { "; cancels were issued for: " };
         return format!("Orders that the service counts as open: {count}{lead}{ids}");
     }
     let more = if *count > first_ids.len() as u64 { " and more" } else { "" };
     format!(
-        "Unanswered cancels: {}; refused cancels: {refused}; ids: {ids}{more}. To follow a batch \
-         cancel or a non-standard answer, the service needs `fix::Application::open_orders`",
+        "Unanswered cancels: {}; refused cancels: {refused}; ids: {ids}{more}. If the venue has ended \
+         them by a batch cancel or a non-standard answer, the service needs `fix::Application::open_orders`",
         count.saturating_sub(*refused)
     )
 }
@@ -61,8 +61,13 @@ pub(super) fn failure_text(session: &FixSession) -> String {
     let state = if session.logged_on { "is logged on" } else { "is down" };
     let mut findings = findings(session);
     if session.open_cancels.as_ref().is_some_and(|open| open.count > 0) {
+        let next = if session.suspended.is_some() {
+            "the cluster keeps waiting"
+        } else {
+            "cancels that a reset has dropped are not sent again"
+        };
         return format!(
-            "orders may still be live. {}. The session {state}, and the cluster keeps waiting. Watch \
+            "orders may still be live. {}. The session {state}, and {next}. Watch \
              `fix list {name}`, repeat the command, or cancel at the counterparty",
             findings.join(". ")
         );

@@ -1,54 +1,79 @@
-//! Remembers the `ClOrdID`s that the cluster has given up, from feature level 8.
+//! Remembers under which other `ClOrdID` an order may be live, from feature level 8.
 //!
-//! A service may cancel an order by the id of a replace request that never arrived. The venue then answers
-//! "unknown order", while the order is live under its earlier id.
+//! A venue answers "unknown order" to a cancel that names a replace request which never arrived, and to
+//! one that names an order which has been replaced. In both cases the order is live under another id.
 
 use serde::{Deserialize, Serialize};
 
 use super::initiator::{Initiator, Kept};
-use super::queue::label;
+use super::queue::{Priority, label};
 use crate::fix::outlet::is_new_order;
 use crate::fix::tag;
 use crate::fix::wire::find_field;
 use crate::service::IdentityName;
 use crate::typed::{Map, OrderedMap};
 
-/// The newest ids of each counterparty are kept, if they have a realistic length.
-const IDS_MAX: u64 = if cfg!(test) { 256 } else { 16_384 };
+/// An id is forgotten after this many later uses of ids with the same counterparty.
+const USES_MAX: u64 = if cfg!(test) { 1024 } else { 131_072 };
 const ID_BYTES_MAX: usize = 128;
-/// A longer chain, or a cycle of reused ids, counts as live.
+const REPLACEMENTS_MAX: usize = 8;
+/// The rest of a longer chain counts as live.
 const LINKS_MAX: usize = 256;
 
 crate::state! {
     pub(super) struct Chains {
-        fates: Map<(IdentityName, String), Fate>,
-        /// The same ids, from the oldest.
+        links: Map<(IdentityName, String), Link>,
+        /// The same ids, by the number of their last use.
         ids: OrderedMap<(IdentityName, u64), String>,
     }
 }
 
-#[derive(Clone, Serialize, Deserialize)]
-enum Fate {
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Link {
+    last_use: u64,
+    /// No order is live under this id itself.
+    is_void: bool,
     /// Its request was given up, and had this `OrigClOrdID`.
-    Follows(String),
-    Live,
-    /// The order has ended, or was never transmitted.
-    Ended,
+    original: Option<String>,
+    /// The transmitted requests to replace it.
+    replacements: Vec<String>,
+}
+
+fn id_in(fields: &[u8], tag: u32) -> Option<String> {
+    find_field(fields, tag).filter(|it| it.len() <= ID_BYTES_MAX).map(label)
 }
 
 impl Initiator {
+    /// An order leaves the queue. It may be a replace request.
+    pub(super) fn note_transmitted(&mut self, name: IdentityName, fields: &[u8]) {
+        if !fields.starts_with(b"35=D\x01")
+            && self.has_level_8(name)
+            && let Some(original) = id_in(fields, tag::ORIG_CL_ORD_ID)
+            && let Some(id) = id_in(fields, tag::CL_ORD_ID)
+        {
+            self.chains.change(name, id.clone(), |link| link.is_void = false);
+            self.chains.change(name, original, |link| {
+                link.replacements.truncate(REPLACEMENTS_MAX - 1);
+                link.replacements.push(id);
+            });
+        }
+    }
+
     pub(super) fn note_given_up(&mut self, name: IdentityName, copy: &Kept) {
-        let field = |tag| find_field(&copy.fields.0, tag).filter(|it| it.len() <= ID_BYTES_MAX);
-        let Some(id) = field(tag::CL_ORD_ID).filter(|_| self.has_level_8(name)) else { return };
-        if field(tag::MSG_TYPE).is_some_and(is_new_order) {
-            if copy.offered_at.is_none() {
-                self.chains.set(name, label(id), Fate::Ended);
-            }
-        } else if let Some(original) = field(tag::ORIG_CL_ORD_ID).filter(|&it| it != id) {
-            if !self.chains.fates.contains_key(&(name, label(original))) {
-                self.chains.set(name, label(original), Fate::Live);
-            }
-            self.chains.set(name, label(id), Fate::Follows(label(original)));
+        let fields = &copy.fields.0[..];
+        let Some(id) = id_in(fields, tag::CL_ORD_ID).filter(|_| self.has_level_8(name)) else {
+            return;
+        };
+        let is_void = copy.offered_at.is_none() || self.priority(name, fields) == Priority::Cancel;
+        if find_field(fields, tag::MSG_TYPE).is_some_and(is_new_order) {
+            self.chains.change(name, id, |link| link.is_void |= is_void);
+        } else if let Some(original) = id_in(fields, tag::ORIG_CL_ORD_ID).filter(|it| *it != id) {
+            // Only a known id has its end recorded.
+            self.chains.change(name, original.clone(), |_| {});
+            self.chains.change(name, id, |link| {
+                link.is_void |= is_void;
+                link.original = Some(original);
+            });
         }
     }
 }
@@ -58,22 +83,31 @@ impl Chains {
         self.ids.range((name, 0)..=(name, u64::MAX)).next_back().map(|(key, _)| key.1)
     }
 
-    fn set(&mut self, name: IdentityName, id: String, fate: Fate) {
+    fn change(&mut self, name: IdentityName, id: String, change: impl FnOnce(&mut Link)) {
         let key = (name, id);
-        if !self.fates.contains_key(&key) {
-            let number = self.newest(name).map_or(0, |newest| newest + 1);
-            self.ids.insert((name, number), key.1.clone());
-            if let Some(oldest) = number.checked_sub(IDS_MAX) {
-                self.remove(name, oldest);
-            }
-        }
-        self.fates.insert(key, fate);
+        // No use has the number 0.
+        let number = self.newest(name).unwrap_or(0) + 1;
+        let mut link = self.links.get(&key).cloned().unwrap_or_default();
+        self.ids.remove(&(name, link.last_use));
+        self.remove(name, number.saturating_sub(USES_MAX));
+        link.last_use = number;
+        change(&mut link);
+        self.ids.insert((name, number), key.1.clone());
+        self.links.insert(key, link);
+    }
+
+    fn change_known(&mut self, name: IdentityName, id: &str, change: impl FnOnce(&mut Link)) {
+        self.links.update(&(name, id.to_owned()), change);
     }
 
     fn remove(&mut self, name: IdentityName, number: u64) {
         if let Some(id) = self.ids.remove(&(name, number)) {
-            self.fates.remove(&(name, id));
+            self.links.remove(&(name, id));
         }
+    }
+
+    pub(super) fn has_links(&self) -> bool {
+        !self.links.is_empty()
     }
 
     pub(super) fn forget(&mut self, name: IdentityName) {
@@ -82,24 +116,40 @@ impl Chains {
         }
     }
 
-    /// The venue has stated what has become of the order with this id.
-    pub(super) fn note_report(&mut self, name: IdentityName, id: &[u8], has_ended: bool) {
-        if !self.fates.is_empty() {
-            let stated = if has_ended { Fate::Ended } else { Fate::Live };
-            self.fates.update(&(name, label(id)), |fate| *fate = stated);
-        }
+    /// The venue has no order under this id.
+    pub(super) fn note_void(&mut self, name: IdentityName, id: &str) {
+        self.change_known(name, id, |link| link.is_void = true);
     }
 
-    /// Returns the id under which the order may be live, although the venue does not know `id`.
-    pub(super) fn live_original(&self, name: IdentityName, id: &str) -> Option<String> {
-        let mut original = None::<&str>;
-        for _ in 0..LINKS_MAX {
-            match self.fates.get(&(name, original.unwrap_or(id).to_owned())) {
-                Some(Fate::Follows(earlier)) => original = Some(earlier.as_str()),
-                Some(Fate::Ended) => return None,
-                Some(Fate::Live) | None => break,
+    /// The venue knows the order with this id, and has stated what has become of it.
+    pub(super) fn note_report(&mut self, name: IdentityName, id: &str, has_ended: bool) {
+        self.change_known(name, id, |link| {
+            link.is_void = has_ended;
+            link.original = None;
+            if has_ended {
+                link.replacements.clear();
             }
+        });
+    }
+
+    /// Returns the ids under which the order may be live, although the venue does not know `id`.
+    pub(super) fn aliases(&self, name: IdentityName, id: &str) -> Vec<String> {
+        let mut reached = vec![id];
+        let mut aliases = Vec::new();
+        let mut at = 0;
+        while let Some(&next) = reached.get(at) {
+            let link = self.links.get(&(name, next.to_owned())).filter(|_| at < LINKS_MAX);
+            if at > 0 && link.is_none_or(|link| !link.is_void) {
+                aliases.push(next.to_owned());
+            }
+            for other in link.into_iter().flat_map(|it| it.original.iter().chain(&it.replacements))
+            {
+                if !reached.contains(&other.as_str()) {
+                    reached.push(other.as_str());
+                }
+            }
+            at += 1;
         }
-        original.map(str::to_owned)
+        aliases
     }
 }

@@ -106,7 +106,7 @@ fn ends_order(answer: Message<'_>) -> Option<bool> {
 
 /// Whether a message that ends its subject does so without showing that the venue has known it.
 fn is_denial(answer: Message<'_>) -> bool {
-    matches!(answer.text(tag::ORD_STATUS), None | Some("8")) && matches!(answer.kind(), "8" | "9")
+    matches!((answer.kind(), answer.text(tag::ORD_STATUS)), ("8" | "9", Some("8")) | ("9", None))
 }
 
 fn answers_replace(answer: Message<'_>) -> bool {
@@ -221,19 +221,14 @@ impl Initiator {
     fn refuse_original(&mut self, name: IdentityName, refusal: Message<'_>) -> Option<()> {
         let original = label(refusal.get(tag::ORIG_CL_ORD_ID)?);
         let cancel = self.cancels.get(&(name, label(refusal.get(tag::CL_ORD_ID)?)))?.clone();
-        self.await_original(name, original, &cancel);
-        Some(())
-    }
-
-    /// This cancel has missed its order, which may be live under the id `original`.
-    fn await_original(&mut self, name: IdentityName, original: String, cancel: &OpenCancel) {
         if cancel.is_awaited && !self.cancels.contains_key(&(name, original.clone())) {
             self.open_cancel(
                 name,
                 original,
-                OpenCancel { request: None, is_refused: true, ..*cancel },
+                OpenCancel { request: None, is_refused: true, ..cancel },
             );
         }
+        Some(())
     }
 
     /// Looks for the answer to an open cancel in a message of the venue.
@@ -267,13 +262,47 @@ impl Initiator {
             if cancel.is_awaited {
                 self.open_cancel(name, id, OpenCancel { is_refused: true, ..cancel });
             }
-        } else if is_denial(answer)
-            && let Some(original) = self.chains.live_original(name, &id)
-        {
-            self.await_original(name, original, &cancel);
+        } else if is_denial(answer) {
+            self.chains.note_void(name, &id);
+            if cancel.is_awaited {
+                self.await_aliases(name, &id);
+            }
         } else {
-            self.chains.note_report(name, id.as_bytes(), true);
+            self.chains.note_report(name, &id, true);
         }
+    }
+
+    /// The venue does not know the id that a cancel has named, so the operator waits for the order's others.
+    fn await_aliases(&mut self, name: IdentityName, id: &str) {
+        for alias in self.chains.aliases(name, id) {
+            let missed = OpenCancel {
+                request: None,
+                is_awaited: true,
+                is_refused: true,
+                is_for_many: false,
+            };
+            let cancel = self.close_cancel(name, &alias).unwrap_or(missed);
+            self.open_cancel(name, alias, OpenCancel { is_awaited: true, ..cancel });
+        }
+    }
+
+    /// Takes what a message of the venue shows about the ids of an order.
+    fn follow_chain(&mut self, name: IdentityName, message: Message<'_>) -> Option<()> {
+        let id = label(message.get(tag::CL_ORD_ID)?);
+        match message.kind() {
+            "9" if answers_replace(message) => self.chains.note_void(name, &id),
+            "8" if is_denial(message) => self.chains.note_void(name, &id),
+            "8" => {
+                if let Some(replaced) =
+                    message.get(tag::ORIG_CL_ORD_ID).filter(|_| answers_replace(message))
+                {
+                    self.chains.note_void(name, &label(replaced));
+                }
+                self.chains.note_report(name, &id, ends_order(message).is_some());
+            }
+            _ => {}
+        }
+        Some(())
     }
 
     /// Whether the operation with this revision still waits for the venue.
@@ -363,11 +392,8 @@ impl<A: Application> Turn<'_, '_, A> {
         if is_planted::<A>(PlantedBug::TrustUnknownOrder) {
             initiator.chains.forget(name);
         }
-        if message.kind() == "8"
-            && !is_denial(message)
-            && let Some(id) = message.get(tag::CL_ORD_ID)
-        {
-            initiator.chains.note_report(name, id, ends_order(message).is_some());
+        if initiator.chains.has_links() {
+            initiator.follow_chain(name, message);
         }
         initiator.take_cancel_answer(name, message);
     }
@@ -415,8 +441,10 @@ impl<A: Application> Turn<'_, '_, A> {
         }
         // The answers that are on their way make most of the repeats needless.
         let is_quiet = sessions.unconfirmed(name) == 0;
+        let has_level_8 = sessions.initiator.has_level_8(name);
+        let is_answered = |kill: Kill| kill.open == if has_level_8 { kill.refused } else { 0 };
         let is_due =
-            |kill: Kill| kill.is_watching && kill.must_repeat && (is_quiet || kill.open == 0);
+            |kill: Kill| kill.is_watching && kill.must_repeat && (is_quiet || is_answered(kill));
         if self.line().is_some_and(|line| is_due(line.kill)) && !self.may_lack_reports() {
             self.change_line(|line| line.kill.must_repeat = false);
             self.with_headroom(|turn| _ = turn.cancel());

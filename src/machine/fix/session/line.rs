@@ -3,7 +3,7 @@
 //! Its parts are the outbound `queue`, the recovery of inbound `gaps`, the `kill` switch and the `retry`
 //! clock. The session layer has no timers, so it has the connected gateway wake it.
 //!
-//! Feature level 8 adds the `verdict` on an operator's cancels, the `chains` of given-up ids, and the
+//! Feature level 8 adds the `verdict` on an operator's cancels, the `chains` of replaced ids, and the
 //! duty to `reconcile` after a loss.
 
 use serde::{Deserialize, Serialize};

@@ -334,8 +334,10 @@ impl Sessions {
     /// Numbers and publishes a message for which room is reserved.
     fn transmit<M: Machine>(&mut self, cx: &mut Cx<'_, M>, to: IdentityName, queued: Queued) {
         let Queued { mut copy, is_transient } = queued;
-        // Only an order ages while it waits.
-        if self.initiator.priority(to, &copy.fields.0) != Priority::Order {
+        if self.initiator.priority(to, &copy.fields.0) == Priority::Order {
+            self.initiator.note_transmitted(to, &copy.fields.0);
+        } else {
+            // Only an order ages while it waits.
             copy.time = cx.time;
         }
         let number = self.next_outbound(to);

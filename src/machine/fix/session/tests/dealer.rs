@@ -12,6 +12,8 @@ const LIST: u32 = 9001;
 pub(super) enum Style {
     /// It has no `open_orders`, and assumes that each replace request arrives.
     Trusting,
+    /// It has none either, and cancels by the last id that the venue has confirmed.
+    Cautious,
     Counting,
     /// It counts too, and cancels with the venue's own type `U4`.
     Batching,
@@ -57,11 +59,14 @@ impl Dealer {
     }
 
     pub(super) fn cancel_all(&self) -> Vec<Outgoing> {
+        let is_cautious = *self.style.get() == Some(Style::Cautious);
         if *self.style.get() != Some(Style::Batching) || self.orders.is_empty() {
             return self
                 .orders
                 .iter()
-                .map(|(&key, it)| cancel(key, it.replacement.unwrap_or(it.id)))
+                .map(|(&key, it)| {
+                    cancel(key, it.replacement.filter(|_| !is_cautious).unwrap_or(it.id))
+                })
                 .collect();
         }
         let keys: Vec<_> = self.orders.keys().map(u64::to_string).collect();
@@ -71,7 +76,7 @@ impl Dealer {
     }
 
     pub(super) fn count(&self, until: Timestamp) -> Option<u64> {
-        let counts = self.style.get().is_some_and(|it| it != Style::Trusting);
+        let counts = matches!(self.style.get(), Some(Style::Counting | Style::Batching));
         counts.then(|| self.orders.count(|_, order| order.entered_at <= until) as u64)
     }
 

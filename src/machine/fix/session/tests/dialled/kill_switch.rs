@@ -99,7 +99,7 @@ fn simulate(style: Style, bug: Option<PlantedBug>) -> Result<Reached, String> {
 
 #[test]
 fn success_leaves_no_covered_order_live_at_the_venue() {
-    for style in [Style::Trusting, Style::Counting, Style::Batching] {
+    for style in [Style::Trusting, Style::Cautious, Style::Counting, Style::Batching] {
         let reached = simulate(style, None).unwrap_or_else(|why| panic!("{why}"));
         let counts = [reached.successes, reached.successes_after_loss, reached.replaced];
         assert!(counts.iter().all(|&count| count >= 5), "{style:?}: {reached:?}");
@@ -112,6 +112,7 @@ fn checker_finds_a_success_without_evidence() {
     for (style, bug) in [
         (Style::Batching, PlantedBug::GuessCancels),
         (Style::Counting, PlantedBug::ForgetLoss),
+        (Style::Cautious, PlantedBug::TrustUnknownOrder),
         (Style::Trusting, PlantedBug::TrustUnknownOrder),
     ] {
         let found = simulate(style, Some(bug)).err().unwrap_or_default();

@@ -155,6 +155,24 @@ fn unknown_replacement_ends_a_cancel_only_if_its_original_cannot_be_live() {
 }
 
 #[test]
+fn unknown_order_may_be_live_under_a_transmitted_replacement() {
+    for (answer, open) in [
+        ("35=8|11=c|41=b|150=5|39=0", "c"),
+        ("35=0", "c"),
+        ("35=9|11=c|41=b|39=8|434=2", ""),
+        ("35=8|11=c|39=2", ""),
+    ] {
+        let mut line = line(None, &[]);
+        line.send(&["35=G|11=c|41=b"]);
+        line.operate(Action::Cancel);
+        line.receive_next(answer);
+        line.receive_next("35=8|11=x|41=a|39=4");
+        line.receive_next("35=9|11=y|41=b|39=8|434=1|102=1");
+        assert_eq!(line.open_cancels().0, open, "{answer}");
+    }
+}
+
+#[test]
 fn kill_after_lost_entries_fails_until_it_has_been_repeated_after_a_reconciliation() {
     let mut line = line(None, &[]);
     line.cluster.start_term(false);
