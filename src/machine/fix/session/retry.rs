@@ -25,7 +25,7 @@ const REFUSAL_PAUSES_S: (u64, u64) = (5, 300);
 const LOGON_PAUSES_S: (u64, u64) = (5, 20);
 /// CME closes a session's ports at the fifth invalid Logon in 60 seconds.
 const FAILED_LOGONS_MAX: usize = 4;
-const FAILED_LOGONS_WINDOW: Duration = Duration::from_secs(62);
+const FAILED_LOGONS_WINDOW_S: u64 = 62;
 /// A waiting gateway asks this often, because each request gives up stale orders.
 const POLL_MS: u64 = 1000;
 const SESSION_STATUS: u32 = 1409;
@@ -64,6 +64,19 @@ pub(super) struct Setbacks {
     /// A Logout has refused either the Logon or the ResendRequest that followed it. Until the gap is
     /// closed, only a stable connection requests it.
     pub(super) delays_resend: bool,
+}
+
+impl Setbacks {
+    /// A hurried Logon must leave room for the next two at their usual pause. Otherwise a repeated
+    /// `fix kill` would use up the window at once, and then wait for a minute.
+    fn next_logon_at(&self, is_hurried: bool) -> Option<Timestamp> {
+        let reserved: u64 = if is_hurried { 2 } else { 0 };
+        let limits = (0..=reserved).zip(self.failed_at).filter_map(|(later, failed_at)| {
+            let wait_s = FAILED_LOGONS_WINDOW_S - later * LOGON_PAUSES_S.1;
+            failed_at.map(|at| at + Duration::from_secs(wait_s))
+        });
+        limits.max()
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,7 +193,7 @@ impl<A: Application> Turn<'_, '_, A> {
         let Some(line) = self.line() else { return true };
         let is_killing = self.service.sessions().is_killing(self.name);
         let pause = line.pause(is_killing, self.has_level_8());
-        let allowed_at = self.setbacks().failed_at[0].map(|at| at + FAILED_LOGONS_WINDOW);
+        let allowed_at = self.setbacks().next_logon_at(line.retry.is_hurried);
         let due_at = line.retry.ended_at.map(|at| at + pause).max(allowed_at);
         let left_ns = due_at.map_or(0, |at| at.0.saturating_sub(self.cx.time.0));
         self.instruct(if left_ns == 0 {

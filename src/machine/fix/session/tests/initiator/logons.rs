@@ -36,9 +36,9 @@ fn failed_logons_pause_for_twenty_seconds_unless_the_file_asks_for_more() {
 }
 
 #[test]
-fn operator_cannot_cause_a_fifth_failed_logon_within_a_minute() {
+fn repeated_commands_cause_neither_five_failed_logons_in_a_minute_nor_a_long_pause() {
     let mut line = logging_on(LineTerms::default());
-    for pause in [1, 1, 1, 59, 1, 1, 1, 59] {
+    for pause in [1, 21, 20, 20, 2, 20, 20, 20] {
         line.receive("35=5|34=1|58=Wrong password");
         line.operate(Action::Resume);
         assert_eq!(line.redial().0, pause);
