@@ -26,7 +26,8 @@ pub(super) fn findings(session: &FixSession) -> Vec<String> {
         findings.push(format!(
             "The service has cancelled with the message type {kind}, which is treated as an order, so \
              a suspension drops it. If it only cancels, add it to cancel_types in the gateway file, \
-             reload the gateways, run `fix logout {name}`, and cancel again"
+             reload the gateways, run `fix logout {name}`, and cancel again. To confirm its effect, \
+             the service also needs `fix::Application::open_orders`"
         ));
     }
     if session.unreconciled {

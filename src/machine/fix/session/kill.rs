@@ -109,6 +109,20 @@ fn is_denial(answer: Message<'_>) -> bool {
     matches!((answer.kind(), answer.text(tag::ORD_STATUS)), ("8" | "9", Some("8")) | ("9", None))
 }
 
+/// Whether the venue has just accepted a mass cancel with this subject for all orders. A resent report
+/// may answer a request that later orders have followed.
+fn ends_all_orders(subject: &str, answer: Message<'_>) -> bool {
+    // An instrument, a side, a trading session or a market narrows the request.
+    let narrows = |field: &str| {
+        matches!(field.split_once('='), Some(("48" | "54" | "55" | "336" | "1300" | "1301", _)))
+    };
+    answer.text(tag::MASS_CANCEL_RESPONSE) == Some("7")
+        && !answer.flag(tag::POSS_DUP_FLAG)
+        && !answer.flag(tag::POSS_RESEND)
+        && subject.split('|').any(|field| field == "530=7")
+        && !subject.split('|').any(narrows)
+}
+
 fn answers_replace(answer: Message<'_>) -> bool {
     match answer.kind() {
         "8" => answer.text(tag::EXEC_TYPE) == Some("5"),
@@ -262,6 +276,8 @@ impl Initiator {
             if cancel.is_awaited {
                 self.open_cancel(name, id, OpenCancel { is_refused: true, ..cancel });
             }
+        } else if ends_all_orders(&id, answer) {
+            self.trust_verdict(name);
         } else if is_denial(answer) {
             self.chains.note_void(name, &id);
             if cancel.is_awaited {

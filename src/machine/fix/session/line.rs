@@ -81,12 +81,13 @@ impl<A: Application> Turn<'_, '_, A> {
     /// Starts the rules of feature level 8, or takes a gateway's current settings.
     pub(super) fn set_venue_terms(&mut self, terms: &VenueTerms) {
         let name = self.name;
-        let may_have_lost = self.is_recovering();
+        let is_recovering = self.is_recovering();
         let initiator = &mut self.service.sessions().initiator;
         if !initiator.has_level_8(name) {
             initiator.verdicts.insert(name, Verdict::new(self.cx.time));
-            if may_have_lost {
-                initiator.mark_unreconciled(name);
+            // Earlier levels do not record whether anybody has reconciled after a recovery.
+            if self.cx.earlier_stream_generation().is_some() {
+                initiator.mark_unreconciled(name, is_recovering);
             }
         }
         if initiator.venues.get(&name) != Some(terms) {

@@ -88,7 +88,7 @@ impl<A: Application> FixAcceptor for A {
             return;
         }
         for name in initiator.venues.keys().copied().collect::<Vec<_>>() {
-            initiator.mark_unreconciled(name);
+            initiator.mark_unreconciled(name, true);
         }
         Replicated::keep(self);
     }

@@ -17,8 +17,8 @@ pub(super) struct Loss {
 }
 
 impl Initiator {
-    pub(super) fn mark_unreconciled(&mut self, name: IdentityName) {
-        self.losses.insert(name, Loss { is_unreconciled: true, awaits_fills: true });
+    pub(super) fn mark_unreconciled(&mut self, name: IdentityName, awaits_fills: bool) {
+        self.losses.insert(name, Loss { is_unreconciled: true, awaits_fills });
         self.doubt_verdict(name);
     }
 

@@ -88,6 +88,11 @@ impl Initiator {
         }
     }
 
+    /// The venue has cancelled all orders, including those that the service does not know.
+    pub(super) fn trust_verdict(&mut self, name: IdentityName) {
+        self.verdicts.update(&name, |verdict| verdict.is_doubted = false);
+    }
+
     /// The session has been reconciled.
     pub(super) fn retry_doubted_kill(&mut self, name: IdentityName) {
         if self.verdicts.get(&name).is_some_and(|it| it.is_doubted) {

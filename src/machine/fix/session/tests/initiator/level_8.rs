@@ -193,6 +193,32 @@ fn kill_after_lost_entries_fails_until_it_has_been_repeated_after_a_reconciliati
 }
 
 #[test]
+fn accepted_cancel_of_all_orders_covers_the_lost_ones() {
+    for (scope, flags, succeeds) in [("", "", true), ("|54=1", "", false), ("", "|43=Y", false)] {
+        let mut line = line(None, &[]);
+        line.tell(&Command::CancelWith(format!("35=q|11=q|530=7{scope}")));
+        line.cluster.start_term(true);
+        line.reconnect_with(&[]);
+        line.operate(Action::Kill);
+        line.receive_next(&format!("35=r|11=q|531=7{flags}"));
+        assert_eq!(line.has_succeeded(), succeeds);
+        assert!(line.shown().is_unreconciled);
+    }
+}
+
+#[test]
+fn loss_from_before_the_upgrade_sets_the_mark_but_costs_no_order() {
+    let mut line = level_7::line(LineTerms::default());
+    line.cluster.start_term(true);
+    line.redial();
+    line.receive_next("35=A");
+    line.request(Request::Disconnect);
+    line.send(&["35=D|11=a"]);
+    line.reconnect_with(&[]);
+    assert!(line.shown().is_unreconciled && line.ids() == "a");
+}
+
+#[test]
 fn service_that_counts_keeps_its_connection_until_it_is_reconciled() {
     let mut line = line(None, &[]);
     line.tell(&Command::Count(0));
