@@ -203,7 +203,11 @@ fn kill_stops_later_orders_and_succeeds_only_with_the_venues_answer() {
 #[test]
 fn kill_after_a_power_cut_cancels_the_orders_of_a_mass_status() {
     let port = Port::new();
-    let mut firm = Firm::open(1, &[], &format!("connect = '{}'", port.address()));
+    let mut firm = Firm::open(
+        1,
+        &["group.durability.leader=memory"],
+        &format!("connect = '{}'", port.address()),
+    );
     firm.group.take_snapshots();
     firm.group.kill(0);
     fs::remove_dir_all(firm.group.hot(0)).unwrap();
