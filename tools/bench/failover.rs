@@ -328,7 +328,7 @@ fn report(
     report.insert("verb".to_owned(), json!("failover"));
     let first = outages.first().map_or(Kind::Kill, |(kind, _)| *kind);
     let shown = of_kind(outages, Kind::Kill).or_else(|| of_kind(outages, first));
-    let shown = shown.unwrap_or_else(Distribution::new);
+    let shown = shown.unwrap_or_default();
     report.insert("outages_ms".to_owned(), shown.to_json(UNIT));
     let kinds = outages.iter().map(|(kind, each)| {
         let mut one = Map::new();

@@ -184,7 +184,7 @@ impl Successor for NextProgram {
             match builds.go_back_to(&next.path, next.keeps_builds) {
                 Ok(path) => _ = self.chosen.set(path.to_owned()),
                 Err(error) => {
-                    complain(&format_args!("warning: cannot record the roll-back: {error}"))
+                    complain(&format_args!("warning: cannot record the roll-back: {error}"));
                 }
             }
         }

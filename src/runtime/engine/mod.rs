@@ -207,7 +207,6 @@ impl<E> EngineBuilder<E> {
 impl<E: Environment> EngineBuilder<E> {
     /// For Quorate's tests: starts with this limit `events_max`, a power of two other than 4,096.
     #[doc(hidden)]
-    #[must_use]
     pub fn small_event_queue(mut self, events_max: usize) -> Self {
         self.start.small_event_queue = Some(events_max);
         self

@@ -87,13 +87,13 @@ impl Attempt {
         let party = &link.party;
         let mut additions = destination::additions(party)?;
         additions.hook = Some(hook);
-        let line = party.line_terms(&additions, is_changed)?;
+        let terms = party.line_terms(&additions, is_changed)?;
         let order_age_max_ns = party.order_age_max().as_nanos() as u64;
         let mut outlet = Outlet::new(additions, order_age_max_ns, party.throttle_rate);
         outlet.cancel_types.clone_from(&party.cancel_types);
         Ok(Self {
             step: Step::MustAsk,
-            line,
+            line: terms,
             failures: None,
             outlet,
             requests: Vec::new(),

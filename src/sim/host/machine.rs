@@ -585,8 +585,8 @@ impl Machine {
         let settings = NodeSettings { started_at, ..self.settings(plan, seed) };
         let Parts { core, syncer, allocator, control } =
             Parts::new(&settings, log, replayed, self.network(plan), connections);
-        let modes = self.start_modes(plan, control.settings.election.promised);
-        let (controller, control_link) = control.start(boot_time, modes);
+        let durability = self.start_modes(plan, control.settings.election.promised);
+        let (controller, control_link) = control.start(boot_time, durability);
         let nodes = || (0..plan.nodes as u16).map(NodeId);
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
         Ok(Process {

@@ -86,8 +86,8 @@ impl Sample {
             }
         });
         let of = |cause: Cause| near.iter().copied().filter(move |it| it.batch.cause() == cause);
-        let shares = Cause::ALL.map(|cause| (cause, covered_ns(of(cause).map(shared))));
-        let large = shares.into_iter().filter(|(_, ns)| *ns > self.latency_ns / 3);
+        let by_cause = Cause::ALL.map(|cause| (cause, covered_ns(of(cause).map(shared))));
+        let large = by_cause.into_iter().filter(|(_, ns)| *ns > self.latency_ns / 3);
         // While the leader holds a session back, nothing else delays its commands.
         let best = large.max_by_key(|(cause, ns)| {
             (own_holds.contains(cause) && *ns > self.latency_ns / 2, *ns)

@@ -5,7 +5,7 @@ use crate::stream::one_round;
 #[test]
 fn every_command_of_an_overload_is_applied_or_expires() {
     let told = one_round("overload", "--nodes 1 --seconds 0.16 --max-age 1ms --timeout 60");
-    let count = |series: &str, key: &str| told[series][key].as_f64().unwrap() as u64;
+    let count = |series: &str, key: &str| told[series][key].as_f64().unwrap() as i64;
     // Three commands in each millisecond, and the calm session's one in sixteen.
     let offered = 3 * 160 + 10;
     assert_eq!(count("without_deadline", "applied"), offered, "{told}");

@@ -35,11 +35,11 @@ impl Router {
     pub(super) fn check_listing(&mut self, cx: &mut Cx<'_, Self>, notice: Notice<'_>) {
         match notice {
             Notice::Undelivered { message, .. } if self.is_listed(message) => {
-                self.ask_for_listing(cx)
+                self.ask_for_listing(cx);
             }
             // It may have named a live order. The next Logon asks again.
             Notice::InboundRejected { .. } if self.listing.get().is_some() => {
-                self.listing.set(None)
+                self.listing.set(None);
             }
             _ => {}
         }

@@ -247,7 +247,7 @@ mod tests {
         let venue = std::thread::spawn(move || {
             let (socket, _) = listener.accept().unwrap();
             let send = |body: &str| {
-                write!(&socket, "8=FIX.4.4\x019={}\x01{body}10=000\x01", body.len()).unwrap()
+                write!(&socket, "8=FIX.4.4\x019={}\x01{body}10=000\x01", body.len()).unwrap();
             };
             send("35=A\x01");
             let mut fields = BufReader::new(&socket).split(1).map(Result::unwrap);
