@@ -24,6 +24,10 @@ pub trait FixAcceptor {
     /// Records that committed entries may be missing before the new term, and commits the changes.
     #[doc(hidden)]
     fn note_lost_entries(&mut self) {}
+    /// Precedes each operator's entry from feature level 8, and commits its changes. A dialled session
+    /// that still follows earlier rules must not hide a recovery from the operator.
+    #[doc(hidden)]
+    fn note_earlier_loss(&mut self, _context: &Context<'_>, _party: IdentityName) {}
     /// Whether the service takes FIX messages under this version of its rules.
     fn accepts_fix(&self, version: u32) -> bool;
     /// Passes each session to `add`, in no particular order. It neither allocates nor changes the state.

@@ -11,6 +11,7 @@ use super::{Application, BusinessReject, Party, PlantedBug, Sessions, dial, is_p
 use crate::fix;
 use crate::fix::input::{Input, Request};
 use crate::fix::tag;
+use crate::fix::terms::VenueTerms;
 use crate::fix::throttle::Class;
 use crate::fix::value::{Buffer, to_buffer};
 use crate::service::fix_acceptor::{Action, Ending, FixAcceptor, OpenCancels, Operation, Row, Who};
@@ -91,6 +92,16 @@ impl<A: Application> FixAcceptor for A {
             initiator.mark_unreconciled(name, true);
         }
         Replicated::keep(self);
+    }
+
+    fn note_earlier_loss(&mut self, context: &Context<'_>, name: IdentityName) {
+        let initiator = &self.sessions().initiator;
+        let has_level_7 = initiator.line(name).is_some() && !initiator.has_level_8(name);
+        if has_level_7 && context.earlier_stream_generation().is_some() {
+            Cx::hook(self, context, |service, cx| {
+                Turn { service, cx, name }.set_venue_terms(&VenueTerms::default());
+            });
+        }
     }
 
     fn accepts_fix(&self, version: u32) -> bool {

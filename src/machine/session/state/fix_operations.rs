@@ -3,6 +3,7 @@
 use super::State;
 use crate::service::Service;
 use crate::service::fix_acceptor::{Copier, Operation, Table};
+use quorate_base::frame::levels::Capability;
 use quorate_base::types::{ClientSequence, SessionId};
 
 impl<S: Service> State<S> {
@@ -16,7 +17,11 @@ impl<S: Service> State<S> {
             return;
         };
         self.effects.get_mut().begin();
-        acceptor.operate(&context.with(&self.effects).publishing(&self.output), operation);
+        let context = context.with(&self.effects).publishing(&self.output);
+        if Capability::DialledEvidence.is_enabled_at(self.feature_level) {
+            acceptor.note_earlier_loss(&context, operation.party);
+        }
+        acceptor.operate(&context, operation);
         self.effects.get_mut().keep();
         self.stop_if_undecided();
     }

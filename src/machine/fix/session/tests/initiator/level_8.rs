@@ -219,6 +219,19 @@ fn loss_from_before_the_upgrade_sets_the_mark_but_costs_no_order() {
 }
 
 #[test]
+fn connection_from_before_the_upgrade_does_not_hide_a_loss() {
+    let mut line = level_7::line(LineTerms::default());
+    line.cluster.start_term(true);
+    line.redial();
+    line.receive_next("35=A");
+    // This limit needs feature level 8, so the harness switches to it.
+    line.cluster.raise_limit("events_max", 600_000);
+    line.operate(Action::Kill);
+    line.end_both_orders();
+    assert!(line.shown().is_unreconciled && !line.has_succeeded());
+}
+
+#[test]
 fn service_that_counts_keeps_its_connection_until_it_is_reconciled() {
     let mut line = line(None, &[]);
     line.tell(&Command::Count(0));
