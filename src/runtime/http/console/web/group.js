@@ -121,9 +121,9 @@ export function membersView({ members, status }) {
       [member.transport ?? UNKNOWN],
       [
         member.version ?? UNKNOWN,
-        build?.running ? html("small", {}, ["build", build.running, build.version].filter(Boolean).join(" ")) : false,
-        build?.staged ? html("small", {}, `staged ${build.staged}`) : false,
-        build?.declined ? html("small", {}, `declined ${build.declined}`) : false,
+        build?.running ? html("small", {}, ["build", build.running, build.version].filter(Boolean).join(" ")) : null,
+        build?.staged ? html("small", {}, `staged ${build.staged}`) : null,
+        build?.declined ? html("small", {}, `declined ${build.declined}`) : null,
       ],
       [
         problems.length === 0
