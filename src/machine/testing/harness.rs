@@ -232,6 +232,7 @@ impl<S: Service + Clone + 'static> Harness<S> {
     }
 
     /// Returns and acknowledges the waiting service events. Until then they fill the engine's queue.
+    /// A harness has room for 65,536, until [`Harness::raise_limit`] raises `events_max`.
     pub fn take_events_raw(&mut self) -> Vec<Vec<u8>> {
         let cursor = self.instance.state.effects().outbox.cursor();
         let events = self.instance.events_after(cursor);
@@ -399,6 +400,7 @@ impl<M: Machine + Clone> Harness<M> {
     }
 
     /// Returns and acknowledges the waiting service events. Until then they fill the engine's queue.
+    /// A harness has room for 65,536, until [`Harness::raise_limit`] raises `events_max`.
     pub fn take_events(&mut self) -> Vec<M::Event> {
         decode_all(&self.take_events_raw())
     }

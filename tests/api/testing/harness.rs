@@ -59,9 +59,11 @@ fn rejected_batch_leaves_only_its_rejection_message() {
 fn engine_limits_apply() {
     let (mut venue, alice) = open();
     let code = |code| Err(Rejected::Code(code, Vec::new()));
-    venue.execute(alice, &Emit(524_288)).unwrap();
+    venue.execute(alice, &Emit(65_536)).unwrap();
     assert_eq!(venue.execute(alice, &Place(1)), code(Rejection::EVENTS_FULL));
-    assert_eq!(venue.take_events().len(), 524_288);
+    venue.raise_limit("events_max", 600_000);
+    venue.execute(alice, &Place(1)).unwrap();
+    assert_eq!(venue.take_events().len(), 65_537);
     venue.execute(alice, &Place(1)).unwrap();
     let mut echo = |bytes| venue.execute(alice, &Echo("x".repeat(bytes)));
     assert_eq!(echo(100_000).unwrap().len(), 1_000_000);
