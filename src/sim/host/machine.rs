@@ -585,9 +585,9 @@ impl Machine {
         let settings = NodeSettings { started_at, ..self.settings(plan, seed) };
         let Parts { core, syncer, allocator, control } =
             Parts::new(&settings, log, replayed, self.network(plan), connections);
-        let durability = self.start_modes(plan, control.settings.election.promised);
-        let (controller, control_link) = control.start(boot_time, durability);
-        let nodes = || (0..plan.nodes as u16).map(NodeId);
+        let modes = self.start_modes(plan, control.settings.election.promised);
+        let (controller, control_link) = control.start(boot_time, modes);
+        let node_ids = || (0..plan.nodes as u16).map(NodeId);
         let floor = output.as_ref().map(|output| output.store.floor()).unwrap_or_default();
         Ok(Process {
             controller,
@@ -606,7 +606,7 @@ impl Machine {
             skipped,
             change: None,
             repair_worker: self.repair_worker(plan, &shared, boot_time),
-            repairs: Repairs::new(!seed, NodeId(self.node as u16), nodes(), plan.segment_bytes),
+            repairs: Repairs::new(!seed, NodeId(self.node as u16), node_ids(), plan.segment_bytes),
             control_link,
             syncer,
             allocator,
