@@ -165,8 +165,10 @@ impl<'a, D: Disk> Search<'a, D> {
     /// from which the next frame chains, or else at the header page of the next segment.
     pub(super) fn resume(&mut self, before: Predecessor) -> Option<Predecessor> {
         let segment_bytes = self.settings.segment_bytes;
-        let end = before.position.segment_base(segment_bytes).plus(segment_bytes);
-        let mut at = before.position;
+        let base = before.position.segment_base(segment_bytes);
+        let end = base.plus(segment_bytes);
+        // Each place in a missing file would cost another attempt to open it.
+        let mut at = if self.files.contains_key(&base) { before.position } else { end };
         while at < end {
             if let Some(after) = self.candidate(before, at, end)
                 && self.continues(after)
