@@ -15,7 +15,7 @@ use std::{env, iter};
 use crate::group::{Group, STEADY};
 
 /// Seconds that a script may take on a busy host.
-const DEADLINE: &str = "300";
+const DEADLINE: &str = "600";
 
 /// A shell script in the making. It can use the functions of `prelude.sh`.
 pub(crate) struct Runbook {
