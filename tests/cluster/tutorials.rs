@@ -93,6 +93,8 @@ fn router_how_to_works() {
             "--profile test --examples",
         )
         .replace("/release/", "/debug/");
+    // Other tests try those settings against mocks.
+    text.truncate(text.find("## Settings for some venues").unwrap());
     let shown = ["7100", "7110", "7120", "7121", "7122", "7301"];
     for (shown, port) in shown.into_iter().zip(free) {
         text = text.replace(&format!(":{shown}"), &format!(":{port}"));
