@@ -58,7 +58,7 @@ enum Phase {
     Closed(CloseCause),
 }
 
-/// A leader that makes a command wait says so again within this time. Probes meanwhile would only add
+/// A leader that delays a command repeats its notice within this time. Probes meanwhile would only add
 /// to its overload.
 const REASSURED_NS: u64 = 300 * Nanos::MILLISECOND;
 

@@ -35,7 +35,7 @@ impl LastCycle {
     }
 }
 
-/// An entry whose command the leader has left in its channel, from `since` at the earliest.
+/// An entry whose command waited unread in its channel, from `since` at the earliest.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LateEntry {
     pub(crate) sequence: u64,

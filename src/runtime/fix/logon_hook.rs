@@ -1,6 +1,6 @@
 //! Runs the program's `complete_logon`, so that its panic does not end the gateway.
 //!
-//! With `panic = "abort"`, each panic leaves a thread parked for ever, with the locks that it holds.
+//! With `panic = "abort"`, each panic parks a thread permanently, with the locks that it holds.
 //! The number of panics therefore has a limit, and each call has a deadline.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

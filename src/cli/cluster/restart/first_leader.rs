@@ -30,7 +30,7 @@ pub(super) fn choose(
     let changing = || checks.iter().map(|(_, check)| check).filter(|check| !check.same_build);
     let rank = |(node, check): &(u16, RestartCheck)| {
         let row = row(table, *node).ok()?;
-        // An interrupted command has left the new build there, perhaps before it has led.
+        // After an interrupted command, that node may run the new build without having led.
         let has_it = check.same_build && changing().any(|other| other.next == check.running);
         let leads = table.leader == Some(*node);
         let fits = left.contains(node) && may_lead(row) && check.forwards;

@@ -154,7 +154,7 @@ impl Initiator {
             let id = label(find_field(fields, tag::ORIG_CL_ORD_ID)?);
             let arrival = *self.labels.get(&(name, id))?;
             let place = (name, Priority::Order, arrival, arrival);
-            // Without a notice, the service would wait for the end of a transient order for ever.
+            // Without a notice, the service would never learn that a transient order has ended.
             let queued = self.queue.get(&place).filter(|it| !it.is_transient)?;
             // Reused ids could form a cycle.
             if places.last().is_some_and(|later| later.3 <= arrival) {
