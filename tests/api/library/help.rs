@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "\
 # Command line
 
 This page is generated from the help of `quorate`, [`quorate-log`](#quorate-log) and [`quorate-bench`](#quorate-bench).
-For a subcommand's options and examples, run `PROGRAM SUBCOMMAND --help`, or read its man page. `PROGRAM man --markdown`
+For a subcommand's options, examples and own subcommands, run `PROGRAM SUBCOMMAND --help`, or read its man page. `PROGRAM man --markdown`
 prints all options as one document.
 
 Data goes to stdout and messages to stderr. Durations and sizes take the units listed under
@@ -38,7 +38,7 @@ pub(crate) fn assert_page_is_current(name: &str, text: &str) {
     );
 }
 
-/// A program's description, and the first paragraph of each subcommand's help under its task.
+/// A program's description, and the first paragraph of each top-level subcommand's help under its task.
 fn overview(program: &str) -> String {
     let reference = output(program, &["man", "--markdown"]);
     let (description, rest) =
@@ -50,10 +50,8 @@ fn overview(program: &str) -> String {
         for section in rest.split("\n### ").skip(1) {
             let mut lines = section.lines();
             let (_, name) = lines.next().unwrap().split_once(' ').unwrap();
-            let outermost = name.split(' ').next().unwrap();
-            if subcommands.contains(&format!("[`{outermost}`]")) {
-                let indent = "  ".repeat(name.matches(' ').count());
-                writeln!(text, "{indent}* `{name}`: {}", lines.nth(1).unwrap()).unwrap();
+            if subcommands.contains(&format!("[`{name}`]")) {
+                writeln!(text, "* `{name}`: {}", lines.nth(1).unwrap()).unwrap();
             }
         }
     }
