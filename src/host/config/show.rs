@@ -3,6 +3,7 @@
 use core::fmt::Write;
 use std::path::Path;
 
+use quorate_base::limits::HOST_NAME_BYTES_MAX;
 use serde_json::{Map, Number, Value as Json, json};
 
 use super::error::Origin;
@@ -41,9 +42,11 @@ and run `quorate restart --cluster`.
 | Item | Rule |
 |---|---|
 | File | At most {limit} of UTF-8 or UTF-16, with or without a byte order mark, with any line ending. Key and certificate files may have 64 KiB. |
+| Number | A whole number, unless the key takes a fraction. |
+| Text | Not empty, and without control characters. |
 | Size | Bytes, or a whole number with `KiB`, `MiB`, `GiB` or `TiB`: `"16 MiB"`. `MB` is refused as ambiguous. |
 | Duration | A number in the key's unit, or text with a unit: `"500ms"`, `"1.5s"`, `"2h"`, `"7d"`. |
-| Address | `"10.0.0.1:7000"`, `"[fd00::1]:7000"` or, for members, a DNS name and port. `010.0.0.1` and `10.1` are refused. |
+| Address | `"10.0.0.1:7000"` or `"[fd00::1]:7000"`. A member needs a specific IP address, or a DNS name of up to {name} bytes, and a port. `010.0.0.1` and `10.1` are refused. |
 | Relative path | Starts at the file's directory; in a flag or variable, at the working directory. |
 | `~/`, `$NAME`, `${NAME}` | Expanded in paths. An unset or empty variable is an error, and `$$` is a literal `$`. If the whole path exists as written, it is not expanded. |
 "#;
@@ -178,7 +181,9 @@ fn absent(key: &Key) -> Option<&'static str> {
 /// The reference page of all keys, in Markdown.
 #[must_use]
 pub fn reference_markdown() -> String {
-    let mut text = INTRODUCTION.replace("{limit}", &Bytes(FILE_BYTES_MAX as u64).to_string());
+    let mut text = INTRODUCTION
+        .replace("{limit}", &Bytes(FILE_BYTES_MAX as u64).to_string())
+        .replace("{name}", &HOST_NAME_BYTES_MAX.to_string());
     let mut open = "";
     for key in KEYS {
         if key.section() != open {
@@ -193,8 +198,12 @@ pub fn reference_markdown() -> String {
             (Default::Number(bytes), ValueKind::Bytes { .. }) => format!("`{}`", Bytes(bytes)),
             _ => format!("`{}`", default_text(key)),
         };
+        // The introduction has the syntax of each kind, so a row needs only its range.
         let values = match key.takes {
-            ValueKind::Flag | ValueKind::Path => String::new(),
+            ValueKind::Flag | ValueKind::Path | ValueKind::Address => String::new(),
+            ValueKind::Number { min, max, unit: "" } => format!(" Values: {min} to {max}."),
+            ValueKind::Number { min, max, unit } => format!(" Values: {min} to {max} {unit}."),
+            ValueKind::Text(longest) => format!(" Values: up to {longest} bytes."),
             takes => format!(" Values: {takes}."),
         };
         writeln!(text, "| `{}` | {default} | {}{values} |", key.name, key.meaning)
