@@ -27,8 +27,6 @@ const FLAGS: &[&str] = &[
     "--disable-sync",
     "--disable-dev-shm-usage",
     "--no-proxy-server",
-    // The tests sign their own certificates.
-    "--ignore-certificate-errors",
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
     "--window-size=1280,1400",
 ];
@@ -76,12 +74,30 @@ pub(crate) struct Browser {
 impl Browser {
     /// Starts a browser whose driver listens at the free loopback `address`. `None` if it is not installed.
     pub(crate) fn start(address: String) -> Option<Self> {
-        if !installed("chromium") || !installed("chromedriver") {
+        Self::start_in(address, Folder::new())
+    }
+
+    /// As [`Browser::start`], with the self-signed certificate in this PEM file in its trust store.
+    pub(crate) fn trusting(address: String, certificate: &str) -> Option<Self> {
+        if !installed("certutil") {
             return None;
         }
         let profile = Folder::new();
+        let store = profile.path().join(".pki/nssdb");
+        std::fs::create_dir_all(&store).unwrap();
+        let mut add = Command::new("certutil");
+        add.args(["-A", "-a", "-n", "test", "-t", "P,,", "-i", certificate, "-d"]);
+        assert!(add.arg(format!("sql:{}", store.display())).status().unwrap().success());
+        Self::start_in(address, profile)
+    }
+
+    fn start_in(address: String, profile: Folder) -> Option<Self> {
+        if !installed("chromium") || !installed("chromedriver") {
+            return None;
+        }
         let mut driver = Command::new("chromedriver");
         driver.arg(format!("--port={}", address.rsplit_once(':').unwrap().1));
+        driver.env("HOME", profile.path());
         driver.env("TMPDIR", profile.path()).stdout(Stdio::null()).process_group(0);
         let driver = driver.spawn().unwrap();
         let mut browser = Self { driver, address, session: String::new(), profile };

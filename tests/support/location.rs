@@ -14,6 +14,9 @@ use crate::group::{Group, PATIENCE, SMALL, err, leads, out, quorate};
 
 const MODULE: &str = r#"
 update=none
+device=$DEVICES/$MODULE_ID.device
+publish() { [ ! -s "$device" ] || echo "quorate: state {\"on\": $(cat "$device")}"; }
+publish
 echo "quorate: ready"
 while read -r number method text; do
   case "$number $method" in
@@ -24,7 +27,9 @@ while read -r number method text; do
     *" settings") printf '%s\n' "quorate: done $number $MODULE_SETTINGS";;
     *" pid") echo "quorate: done $number $$";;
     *" where") echo "quorate: done $number at [$MODULE_LOCATION] on $SIDE";;
-    *" on" | *" off") echo "quorate: done $number $method by $SIDE";;
+    *" on") echo true > "$device"; publish; echo "quorate: done $number on by $SIDE";;
+    *" off") echo false > "$device"; publish; echo "quorate: done $number off by $SIDE";;
+    *" long") printf 'quorate: done %s %05000d\n' "$number" 0;;
     *" token") echo "quorate: done $number $(cat "$MODULE_TOKEN_FILE")";;
   esac
 done
@@ -81,7 +86,8 @@ impl Location {
     fn drivers(&self, side: &str) -> PathBuf {
         let driver = format!(
             "command = [\"/bin/sh\", \"-c\", '''{MODULE}''']\ntasks = true\n\
-             environment = {{ SIDE = {side:?} }}\n"
+             environment = {{ SIDE = {side:?}, DEVICES = '{}' }}\n",
+            self.group.path().display()
         );
         let text = format!("[plain]\n{driver}[live]\n{driver}knows = [\"update\", \"call\"]\n");
         let file = self.group.path().join(format!("drivers-{side}.toml"));

@@ -12,6 +12,7 @@ mod local;
 mod probe;
 mod report;
 mod responder;
+mod revocations;
 mod service_events;
 mod session_names;
 mod survey;
@@ -72,6 +73,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
         checks.extend(local::module_code(settings, status.as_ref()));
         checks.extend(session_names::check(settings));
         checks.extend(status.iter().flat_map(service_events::checks));
+        checks.extend(revocations::checks(settings));
         checks.extend(voters::checks(settings));
     }
     let (keys_check, keys) = local::keys(settings);

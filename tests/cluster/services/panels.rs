@@ -145,6 +145,7 @@ fn both_sides_name_the_owner_and_proxy_within_one_location() {
     room.site.done("create paris");
     room.site.done("system create hq");
     room.site.done("module create safe --system hq --driver live");
+    room.site.until("exec safe on", "on by node-0");
     let set = |module| json!({"module": module, "fields": {"settings": {"level": 7}}});
     for (order, owner, reply) in
         [("take-over", "cluster", "on by node-0"), ("restore", "edge", "on by edge")]
@@ -152,6 +153,15 @@ fn both_sides_name_the_owner_and_proxy_within_one_location() {
         room.site.done(&format!("{order} london --wait 40"));
         for server in [&room.node, &room.edge] {
             assert_eq!(room.until(server, &token, "text", reply)["owner"], owner);
+            let status = room.ask(server, "/location/status?system=room", &token, &Value::Null);
+            if status["side"] == owner {
+                assert_eq!(status["states"]["light"]["value"], json!({"on": true}), "{status}");
+            } else {
+                assert!(status["states"].is_null(), "{status}");
+            }
+            let foreign_system =
+                room.ask(server, "/location/status?system=hq", &token, &Value::Null);
+            assert!(foreign_system["states"]["safe"].is_null(), "{foreign_system}");
             let other = room.ask(
                 server,
                 "/location/exec",
@@ -171,6 +181,7 @@ fn both_sides_name_the_owner_and_proxy_within_one_location() {
     assert_eq!(room.ask(&room.edge, "/panel/", &token, &Value::Null)["code"], "404");
     let long = json!({"module": "light", "method": "on", "text": "x".repeat(2049)});
     assert_eq!(room.ask(&room.edge, "/location/exec", &token, &long)["code"], "400");
+    room.site.until("exec light long", "the method ran, but its reply is longer");
     room.site.done("client revoke london setup");
     room.until(&room.node, &setup, "code", "401");
     room.until(&room.edge, &setup, "code", "401");
@@ -181,6 +192,23 @@ fn both_sides_name_the_owner_and_proxy_within_one_location() {
     let lost = room.until(&room.node, &token, "code", "200");
     assert_eq!(lost["reaches_owner"], false, "{lost}");
     assert_eq!(room.until(&room.node, &token, "code", "200")["end"], "offline");
+}
+
+#[test]
+fn nearly_full_list_of_revoked_clients_is_reported_with_its_remedy() {
+    let site = Location::start(1);
+    site.create_london();
+    for count in 1..=24 {
+        site.done(&format!("client revoke london panel-{count}"));
+        if matches!(count, 19 | 20) {
+            let mut doctor = quorate();
+            doctor.env("QUORATE_EDGE_LISTEN", &site.listeners[0]);
+            doctor.args(["doctor", "--config"]).arg(&site.group.nodes[0].file);
+            let report = out(&doctor.output().unwrap());
+            assert_eq!(report.contains("of at most 24"), count == 20, "{report}");
+        }
+    }
+    site.until("client revoke london panel-25", "rotate the secret");
 }
 
 #[test]
@@ -202,32 +230,45 @@ fn client_does_not_dial_a_side_again_that_has_just_timed_out() {
 #[test]
 fn panel_reloads_without_the_cluster_and_follows_a_failover_and_a_restore() {
     let mut room = Room::start();
-    let Some(browser) = Browser::start(room.site.group.free_address()) else { return };
     let page = format!("https://{}/panel/", room.node);
-    browser.open(&format!("{page}#token={}&servers={}", room.token("panel", "london"), room.edge));
-    browser.wait_for("#cache", "stored on the device");
+    let open = |name| {
+        let browser = Browser::trusting(room.site.group.free_address(), &room.certificate())?;
+        let token = room.token(name, "london");
+        browser.open(&format!("{page}#token={token}&system=room&servers={}", room.edge));
+        browser.wait_for("#cache", "stored on the device");
+        Some(browser)
+    };
+    let [Some(browser), Some(other)] = ["hall", "office"].map(open) else { return };
+    let both_show = |state: &str| {
+        browser.wait_for("#state", &format!("is {state}."));
+        other.wait_for("#state", &format!("is {state}."));
+    };
     let switch = |owner: &str, method: &str, side: &str| {
         browser.wait_for("#owner", &format!("Owner of london: {owner}"));
         browser.click(&format!("#{method}"));
         browser.wait_for("#result", &format!("done: {method} by {side}"));
+        both_show(method);
     };
+    both_show("on");
 
     // A stopped process answers nothing, like one behind a cut link.
     room.site.group.signal(0, "STOP");
     browser.open("about:blank");
     browser.open(&page);
-    switch("edge", "on", "edge");
+    switch("edge", "off", "edge");
 
     room.site.group.kill(0);
     room.site.kill_edge();
+    both_show("unknown");
     room.start_node();
     room.site.until("exec light where --within-ms 500", "on node-0");
-    switch("cluster", "off", "node-0");
+    both_show("off");
+    switch("cluster", "on", "node-0");
 
     room.site.start_edge(quorate());
     room.site.until("show london", "edge         connected");
     room.site.done("restore london --wait 40");
     room.site.until("exec light where", "on edge");
-    switch("edge", "on", "edge");
+    switch("edge", "off", "edge");
     assert_eq!(browser.errors(), [Value::Null; 0]);
 }

@@ -192,7 +192,8 @@ impl EdgeAgent<'_> {
         let is_owner = self.charge(now).is_some();
         let silent_ns = self.agent.is_linked().then(|| self.agent.silent_ns(now));
         let owner = if is_owner { Some(Side::Edge) } else { silent_ns.map(|_| Side::Master) };
-        PanelView { side: Side::Edge, owner, is_owner, silent_ns }
+        let states = self.supervisor.as_ref().map(|it| it.states.clone());
+        PanelView { side: Side::Edge, owner, is_owner, silent_ns, states }
     }
 
     /// Rejects the request if the client has been revoked since it connected. Returns whether it

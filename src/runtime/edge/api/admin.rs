@@ -209,7 +209,7 @@ impl LocationCaller {
     }
 
     /// As [`LocationCaller::find`], with the fields as a `T`.
-    pub(super) fn lookup<T: DeserializeOwned + Default>(
+    pub(crate) fn lookup<T: DeserializeOwned + Default>(
         &self,
         kind: &str,
         id: &str,

@@ -30,6 +30,10 @@ const TIMEOUT_MS: RangeInclusive<u32> = 10_000..=24 * 3_600_000;
 /// The deepest nesting of objects and arrays in a module's settings.
 const SETTINGS_DEPTH_MAX: usize = 16;
 
+/// How an operator shortens a location's list of revoked clients.
+pub(crate) const FREE_REVOCATIONS: &str = "rotate the secret with `quorate location secret next` and `use`, \
+    which needs a new file for every client, and then run `quorate location client allow` for the old names";
+
 /// Why the fields of a command do not make a record.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FieldError {
@@ -47,6 +51,8 @@ pub(crate) enum FieldError {
     Empty(String),
     #[error("{0} takes at most {1} items, not {2}")]
     TooMany(String, usize, usize),
+    #[error("a location can have at most {0} revoked clients; {FREE_REVOCATIONS}")]
+    TooManyRevoked(usize),
     #[error("invalid client name {0:?}")]
     ClientName(String),
     #[error("window {0:?}: {1}")]
@@ -250,6 +256,9 @@ fn depth(value: &Value) -> usize {
 fn set_clients(record: &mut ClientsRecord, key: &str, value: &Value) -> Result<(), FieldError> {
     match key {
         "edge" => record.edge = host_address(key, &words(key, value)?)?,
+        "revoked" if value.as_array().is_some_and(|names| names.len() > record.revoked.len()) => {
+            return Err(FieldError::TooManyRevoked(record.revoked.len()));
+        }
         "revoked" => fill(&mut record.revoked, key, value, |words| {
             let name = RecordId::new(words).filter(is_id);
             name.ok_or_else(|| FieldError::ClientName(words.into()))

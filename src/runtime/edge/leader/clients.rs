@@ -43,6 +43,7 @@ impl LocationHandler {
             owner,
             is_owner: live.is_some_and(|live| live.token.is_some()),
             silent_ns: live.filter(|live| live.linked).map(|live| live.silent_ns),
+            states: self.supervisor.as_ref().map(|it| it.states.clone()),
         }
     }
 

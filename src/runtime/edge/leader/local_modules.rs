@@ -176,7 +176,9 @@ impl LocationHandler {
                     }
                     self.missing_code = problems;
                 }
-                SupervisorEvent::Began { .. } | SupervisorEvent::Gone { .. } => {}
+                SupervisorEvent::Began { .. }
+                | SupervisorEvent::State { .. }
+                | SupervisorEvent::Gone { .. } => {}
             }
         }
     }

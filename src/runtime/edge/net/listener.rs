@@ -475,10 +475,10 @@ impl EdgeListener {
             ListenerCommand::Panel(request) => {
                 let event = self.panels.begin(LinkId(self.next), *request);
                 self.next += 1;
-                return event.into_iter().for_each(|event| self.tell(event));
+                return self.tell(event);
             }
             ListenerCommand::Admit(link, keys, view) => {
-                let event = self.panels.admit(now, link, &keys, view);
+                let event = self.panels.admit(now, link, &keys, &view);
                 return event.into_iter().for_each(|event| self.tell(event));
             }
             ListenerCommand::Judge(link, keys, life) => return self.judge(now, link, &keys, life),

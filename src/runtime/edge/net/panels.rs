@@ -9,14 +9,15 @@ use std::sync::{Mutex, PoisonError};
 use super::listener::{ClientRequest, ListenerCommand, ListenerEvent, ListenerSender};
 use super::secret::{SignaturePurpose, is_valid_client};
 use crate::edge::api::requests::{ClientEnd, RequestEnd};
+use crate::edge::supervisor::ModuleStates;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
 use quorate_edge::{Ask, BEAT_NS, Change, ClientHello, EdgeFrame, LinkId, Side};
 
 /// The most requests of one credential in a second.
 pub(crate) const REQUESTS_PER_SECOND: u32 = 50;
-/// Half of the HTTP server's connections, so that calls to a hung module leave room for probes.
-const OPEN_MAX: usize = 32;
+/// The most calls in progress. The other half of the HTTP server's connections is for probes and status.
+const SLOTS: usize = 32;
 /// A link that has missed a heartbeat carries no call, although it is closed only later.
 const SUSPECT_NS: u64 = BEAT_NS * 3 / 2;
 /// How often the link is checked while a call is forwarded over it.
@@ -65,7 +66,7 @@ pub(crate) enum PanelReply {
 }
 
 /// What one side knows about the owner of a location.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct PanelView {
     pub(crate) side: Side,
     pub(crate) owner: Option<Side>,
@@ -73,6 +74,8 @@ pub(crate) struct PanelView {
     pub(crate) is_owner: bool,
     /// The time since the other side was heard. `None` without a link, as on a follower.
     pub(crate) silent_ns: Option<u64>,
+    /// `None` if this process cannot run modules.
+    pub(crate) states: Option<ModuleStates>,
 }
 
 impl PanelView {
@@ -81,8 +84,14 @@ impl PanelView {
     }
 }
 
+/// What a call waits for: a location, and one of its modules. A change waits for no module, so the
+/// address of a silent device can still be corrected.
+type Target = (RecordId, Option<RecordId>);
+
 struct Open {
     request: PanelRequest,
+    /// Set while the request holds a slot.
+    slot: Option<Target>,
     /// Set once the call has been passed on.
     view: Option<PanelView>,
     /// When to ask for the view again. Only a forwarded call does.
@@ -105,11 +114,11 @@ pub(super) struct Panels {
 }
 
 impl Panels {
-    pub(super) fn begin(&mut self, link: LinkId, request: PanelRequest) -> Option<ListenerEvent> {
-        let open = Open { request, view: None, check_at: None };
+    pub(super) fn begin(&mut self, link: LinkId, request: PanelRequest) -> ListenerEvent {
+        let open = Open { request, slot: None, view: None, check_at: None };
         let question = open.question(link);
         self.open.insert(link, open);
-        if self.open.len() > OPEN_MAX { self.end(link, PanelReply::Busy) } else { Some(question) }
+        question
     }
 
     /// Takes the answer to [`ListenerEvent::Panel`].
@@ -118,11 +127,11 @@ impl Panels {
         now: Nanos,
         link: LinkId,
         keys: &[[u8; 32]],
-        view: PanelView,
+        view: &PanelView,
     ) -> Option<ListenerEvent> {
         let open = self.open.get_mut(&link)?;
-        let served = |end| PanelReply::Served(view, Some(ClientEnd::without_charge(end)));
-        if open.view.replace(view).is_some() {
+        let served = |end| PanelReply::Served(view.clone(), Some(ClientEnd::without_charge(end)));
+        if open.view.replace(view.clone()).is_some() {
             open.check_at = Some(now.plus(CHECK_NS));
             let lost =
                 RequestEnd::Unknown("the link to the owner failed; the call may have run".into());
@@ -141,28 +150,47 @@ impl Panels {
         *count += 1;
         let reply = match open.request.call.take() {
             _ if *count > REQUESTS_PER_SECOND => PanelReply::Busy,
-            None => PanelReply::Served(view, None),
+            None => PanelReply::Served(view.clone(), None),
             Some(PanelCall::Set(_)) if !hello.changes => {
                 served(RequestEnd::NotDone("this client may not change modules".into()))
             }
             Some(PanelCall::Set(change)) => {
-                return Some(ListenerEvent::Change(link, Some(location), Box::new(change)));
+                let event = ListenerEvent::Change(link, Some(location), Box::new(change));
+                return self.start(link, (location, None), event);
             }
             Some(PanelCall::Exec(_)) if !view.reaches_owner() => served(elsewhere()),
             Some(PanelCall::Exec(ask)) => {
                 open.check_at = (!view.is_owner).then(|| now.plus(CHECK_NS));
-                return Some(ListenerEvent::Ask(
-                    link,
-                    Box::new(ClientRequest { location, name, ask }),
-                ));
+                let target = (location, Some(ask.target));
+                let request = Box::new(ClientRequest { location, name, ask });
+                return self.start(link, target, ListenerEvent::Ask(link, request));
             }
         };
         self.end(link, reply)
     }
 
+    /// Gives a call a slot and returns its `event`, or refuses it.
+    fn start(
+        &mut self,
+        link: LinkId,
+        target: Target,
+        event: ListenerEvent,
+    ) -> Option<ListenerEvent> {
+        let held: Vec<_> =
+            self.open.iter().filter_map(|(link, open)| Some((*link, open.slot?))).collect();
+        if held.len() >= SLOTS {
+            let Some(oldest) = displaced(&held, &target) else {
+                return self.end(link, PanelReply::Busy);
+            };
+            let why = "the module has too many unanswered calls; this one may have run";
+            self.finish(oldest, ClientEnd::without_charge(RequestEnd::Unknown(why.into())));
+        }
+        self.open.get_mut(&link)?.slot = Some(target);
+        Some(event)
+    }
+
     /// Ends a request with the frame that a connected client would get.
     pub(super) fn answer(&mut self, link: LinkId, frame: Option<EdgeFrame>) {
-        let Some(view) = self.open.get(&link).and_then(|open| open.view) else { return };
         let end = match frame {
             Some(EdgeFrame::Answer(answer)) => answer.result.into(),
             Some(EdgeFrame::Pointer(_) | EdgeFrame::Turned(_)) => {
@@ -170,7 +198,13 @@ impl Panels {
             }
             _ => ClientEnd::from(None),
         };
-        self.end(link, PanelReply::Served(view, Some(end)));
+        self.finish(link, end);
+    }
+
+    fn finish(&mut self, link: LinkId, end: ClientEnd) {
+        if let Some(view) = self.open.get_mut(&link).and_then(|open| open.view.take()) {
+            self.end(link, PanelReply::Served(view, Some(end)));
+        }
     }
 
     pub(super) fn tick(&mut self, now: Nanos) -> Vec<ListenerEvent> {
@@ -193,6 +227,14 @@ impl Panels {
     }
 }
 
+/// The oldest call of the target with the most slots. `held` has the oldest call first. With a lead of
+/// only one slot, two targets would displace each other in turn.
+fn displaced(held: &[(LinkId, Target)], newcomer: &Target) -> Option<LinkId> {
+    let count = |target: &Target| held.iter().filter(|(_, other)| other == target).count();
+    let (link, busiest) = held.iter().rev().max_by_key(|(_, target)| count(target))?;
+    (count(busiest) >= count(newcomer) + 2).then_some(*link)
+}
+
 fn elsewhere() -> RequestEnd {
     RequestEnd::Offline("this server cannot pass the request to the owner; ask another".into())
 }
@@ -202,8 +244,8 @@ mod tests {
     use super::*;
     use crate::edge::net::secret::LocationSecret;
 
-    #[test]
-    fn credential_over_its_rate_is_refused_until_the_next_second() {
+    /// Calls `module`, or asks for the status.
+    fn send(panels: &mut Panels, link: u64, module: Option<&str>) -> oneshot::Receiver<PanelReply> {
         let secret = LocationSecret::new([1; 32]).unwrap();
         let mut hello = ClientHello {
             location: RecordId::new("london").unwrap(),
@@ -216,15 +258,55 @@ mod tests {
         };
         hello.voucher = secret.sign(SignaturePurpose::Voucher, &hello.vouched());
         hello.proof = secret.sign(SignaturePurpose::Panel, &hello.vouched());
-        let view = PanelView { side: Side::Edge, owner: None, is_owner: true, silent_ns: None };
+        let view = PanelView {
+            side: Side::Edge,
+            owner: None,
+            is_owner: true,
+            silent_ns: None,
+            states: None,
+        };
         let from = IpAddr::from([127, 0, 0, 1]);
+        let call = module.map(|module| {
+            PanelCall::Exec(Ask {
+                id: 1,
+                target: RecordId::new(module).unwrap(),
+                method: RecordId::new("on").unwrap(),
+                text: String::new(),
+                within_ms: 1,
+                pass_on: true,
+            })
+        });
+        let (reply, answer) = oneshot::channel();
+        panels.begin(LinkId(link), PanelRequest { hello, from, call, reply });
+        panels.admit(Nanos(0), LinkId(link), &[secret.public()], &view);
+        answer
+    }
+
+    #[test]
+    fn silent_module_yields_its_oldest_slots_down_to_an_equal_share() {
+        let panels = &mut Panels::default();
+        let other = send(panels, 0, Some("blind"));
+        let silent: Vec<_> = (1..32).map(|link| send(panels, link, Some("amplifier"))).collect();
+        assert!(matches!(send(panels, 32, Some("amplifier")).try_recv(), Ok(PanelReply::Busy)));
+        assert!(matches!(send(panels, 33, None).try_recv(), Ok(PanelReply::Served(_, None))));
+        panels.tick(Nanos(Nanos::SECOND));
+        for (link, oldest) in (34..).zip(&silent[..15]) {
+            assert!(send(panels, link, Some("lamp")).try_recv().is_err());
+            let Ok(PanelReply::Served(_, Some(end))) = oldest.try_recv() else {
+                panic!("still open")
+            };
+            assert_eq!(end.json()["end"], "unknown");
+        }
+        assert!(matches!(send(panels, 50, Some("lamp")).try_recv(), Ok(PanelReply::Busy)));
+        assert!(other.try_recv().is_err() && silent[15].try_recv().is_err());
+    }
+
+    #[test]
+    fn credential_over_its_rate_is_refused_until_the_next_second() {
         let mut panels = Panels::default();
         let mut ask = |now| {
-            let (reply, answer) = oneshot::channel();
             panels.tick(now);
-            panels.begin(LinkId(1), PanelRequest { hello, from, call: None, reply });
-            panels.admit(now, LinkId(1), &[secret.public()], view);
-            answer.try_recv().unwrap()
+            send(&mut panels, 1, None).try_recv().unwrap()
         };
         for _ in 0..REQUESTS_PER_SECOND {
             assert!(matches!(ask(Nanos(0)), PanelReply::Served(..)));

@@ -81,7 +81,7 @@ impl Supervisor {
             && let Some(place) = self.places.get_mut(&caller.place)
             && let Some(running) = place.running(caller.group)
         {
-            running.answer(caller.number, answer.fitted());
+            running.answer(caller.number, answer.whole());
         }
     }
 }

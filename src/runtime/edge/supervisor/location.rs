@@ -14,6 +14,7 @@ use super::process::{SharedState, remove_token};
 use super::repository::{PATCHED, checkout_path};
 use super::requests::UPDATE_NS;
 use super::schedule::Schedule;
+use super::states::Publisher;
 use quorate_base::frame::locations::RecordId;
 use quorate_base::types::Nanos;
 use quorate_edge::SupervisorOutput;
@@ -187,11 +188,15 @@ impl LocationState {
                     match word {
                         ProtocolLine::Ready => self.schedule.supervisor.ready(now, id),
                         ProtocolLine::Status(text) => (module.says, module.is_news) = (text, true),
-                        ProtocolLine::Ended(..) => {} // `hear` has added it to the answers
+                        ProtocolLine::Ended(..) | ProtocolLine::State(_) => {} // `hear` keeps these
                         ProtocolLine::Call(number, call) => {
                             common.calls.push((Caller { place, group, number }, call));
                         }
                     }
+                }
+                if let Some(text) = running.new_state.take_if(|_| !common.is_congested()) {
+                    let publisher = Publisher::new(&self.schedule.want.location, &module.order);
+                    common.tell(&SupervisorEvent::State { group, publisher, text });
                 }
             }
             if module.is_news && now >= module.status_at {

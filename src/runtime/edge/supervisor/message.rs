@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::output_buffer::cut;
+use super::states::Publisher;
 use quorate_base::frame::locations::{Body, Record};
 use quorate_base::frame::locations::{ModuleRecord, RecordId};
 use quorate_base::text::escape;
@@ -16,6 +17,9 @@ use quorate_edge::{CallId, End, Response, TaskReport, Token};
 
 /// The error for a task that was cancelled before a module received it.
 pub(crate) const CANCELLED: &str = "cancelled before a module received it";
+
+/// Ends a text that did not fit into a frame.
+const CUT_MARK: &str = " [cut at 2,048 bytes]";
 
 /// The configuration of a module that should run.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -182,10 +186,29 @@ impl Answer {
         result.map_or_else(Self::Failed, Self::Done)
     }
 
-    /// Shortens the text to one line that fits into a frame.
+    /// As [`Answer::fitted`], but a reply that does not fit is a failure. Embedded modules do not use
+    /// this, because their trait promises that a long reply is cut.
+    pub(super) fn whole(self) -> Self {
+        match self {
+            Self::Done(text) if text.len() > TASK_TEXT_BYTES_MAX => Self::Failed(
+                "the method ran, but its reply is longer than the limit of 2,048 bytes; \
+                 make the module reply in parts"
+                    .into(),
+            ),
+            other => other.fitted(),
+        }
+    }
+
+    /// Shortens the text to one line that fits into a frame, and marks a cut.
     pub(super) fn fitted(self) -> Self {
         let fit = |text: String| {
-            if is_task_text(&text) { text } else { cut(&text, TASK_TEXT_BYTES_MAX) }
+            if is_task_text(&text) {
+                text
+            } else if text.trim_end().len() <= TASK_TEXT_BYTES_MAX {
+                cut(&text, TASK_TEXT_BYTES_MAX)
+            } else {
+                cut(&text, TASK_TEXT_BYTES_MAX - CUT_MARK.len()) + CUT_MARK
+            }
         };
         match self {
             Self::Done(text) => Self::Done(fit(text)),
@@ -256,6 +279,8 @@ pub(crate) enum SupervisorEvent {
     Call { number: u64, call: CallRequest },
     /// A module has started in this process group.
     Began { group: u32 },
+    /// The module of this process group has published a state.
+    State { group: u32, publisher: Publisher, text: String },
     /// All processes of this group have exited.
     Gone { group: u32 },
     /// A message for each location whose recorded commit this host cannot check out.

@@ -16,8 +16,9 @@ mod repository;
 mod requests;
 mod runner;
 mod schedule;
+mod states;
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
@@ -41,6 +42,8 @@ pub(crate) use self::message::{
 };
 pub use self::process::{SupervisorOptions, run_crew};
 pub(crate) use self::runner::{SupervisorRunner, open_supervisor};
+pub(crate) use self::states::ModuleStates;
+use self::states::StateCell;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
 use quorate_edge::Act;
@@ -75,6 +78,7 @@ pub(crate) struct SupervisorProgram {
 #[derive(Debug)]
 pub(crate) struct SupervisorHandle {
     pub(crate) news: Receiver<SupervisorEvent>,
+    pub(crate) states: ModuleStates,
     orders: Sender<SupervisorCommand>,
     waker: Arc<Waker>,
 }
@@ -102,6 +106,7 @@ pub(crate) struct SupervisorMonitor {
     process: Option<Process>,
     checkouts: Checkouts,
     start_at: Nanos,
+    states: ModuleStates,
 }
 
 struct Process {
@@ -110,8 +115,8 @@ struct Process {
     output: pipe::Receiver,
     waiting: Vec<u8>,
     heard: Vec<u8>,
-    /// The process groups of the modules that it has started.
-    groups: HashSet<u32>,
+    /// The process groups of the modules that it has started, each with its published state.
+    groups: HashMap<u32, Option<Arc<StateCell>>>,
 }
 
 impl SupervisorMonitor {
@@ -132,6 +137,7 @@ impl SupervisorMonitor {
             Arc::clone(&owner),
             Arc::clone(&ended),
         )?;
+        let states = ModuleStates::default();
         let runner = Self {
             program,
             poll,
@@ -143,8 +149,9 @@ impl SupervisorMonitor {
             process,
             checkouts,
             start_at,
+            states: states.clone(),
         };
-        Ok((runner, SupervisorHandle { news: from_runner, orders: to_runner, waker }))
+        Ok((runner, SupervisorHandle { news: from_runner, states, orders: to_runner, waker }))
     }
 
     /// Runs until the owner ends and no module runs any more.
@@ -282,7 +289,14 @@ impl SupervisorMonitor {
             // The process is this program, so its lines are valid.
             let Ok(news) = serde_json::from_slice(&line) else { continue };
             match news {
-                SupervisorEvent::Began { group } => drop(process.groups.insert(group)),
+                SupervisorEvent::Began { group } => drop(process.groups.insert(group, None)),
+                SupervisorEvent::State { group, publisher, text } => {
+                    if let Some(cell) = process.groups.get_mut(&group) {
+                        let cell = cell.get_or_insert_with(|| self.states.register(publisher));
+                        // The process has written any error to the module's output.
+                        let _ = cell.set(SystemClock.now(), &text);
+                    }
+                }
                 SupervisorEvent::Gone { group } => drop(process.groups.remove(&group)),
                 SupervisorEvent::Stopped { place, number } => {
                     let is_last =
@@ -325,7 +339,7 @@ impl Process {
         output.set_nonblocking(true)?;
         poll.registry().register(&mut input, INPUT, Interest::WRITABLE)?;
         poll.registry().register(&mut output, OUTPUT, Interest::READABLE)?;
-        let (waiting, heard, groups) = (Vec::new(), Vec::new(), HashSet::new());
+        let (waiting, heard, groups) = (Vec::new(), Vec::new(), HashMap::new());
         Ok(Self { child, input, output, waiting, heard, groups })
     }
 
@@ -361,10 +375,10 @@ impl Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
         let left = |all: Vec<quorate_io::process::Relative>| {
-            all.iter().any(|of| self.groups.contains(&of.group))
+            all.iter().any(|of| self.groups.contains_key(&of.group))
         };
         while running().is_ok_and(left) {
-            self.groups.iter().for_each(|group| end_group(*group, true));
+            self.groups.keys().for_each(|group| end_group(*group, true));
             std::thread::sleep(Duration::from_millis(1));
         }
     }

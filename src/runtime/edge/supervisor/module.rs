@@ -12,12 +12,15 @@ use mio::unix::pipe::{Receiver, Sender};
 use super::drivers::{Driver, DriversError};
 use super::message::{Answer, CallRequest, ModuleSpec};
 use super::output_buffer::{OutputBuffer, cut};
+use super::states::parse_state;
 use quorate_base::frame::locations::RecordId;
-use quorate_edge::{TASK_TEXT_BYTES_MAX, Token};
+use quorate_edge::Token;
 use quorate_io::process::contain;
 
 /// A longer line of a module's output is split.
 const LINE_BYTES_MAX: usize = 4096;
+/// How much of an invalid state is quoted in the module's output.
+const QUOTED_BYTES_MAX: usize = 200;
 /// The size at which a module's log file is rotated. One earlier file is kept.
 const LOG_BYTES_MAX: u64 = 1024 * 1024;
 /// The most bytes that are queued for a module's stdin.
@@ -53,6 +56,8 @@ pub(super) enum ProtocolLine {
     Ready,
     /// The module's status text.
     Status(String),
+    /// The state of the module's device, which should be JSON.
+    State(String),
     /// The result of the task with this number.
     Ended(u64, Answer),
     /// A call to another module, with the caller's own number for it.
@@ -83,6 +88,8 @@ pub(super) struct Running {
     output: Receiver,
     line: Vec<u8>,
     log: Log,
+    /// The last state that the module has printed, until it is passed on.
+    pub(super) new_state: Option<String>,
 }
 
 /// The location's part of a module's environment.
@@ -144,7 +151,7 @@ impl Running {
         }
         let input = input.map(|input| (input, Vec::new()));
         let (pid, open, line) = (child.id(), BTreeMap::new(), Vec::new());
-        Ok(Self { pid, input, open, next: 1, output, line, log })
+        Ok(Self { pid, input, open, next: 1, output, line, log, new_state: None })
     }
 
     /// Sends the module a task.
@@ -228,6 +235,17 @@ impl Running {
                         Some(ProtocolLine::Ended(number, end)) => {
                             answers.extend(self.open.remove(&number).map(|asker| (asker, end)));
                         }
+                        Some(ProtocolLine::State(text)) => {
+                            if let Err(why) = parse_state(&text) {
+                                let line = format!(
+                                    "{WORD}state {} ({why})\n",
+                                    cut(&text, QUOTED_BYTES_MAX)
+                                );
+                                self.log.write(line.as_bytes());
+                                said.push(line.as_bytes());
+                            }
+                            self.new_state = Some(text);
+                        }
                         Some(word) => words.push(word),
                         None => {
                             self.log.write(&self.line);
@@ -243,21 +261,28 @@ impl Running {
 }
 
 /// Parses a line for the supervisor. Returns `None` for ordinary output.
-fn word(line: &[u8]) -> Option<ProtocolLine> {
-    let line = core::str::from_utf8(line).ok()?.trim_end();
+fn word(bytes: &[u8]) -> Option<ProtocolLine> {
+    // A device may answer in another encoding, and a long line may be split within a character.
+    let line = String::from_utf8_lossy(bytes);
+    let line = line.trim_end();
     match line.strip_prefix(WORD)?.split_once(' ') {
         None if line == "quorate: ready" => Some(ProtocolLine::Ready),
         Some(("status", text)) if !text.chars().any(char::is_control) => {
             Some(ProtocolLine::Status(text.trim().to_owned()))
         }
+        Some(("state", text)) => Some(ProtocolLine::State(text.to_owned())),
         Some(("call", rest)) => {
             let (number, call) = rest.split_once(' ').unwrap_or((rest, ""));
-            let call = serde_json::from_str(call).map_err(|why| format!("invalid call: {why}"));
+            let call = match core::str::from_utf8(bytes) {
+                Ok(_) => serde_json::from_str(call).map_err(|why| format!("invalid call: {why}")),
+                // An altered argument must not reach a device.
+                Err(why) => Err(format!("invalid call: {why}")),
+            };
             Some(ProtocolLine::Call(number.parse().ok()?, call))
         }
         Some((how @ ("done" | "failed"), rest)) => {
             let (number, text) = rest.split_once(' ').unwrap_or((rest, ""));
-            let text = cut(text, TASK_TEXT_BYTES_MAX);
+            let text = cut(text, text.len());
             let end = if how == "done" { Answer::Done(text) } else { Answer::Failed(text) };
             Some(ProtocolLine::Ended(number.parse().ok()?, end))
         }
@@ -320,6 +345,28 @@ mod tests {
         for line in [&b"ready\n"[..], b"quorate: ready now\n", b"quorate:\n", b"quorate: \xFF\n"] {
             assert_eq!(word(line), None);
         }
+    }
+
+    fn reply(text: &[u8]) -> Answer {
+        match word(&[b"quorate: done 7 ", text].concat()) {
+            Some(ProtocolLine::Ended(7, answer)) => answer,
+            other => panic!("not a reply: {other:?}"),
+        }
+    }
+
+    #[test]
+    fn long_reply_fails_or_is_marked() {
+        assert_eq!(reply(&[b'x'; 2048]).whole(), Answer::Done("x".repeat(2048)));
+        let long = reply(&[b'x'; 2049]);
+        assert!(matches!(long.clone().whole(), Answer::Failed(why) if why.contains("method ran")));
+        assert_eq!(long.fitted(), Answer::Done("x".repeat(2027) + " [cut at 2,048 bytes]"));
+    }
+
+    #[test]
+    fn line_that_is_not_utf8_is_answered() {
+        assert_eq!(reply(b"21 \xB0C\n"), Answer::Done("21 \u{FFFD}C".into()));
+        let call = b"quorate: call 3 {\"system\": \"a\", \"name\": \"\xB0\", \"method\": \"b\"}";
+        assert!(matches!(word(call), Some(ProtocolLine::Call(3, Err(_)))));
     }
 
     #[test]

@@ -194,7 +194,7 @@ impl Supervisor {
         for (asker, answer) in std::mem::take(&mut self.common.answers) {
             match asker {
                 Requester::Owner(number) => {
-                    self.common.tell(&SupervisorEvent::Answered { number, end: answer.fitted() });
+                    self.common.tell(&SupervisorEvent::Answered { number, end: answer.whole() });
                 }
                 Requester::Place(place, id) => {
                     if let Some(place) = self.places.get_mut(&place) {
@@ -296,8 +296,13 @@ impl Supervisor {
 }
 
 impl SharedState {
+    /// Whether the owner is far behind in reading events.
+    pub(super) fn is_congested(&self) -> bool {
+        self.output.len() > WAITING_BYTES_MAX
+    }
+
     pub(super) fn tell(&mut self, news: &SupervisorEvent) {
-        if matches!(news, SupervisorEvent::Told { .. }) && self.output.len() > WAITING_BYTES_MAX {
+        if matches!(news, SupervisorEvent::Told { .. }) && self.is_congested() {
             return;
         }
         if let Ok(line) = serde_json::to_vec(news) {

@@ -17,6 +17,7 @@ use crate::edge::net::panels::{
 use crate::edge::net::secret::random_id;
 use quorate_base::frame::locations::{RecordId, is_id};
 use quorate_edge::{Ask, Change, ClientHello, EdgeFrame, Side, is_task_text};
+use quorate_io::clock::SystemClock;
 
 pub(super) const API: &str = "/location/";
 const WITHIN_MS_DEFAULT: u32 = 10_000;
@@ -165,6 +166,11 @@ async fn submit(
             answer["side"] = name(view.side).into();
             answer["owner"] = view.owner.map(name).into();
             answer["reaches_owner"] = view.reaches_owner().into();
+            if let Some(system) = system(request).filter(|_| view.is_owner && !is_call) {
+                let states = view.states.unwrap_or_default();
+                answer["states"] =
+                    states.of_system(SystemClock.now(), hello.location.as_str(), system).into();
+            }
             Ok(answer)
         }
         Ok(Ok(PanelReply::Rejected)) => Err(Failure::rejected()),
@@ -177,6 +183,11 @@ async fn submit(
         _ if is_call => Ok(ClientEnd::from(None).json()),
         _ => Err(unavailable()),
     }
+}
+
+/// The system whose states are requested. An ID has no character that a URL would escape.
+fn system(request: &Request) -> Option<&str> {
+    request.uri.query()?.split('&').find_map(|pair| pair.strip_prefix("system="))
 }
 
 /// What the bearer token claims. The listener verifies it.

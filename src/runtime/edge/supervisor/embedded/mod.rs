@@ -22,6 +22,7 @@ use super::guards::Guards;
 use super::message::{Answer, DesiredState, ModuleSpec, SupervisorCommand, SupervisorEvent};
 use super::module::StartError;
 use super::schedule::Schedule;
+use super::states::{ModuleStates, Publisher};
 use super::{END_NS, QUEUE, SupervisorHandle, WAKER};
 use crate::edge::api::views::{ModuleStatus, to_json};
 use crate::edge::guard::GuardKey;
@@ -50,6 +51,7 @@ struct SharedState {
     owner: Parent,
     calls: Sender<PendingCall>,
     waker: Arc<Waker>,
+    states: ModuleStates,
 }
 
 impl LocationState {
@@ -133,8 +135,10 @@ impl LocationState {
             (common.calls.clone(), Arc::clone(&common.waker), Arc::default());
         let line =
             CallChannel { place: self.schedule.want.place, calls, waker, ends: Arc::clone(&ends) };
-        let charge = ModuleContext::new(&self.schedule.want.location, order, token, line);
-        let running = Running::start(now, Arc::clone(make), charge, ends, &common.owner);
+        let location = &self.schedule.want.location;
+        let state = common.states.register(Publisher::new(location, order));
+        let charge = ModuleContext::new(location, order, token, line, Arc::downgrade(&state));
+        let running = Running::start(now, Arc::clone(make), charge, state, ends, &common.owner);
         self.running.insert(id, running?);
         *self.starts.entry(id).or_default() += 1;
         Ok(())
@@ -207,11 +211,21 @@ impl EmbeddedSupervisor {
         let (to_calls, calls) = bounded(QUEUE);
         let owner = Parent::new(news, owner);
         let guards = Guards::new(key, Arc::clone(&waker));
-        let common =
-            SharedState { modules, guards, owner, calls: to_calls, waker: Arc::clone(&waker) };
+        let states = ModuleStates::default();
+        let common = SharedState {
+            modules,
+            guards,
+            owner,
+            calls: to_calls,
+            waker: Arc::clone(&waker),
+            states: states.clone(),
+        };
         let (places, open) = (BTreeMap::new(), HashMap::new());
         let supervisor = Self { common, poll, orders, ended, places, calls, open, called: 0 };
-        Ok((supervisor, SupervisorHandle { news: from_supervisor, orders: to_supervisor, waker }))
+        Ok((
+            supervisor,
+            SupervisorHandle { news: from_supervisor, states, orders: to_supervisor, waker },
+        ))
     }
 
     /// Runs until the owner ends and no module runs any more.

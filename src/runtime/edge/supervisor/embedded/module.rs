@@ -2,7 +2,7 @@
 
 use core::fmt;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use serde_json::{Map, Value};
@@ -10,7 +10,9 @@ use serde_json::{Map, Value};
 use super::calls::CallChannel;
 use crate::edge::api::requests::RequestEnd;
 use crate::edge::supervisor::message::{CallRequest, ModuleSpec};
+use crate::edge::supervisor::states::StateCell;
 use quorate_edge::Token;
+use quorate_io::clock::SystemClock;
 
 /// A module that runs on its own thread inside this process.
 ///
@@ -40,7 +42,7 @@ use quorate_edge::Token;
 /// ```
 pub trait LocationModule: Send {
     /// Handles a request from an operator, a client or another module. Requests arrive one at a
-    /// time. The reply is cut to one line of 2,048 bytes.
+    /// time. The reply is cut to one line of 2,048 bytes, and then ends with `[cut at 2,048 bytes]`.
     ///
     /// # Errors
     /// The reason for a failure, which the caller receives as [`RequestEnd::Failed`].
@@ -83,14 +85,21 @@ pub struct ModuleContext {
     pub settings: Map<String, Value>,
     token: Arc<Mutex<Token>>,
     line: CallChannel,
+    state: Weak<StateCell>,
 }
 
 impl ModuleContext {
-    pub(super) fn new(location: &str, order: &ModuleSpec, token: Token, line: CallChannel) -> Self {
+    pub(super) fn new(
+        location: &str,
+        order: &ModuleSpec,
+        token: Token,
+        line: CallChannel,
+        state: Weak<StateCell>,
+    ) -> Self {
         let ModuleSpec { id, system, name, index, address, .. } = order.clone();
         let (location, token) = (location.to_owned(), Arc::new(Mutex::new(token)));
         let settings = order.parsed_settings();
-        Self { location, id, system, name, index, address, settings, token, line }
+        Self { location, id, system, name, index, address, settings, token, line, state }
     }
 
     /// Calls the module with this system, name and index, wherever it runs.
@@ -112,6 +121,17 @@ impl ModuleContext {
             Ok(call) => Option::from(self.line.call(call)).into(),
             Err(why) => RequestEnd::NotDone(why),
         }
+    }
+
+    /// Publishes the state of the device, which panels read from `GET /location/status?system=ID`.
+    /// The state is forgotten when the module ends, so publish it at the start too.
+    ///
+    /// # Errors
+    /// The module has ended, or `state` takes more than 2,048 bytes as compact JSON. Panels then see
+    /// no state of this module.
+    pub fn publish_state(&self, state: &Value) -> Result<(), String> {
+        let cell = self.state.upgrade().ok_or("the module has ended")?;
+        cell.set(SystemClock.now(), &state.to_string())
     }
 
     /// The current fencing token. It can change while the module runs, so read it for every action

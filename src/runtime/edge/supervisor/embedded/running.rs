@@ -11,6 +11,7 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use super::module::{LocationModule, Make, ModuleContext};
 use crate::edge::supervisor::message::{Answer, CANCELLED, SupervisorEvent};
 use crate::edge::supervisor::requests::UPDATE_NS;
+use crate::edge::supervisor::states::StateCell;
 use quorate_base::link::Wake;
 use quorate_base::types::Nanos;
 use quorate_edge::{Act, CALLS_MAX};
@@ -152,6 +153,8 @@ pub(super) struct Running {
     pub(super) to: Option<Sender<ModuleRequest>>,
     ends: Arc<AtomicBool>,
     pub(super) charge: ModuleContext,
+    /// Ends with this run, even if a thread of the module keeps its context.
+    _state: Arc<StateCell>,
     /// Set when the factory has created the module.
     pub(super) is_up: Arc<AtomicBool>,
     pub(super) since: Nanos,
@@ -165,6 +168,7 @@ impl Running {
         now: Nanos,
         make: Arc<Make>,
         charge: ModuleContext,
+        state: Arc<StateCell>,
         ends: Arc<AtomicBool>,
         owner: &Parent,
     ) -> io::Result<Self> {
@@ -186,7 +190,16 @@ impl Running {
                     }
                 }
             })?;
-        Ok(Self { thread, to: Some(to), ends, charge, is_up, since: now, update: None })
+        Ok(Self {
+            thread,
+            to: Some(to),
+            ends,
+            charge,
+            _state: state,
+            is_up,
+            since: now,
+            update: None,
+        })
     }
 
     /// Offers the module changed settings. Returns false if it cannot receive them.

@@ -1,6 +1,7 @@
-// A room panel. Open it once as /panel/#token=TOKEN&module=ID&servers=HOST:PORT,HOST:PORT
+// A room panel. Open it once as /panel/#token=TOKEN&system=ID&module=ID&servers=HOST:PORT,HOST:PORT
 
-/** @typedef {{location: string, side: string, owner: string | null, reaches_owner: boolean}} Status */
+/** @typedef {Record<string, {value: {on?: unknown} | null, age_ms: number} | undefined>} States */
+/** @typedef {{location: string, side: string, owner: string | null, reaches_owner: boolean, states?: States}} Status */
 
 const POLL_MS = 2000;
 const CALL_MS = 5000;
@@ -16,10 +17,32 @@ addEventListener("hashchange", () => location.reload());
 const settings = new URLSearchParams(localStorage.getItem("panel") ?? "");
 const servers = new Set([location.host, ...(settings.get("servers")?.split(",") ?? [])]);
 const headers = { authorization: `Bearer ${settings.get("token")}` };
+const system = settings.get("system");
+const query = system ? `?${new URLSearchParams({ system })}` : "";
+const moduleId = settings.get("module") ?? "light";
+/** When the poll whose state is on the screen began. */
+let shownAt = 0;
 
 /** @param {string} id @param {string} text */
 function show(id, text) {
-  document.getElementById(id)?.replaceChildren(text);
+  const element = document.getElementById(id);
+  // A screen reader would announce the same text again.
+  if (element?.textContent !== text) element?.replaceChildren(text);
+}
+
+/**
+ * Shows the state that the owner reports, even if another server has answered first.
+ * @param {Promise<{status: Status}>[]} asked
+ */
+async function showState(asked) {
+  const began = performance.now();
+  const reports = asked.map(async (answer) => (await answer).status.states ?? Promise.reject(new Error("not the owner")));
+  const states = await Promise.any(reports).catch(() => undefined);
+  // A slow poll must not replace the result of a later one.
+  if (began < shownAt) return;
+  shownAt = began;
+  const on = states?.[moduleId]?.value?.on;
+  show("state", typeof on === "boolean" ? `The light is ${on ? "on" : "off"}.` : "The light's state is unknown.");
 }
 
 /**
@@ -29,7 +52,7 @@ function show(id, text) {
 async function findServer() {
   let problem = "No server reaches the owner.";
   const asked = [...servers].map(async (server) => {
-    const response = await fetch(`https://${server}/location/status`, { headers, signal: AbortSignal.timeout(POLL_MS) });
+    const response = await fetch(`https://${server}/location/status${query}`, { headers, signal: AbortSignal.timeout(POLL_MS) });
     if (response.status === 401) problem = "This panel has no valid token.";
     /** @type {Status} */
     const status = await response.json();
@@ -37,6 +60,7 @@ async function findServer() {
     if (status.side !== status.owner) await new Promise((resolve) => setTimeout(resolve, HEAD_START_MS));
     return { server, status };
   });
+  if (system) showState(asked);
   const found = await Promise.any(asked).catch(() => undefined);
   show("owner", found ? `Owner of ${found.status.location}: ${found.status.owner ?? "changing"}` : problem);
   return found?.server;
@@ -51,7 +75,7 @@ async function call(method, clicked) {
   show("result", "…");
   const server = performance.now() - clicked < POLL_MS && (await findServer());
   if (!server) return show("result", "offline: nothing was sent");
-  const body = JSON.stringify({ module: settings.get("module") ?? "light", method, within_ms: CALL_MS });
+  const body = JSON.stringify({ module: moduleId, method, within_ms: CALL_MS });
   try {
     const signal = AbortSignal.timeout(CALL_MS + POLL_MS);
     const response = await fetch(`https://${server}/location/exec`, { method: "POST", headers, body, signal });
@@ -61,6 +85,7 @@ async function call(method, clicked) {
   } catch {
     show("result", "unknown: the call may have run");
   }
+  findServer();
 }
 
 // One call at a time, so that the light ends as the last button says.
