@@ -66,6 +66,10 @@ impl Codec {
         self.with_text_form(|form| form.id_fields())?
     }
 
+    pub(crate) fn has_own_command_text(self) -> bool {
+        self.with_text_form(|form| form.has_own_command_text()) == Some(true)
+    }
+
     fn with_text_form<T>(self, call: impl FnOnce(&dyn TextForm) -> T) -> Option<T> {
         match self {
             Self::BuiltIn(_) => None,

@@ -24,6 +24,12 @@ pub trait TextForm {
         None
     }
 
+    /// Whether the text of a command may have values that its schema does not give.
+    #[doc(hidden)]
+    fn has_own_command_text(&self) -> bool {
+        true
+    }
+
     /// The schema of a typed service.
     #[doc(hidden)]
     fn schema(&self) -> Option<&'static dyn super::schema::BuildSchema> {

@@ -501,6 +501,12 @@ impl<M: Machine> TextForm for Text<M> {
         M::id_fields()
     }
 
+    fn has_own_command_text(&self) -> bool {
+        let mut types = Types::default();
+        M::declare(&mut types);
+        types.has_own_text::<M::Command>()
+    }
+
     fn schema(&self) -> Option<&'static dyn BuildSchema> {
         Some(Build::of::<M>())
     }

@@ -45,6 +45,18 @@ impl Printer {
         self.own_schema.as_ref().or(self.recorded.as_ref().map(Recorded::first))
     }
 
+    /// All schemas by which a message may be decoded. This reads the log after the newest snapshot.
+    pub(crate) fn schemas(&self) -> Vec<&Schema> {
+        let recorded = self.recorded.iter().flat_map(|it| [it.first(), it.newest()]);
+        self.own_schema.iter().chain(recorded).collect()
+    }
+
+    /// Whether a command may be printed with values that follow neither from a schema nor from plain bytes.
+    pub(crate) fn has_own_command_text(&self) -> bool {
+        let built_in = self.built_in().map(Codec::BuiltIn).or(OWN_CODEC.get().copied());
+        built_in.is_some_and(Codec::is_book) || self.own.is_some_and(Codec::has_own_command_text)
+    }
+
     pub(crate) fn id_fields(&self) -> Option<&'static [IdFields]> {
         self.own?.id_fields()
     }

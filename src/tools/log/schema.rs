@@ -137,6 +137,7 @@ fn search(
     mut reader: LogReader,
     wanted: Wanted,
 ) -> (Option<Schema>, Option<ReadFailure>) {
+    reader.keep_all_runs_packed();
     let disk = BesideDisk::new(path);
     let stored = snapshots(&disk).unwrap_or_default().into_iter().rev().find_map(|position| {
         let mut snapshot = SnapshotReader::open(&disk, reader.group(), position).ok()?;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::group::{Group, PATIENCE, err, out};
 use crate::services::example::{Example, LEDGER};
 
+const DEALS: Example = Example("test_deals");
 const TICKETS: Example = Example("test_tickets");
 
 /// Runs a program in the cluster's folder, and returns all that it prints.
@@ -231,6 +232,34 @@ fn service_with_its_own_printer_is_traced_by_any_number_although_it_prints_and_p
         assert!(err(&output).contains("chatter"));
         assert_eq!(output.status.code(), Some(code));
     }
+}
+
+#[test]
+fn typed_ids_are_followed_within_an_anonymous_session_and_any_value_is_found() {
+    let mut group = DEALS.start(1, &[]);
+    let own = r#"{"Offer":{"token":700,"price":800}} {"Amend":{"previous":700,"price":1.25}}"#;
+    let others = r#"{"Offer":{"token":700,"price":2.25}} {"Take":{"maker":9001,"host":"10.1.2.3"}}
+        {"Offer":{"token":800,"price":3.25}}"#;
+    for commands in [own, others] {
+        DEALS.ok(&group, 0, &["send"], commands);
+    }
+    group.stop(0);
+    let trace =
+        |what: &str| printed(DEALS.command(), &group, &format!("trace group/node-0 {what}"));
+    let text = shows(&["Offer", "Amend", "skipped", "Take"], || trace("price=800"));
+    assert!(!text.contains(":2.25") && !text.contains("guess="), "{text}");
+    shows(&["Take"], || trace("10.1.2.3"));
+    let by_id = shows(&[":3.25"], || trace("=800"));
+    assert!(!by_id.contains(":700"), "an id outranks an earlier price: {by_id}");
+
+    // Without the declaration, `token` is a usual name of a sender's id.
+    let guessed = [":800", "guess=700", ":2.25"];
+    shows(&guessed, || printed(log_tool(), &group, "trace group/node-0 price=800"));
+    shows(&guessed, || {
+        let mut undeclared = DEALS.command();
+        undeclared.env("UNDECLARED", "1");
+        printed(undeclared, &group, "trace group/node-0 price=800")
+    });
 }
 
 #[test]

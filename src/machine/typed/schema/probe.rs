@@ -9,6 +9,7 @@
 use core::any::type_name;
 use core::marker::PhantomData;
 use core::panic::Location;
+use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::alloc::Layout;
 use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -33,6 +34,9 @@ const SAMPLES: [(u8, &str, usize); 10] = [
 ];
 /// The deepest nesting of a made-up value.
 const DEPTH_MAX: usize = 256;
+
+/// The types with a text form of their own whose bytes `trace` can derive from that text.
+const KNOWN_TEXTS: [&str; 2] = ["uuid::Uuid", "quorate_machine::fix::message::Fields"];
 
 type Names = &'static [&'static str];
 
@@ -122,6 +126,10 @@ pub(super) struct Prober {
     pub(super) found: Option<Found>,
     /// The Rust name and layout of the type at the end of the path.
     pub(super) target: Option<(&'static str, Layout)>,
+    /// Whether a type has asked if the format is text, and its text form is not known.
+    pub(super) has_own_text: bool,
+    /// How many types have asked that since the last request. A `Cell` would take `Sync` from `Types`.
+    text_questions: AtomicUsize,
     mode: Mode,
     /// By type and position in its parent: how many samples it has rejected.
     samples: BTreeMap<(&'static str, usize), usize>,
@@ -218,6 +226,9 @@ impl Probe<'_> {
         name: &'static str,
         request: Request,
     ) -> Result<(), Stop> {
+        let is_known = matches!(request, Request::Since(_)) || KNOWN_TEXTS.contains(&visitor[1]);
+        let questions = core::mem::take(self.prober.text_questions.get_mut());
+        self.prober.has_own_text |= questions > usize::from(is_known);
         if self.depth > DEPTH_MAX {
             return Err(Stop::Blocked);
         }
@@ -464,6 +475,7 @@ impl<'de> de::Deserializer<'de> for Probe<'_> {
     }
 
     fn is_human_readable(&self) -> bool {
+        self.prober.text_questions.fetch_add(1, Relaxed);
         false
     }
 }

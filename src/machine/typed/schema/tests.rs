@@ -365,3 +365,10 @@ fn added_field_changes_neither_snapshot_nor_hash_before_its_version() {
 fn stream_with_an_invalid_name_cannot_be_declared() {
     Types::default().stream::<u8>("name-too-long");
 }
+
+#[test]
+fn type_with_its_own_text_form_is_noticed() {
+    type Plain = (u64, String, crate::typed::Since<2, u8>);
+    assert!(!Types::default().has_own_text::<Plain>());
+    assert!(Types::default().has_own_text::<(Plain, Option<core::net::Ipv4Addr>)>());
+}

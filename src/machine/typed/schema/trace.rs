@@ -117,6 +117,14 @@ impl Types {
         Self { place: place.to_owned(), prober: self.prober, ..Self::default() }
     }
 
+    /// Whether a part of `T` has one form for text and another for the encoding, as an IP address does.
+    pub(in crate::typed) fn has_own_text<T: Message>(self) -> bool {
+        let mut types = self.restart("command");
+        types.prober.has_own_text = false;
+        T::message_shape(&mut types);
+        types.prober.has_own_text
+    }
+
     /// Traces one collection of a `state!` struct.
     #[doc(hidden)]
     pub fn field<T: Replicated>(&mut self, name: &str, used: Option<&T>) -> Member {

@@ -4,9 +4,11 @@
 //! then runs the service from the nearest snapshot, and `story` picks what concerns the command.
 
 mod backups;
+mod encodings;
 pub(crate) mod entry;
 mod event;
 mod guard;
+mod party;
 mod replay;
 mod search;
 mod start;
@@ -34,8 +36,9 @@ use quorate_runtime::terminal::complain;
 use self::backups::Backups;
 use self::entry::Command;
 use self::event::Event;
+use self::party::Party;
 use self::replay::{Replay, Started, Unavailable};
-use self::search::Search;
+use self::search::{Search, Wanted};
 use self::story::Story;
 use self::term::Term;
 use super::args::Source;
@@ -329,13 +332,13 @@ impl Tracer<'_> {
         Ok(reader)
     }
 
-    fn search(&mut self, from: u64) -> io::Result<Option<Command>> {
-        let Story { printer, terms, .. } = &self.story;
+    /// The command, and the index of the term that it has.
+    fn search(&mut self, wanted: &Wanted, from: u64) -> io::Result<Option<(Command, usize)>> {
         let hit = Search {
             source: self.source,
-            printer,
+            printer: self.story.printer,
             senders: &self.senders,
-            terms,
+            wanted,
             from,
             until: self.args.until,
         }
@@ -349,8 +352,10 @@ impl Tracer<'_> {
             self.print([Event::skipped(&hit.skipped, hit.skipped_count)])?;
             self.skipped = hit.skipped;
         }
-        let Some(sequence) = hit.entry else { return Ok(None) };
-        Ok(entry::by_sequence(self.reader, sequence).map_err(|error| gone(self.reader, &error))?)
+        let Some(best) = hit.best else { return Ok(None) };
+        let command = entry::by_sequence(self.reader, best.entry)
+            .map_err(|error| gone(self.reader, &error))?;
+        Ok(command.map(|command| (command, best.term)))
     }
 
     /// The lines of a command, and its sender's identity if that is known.
@@ -376,7 +381,8 @@ impl Tracer<'_> {
             Ok(opened) => self.show_result(replay.insert(opened), command, &mut identity)?,
             Err(why) => self.print([no_result(&why.to_string())])?,
         }
-        self.story.follow_ids(&command.parts, identity.as_deref());
+        let sender = Party::of(command.prefix.session.get(), identity.as_deref(), None);
+        self.story.follow_ids(&command.parts, sender);
 
         let period = time.0.saturating_sub(Nanos::SECOND)..u64::MAX;
         let collected =
@@ -449,7 +455,7 @@ impl Tracer<'_> {
                     .story
                     .terms
                     .iter()
-                    .chain(&self.story.guess)
+                    .chain(&self.story.guesses)
                     .map(|term| term.value.clone())
                     .collect();
                 let end = |(sequence, time)| Event {
@@ -491,13 +497,19 @@ impl Tracer<'_> {
 
     /// Without a replay, only commands can be searched.
     fn next_logged(&mut self, after: &mut u64) -> io::Result<Vec<Event>> {
-        let found = if self.story.terms.is_empty() { None } else { self.search(*after + 1)? };
-        let Some(command) = found else { return Ok(Vec::new()) };
+        let wanted = Wanted::any_of([&self.story.terms[..], &self.story.guesses[..]].concat());
+        let found = if wanted.terms.is_empty() { None } else { self.search(&wanted, *after + 1)? };
+        let Some((command, term)) = found else { return Ok(Vec::new()) };
         let header = command.header;
         *after = header.sequence().0;
         let (mut events, identity) = self.describe(&command);
-        self.story.follow_ids(&command.parts, identity.as_deref());
-        let detail = json!({ "sequence": after, "session": command.prefix.session.get() });
+        let session = command.prefix.session.get();
+        let mut detail = json!({ "sequence": after, "session": session });
+        if term < self.story.terms.len() {
+            self.story.follow_ids(&command.parts, Party::of(session, identity.as_deref(), None));
+        } else {
+            detail["guess"] = json!(wanted.terms[term].value);
+        }
         events.insert(0, Event { what: "later entry", time: Some(header.timestamp()), detail });
         events.extend(command.doubt(self.reader));
         events.extend(self.story.waits(header.sequence(), header.timestamp()));

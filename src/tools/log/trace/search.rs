@@ -10,7 +10,9 @@ use quorate_io::log_reader::LogReader;
 use quorate_journal::segment::reader::Found;
 use quorate_machine::service::MessageKind;
 
-use super::term::{Party, Term};
+use super::encodings::Encodings;
+use super::party::{Party, Scope};
+use super::term::Term;
 use crate::log::args::Source;
 use crate::log::parallel::{Jobs, Pieces, each};
 use crate::log::printer::Printer;
@@ -20,11 +22,65 @@ use crate::log::walk::{End, Step, start_at};
 
 const SKIPPED_LISTED_MAX: usize = 20;
 
+pub(super) struct Wanted {
+    pub(super) terms: Vec<Term>,
+    /// Whether a term counts only if no command has an earlier term.
+    is_ranked: bool,
+    /// Only the commands that have one of these are decoded.
+    pub(super) encodings: Encodings,
+}
+
+impl Wanted {
+    pub(super) fn any_of(terms: Vec<Term>) -> Self {
+        let mut encodings = Encodings::default();
+        for term in &terms {
+            encodings.include(&term.encodings);
+        }
+        Self { terms, is_ranked: false, encodings }
+    }
+
+    /// Also returns whether the encodings are known to be all that the terms have.
+    pub(super) fn best_of(terms: Vec<Term>, printer: &Printer) -> (Self, bool) {
+        let schemas = printer.schemas();
+        let mut encodings = Encodings::default();
+        let mut is_complete = !printer.has_own_command_text();
+        for term in &terms {
+            if schemas.is_empty() && is_complete {
+                is_complete = encodings.add_undecoded(term);
+            }
+            for schema in &schemas {
+                is_complete &= encodings.add_typed(term, schema);
+            }
+        }
+        let usual = Self::any_of(terms);
+        if !is_complete {
+            encodings.include(&usual.encodings);
+        }
+        (Self { terms: usual.terms, is_ranked: true, encodings }, is_complete)
+    }
+
+    /// The terms whose match would replace `best`.
+    fn better_than(&self, best: Option<Match>) -> &[Term] {
+        match best {
+            None => &self.terms,
+            Some(best) if self.is_ranked => &self.terms[..best.term],
+            Some(_) => &[],
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Match {
+    pub(super) entry: u64,
+    /// The index of the first term that the entry has.
+    pub(super) term: usize,
+}
+
 pub(super) struct Search<'a> {
     pub(super) source: &'a Source,
     pub(super) printer: &'a Printer,
     pub(super) senders: &'a Senders,
-    pub(super) terms: &'a [Term],
+    pub(super) wanted: &'a Wanted,
     /// The first entry that counts.
     pub(super) from: u64,
     pub(super) until: Option<Timestamp>,
@@ -32,7 +88,7 @@ pub(super) struct Search<'a> {
 
 #[derive(Default)]
 pub(super) struct Hit {
-    pub(super) entry: Option<u64>,
+    pub(super) best: Option<Match>,
     /// The last entry that was read.
     pub(super) last: Option<(u64, Timestamp)>,
     /// The ranges before it that could not be searched.
@@ -41,7 +97,7 @@ pub(super) struct Hit {
     pub(super) skipped: Vec<u64>,
     pub(super) skipped_count: u64,
     /// The last session whose client was looked up.
-    client: Option<(u64, Option<String>)>,
+    client: Option<(u64, Option<(String, bool)>)>,
 }
 
 impl Search<'_> {
@@ -60,8 +116,9 @@ impl Search<'_> {
             self,
             || open().ok(),
             |hit| {
-                if first.entry.is_none() {
-                    first.entry = hit.entry;
+                let better = self.wanted.better_than(first.best).len();
+                if better > 0 {
+                    first.best = hit.best.filter(|it| it.term < better).or(first.best);
                     first.last = hit.last.or(first.last);
                     first.problems.extend(hit.problems);
                     first.skipped.extend(hit.skipped);
@@ -74,28 +131,36 @@ impl Search<'_> {
         Ok(first)
     }
 
-    fn look_in(&self, frame: &Found<'_>, hit: &mut Hit) -> Option<u64> {
+    fn look_in(&self, frame: &Found<'_>, hit: &mut Hit) {
         let is_batch = frame.header.kind() == Some(Kind::CommandBatch);
         let entries =
             (frame.header.first_sequence().0..).zip(run::commands(&frame.header, frame.payload));
         for (sequence, (prefix, body)) in entries.filter(|(sequence, _)| *sequence >= self.from) {
+            let terms = self.wanted.better_than(hit.best);
+            if terms.is_empty() || !self.wanted.encodings.occur_in(body) {
+                continue;
+            }
+            let decode = |bytes| self.printer.value(MessageKind::Command, bytes);
+            let values: Vec<_> = if is_batch {
+                batch_items(body).flatten().map(decode).collect()
+            } else {
+                vec![decode(body)]
+            };
             let mut is_skipped = false;
-            for term in self.terms.iter().filter(|term| term.may_be_in(body)) {
-                let has = |bytes| term.is_in(&self.printer.value(MessageKind::Command, bytes));
-                let matches =
-                    if is_batch { batch_items(body).flatten().any(has) } else { has(body) };
-                if !matches {
+            for (index, term) in terms.iter().enumerate() {
+                if !values.iter().any(|value| term.is_in(value)) {
                     continue;
                 }
-                let sender = if term.party.is_some() {
-                    self.sender(prefix.session.get(), hit)
-                } else {
-                    None
+                let sender = match term.scope {
+                    Scope::All => Party::Anyone,
+                    _ => self.sender(prefix.session.get(), hit),
                 };
-                if term.admits(Party::Sender(sender)) {
-                    return Some(sequence);
+                if term.admits(sender) {
+                    hit.best = Some(Match { entry: sequence, term: index });
+                    is_skipped = false;
+                    break;
                 }
-                is_skipped |= sender.is_none();
+                is_skipped |= term.scope.doubts(sender);
             }
             if is_skipped {
                 hit.skipped.push(sequence);
@@ -103,13 +168,12 @@ impl Search<'_> {
                 hit.skipped_count += 1;
             }
         }
-        None
     }
 
-    fn sender<'a>(&self, session: u64, hit: &'a mut Hit) -> Option<&'a str> {
+    fn sender<'a>(&self, session: u64, hit: &'a mut Hit) -> Party<'a> {
         hit.client.take_if(|(known, _)| *known != session);
-        let look_up = || Some(self.senders.of(&mut self.source.open().ok()?, session)?.0);
-        hit.client.get_or_insert_with(|| (session, look_up())).1.as_deref()
+        let look_up = || self.senders.of(&mut self.source.open().ok()?, session);
+        Party::of_client(session, hit.client.get_or_insert_with(|| (session, look_up())).1.as_ref())
     }
 }
 
@@ -134,13 +198,14 @@ impl Pieces for Search<'_> {
                 return Ok(ControlFlow::Break(()));
             }
             Step::Frame(_, frame, _) if self.is_dull(frame.position, frame.payload) => {}
-            Step::Frame(_, frame, _) => hit.entry = self.look_in(&frame, hit),
+            Step::Frame(_, frame, _) => self.look_in(&frame, hit),
         }
-        Ok(if hit.entry.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        let is_done = self.wanted.better_than(hit.best).is_empty();
+        Ok(if is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
     fn is_dull(&self, _: Position, bytes: &[u8]) -> bool {
-        !self.terms.iter().any(|term| term.may_be_in(bytes))
+        !self.wanted.encodings.occur_in(bytes)
     }
 
     fn done(&self, _: &mut Hit, _: &LogReader, _: End) {}

@@ -16,23 +16,18 @@ use quorate_runtime::terminal::complain;
 use super::Tracer;
 use super::entry::{Command, client};
 use super::event::Event;
+use super::party::Party;
+use super::search::Wanted;
 use super::story::Story;
-use super::term::{ORDER_ID, Party, Term};
+use super::term::{ORDER_ID, Term};
 use crate::failure::Failure;
 use crate::log::render;
 
 impl Tracer<'_> {
-    /// Starts a new story, and tries the cheapest search first. The inner error says what was searched in vain.
+    /// Starts a new story. The inner error says what was searched in vain.
     pub(super) fn find_value(&mut self, what: &str) -> io::Result<Result<Sequence, Failure>> {
         let printer = self.story.printer;
         let sender = self.args.sender.as_deref();
-        let mut term = Term::parse(what, sender);
-        // Names and flags are encoded as numbers.
-        let name = json!(term.value).to_string();
-        let is_name = printer.schema().is_some_and(|it| it.to_json().contains(&name));
-        if is_name || term.value.parse::<bool>().is_ok() {
-            term.encodings.clear();
-        }
         let mut reader = self.source.open()?;
         if let Some(since) = self.args.since {
             // The search reports any damage at which this stops.
@@ -40,31 +35,30 @@ impl Tracer<'_> {
         }
         let from = reader.before().sequence.next();
 
-        let mut attempts = Vec::new();
-        // The order 100 matters more than an earlier quantity of 100.
-        if what.trim_start_matches('=').parse::<u128>().is_ok() {
-            attempts.push(term.as_id(printer.id_fields()));
+        let readings = Term::readings(what, sender, printer.id_fields());
+        let (mut wanted, is_complete) = Wanted::best_of(readings, printer);
+        let mut found = self.search(&wanted, from.0)?;
+        // Decoding every command takes dozens of times as long, so it is the last resort.
+        if found.is_none()
+            && !is_complete
+            && !wanted.encodings.admits_all()
+            && self.code == EXIT_DONE
+        {
+            wanted.encodings.admit_all();
+            found = self.search(&wanted, from.0)?;
         }
-        attempts.push(term.clone());
-        // The equals sign may be a part of an id.
-        if what.find('=') > Some(0) {
-            attempts.push(Term::parse(&format!("={what}"), sender));
-        }
-        // The value may be encoded neither as text nor as an integer.
-        if !term.encodings.is_empty() {
-            term.encodings.clear();
-            attempts.push(term);
-        }
-        for term in attempts {
+        if let Some((command, reading)) = found {
+            let mut term = wanted.terms.swap_remove(reading);
+            term.encodings.include(&wanted.encodings);
             self.story = Story::new(printer, vec![term]);
-            if let Some(command) = self.search(from.0)? {
-                return Ok(Ok(self.assigner(&command, from).unwrap_or(command.header.sequence())));
-            }
-            // Another search would report the same damage again.
-            if self.code != EXIT_DONE {
-                return Ok(Err(self.absent(what, from, None)));
-            }
+            return Ok(Ok(self.assigner(&command, from).unwrap_or(command.header.sequence())));
         }
+        // Another search would report the same damage again.
+        if self.code != EXIT_DONE {
+            return Ok(Err(self.absent(what, from, None)));
+        }
+        self.story = Story::new(printer, vec![Term::parse(what, sender)]);
+        complain(&format_args!("{}; searching the service's output", self.no_command(what, from)));
         self.find_in_output(what, from)
     }
 
@@ -108,8 +102,6 @@ impl Tracer<'_> {
         else {
             return Ok(Err(self.absent(what, from, None)));
         };
-        complain(&"the value is not in a command; searching the replies and messages");
-        self.story.terms = vec![Term::parse(what, self.args.sender.as_deref())];
         replay.approach(from)?;
         let first = replay.next_entry();
         while let Some(applied) = replay.step()?
@@ -134,19 +126,21 @@ impl Tracer<'_> {
         if sender.is_none() && !self.skipped.contains(&entry.sequence.0) {
             self.print([Event::skipped(&[entry.sequence.0], 1)])?;
         }
-        Ok(self.story.terms[0].admits(Party::Sender(sender.as_deref())))
+        Ok(self.story.terms[0].admits(Party::Session(session.0, sender.as_deref())))
+    }
+
+    fn no_command(&self, what: &str, from: Sequence) -> String {
+        let sender = self.args.sender.as_ref().map(|name| format!(" of {}", escape::quoted(name)));
+        let sender = sender.unwrap_or_default();
+        format!("no command{sender} from entry {from} on has {}", escape::quoted(what))
     }
 
     fn absent(&self, what: &str, from: Sequence, replayed_from: Option<Sequence>) -> Failure {
         let printer = self.story.printer;
-        let sender = self.args.sender.as_ref().map(|name| format!(" of {}", escape::quoted(name)));
         let end = self.reached.map(|(last, time)| {
             format!("; the search ended with entry {last} at {}", render::time_text(time))
         });
-        let sender = sender.unwrap_or_default();
-        let end = end.unwrap_or_default();
-        let text =
-            format!("no command{sender} from entry {from} on has {}{end}", escape::quoted(what));
+        let text = self.no_command(what, from) + &end.unwrap_or_default();
         let failure = Failure::new(self.code.max(EXIT_FINDINGS), text);
         let earlier = if from.0 > 1 { "earlier entries (see --since and --archive), " } else { "" };
         match replayed_from {

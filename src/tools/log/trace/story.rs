@@ -9,8 +9,9 @@ use quorate_replica::waits::Cause;
 use quorate_runtime::SlowRecord;
 
 use super::event::Event;
+use super::party::{Party, Scope};
 use super::replay::{Applied, Started};
-use super::term::{Party, Term, value_of};
+use super::term::{Term, value_of};
 use crate::log::printer::Printer;
 use crate::slow;
 
@@ -21,8 +22,8 @@ pub(super) struct Story<'a> {
     pub(super) printer: &'a Printer,
     /// What the user has asked for, and the ids of the orders found.
     pub(super) terms: Vec<Term>,
-    /// A value of the reply that may be an id.
-    pub(super) guess: Option<Term>,
+    /// A value of the reply that may be an id, and an anonymous sender's ids in other sessions.
+    pub(super) guesses: Vec<Term>,
     pub(super) started: Vec<Started>,
     pub(super) slow: Vec<SlowRecord>,
     /// Only the first reply assigns the order's id.
@@ -34,7 +35,7 @@ impl<'a> Story<'a> {
         Self {
             printer,
             terms,
-            guess: None,
+            guesses: Vec::new(),
             started: Vec::new(),
             slow: Vec::new(),
             has_reply: false,
@@ -86,10 +87,35 @@ impl<'a> Story<'a> {
     }
 
     /// From now on, also looks for the ids in these commands. That follows an order through its replacements.
-    pub(super) fn follow_ids(&mut self, commands: &[Vec<u8>], identity: Option<&str>) {
-        let values = commands.iter().map(|bytes| self.printer.value(MessageKind::Command, bytes));
+    pub(super) fn follow_ids(&mut self, commands: &[Vec<u8>], sender: Party<'_>) {
+        for bytes in commands {
+            let command = self.printer.value(MessageKind::Command, bytes);
+            self.follow(&command, sender);
+        }
+    }
+
+    /// Returns whether the message has an id.
+    fn follow(&mut self, message: &Value, sender: Party<'_>) -> bool {
+        let scope = match (sender, self.terms.first().map(|asked| &asked.scope)) {
+            // With `--sender`, the user states that this client name is one sender.
+            (Party::Session(..), Some(named @ Scope::Named(_)))
+                if named.admits(sender) || named.doubts(sender) =>
+            {
+                named.clone()
+            }
+            _ => Scope::of(sender),
+        };
         let declared = self.printer.id_fields();
-        self.terms.extend(values.flat_map(|command| Term::ids_in(&command, identity, declared)));
+        let ids = Term::ids_in(message, &scope, declared);
+        for id in &ids {
+            if declared.is_none() && matches!(id.scope, Scope::Session(_)) {
+                let mut guess = id.clone();
+                guess.scope = Scope::Anonymous;
+                self.guesses.push(guess);
+            }
+        }
+        self.terms.extend_from_slice(&ids);
+        !ids.is_empty()
     }
 
     pub(super) fn commands(&self, commands: &[Vec<u8>], sender: Option<&str>) -> Vec<Event> {
@@ -120,23 +146,28 @@ impl<'a> Story<'a> {
         applied: &Applied,
         mut client: impl FnMut(u64) -> Option<String>,
     ) -> Vec<Event> {
+        let is_shown = |events: &[Event]| events.first().is_some_and(|it| it.what == "later entry");
         let certain = self.related(applied, &mut client);
-        let Some(guess) = self.guess.take_if(|_| certain.is_empty()) else { return certain };
-        // A separate story takes the entry's ids, timers and calls, so that this one does not follow them.
-        let mut aside = Self::new(self.printer, vec![guess]);
-        let mut events = aside.related(applied, client);
-        let guess = aside.terms.swap_remove(0);
-        if let Some(heading) = events.first_mut() {
-            heading.detail["guess"] = json!(guess.value);
-            events.extend(self.waits(applied.entry.sequence, applied.entry.time));
+        if is_shown(&certain) {
+            return certain;
         }
-        self.guess = Some(guess);
-        events
+        for index in 0..self.guesses.len() {
+            // A separate story takes the entry's ids, timers and calls, so that this one does not follow them.
+            let mut aside = Self::new(self.printer, vec![self.guesses.remove(index)]);
+            let mut events = aside.related(applied, &mut client);
+            self.guesses.insert(index, aside.terms.swap_remove(0));
+            if is_shown(&events) {
+                events[0].detail["guess"] = json!(self.guesses[index].value);
+                events.extend(self.waits(applied.entry.sequence, applied.entry.time));
+                return events;
+            }
+        }
+        certain
     }
 
     /// Whether any later entry could belong to the trace.
     pub(super) fn is_open(&self) -> bool {
-        !self.terms.is_empty() || !self.started.is_empty() || self.guess.is_some()
+        !self.terms.is_empty() || !self.started.is_empty() || !self.guesses.is_empty()
     }
 
     fn related(
@@ -163,12 +194,13 @@ impl<'a> Story<'a> {
         // The name of an anonymous client takes a search, so it is only now compared.
         let session = entry.session.map(|session| session.0);
         let sender = identity.map(str::to_owned).or_else(|| client(session?));
-        let party = session.map_or(Party::Anyone, |_| Party::Sender(sender.as_deref()));
+        let party = session.map_or(Party::Anyone, |id| Party::of(id, identity, sender.as_deref()));
         let is_own = has_value(party);
         if is_own {
-            self.follow_ids(commands, identity);
+            self.follow_ids(commands, party);
         } else if !is_mentioned(party) {
-            let skipped = sender.is_none().then(|| Event::skipped(&[entry.sequence.0], 1));
+            let is_in_doubt = self.terms.iter().any(|term| term.scope.doubts(party));
+            let skipped = is_in_doubt.then(|| Event::skipped(&[entry.sequence.0], 1));
             return skipped.into_iter().collect();
         }
         let cause = match (&entry.action, applied.finishes) {
@@ -214,12 +246,10 @@ impl<'a> Story<'a> {
             self.has_reply = true;
             let identity = entry.identity.as_ref().map(IdentityName::as_str);
             let reply = self.printer.value(MessageKind::Reply, bytes);
-            let declared = self.printer.id_fields();
-            let ids = Term::ids_in(&reply, identity, declared);
-            if ids.is_empty() && declared.is_none() {
-                self.guess = Term::guessed_from(&reply);
+            let sender = entry.session.map_or(Party::Anyone, |id| Party::of(id.0, identity, None));
+            if !self.follow(&reply, sender) && self.printer.id_fields().is_none() {
+                self.guesses.extend(Term::guessed_from(&reply));
             }
-            self.terms.extend(ids);
         }
         for message in entry.messages.iter().filter(|it| is_own || self.is_published_in(it)) {
             let Published { stream, number, bytes, .. } = message;

@@ -1,10 +1,11 @@
 //! A value to look for in commands and messages.
 
-use memchr::memmem::Finder;
 use serde_json::Value;
 
 use quorate_machine::service::IdFields;
 
+use super::encodings::Encodings;
+use super::party::{Party, Scope};
 use crate::log::render::plain;
 use crate::protocols::fix::{printed_fields, tag_named};
 
@@ -28,21 +29,6 @@ fn is_id(name: &str) -> bool {
     [&SENDERS_IDS[..], &SHARED_IDS, &REFERENCES].iter().any(|ids| ids.contains(&name))
 }
 
-/// Whose a command or a message is.
-#[derive(Clone, Copy)]
-pub(super) enum Party<'a> {
-    /// A public message, an event or a timer may concern every sender.
-    Anyone,
-    /// `None` if the sender's name is not known.
-    Sender(Option<&'a str>),
-}
-
-impl<'a> Party<'a> {
-    pub(super) fn or_anyone(name: Option<&'a str>) -> Self {
-        if name.is_some() { Self::Sender(name) } else { Self::Anyone }
-    }
-}
-
 #[derive(Clone)]
 enum Fields {
     Any,
@@ -56,30 +42,45 @@ enum Fields {
 pub(super) struct Term {
     fields: Fields,
     pub(super) value: String,
-    /// The only sender, or owner of a private stream, that counts.
-    pub(super) party: Option<String>,
-    /// The usual encodings of the value. Only bytes that contain one are decoded, or all if this is empty.
-    pub(super) encodings: Vec<Finder<'static>>,
+    pub(super) scope: Scope,
+    pub(super) encodings: Encodings,
 }
 
 impl Term {
     /// Parses `VALUE`, `=VALUE` or `FIELD=VALUE`.
-    pub(super) fn parse(text: &str, party: Option<&str>) -> Self {
+    pub(super) fn parse(text: &str, sender: Option<&str>) -> Self {
         // Base64 may end in equals signs.
         let is_field = |(_, value): &(&str, &str)| value.contains(|letter| letter != '=');
         let (field, value) = text.split_once('=').filter(is_field).unwrap_or(("", text));
         let fields = if field.is_empty() { Fields::Any } else { Fields::Named(field.to_owned()) };
-        Self::new(fields, value, party)
+        Self::new(fields, value, sender.map_or(Scope::All, |name| Scope::Named(name.to_owned())))
     }
 
-    fn new(fields: Fields, value: &str, party: Option<&str>) -> Self {
-        let encodings =
-            encodings(shortest(value)).iter().map(|it| Finder::new(it).into_owned()).collect();
-        Self { fields, value: value.to_owned(), party: party.map(str::to_owned), encodings }
+    fn new(fields: Fields, value: &str, scope: Scope) -> Self {
+        let encodings = Encodings::usual(shortest(value));
+        Self { fields, value: value.to_owned(), scope, encodings }
+    }
+
+    /// What a user may mean by `text`, with the likeliest first.
+    pub(super) fn readings(
+        text: &str,
+        sender: Option<&str>,
+        declared: Option<&[IdFields]>,
+    ) -> Vec<Self> {
+        let term = Self::parse(text, sender);
+        if text.trim_start_matches('=').parse::<u128>().is_ok() {
+            // The order 100 matters more than an earlier quantity of 100.
+            vec![term.as_id(declared), term]
+        } else if text.find('=') > Some(0) {
+            // The equals sign may be a part of an id.
+            vec![term, Self::parse(&format!("={text}"), sender)]
+        } else {
+            vec![term]
+        }
     }
 
     /// The same value, but only as an order's id.
-    pub(super) fn as_id(&self, declared: Option<&[IdFields]>) -> Self {
+    fn as_id(&self, declared: Option<&[IdFields]>) -> Self {
         let fields = declared.map_or(Fields::Ids, |declared| {
             Fields::Declared(kinds(declared).flat_map(IdFields::names).copied().collect())
         });
@@ -94,7 +95,7 @@ impl Term {
         }
         let may_be_id = value.as_u64() > Some(0)
             || value.as_str().is_some_and(|it| it.contains(char::is_numeric));
-        may_be_id.then(|| Self::new(Fields::Named(name.clone()), &plain(value), None))
+        may_be_id.then(|| Self::new(Fields::Named(name.clone()), &plain(value), Scope::All))
     }
 
     /// The field in which the service may have assigned the value that `command` has.
@@ -120,27 +121,29 @@ impl Term {
     /// The ids that a command or a reply gives its order.
     pub(super) fn ids_in(
         message: &Value,
-        identity: Option<&str>,
+        sender: &Scope,
         declared: Option<&[IdFields]>,
     ) -> Vec<Self> {
         let Some(declared) = declared else {
-            return Self::id_in(message, identity).into_iter().collect();
+            return Self::id_in(message, sender).into_iter().collect();
         };
         let id = |kind: IdFields| {
             let value = value_of(message, kind.names().first()?).filter(|it| !it.is_empty())?;
-            let party = identity.filter(|_| matches!(kind, IdFields::PerSender(_)));
-            Some(Self::new(Fields::Declared(kind.names().to_vec()), &value, party))
+            let scope =
+                if matches!(kind, IdFields::PerSender(_)) { sender.clone() } else { Scope::All };
+            Some(Self::new(Fields::Declared(kind.names().to_vec()), &value, scope))
         };
         kinds(declared).filter_map(id).collect()
     }
 
     /// The first field with a usual name of an id.
-    fn id_in(command: &Value, identity: Option<&str>) -> Option<Self> {
+    fn id_in(command: &Value, sender: &Scope) -> Option<Self> {
         let mut id = None;
         any_field(command, "", &mut |name, value| {
             let is_senders = SENDERS_IDS.contains(&name);
             if (is_senders || SHARED_IDS.contains(&name)) && !value.is_empty() {
-                id = Some(Self::new(Fields::Ids, value, identity.filter(|_| is_senders)));
+                let scope = if is_senders { sender.clone() } else { Scope::All };
+                id = Some(Self::new(Fields::Ids, value, scope));
             }
             id.is_some()
         });
@@ -148,16 +151,20 @@ impl Term {
     }
 
     pub(super) fn may_be_in(&self, bytes: &[u8]) -> bool {
-        self.encodings.is_empty() || self.encodings.iter().any(|it| it.find(bytes).is_some())
+        self.encodings.occur_in(bytes)
     }
 
     pub(super) fn admits(&self, party: Party<'_>) -> bool {
-        match (&self.party, party) {
-            (Some(wanted), Party::Sender(name)) => {
-                name.is_some_and(|name| wanted.eq_ignore_ascii_case(name))
-            }
-            _ => true,
-        }
+        self.scope.admits(party)
+    }
+
+    /// The part of the value that all its spellings share.
+    pub(super) fn shortest(&self) -> &str {
+        shortest(&self.value)
+    }
+
+    pub(super) fn is_word_of(&self, text: &str) -> bool {
+        any_field(&Value::from(text), "", &mut |_, word| shortest(word) == self.shortest())
     }
 
     pub(super) fn is_in(&self, message: &Value) -> bool {
@@ -166,15 +173,20 @@ impl Term {
 
     fn is(&self, name: &str, value: &str) -> bool {
         // The prices 1.1 and 1.10 are equal, but such ids are not.
-        (value == self.value || (shortest(value) == shortest(&self.value) && !is_id(name)))
-            && match &self.fields {
-                Fields::Any => true,
-                Fields::Named(wanted) => {
-                    wanted.eq_ignore_ascii_case(name) || tag_named(wanted) == Some(name)
-                }
-                Fields::Ids => is_id(name),
-                Fields::Declared(names) => value == self.value && names.contains(&name),
+        let is_exact = || is_id(name) || matches!(self.fields, Fields::Declared(_));
+        (value == self.value || (shortest(value) == self.shortest() && !is_exact()))
+            && self.may_be_named(name)
+    }
+
+    pub(super) fn may_be_named(&self, name: &str) -> bool {
+        match &self.fields {
+            Fields::Any => true,
+            Fields::Named(wanted) => {
+                wanted.eq_ignore_ascii_case(name) || tag_named(wanted) == Some(name)
             }
+            Fields::Ids => is_id(name),
+            Fields::Declared(names) => names.contains(&name),
+        }
     }
 }
 
@@ -226,32 +238,6 @@ fn any_word(text: &str, holds: &mut dyn FnMut(&str, &str) -> bool) -> bool {
         .any(|word| holds(std::mem::replace(&mut name, word), word))
 }
 
-/// The value as text, as a UUID, and as an integer of postcard or of a fixed width.
-fn encodings(value: &str) -> Vec<Vec<u8>> {
-    let mut all = vec![value.as_bytes().to_vec()];
-    all.extend(hex::decode(value.replace('-', "")).ok().filter(|bytes| bytes.len() == 16));
-    if let Ok(number) = value.parse::<i128>() {
-        all.push(varint(((number << 1) ^ (number >> 127)).cast_unsigned()));
-    }
-    if let Ok(number) = value.parse::<u128>() {
-        let little = &number.to_le_bytes()[..=number.max(1).ilog2() as usize / 8];
-        all.extend([varint(number), little.to_vec(), little.iter().rev().copied().collect()]);
-    }
-    all.sort_unstable();
-    all.dedup();
-    all
-}
-
-fn varint(mut number: u128) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    while number >= 0x80 {
-        bytes.push(number as u8 | 0x80);
-        number >>= 7;
-    }
-    bytes.push(number as u8);
-    bytes
-}
-
 #[cfg(test)]
 mod tests {
     use quorate_machine::typed::Message;
@@ -272,19 +258,17 @@ mod tests {
 
     #[test]
     fn order_id_belongs_to_its_sender_and_is_no_quantity() {
-        let id = Term::id_in(&json!("35=D|11=100|"), Some("alice")).unwrap();
+        let id = Term::id_in(&json!("35=D|11=100|"), &Scope::Session(1)).unwrap();
         assert!(id.is_in(&json!("35=F|11=101|41=100|")) && !id.is_in(&json!("35=D|11=5|38=100|")));
-        let senders = [Some("alice"), Some("bob"), None];
-        assert_eq!(senders.map(|name| id.admits(Party::Sender(name))), [true, false, false]);
-        assert!(id.admits(Party::Anyone));
+        assert_eq!(id.scope, Scope::Session(1));
     }
 
     #[test]
     fn declared_ids_replace_the_usual_names_and_keep_their_kinds_apart() {
         let declared = [IdFields::Global(&["deal", "parent"]), IdFields::PerSender(&["tag"])];
         let command = json!({"id": 1, "parent": 2, "deal": 3, "tag": 4, "fix": "35=D|11=5|"});
-        let ids = Term::ids_in(&command, Some("alice"), Some(&declared));
-        let found: Vec<_> = ids.iter().map(|id| (&*id.value, id.party.is_some())).collect();
+        let ids = Term::ids_in(&command, &Scope::Session(1), Some(&declared));
+        let found: Vec<_> = ids.iter().map(|id| (&*id.value, id.scope != Scope::All)).collect();
         assert_eq!(found, [("3", false), ("4", true), ("5", true)]);
         assert!(ids[0].is_in(&json!({"parent": 3})) && !ids[0].is_in(&json!({"tag": 3, "id": 3})));
     }
