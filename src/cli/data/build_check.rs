@@ -63,6 +63,7 @@ pub(crate) fn run(settings: &Settings, program: &dyn Program) -> Result<(), Unpr
     if matches!(directory.try_exists(), Ok(false)) || has_diverged(settings) {
         return Ok(());
     }
+    super::local_node::require_files(settings).map_err(Unproven::Unreadable)?;
     let disk = BesideDisk::new(directory);
     let unreadable = |error| Unproven::Unreadable(Failure::file(directory, error));
     let checkpoints = Records::read(&disk).map_err(unreadable)?.0.checkpoints();

@@ -147,6 +147,19 @@ impl FileDisk {
     }
 }
 
+/// The process that has locked `directory`, if it is visible from here. Trying the lock instead could
+/// make a starting node fail.
+#[must_use]
+pub fn lock_holder(directory: &Path) -> Option<u32> {
+    let path = directory.join(LOCK_NAME);
+    let lock = links::open(&path).ok()?;
+    let inode = format!(":{} ", std::os::unix::fs::MetadataExt::ino(&lock.metadata().ok()?));
+    let process: u32 = io::read_to_string(lock.take(16)).ok()?.trim().parse().ok()?;
+    let holder = format!("WRITE {process} ");
+    let locks = io::read_to_string(File::open("/proc/locks").ok()?).ok()?;
+    locks.lines().any(|line| line.contains(&holder) && line.contains(&inode)).then_some(process)
+}
+
 impl Disk for FileDisk {
     type File = DiskFile;
 

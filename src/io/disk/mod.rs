@@ -3,6 +3,7 @@
 pub mod archive;
 pub mod backup_folder;
 pub mod custom_storage;
+pub mod custom_transport;
 pub(super) mod file_system;
 pub mod files;
 pub mod host_files;

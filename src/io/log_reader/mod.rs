@@ -209,7 +209,15 @@ impl LogReader {
         let first = first.ok_or_else(|| OpenError::NoSegments { path: path.into() })?;
         let cut = first.content == Content::Quarantine;
         let files = Files { cut, ..Files::new(first.segment_bytes, place) };
-        Ok(Self::over(path, options, segments, tier, first, files))
+        Self::over(path, options, segments, tier, first, files).unless_stale()
+    }
+
+    /// Of a log on a custom storage, only the hot segments of a running node are current.
+    fn unless_stale(self) -> Result<Self, OpenError> {
+        if self.options.tiers == Tiers::Durable || !self.is_live() {
+            crate::disk::custom_storage::refuse(&self.path).map_err(host(&self.path))?;
+        }
+        Ok(self)
     }
 
     /// Creates a reader of these files that starts at the segment with the header `first`.

@@ -92,7 +92,7 @@ impl LogReader {
             return Self::open(path, options);
         }
         match Self::open_few(path, options, target).map_err(host(path))? {
-            Some(reader) => Ok(reader),
+            Some(reader) => reader.unless_stale(),
             None => Self::open(path, options),
         }
     }

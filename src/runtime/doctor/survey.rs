@@ -9,11 +9,15 @@ use super::probe::{ControlReply, Failure, Prober};
 use super::report::Check;
 use super::wire::Reply;
 use super::{catch_up, local, multicast_group};
+use crate::admin::client::AdminClient;
+use crate::admin::members::Members;
 use crate::admin::peers::Peer;
+use crate::admin::protocol::Request;
 use quorate_base::types::NodeId;
 use quorate_host::config::{Settings, TransportKind};
 use quorate_host::environment::udp::udp_settings;
 use quorate_host::security::certificates::Credentials;
+use quorate_io::disk::custom_transport;
 use quorate_io::net::udp::Transport;
 
 /// One run of the network checks.
@@ -47,6 +51,7 @@ impl Survey<'_> {
         })?;
         self.probe_multicast(&mut observed);
 
+        let answers_data = own_data.is_ok();
         let too_old = own_data.is_ok_and(|reply| !reply.answers_diagnostics);
         let own_control = if running && !too_old { self.ask_own_node(&observed) } else { None };
         let own_info = own_control.as_ref().and_then(ControlReply::info);
@@ -62,15 +67,19 @@ impl Survey<'_> {
             ),
         }];
         let transport = &self.settings.transport;
+        let custom = custom_transport::read(&self.settings.node.data_dir)
+            .filter(|_| !answers_data || own_control.is_none());
+        let hears = own_info.map(|info| info.hears.clone());
         let local = Local {
             node: self.own.node,
             running,
-            hears: own_info.map(|info| info.hears.clone()),
+            hears: hears.or_else(|| custom.and_then(|_| self.reachable())),
             keyed: self.prober.keys.is_some(),
             tls: self.settings.keys.certificate.is_some(),
             datagram_bytes: transport.datagram_bytes,
             multicast: multicast_group(self.settings),
             transport: transport.kind,
+            custom,
         };
         for peer in peers {
             let found = match observed.iter().find(|(probed, _)| probed.node == peer.node) {
@@ -80,6 +89,14 @@ impl Survey<'_> {
             checks.extend(found.into_iter().map(|check| Check { peer: Some(peer.node), ..check }));
         }
         Ok(checks)
+    }
+
+    /// The members that the local node hears, according to its admin socket.
+    fn reachable(&self) -> Option<Vec<NodeId>> {
+        let node = AdminClient(&self.settings.node.admin_socket);
+        let listed: Members = node.ask(&Request::Members).ok()?;
+        let heard = listed.members.iter().filter(|it| it.reachable == Some(true));
+        Some(heard.map(|it| NodeId(it.member.node)).collect())
     }
 
     /// The IP from which the node sends on the socket with this advertised address.

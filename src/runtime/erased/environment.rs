@@ -1,6 +1,6 @@
 //! An environment and its networks, of any type.
 
-use core::any::Any;
+use core::any::{Any, TypeId};
 use core::net::SocketAddr;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -12,9 +12,10 @@ use quorate_base::types::GroupId;
 use quorate_host::config::{BootstrapMember, Settings};
 use quorate_host::environment::error::NodeError;
 use quorate_host::environment::{
-    CatchUpNet, ControlNetwork, Environment, LiveNetwork, Storage, Transport,
+    CatchUpNet, ControlNetwork, Environment, LiveNetwork, Storage, Transport, UdpControl,
 };
 use quorate_io::disk::files::FileDisk;
+use quorate_io::net::udp::UdpNetwork;
 use quorate_stream::auth::authenticator::Authenticator;
 use quorate_stream::transport::network::{Network, PathOptions};
 
@@ -23,6 +24,7 @@ type Opened<T> = Result<T, NodeError>;
 
 /// The methods of [`Transport`] and [`Storage`] that a node calls.
 pub trait AnyEnvironment {
+    fn has_custom_transport(&self) -> bool;
     fn network(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<Box<dyn AnyNetwork>>;
     fn control(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<AnyControl>;
     fn catch_up(&self, settings: &Settings) -> Opened<Option<Box<dyn CatchUpNet>>>;
@@ -34,6 +36,9 @@ pub trait AnyEnvironment {
 }
 
 impl<E: Environment> AnyEnvironment for E {
+    fn has_custom_transport(&self) -> bool {
+        TypeId::of::<(E::Network, E::Control)>() != TypeId::of::<(UdpNetwork, UdpControl)>()
+    }
     fn network(&self, settings: &Settings, wake: Arc<dyn Wake>) -> Opened<Box<dyn AnyNetwork>> {
         Ok(Box::new(Transport::network(self, settings, wake)?))
     }

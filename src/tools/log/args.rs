@@ -8,10 +8,14 @@ use std::sync::LazyLock;
 
 use crate::failure::{Failure, Outcome, with_output};
 use quorate_base::text::escape;
+use quorate_io::disk::custom_storage;
+use quorate_io::disk::files::lock_holder;
 use quorate_io::log_reader::{JoinedArchive, LogReader, OpenError, ReadOptions, Target, Tiers};
 use quorate_io::memory::hot_tier::told_tier;
 use quorate_io::memory::shared_page::SharedReader;
 use quorate_io::process::background;
+use quorate_journal::state::node_state::NODE_STATE_NAME;
+use quorate_runtime::terminal::complain;
 
 /// The log to read.
 #[derive(clap::Args)]
@@ -94,17 +98,40 @@ impl Source {
             let page = tier.and_then(|tier| SharedReader::open(&tier).ok());
             page.is_some_and(|page| page.node_runs())
         });
+        self.require_files()?;
         let mut reader = LogReader::open(&self.path, options).map_err(|error| refused(&error))?;
         if let Some(archive) = &self.archive {
             reader.join(archive.clone()).map_err(|error| refused(&error))?;
         }
         reader.end_here();
+        self.warn_if_unpublished(&reader);
         Ok(reader)
+    }
+
+    /// A custom storage may use plain files, yet keep the newest entries or the counters in its process.
+    fn warn_if_unpublished(&self, reader: &LogReader) {
+        static WARNED: AtomicBool = AtomicBool::new(false);
+        if !reader.is_live()
+            && self.path.join(NODE_STATE_NAME).exists()
+            && let Some(process) = lock_holder(&self.path).filter(|it| *it != std::process::id())
+            && !WARNED.swap(true, Ordering::Relaxed)
+        {
+            complain(&format_args!(
+                "warning: process {process} uses this log but publishes no commit position, so the \
+                 newest entries may be missing here; `quorate status` shows the current end"
+            ));
+        }
     }
 
     /// Like [`Source::open`], but reads only the headers needed to find `target`.
     pub fn open_for(&self, target: Target) -> Result<LogReader, Failure> {
+        self.require_files()?;
         LogReader::open_for(&self.path, self.options(), target).map_err(|error| refused(&error))
+    }
+
+    /// The hot segments of a node on a custom storage would pass for its whole log.
+    fn require_files(&self) -> Result<(), Failure> {
+        custom_storage::refuse(&self.path).map_err(|why| Failure::failed(why).at(&self.path))
     }
 }
 

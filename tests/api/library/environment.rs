@@ -64,8 +64,11 @@ fn one_node_keeps_its_log_where_the_program_says() {
     let mut names = files(folder.path());
     // These exist only if a command happened to be slow.
     names.retain(|name| !name.starts_with(".slow-"));
-    assert_eq!(names[..4], [".custom-storage", "engine.toml", "events.jsonl", "lock"]);
-    assert_eq!(names[4..], markers);
+    assert_eq!(
+        names[..5],
+        [".custom-storage", ".custom-transport", "engine.toml", "events.jsonl", "lock"]
+    );
+    assert_eq!(names[5..], markers);
     assert!(memory.memory_disk().list().unwrap().contains(&"0000000000000000.qlog".to_owned()));
 
     // The log brings it back; a machine that lost its power has lost nothing either.

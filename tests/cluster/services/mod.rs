@@ -33,6 +33,7 @@ mod publishing;
 mod remote;
 mod reveno;
 mod schema;
+mod scrambled;
 mod service_name;
 mod shared_memory;
 mod sites;

@@ -1,11 +1,13 @@
 //! A typed service in embedded engines: a custom transport, a custom storage, and messages between them.
 
 use std::io::{self, Write};
+use std::process::{Command, Output};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate::config::ConfigBuilder;
-use quorate::environment::{Datagrams, Environment, Host, InMemory};
+use quorate::environment::{Datagrams, Environment, Host, InMemory, Storage};
+use quorate::log::{LogReader, ReadOptions};
 use quorate::messages::{MESSAGE_BYTES_MAX, MessageError};
 use quorate::typed::Message;
 use quorate::types::NodeId;
@@ -14,7 +16,8 @@ use quorate::{ConnectOptions, Engine, UdpClient};
 use self::example::Plain;
 use super::example::LEDGER;
 use super::ledger::Ledger;
-use crate::group::{Group, PATIENCE, SMALL, STEADY, err};
+use super::scrambled::Scrambled;
+use crate::group::{Group, PATIENCE, SMALL, STEADY, err, out};
 use crate::location::eventually;
 
 #[allow(dead_code)] // its `main`
@@ -90,11 +93,50 @@ fn custom_socket_replicates_a_typed_service_and_checks_keys() {
 
 #[test]
 fn commands_that_need_files_refuse_a_custom_storage() {
+    assert_refused(InMemory::new());
+    assert_refused(Scrambled(Host, 255));
+}
+
+fn info(group: &Group) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_quorate-log")).arg("info").arg(group.data(0)).output().unwrap()
+}
+
+#[test]
+fn storage_that_keeps_plain_files_is_read_with_a_warning_while_it_runs() {
     let group = LEDGER.found(1, SMALL);
-    let storage = InMemory::new();
+    let engine = open(&group, 0, (Host, Scrambled(Host, 1)));
+    LEDGER.ok(&group, 0, &["send"], OPEN);
+    assert!(err(&info(&group)).contains("publishes no commit position"));
+    engine.stop();
+    assert_eq!(err(&info(&group)), "");
+    LEDGER.ok(&group, 0, &["backup", "--to", group.path().join("backup").to_str().unwrap()], "");
+}
+
+#[test]
+fn doctor_asks_the_node_about_a_transport_that_wraps_its_datagrams() {
+    let group = LEDGER.found(2, &[SMALL, STEADY].concat());
+    let transport = || Datagrams::new(|at, waker| Ok(Scrambled(Plain::open(at, waker)?, 255)));
+    let doctor = || {
+        let report = out(&LEDGER.run(&group, 0, &["doctor", "--timeout-ms", "300"], ""));
+        report.split_once("\nnode 1\n").unwrap().1.to_owned()
+    };
+    let _first = open(&group, 0, (transport(), Host));
+    assert!(doctor().contains("does not hear it over its custom transport"));
+    let _second = open(&group, 1, (transport(), Host));
+    eventually("a healthy peer", || {
+        let peer = doctor();
+        let is_checked = peer.contains("hears the peer") && peer.contains("accepts connections");
+        (is_checked && !peer.contains("fix:")).then_some(()).ok_or(peer)
+    });
+}
+
+fn assert_refused(storage: impl Storage + Clone + Send + Sync + 'static) {
+    let group = LEDGER.found(1, SMALL);
     let engine = open(&group, 0, (Host, storage.clone()));
     LEDGER.ok(&group, 0, &["send"], OPEN);
     engine.snapshot().unwrap();
+    assert!(err(&info(&group)).contains("on a custom storage"));
+    assert!(LogReader::open(group.data(0), ReadOptions::default()).is_err());
     engine.stop();
     let backup = format!("backup --to {}", group.path().join("backup").display());
     for line in [

@@ -10,6 +10,7 @@ use super::wire::{NodeInfo, Refusal, Reply};
 use crate::admin::peers::Peer;
 use quorate_base::types::NodeId;
 use quorate_host::config::TransportKind;
+use quorate_io::disk::custom_transport::CustomTransport;
 
 /// A clock offset that is certainly larger than this is a finding.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(100);
@@ -29,6 +30,8 @@ pub(super) struct Local {
     pub(super) datagram_bytes: usize,
     pub(super) multicast: Option<SocketAddr>,
     pub(super) transport: TransportKind,
+    /// The node's custom transport, unless that has answered both UDP probes on this host.
+    pub(super) custom: Option<CustomTransport>,
 }
 
 /// What the probes of one peer observed. `None`: not tried.
@@ -77,6 +80,10 @@ impl Observed {
 
 /// The checks of one peer.
 pub(super) fn diagnose(local: &Local, peer: &Peer, seen: &Observed) -> Vec<Check> {
+    let is_answered = seen.data.is_ok() && seen.control_reply().is_some();
+    if let Some(custom) = local.custom.filter(|_| !is_answered && !seen.rejects_client_key()) {
+        return without_udp(local, custom, peer, seen);
+    }
     if let Some(check) = down(peer, seen).or_else(|| wrong_node(peer, seen)) {
         return vec![check];
     }
@@ -91,6 +98,38 @@ pub(super) fn diagnose(local: &Local, peer: &Peer, seen: &Observed) -> Vec<Check
         certificate(local, seen),
     ];
     checks.into_iter().flatten().collect()
+}
+
+/// A transport may wrap its datagrams or use no UDP, so an unanswered probe shows nothing.
+fn without_udp(local: &Local, custom: CustomTransport, peer: &Peer, seen: &Observed) -> Vec<Check> {
+    const NAME: &str = "control port";
+    let control = match &local.hears {
+        Some(hears) if hears.contains(&peer.node) => {
+            Check::good(NAME, "this node hears the peer over its custom transport")
+        }
+        Some(_) => {
+            let detail =
+                "down or unreachable: this node does not hear it over its custom transport";
+            let fix = format!(
+                "start node {}; if it runs, check that transport, and look for refusals in `quorate events`",
+                peer.node
+            );
+            return vec![Check::finding("peer", detail, fix)];
+        }
+        None => {
+            Check::unknown(NAME, "on a custom transport, this check needs the running local node")
+        }
+    };
+    let unprobed = |name| Check::unknown(name, "cannot be probed on this custom transport");
+    let mut checks = vec![unprobed("data port"), control];
+    if custom.has_tcp_catch_up {
+        checks.push(catch_up_port(local, peer, seen));
+        checks.extend(certificate(local, seen));
+    } else {
+        checks.push(unprobed("catch-up port"));
+    }
+    checks.extend(["path MTU", "clock"].map(unprobed));
+    checks
 }
 
 fn down(peer: &Peer, seen: &Observed) -> Option<Check> {

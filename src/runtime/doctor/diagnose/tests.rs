@@ -11,6 +11,7 @@ fn local() -> Local {
         datagram_bytes: 1408,
         multicast: info().multicast,
         transport: TransportKind::Auto,
+        custom: None,
     }
 }
 

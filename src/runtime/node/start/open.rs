@@ -25,6 +25,7 @@ use quorate_host::environment::CatchUpNet;
 use quorate_host::security::key_file::NUMBERS_NAME;
 use quorate_io::disk::archive::ArchiveFolder;
 use quorate_io::disk::custom_storage;
+use quorate_io::disk::custom_transport::{self, CustomTransport};
 use quorate_io::disk::files::{FileDisk, LOCK_NAME, boot_id};
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::memory::hot_tier::{Cleanup, HOT_PATH_FILE};
@@ -317,6 +318,11 @@ impl Front {
             bell.sources(control, &settings.node.admin_socket, settings.access.names_somebody());
         let sources = sources.map_err(NodeError::Control)?;
         let catch_up = environment.catch_up(settings)?;
+        let transport =
+            CustomTransport::with_listener(catch_up.as_deref().map(CatchUpNet::listener));
+        let custom = environment.has_custom_transport().then_some(transport);
+        // Only `doctor` reads it, so a full disk must not stop the start.
+        let _ = custom_transport::record(&settings.node.data_dir, custom);
         let mut network = environment.network(settings, Arc::clone(&core_waker))?;
         let (keys, guard) = KeyHandler::open(settings, &options.reload, network.can_encrypt())?;
         let guarded = network.set_guard(guard);
