@@ -55,7 +55,7 @@ fn a_link_that_is_down_or_carries_one_way_only_is_a_lost_one() {
 }
 
 #[test]
-fn a_window_that_went_while_the_edge_was_away_gives_it_nothing() {
+fn returning_edge_wins_only_while_the_window_is_open() {
     let mut site = Site::new("24h");
     let lead = site.leader();
     site.done(lead, &["edit", "london", "--window-start", "0 * * * *", "--window-length", "1h"]);
@@ -68,6 +68,14 @@ fn a_window_that_went_while_the_edge_was_away_gives_it_nothing() {
     site.done(lead, &["edit", "london", "--window-start", ""]);
     site.start_edge();
     site.until_told("assigned to the cluster: it is already the owner", 1);
+
+    // In an open window, the same edge takes the location from the cluster.
+    site.kill_edge();
+    site.until("it is gone again", |shown| shown["edge"]["connected"] == false);
+    site.done(lead, &["edit", "london", "--window-start", "0 * * * *", "--window-length", "1h"]);
+    assert_eq!(site.done(lead, &["show", "london"])["in_charge"]["who"], "group");
+    site.start_edge();
+    site.until("the edge has it again", edge_has);
 }
 
 #[test]

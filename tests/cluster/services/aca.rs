@@ -5,6 +5,7 @@ use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 use jiff::{SignedDuration, Timestamp};
 use quorate::edge::Token;
@@ -260,10 +261,18 @@ fn boot_runs_the_leaders_modules_and_fails_over_an_edge_that_stays_away() {
     site.group.stop(0);
     site.kill_edge();
 
+    // Both times are lower bounds, which a slow host cannot break.
+    let boot = Instant::now();
     site.start_node(0, quorate());
     site.wait_for_leader();
     site.until("exec rules where", "at [] on node-0");
+    eventually("the end of the wait", || {
+        let said = err(&site.run("exec lamp where --within-ms 1"));
+        if said.contains("is waiting for the edge") { Err(said) } else { Ok(()) }
+    });
+    assert!(boot.elapsed() >= Duration::from_secs(6), "requests are refused during the wait");
     site.until("exec lamp where --within-ms 500", "at [london] on node-0");
+    assert!(boot.elapsed() >= Duration::from_secs(10), "the timeout counts from the start");
     let events = site.group.events(0);
     let started = |module| events.rfind(&format!(r#"module \"{module}\" started"#)).unwrap();
     assert!(started("rules") < started("lamp"), "only the edge's modules wait: {events}");

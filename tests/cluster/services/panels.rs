@@ -6,6 +6,10 @@ use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 
+use quorate::Engine;
+use quorate::config::ConfigBuilder;
+use quorate::locations::{LocationModule, ModuleContext, OwnModules};
+use quorate::service::Echo;
 use serde_json::{Value, json};
 
 use crate::browser::Browser;
@@ -192,6 +196,51 @@ fn both_sides_name_the_owner_and_proxy_within_one_location() {
     let lost = room.until(&room.node, &token, "code", "200");
     assert_eq!(lost["reaches_owner"], false, "{lost}");
     assert_eq!(room.until(&room.node, &token, "code", "200")["end"], "offline");
+}
+
+struct Light(ModuleContext);
+
+impl LocationModule for Light {
+    fn run(&mut self, method: &str, _: &str) -> Result<String, String> {
+        self.0.publish_state(&json!({"on": method == "on"}))?;
+        Ok("x".repeat(3000))
+    }
+}
+
+#[test]
+fn state_of_a_process_or_a_thread_ends_with_its_module() {
+    if !installed("curl") {
+        return;
+    }
+    let mut room = Room::start();
+    let token = room.token("panel", "london");
+    let check = |room: &Room, server: &str| {
+        let states = || {
+            room.ask(server, "/location/status?system=room", &token, &Value::Null)["states"].take()
+        };
+        assert_eq!(states()["light"]["value"], json!({"on": true}));
+        room.site.done("stop room --within-ms 40000");
+        eventually("no state", || {
+            let states = states();
+            if states == json!({}) { Ok(()) } else { Err(states.to_string()) }
+        });
+        room.site.done("start room --within-ms 40000");
+    };
+    check(&room, &room.edge);
+
+    room.site.group.stop(0);
+    let _engine = Engine::node_of(ConfigBuilder::new().file(&room.site.group.nodes[0].file))
+        .set("edge.listen", &room.site.listeners[0])
+        .set("http.listen", &room.node)
+        .set("http.certificate", &room.certificate())
+        .modules(OwnModules::default().with("live", |context| Ok(Box::new(Light(context)))))
+        .open(Echo::new())
+        .unwrap();
+    room.site.until("exec light where", "on edge");
+    room.site.done("take-over london --wait 40");
+    let answer = room.until(&room.node, &token, "end", "done");
+    assert!(answer["text"].as_str().unwrap().ends_with("x [cut at 2,048 bytes]"), "{answer}");
+    check(&room, &room.node);
 }
 
 #[test]

@@ -73,6 +73,12 @@ fn commits(set: &[Pair<'_>], stalled: &[usize]) -> bool {
 }
 
 #[test]
+fn default_commit_waits_only_for_the_leaders_disk() {
+    assert!(!commits(&[], &[0]));
+    assert!(commits(&[], &[1, 2]));
+}
+
+#[test]
 fn setting_group_durability_leader() {
     assert!(commits(&[("group.durability.leader", "memory")], &[0]));
     assert!(!commits(&[("group.durability.leader", "disk")], &[0]));
