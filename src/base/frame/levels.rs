@@ -78,6 +78,8 @@ pub enum Capability {
     Deadlines,
     /// Stored facts decide which of two histories continues.
     HistoryFacts,
+    /// A data directory keeps superseded snapshots in a folder that older releases refuse.
+    SnapshotHistory,
     /// The member list marks the always-slave node that breaks ties.
     MarkedTieBreaker,
     /// A dialled FIX session has declared cancel types, and its kill switch needs evidence.
@@ -95,6 +97,7 @@ impl Capability {
             | Self::OverloadNotice
             | Self::Deadlines
             | Self::HistoryFacts
+            | Self::SnapshotHistory
             | Self::DialledEvidence
             | Self::MarkedTieBreaker => LEVEL_8,
         }

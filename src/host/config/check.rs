@@ -296,6 +296,7 @@ impl Reader<'_> {
             snapshot: SnapshotSettings {
                 interval_bytes: self.number("snapshot.interval_bytes"),
                 kept: self.number("snapshot.kept") as usize,
+                history_bytes: self.number("snapshot.history_bytes"),
                 bytes_per_second: self.number("snapshot.bytes_per_second"),
                 backlog_bytes: self.number("snapshot.backlog_bytes"),
             },

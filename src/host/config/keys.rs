@@ -589,6 +589,12 @@ pub const KEYS: &[Key] = &[
         "Number of snapshots to keep. The log is kept from the oldest of them onwards.",
     ),
     key(
+        "snapshot.history_bytes",
+        bytes(0, 1 << 50),
+        Default::Number(1 << 30),
+        "Space for superseded snapshots, from which `trace` replays older commands. They keep no log, and are deleted when the disk is short of space. 0 keeps none.",
+    ),
+    key(
         "snapshot.bytes_per_second",
         bytes(64 << 10, 1 << 40),
         Default::Number(64 << 20),

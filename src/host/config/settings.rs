@@ -270,6 +270,8 @@ pub struct SnapshotSettings {
     pub interval_bytes: u64,
     /// The number of snapshots to keep.
     pub kept: usize,
+    /// The total size of the superseded snapshots that are kept for `trace`.
+    pub history_bytes: u64,
     /// The rate limit for reading the log and writing a snapshot.
     pub bytes_per_second: u64,
     /// The backlog at which the leader is slowed to this node's replay speed; 0 never slows it.

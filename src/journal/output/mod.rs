@@ -22,6 +22,8 @@
 //! * Retention deletes only indexed segments, so the stream counters in the newest one survive.
 
 mod audit;
+#[doc(hidden)]
+pub mod by_entry;
 mod catalog;
 pub mod copy;
 pub mod fetch;

@@ -23,6 +23,7 @@ use std::io;
 
 use super::file::{file_bytes, write_zeroes};
 use super::recycling;
+use crate::snapshot::history;
 use crate::storage::{Disk, DurableFile, HotTier, segment_name};
 use quorate_base::frame::levels::LEVEL_7;
 use quorate_base::limits::HOT_SEGMENTS_MAX;
@@ -294,13 +295,15 @@ impl<D: Disk, H: HotTier> SegmentAllocator<D, H> {
         }
     }
 
-    /// The free space, after deleting the spares if it is too little for a segment.
+    /// The free space, after deleting the spares and superseded snapshots if it is too little for a segment.
     fn space_left(&self) -> io::Result<Option<u64>> {
         let left = self.disk.space_left()?;
         if left.is_none_or(|left| left >= self.needed_bytes()) {
             return Ok(left);
         }
-        let _ = recycling::remove_spares(&self.disk); // retention tries too, and reports a failure
+        // Retention tries too, and reports a failure, but its thread may be writing a snapshot.
+        let _ = recycling::remove_spares(&self.disk);
+        let _ = history::clear(&self.disk);
         self.disk.space_left()
     }
 

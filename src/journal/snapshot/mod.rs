@@ -19,6 +19,8 @@
 //!   and the first with the log's chain at the snapshot, so blocks of two snapshots cannot be mixed.
 //! * The file is written under a temporary name, stamp last, and is renamed only once it is durable.
 
+#[doc(hidden)]
+pub mod history;
 pub mod incoming;
 #[cfg(test)]
 mod tests;

@@ -305,10 +305,21 @@ impl<D: Disk> ReplayLog<'_, D> {
         state: &mut State<S>,
         on_read: OnRead<'_>,
     ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
-        let positions = match snapshots(self.disk) {
-            Ok(positions) => positions,
-            Err(error) => return (None, vec![(Position(0), SnapshotError::Host(error))]),
-        };
+        match snapshots(self.disk) {
+            Ok(positions) => self.restore_any(&positions, limit, state, on_read),
+            Err(error) => (None, vec![(Position(0), SnapshotError::Host(error))]),
+        }
+    }
+
+    /// As [`ReplayLog::restore`], but only among `positions`, of which it prefers the last.
+    #[doc(hidden)]
+    pub fn restore_any<S: Service>(
+        &self,
+        positions: &[Position],
+        limit: Position,
+        state: &mut State<S>,
+        on_read: OnRead<'_>,
+    ) -> (Option<Stamp>, Vec<(Position, SnapshotError)>) {
         let Some(&newest) = positions.iter().rfind(|&&at| at <= limit) else {
             return (None, Vec::new());
         };
@@ -316,7 +327,7 @@ impl<D: Disk> ReplayLog<'_, D> {
         if let Err(error) = state.snapshot(&mut before) {
             return (None, vec![(newest, SnapshotError::State(error))]);
         }
-        let (stamp, refused) = self.restore_among(&positions, limit, state, on_read);
+        let (stamp, refused) = self.restore_among(positions, limit, state, on_read);
         if stamp.is_none() {
             let again = state.restore(&mut before.as_slice());
             again.expect("a service restores what it wrote itself");
@@ -427,7 +438,8 @@ impl<D: Disk> ReplayLog<'_, D> {
     }
 
     /// Checks that the log has the snapshot's last entry at the snapshot's position.
-    fn confirm(&self, stamp: &Stamp) -> Result<(), SnapshotError> {
+    #[doc(hidden)]
+    pub fn confirm(&self, stamp: &Stamp) -> Result<(), SnapshotError> {
         let stamped = stamp.before;
         let log = LogFiles::new(self.disk, self.segment_bytes);
         let found = log.look_at(self.group, stamped.position);

@@ -30,6 +30,7 @@ use quorate_journal::segment::files::LogFiles;
 use quorate_journal::segment::reader::LogBytes;
 use quorate_journal::segment::recycling::Spares;
 use quorate_journal::segment::retention::{Pin, Retention, RetentionLimits, SegmentHeld};
+use quorate_journal::snapshot::history::{self, Pruner};
 use quorate_journal::snapshot::{SnapshotError, set_aside, snapshots, verify};
 use quorate_journal::{Disk, parse_segment_name, segment_name};
 
@@ -117,6 +118,8 @@ pub struct Retainer<D> {
     verified: Vec<Position>,
     output: OutputFloor,
     pub spares: Spares,
+    #[doc(hidden)]
+    pub history: Pruner,
     /// With less free space than this, no log is kept for other members. `None` always keeps it.
     pub release_below_bytes: Option<u64>,
     /// Set if the last deleted segment was one that a member lacked.
@@ -144,6 +147,7 @@ impl<D: Disk> Retainer<D> {
             verified: Vec::new(),
             output: OutputFloor::default(),
             spares: Spares::default(),
+            history: Pruner::default(),
             release_below_bytes: None,
             released: None,
             check_at: Nanos(0),
@@ -217,7 +221,7 @@ impl<D: Disk> Retainer<D> {
         pace: Paced<'_>,
     ) -> io::Result<bool> {
         let names = self.disk.list()?;
-        // A spare that cannot be deleted must not stop retention.
+        // A spare or a superseded snapshot that cannot be deleted must not stop retention.
         let reviewed = self.spares.review(&self.disk, &names, now);
         let mut bases: Vec<_> = names.iter().filter_map(|name| parse_segment_name(name)).collect();
         bases.sort_unstable();
@@ -227,6 +231,11 @@ impl<D: Disk> Retainer<D> {
         self.view.first = base;
         let RetainerSettings { limits, segment_bytes, mutants, .. } = self.settings;
         let end = Position(self.shared.words().durable.load(Ordering::Acquire));
+        let pruned = if self.is_blocked() {
+            history::clear(&self.disk)
+        } else {
+            self.history.prune(&self.disk, &names, &(base..=end))
+        };
         let retention =
             Retention { limits, segment_bytes, now: time, end, snapshots: &kept, members };
         let segment = SegmentHeld { base, closed: self.closed(base, time)? };
@@ -237,7 +246,7 @@ impl<D: Disk> Retainer<D> {
         let pin = pin.filter(|_| released.is_none());
         self.view.pin = pin.or(unsynced.then_some(Pin::Snapshots));
         if self.view.pin.is_some_and(|pin| !ignores_pin(mutants, pin)) {
-            reviewed?;
+            reviewed.and(pruned)?;
             self.view.failure = None;
             return Ok(false);
         }
@@ -263,10 +272,13 @@ impl<D: Disk> Retainer<D> {
     fn release(&self, member: NodeId) -> Option<Released> {
         let least_bytes = self.release_below_bytes?;
         let free_bytes = self.disk.space_left().ok().flatten();
-        // Allocation also fails with free space, for lack of inodes or under a quota.
-        let blocked = self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0;
-        (blocked || free_bytes.is_some_and(|free| free < least_bytes))
+        (self.is_blocked() || free_bytes.is_some_and(|free| free < least_bytes))
             .then_some(Released { member, free_bytes })
+    }
+
+    /// Allocation also fails with free space, for lack of inodes or under a quota.
+    fn is_blocked(&self) -> bool {
+        self.shared.words().segments_blocked.load(Ordering::Relaxed) != 0
     }
 
     /// The timestamp of the first entry after the segment, or `now` if there is none yet.

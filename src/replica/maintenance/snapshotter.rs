@@ -27,6 +27,7 @@ use self::first_state::{FirstState, Pace};
 use self::output_rebuild::Rebuilds;
 use super::progress::{Counted, Progress, Restore};
 use super::replay::{Place, ReplayLog, Watch};
+use quorate_base::frame::levels::Capability;
 use quorate_base::frame::skip::Skipped;
 use quorate_base::link::Shared;
 use quorate_base::types::{GroupId, Nanos, Position};
@@ -34,7 +35,7 @@ use quorate_journal::Disk;
 use quorate_journal::output::OutputFloor;
 use quorate_journal::segment::reader::ReadFailure;
 use quorate_journal::snapshot::{
-    SnapshotError, SnapshotReader, SnapshotWriter, Stamp, remove_unfinished, set_aside,
+    SnapshotError, SnapshotReader, SnapshotWriter, Stamp, history, remove_unfinished, set_aside,
     set_aside_for, snapshot_name, snapshots, verify,
 };
 use quorate_machine::service::Service;
@@ -114,6 +115,7 @@ pub struct Snapshotter<D, S> {
     lost: bool,
     /// Old snapshots are still to be deleted. They keep the log from being trimmed.
     has_old: bool,
+    keeps_history: bool,
     /// A replay that omitted replies has failed, so the next one starts at once and stores them all.
     repeats: bool,
     not_before: Nanos,
@@ -166,6 +168,7 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
             answers: 0,
             lost: false,
             has_old: false,
+            keeps_history: false,
             repeats: false,
             not_before,
             work: None,
@@ -193,6 +196,12 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
     /// entry must be in `skipped` before the core skips it.
     pub fn follow_core(&mut self, skipped: Arc<Mutex<Skipped>>) {
         self.skipped = Some(skipped);
+    }
+
+    /// Sets whether superseded snapshots move to `history/`, which retention prunes.
+    #[doc(hidden)]
+    pub const fn keep_history(&mut self, keeps: bool) {
+        self.keeps_history = keeps;
     }
 
     /// How far the log has been replayed: the position of the snapshot in progress, or else of the newest one.
@@ -497,11 +506,16 @@ impl<D: Disk, S: Service> Snapshotter<D, S> {
         self.has_old = true;
         let positions = snapshots(&self.disk)?;
         let old = positions.len().saturating_sub(self.settings.kept);
+        let level = self.shared.words().feature_level.load(Ordering::Relaxed);
+        let keeps = self.keeps_history && Capability::SnapshotHistory.is_enabled_at(level);
         for pair in positions.windows(2).take(old) {
             if !self.output.covers(pair[1]) {
                 return Ok(());
             }
-            self.disk.remove(&snapshot_name(pair[0]))?;
+            // A full disk may have no room for the folder.
+            if !keeps || history::add(&self.disk, pair[0]).is_err() {
+                self.disk.remove(&snapshot_name(pair[0]))?;
+            }
         }
         self.has_old = false;
         Ok(())

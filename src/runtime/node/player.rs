@@ -10,6 +10,7 @@ use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_journal::backup::{MANIFEST_NAME, read_manifest};
 use quorate_journal::segment::reader::Found;
+use quorate_journal::snapshot::history::WithHistory;
 use quorate_journal::snapshot::{SnapshotReader, Stamp, snapshots};
 use quorate_journal::state::description::Description;
 use quorate_journal::state::service_name;
@@ -22,10 +23,19 @@ use quorate_replica::ReplayLog;
 
 pub type Fallible<T> = Result<T, Box<dyn core::error::Error>>;
 
+/// Where a replay starts.
+#[derive(Clone, Copy)]
+pub struct Start {
+    /// The newest snapshot up to this entry is restored. `None` starts as early as possible.
+    pub after: Option<Sequence>,
+    /// Whether superseded snapshots count.
+    pub uses_history: bool,
+}
+
 pub struct Player {
     pub reader: LogReader,
     pub instance: Instance,
-    /// The snapshots with which the state is compared.
+    /// The snapshots with which the state is compared, oldest first.
     stamps: Vec<Stamp>,
     /// The last entry of a backup; 0 for a data directory.
     end: Sequence,
@@ -45,7 +55,7 @@ impl Player {
             return Err("expected a data directory or a backup, not a file".into());
         }
         let reader = LogReader::open(path, ReadOptions::default())?;
-        Self::over(path, reader, probe, limits, after, is_checked)
+        Self::over(path, reader, probe, limits, Start { after, uses_history: false }, is_checked)
     }
 
     /// As [`Player::open`], with a new reader of `path` that may begin in an archive.
@@ -54,7 +64,7 @@ impl Player {
         mut reader: LogReader,
         probe: Probe,
         limits: Option<StateLimits>,
-        after: Option<Sequence>,
+        start: Start,
         is_checked: bool,
     ) -> Fallible<Self> {
         let disk = BesideDisk::new(path);
@@ -65,9 +75,10 @@ impl Player {
             Some(limits) => limits,
             None => recorded_limits(&Description::read(&disk)?.unwrap_or_default())?,
         };
-        let files = snapshots(&disk)?
-            .into_iter()
-            .filter_map(|at| SnapshotReader::open(&disk, group, at).ok());
+        let all = WithHistory(&disk);
+        let positions = if start.uses_history { snapshots(&all) } else { snapshots(&disk) };
+        let files =
+            positions?.into_iter().filter_map(|at| SnapshotReader::open(&all, group, at).ok());
         let stamps: Vec<_> = files.map(|file| file.stamp().clone()).collect();
         let end = if path.join(MANIFEST_NAME).exists() {
             read_manifest(&disk)?.end.sequence
@@ -75,11 +86,11 @@ impl Player {
             Sequence(0)
         };
         let mut player = Self { reader, instance: Instance::new(probe, limits), stamps, end };
-        let log = ReplayLog { disk: &disk, group, segment_bytes };
+        let log = ReplayLog { disk: &all, group, segment_bytes };
         if is_checked {
             log.check_against_records(&mut player.instance.state)?;
         }
-        player.restore(&log, after)?;
+        player.restore(&log, start.after)?;
         if !is_checked {
             player.stamps.clear();
         }
@@ -89,14 +100,14 @@ impl Player {
 
     fn restore(
         &mut self,
-        log: &ReplayLog<'_, BesideDisk>,
+        log: &ReplayLog<'_, WithHistory<'_, BesideDisk>>,
         after: Option<Sequence>,
     ) -> Fallible<()> {
         let first = self.reader.before();
         let is_whole = first.position == Position(0);
-        let mut ends = self.stamps.iter().map(|stamp| stamp.before);
+        let ends = self.stamps.iter().map(|stamp| stamp.before);
         let candidates: Vec<_> = match after {
-            Some(after) => ends.rfind(|end| end.sequence <= after).into_iter().collect(),
+            Some(after) => ends.rev().filter(|end| end.sequence <= after).collect(),
             None => ends.filter(|_| !is_whole).collect(),
         };
         let mut reasons = vec![format!(
@@ -104,7 +115,10 @@ impl Player {
             first.sequence
         )];
         for end in candidates {
-            let (stamp, refused) = log.restore(end.position, &mut self.instance.state);
+            // One at a time: below a snapshot of a truncated log, there may be one of a later entry.
+            let state = &mut self.instance.state;
+            let (stamp, refused) =
+                log.restore_any(&[end.position], end.position, state, &|_, _| Ok(()));
             if let Some(stamp) = stamp {
                 self.reader.restart(stamp.before);
                 return Ok(());
@@ -113,6 +127,8 @@ impl Player {
                 refused.first().map(|(at, why)| format!("snapshot at position {at}: {why}")),
             );
         }
+        // Many snapshots may fail for the same reason.
+        reasons.truncate(3);
         if is_whole { Ok(()) } else { Err(reasons.join("; ").into()) }
     }
 
@@ -147,7 +163,12 @@ impl Player {
         if let Some(why) = state.stopped() {
             return Err(why.into());
         }
-        if self.stamps.iter().any(|it| it.before == before && it.state_hash != state.state_hash()) {
+        let place = self.stamps.partition_point(|it| it.before.position < position);
+        if self
+            .stamps
+            .get(place)
+            .is_some_and(|it| it.before == before && it.state_hash != state.state_hash())
+        {
             return Err(format!(
                 "the state after entry {sequence} differs from the node's snapshot; use the node's build and settings"
             ).into());

@@ -16,6 +16,7 @@ use quorate_base::frame::payload::TermStart;
 use quorate_base::frame::schema::SchemaPart;
 use quorate_base::limits::SCHEMA_BYTES_MAX;
 use quorate_base::text::escape;
+use quorate_io::disk::archive::archived_schema;
 use quorate_io::disk::read_only::BesideDisk;
 use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_journal::segment::reader::ReadFailure;
@@ -102,6 +103,19 @@ pub fn beside(slice: &Path) -> PathBuf {
     name.into()
 }
 
+/// The file beside the log, or else the one in the archive that the log is, or is a part of.
+fn stored_outside(path: &Path, reader: &LogReader) -> Option<PathBuf> {
+    Some(beside(path)).filter(|file| file.exists()).or_else(|| {
+        let path = std::path::absolute(path).ok()?;
+        let newest_first = reader.segments().iter().rev();
+        let mut headers: Vec<_> = newest_first.filter_map(|segment| segment.header.ok()).collect();
+        headers.dedup_by_key(|header| header.generation);
+        headers.iter().find_map(|header| {
+            path.ancestors().take(3).find_map(|archive| archived_schema(archive, header))
+        })
+    })
+}
+
 /// Whether a directory has neither the first segment nor a snapshot, which are where a schema is stored.
 fn lacks_start(path: &Path) -> bool {
     path.is_dir()
@@ -154,10 +168,11 @@ fn search(
         (json, parts) = recorded.unwrap_or_default();
     }
     if (path.is_file() || lacks_start(path))
-        && let Ok(file) = File::open(beside(path))
+        && let Some(stored) = stored_outside(path, &reader)
+        && let Ok(file) = File::open(&stored)
         && let Err(error) = file.take(SCHEMA_BYTES_MAX as u64 + 1).read_to_end(&mut json)
     {
-        complain(&Failure::file(&beside(path), error));
+        complain(&Failure::file(&stored, error));
     }
     while (wanted == Wanted::Newest || json.is_empty())
         && let Ok(Some(found)) = reader.next_frame().map_err(|trouble| damage = Some(trouble))

@@ -5,11 +5,13 @@ use std::sync::OnceLock;
 
 use quorate_base::types::GroupId;
 use quorate_io::disk::read_only::BesideDisk;
-use quorate_io::log_reader::LogReader;
+use quorate_io::log_reader::{LogReader, ReadOptions};
+use quorate_journal::snapshot::history::WithHistory;
 use quorate_journal::snapshot::{SnapshotReader, snapshots};
 use quorate_journal::state::description::Description;
 use quorate_machine::service::Echo;
 use quorate_machine::session::{State, StateLimits};
+use quorate_replica::ReplayLog;
 use quorate_runtime::node::player::recorded_limits;
 
 use super::trace::entry::client;
@@ -49,8 +51,16 @@ impl Senders {
         let disk = BesideDisk::new(path);
         let recorded = || recorded_limits(&Description::read(&disk).ok()?.unwrap_or_default()).ok();
         let limits = self.limits.or_else(recorded)?;
-        snapshots(&disk).ok()?.into_iter().find_map(|position| {
-            let mut image = SnapshotReader::open(&disk, group, position).ok()?;
+        let regular = snapshots(&disk).ok()?;
+        let disk = &WithHistory(&disk);
+        snapshots(disk).ok()?.into_iter().find_map(|position| {
+            let mut image = SnapshotReader::open(disk, group, position).ok()?;
+            // A superseded snapshot may be of a discarded log, which gave the same ids to other sessions.
+            if !regular.contains(&position) {
+                let segment_bytes =
+                    LogReader::open(path, ReadOptions::default()).ok()?.segment_bytes();
+                ReplayLog { disk, group, segment_bytes }.confirm(image.stamp()).ok()?;
+            }
             State::new(Echo::new(), limits).identities_in(&mut image).ok()
         })
     }

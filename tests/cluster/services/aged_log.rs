@@ -9,7 +9,7 @@ use crate::group::Group;
 use crate::services::example::LEDGER;
 use crate::services::tools::{drive, first_entry, printed, shows};
 
-const SMALL: [&str; 4] = [
+pub(super) const SMALL: [&str; 4] = [
     "group.segment_bytes=64KiB",
     "group.window_bytes=32KiB",
     "group.command_bytes_max=8KiB",

@@ -23,6 +23,7 @@ mod install;
 mod ledger;
 mod mistakes;
 mod monitoring;
+mod old_results;
 mod output_files;
 mod panels;
 mod panics;

@@ -194,7 +194,7 @@ fn trace_follows_a_command_from_session_to_reply() {
          term began      2026-11-22T09:00:00.007000000Z term=3 leader=0\n\
          appended        2026-11-22T09:00:00.009000000Z sequence=9 position={at} client_sequence=1 chain={chain:08x}\n\
          command         sender=desk 7 one\n\
-         no result       only the program of the service can show replies and messages; run its subcommand `trace`\n\
+         no result       only the program of the service can show replies; run its subcommand `trace`\n\
          reply received  sequence=10\n\
          committed       known_commit={end}\n\
          durable here    certain={end}\n\
@@ -219,6 +219,15 @@ fn trace_follows_a_command_from_session_to_reply() {
         assert_eq!((out(&output), code(&output)), (String::new(), 1), "{absent:?}");
     }
     assert_eq!(code(&log(&["trace", &path, "--session", "8"])), 2);
+}
+
+#[test]
+fn trace_labels_a_command_after_the_last_commit_of_an_archive() {
+    let folder = Folder::new();
+    let made = eventful();
+    made.write(&folder.0, made.position_of(9));
+    let told = out(&log(&["trace", &folder.file(""), "one", "-n", "0"]));
+    assert!(told.contains("sequence=9") && told.contains("\nnot known to be committed"), "{told}");
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! history-<cluster>-<generation>/<base>.qlog    any other segment, by the generation of its last frame
 //! history-<cluster>-<generation>-<N>/           further copies, where one of them is damaged or differs
 //! replaced-<N>/<base>.qlog                      what releases up to 0.1.3 have displaced
+//! .schema-history-<cluster>-<generation>-<base> the schema of a typed service, whenever it has changed
 //! <base>.qlog.<random>.part                     a copy in progress
 //! ```
 

@@ -7,6 +7,7 @@ mod history;
 #[cfg(test)]
 mod history_tests;
 mod layout;
+mod schema;
 mod segment;
 mod store;
 #[cfg(test)]
@@ -25,6 +26,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, bounded};
 pub(crate) use self::history::SegmentPaths;
 #[doc(hidden)]
 pub use self::history::{histories_after, history_of, other_histories};
+#[doc(hidden)]
+pub use self::schema::archived_schema;
 use crate::process::background;
 use quorate_base::text::escape;
 use quorate_journal::DurableFile;
@@ -89,6 +92,9 @@ impl ArchiveFolder {
 #[derive(Debug)]
 pub struct Archiver {
     folder: ArchiveFolder,
+    /// The schema of a typed service, which is stored with the next segment.
+    #[doc(hidden)]
+    pub schema: Option<Vec<u8>>,
     hung_after: Duration,
     /// A copy that the last call stopped waiting for.
     running: Option<Copying>,
@@ -111,7 +117,7 @@ enum Progress {
 impl Archiver {
     #[must_use]
     pub const fn new(folder: ArchiveFolder) -> Self {
-        Self { folder, hung_after: HUNG_AFTER, running: None }
+        Self { folder, schema: None, hung_after: HUNG_AFTER, running: None }
     }
 
     /// Like [`ArchiveFolder::keep`], but fails with `TimedOut` if the archive makes no progress. The copy then continues, and
@@ -136,6 +142,7 @@ impl Archiver {
     fn start(&self, name: &str, file: impl DurableFile + Send + 'static) -> io::Result<Copying> {
         let (reports, progress) = bounded(1);
         let (folder, target) = (self.folder.clone(), name.to_owned());
+        let json = self.schema.clone();
         let yields = background::is_entered();
         thread::Builder::new().name("quorate-archive".to_owned()).spawn(move || {
             background::enter_if(yields);
@@ -143,6 +150,10 @@ impl Archiver {
             let done = folder.keep(&target, &file, &mut |bytes| {
                 reports.send(Progress::Piece(bytes)).map_err(|_| io::ErrorKind::Interrupted.into())
             });
+            if let (Ok(()), Some(json)) = (&done, json) {
+                // A failure must not fill the node's disk. The next segment brings the schema again.
+                let _ = schema::keep(&folder.path, &target, &file, &json);
+            }
             drop(file); // an open segment cannot be recycled
             let _ = reports.send(Progress::Done(done));
         })?;

@@ -65,18 +65,24 @@ pub(super) fn keep(
 }
 
 /// A synced copy under a temporary name, which is removed when this is dropped.
-struct Part(PathBuf);
+pub(super) struct Part(PathBuf);
 
 impl Part {
+    pub(super) fn create(archive: &Path, name: &str) -> io::Result<(Self, File)> {
+        let path = archive.join(format!("{name}.{:016x}{PART_SUFFIX}", random_u64()));
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
+        Ok((Self(path), file))
+    }
+
     fn write(
         archive: &Path,
         name: &str,
         file: &impl DurableFile,
         pace: Pace<'_>,
     ) -> io::Result<Self> {
-        let path = archive.join(format!("{name}.{:016x}{PART_SUFFIX}", random_u64()));
-        let mut copy = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        let (part, mut piece, mut offset) = (Self(path), vec![0; PIECE_BYTES], 0);
+        let (part, mut copy) = Self::create(archive, name)?;
+        let mut piece = vec![0; PIECE_BYTES];
+        let mut offset = 0;
         loop {
             let read = file.read_at(&mut piece, offset)?;
             if read == 0 {
@@ -89,7 +95,7 @@ impl Part {
     }
 
     /// Gives the copy the name `target`. Returns false if that name is taken.
-    fn link(&self, target: &Path) -> io::Result<bool> {
+    pub(super) fn link(&self, target: &Path) -> io::Result<bool> {
         let linked = match fs::hard_link(&self.0, target) {
             // The file system may have no hard links.
             Err(error) if error.kind() != ErrorKind::AlreadyExists => rename_new(&self.0, target),

@@ -101,6 +101,23 @@ fn segments_covered_by_two_snapshots_are_deleted_and_the_node_restarts() {
 }
 
 #[test]
+fn superseded_snapshots_keep_no_log_and_yield_to_a_blocked_allocator() {
+    let mut rig = long(6);
+    let old = [1, 3].map(|segment| snapshot(&rig, segment * SEGMENT + 2000));
+    for position in old {
+        history::add(&rig.disk, position).unwrap();
+    }
+    let kept = [3, 5].map(|segment| snapshot(&rig, segment * SEGMENT + 9000));
+    let mut retention = retainer(&mut rig, None);
+    retention.history.bytes_max = u64::MAX;
+    run(&mut retention, &[]);
+    assert_eq!(snapshots(&history::WithHistory(&rig.disk)).unwrap(), [old[1], kept[0], kept[1]]);
+    rig.node().shared.segments_blocked.store(1, Relaxed);
+    run(&mut retention, &[]);
+    assert_eq!(snapshots(&history::WithHistory(&rig.disk)).unwrap(), kept);
+}
+
+#[test]
 fn start_of_a_compacted_log_is_known() {
     let mut rig = long(4);
     snapshot(&rig, 2 * SEGMENT + 2000);

@@ -8,13 +8,15 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 use crate::admin::status::{MemberProgress, PinnedBy, Retention};
 use crate::node::threads::checked_time::CheckedTime;
 use crate::telemetry::event_sink::EventSink;
-use quorate_base::types::{Nanos, NodeId};
+use quorate_base::types::{GroupId, Nanos, NodeId};
 use quorate_control::message::Envelope;
 use quorate_control::monitor::peer_progress::PeerProgress;
 use quorate_host::config::Settings;
 use quorate_io::disk::archive::{ArchiveFolder, Archiver};
 use quorate_journal::Disk;
 use quorate_journal::segment::retention::Pin;
+use quorate_journal::snapshot::{SnapshotReader, snapshots};
+use quorate_machine::session::read_schema;
 use quorate_replica::maintenance::retainer::{
     Archive, Paced, Released, Retainer, RetentionEvent, RetentionView,
 };
@@ -74,11 +76,22 @@ pub(crate) fn release_below_bytes(settings: &Settings) -> u64 {
 }
 
 /// Returns the hook that copies each segment to the archive before it is purged.
-pub(crate) fn archive<D: Disk<File: Send + 'static>>(folder: ArchiveFolder) -> Archive<D> {
+pub(crate) fn archive<D: Disk<File: Send + 'static>>(
+    folder: ArchiveFolder,
+    group: GroupId,
+) -> Archive<D> {
     let mut archiver = Archiver::new(folder);
     Box::new(move |disk: &D, name: &str, pace: Paced<'_>| {
+        archiver.schema = recorded_schema(disk, group);
         archiver.keep(name, || disk.open(name), pace)
     })
+}
+
+/// The schema in the oldest snapshot, which follows every segment that may be purged.
+fn recorded_schema(disk: &impl Disk, group: GroupId) -> Option<Vec<u8>> {
+    let oldest = *snapshots(disk).ok()?.first()?;
+    let (json, _) = read_schema(&mut SnapshotReader::open(disk, group, oldest).ok()?).ok()??;
+    Some(json).filter(|json| !json.is_empty())
 }
 
 impl<D: Disk> RetentionWork<D> {

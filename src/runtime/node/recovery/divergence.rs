@@ -6,6 +6,7 @@ use std::path::Path;
 use super::skip_files::skip_files;
 use quorate_base::types::Sequence;
 use quorate_journal::Disk;
+use quorate_journal::snapshot::history;
 use quorate_journal::state::replay_hashes::HASHES_NAME;
 use quorate_replica::maintenance::skip_files::TextFiles;
 
@@ -26,11 +27,12 @@ pub fn recorded(data_dir: &Path) -> io::Result<Option<Sequence>> {
     Ok(Some(Sequence(text.trim().parse().unwrap_or(0))))
 }
 
-/// Removes the marker, if any, and first the replay hashes, which would refuse a correct replay.
+/// Removes the marker, if any, and first the replay hashes and superseded snapshots of the diverged state.
 pub(crate) fn clear(data_dir: &Path, disk: &impl Disk) -> io::Result<()> {
     if recorded(data_dir)?.is_none() {
         return Ok(());
     }
+    history::clear(disk)?;
     match disk.remove(HASHES_NAME) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => disk.sync_directory()?,

@@ -31,6 +31,7 @@ use crate::telemetry::event_sink::EventSink;
 use quorate_base::types::Applied;
 use quorate_host::config::Settings;
 use quorate_io::clock_sync::ClockSync;
+use quorate_io::disk::custom_storage;
 use quorate_journal::output::QueueWakers;
 use quorate_journal::snapshot::SnapshotError;
 use quorate_journal::state::service_name;
@@ -119,6 +120,10 @@ impl Node {
         let mut snapshotter = snapshotter.map_err(host("listing the snapshots"))?;
         snapshotter.follow_core(Arc::clone(&skips.for_snapshots));
         snapshotter.wait_for(output.store.floor());
+        // No tool can read a custom storage.
+        if custom_storage::refuse(&settings.node.data_dir).is_ok() {
+            snapshotter.keep_history(settings.snapshot.history_bytes > 0);
+        }
         let newest = replayed.snapshot;
         let lock = handles.cleanup.map(|cleanup| (opened.lock.clone(), cleanup));
         let ready = Ready {

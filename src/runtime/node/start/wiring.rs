@@ -318,12 +318,15 @@ fn retention_parts(
     time: CheckedTime,
 ) -> (RetentionWork<AnyDisk>, RetentionHandler) {
     let folder = settings.retention.archive.as_deref().map(ArchiveFolder::new);
-    let archive = folder.map(archive);
+    let archive = folder.map(|folder| archive(folder, settings.group.id));
     let mut machine =
         Retainer::new(disk.clone(), Arc::clone(shared), retainer_settings(settings), archive);
     // Spares must be gone well before the disk counts as low.
     machine.spares.free_bytes_min = 2 * settings.disk.low_bytes;
     machine.release_below_bytes = Some(release_below_bytes(settings));
+    machine.history.bytes_max = settings.snapshot.history_bytes;
+    machine.history.free_bytes_min =
+        machine.spares.free_bytes_min.max(release_below_bytes(settings));
     machine.wait_for(output);
     retention(machine, time, settings.node.id, settings.members.iter().map(|member| member.id))
 }

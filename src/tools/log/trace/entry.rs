@@ -8,6 +8,7 @@ use zerocopy::FromBytes;
 
 use quorate_base::frame::expiry::Expiry;
 use quorate_base::frame::identities::SessionCredential;
+use quorate_base::frame::lineage::Stamp;
 use quorate_base::frame::payload::{CommandPrefix, SessionOpen, TermStart, call_result};
 use quorate_base::frame::{FrameHeader, Kind};
 use quorate_base::types::{Position, Sequence, Timestamp};
@@ -124,6 +125,12 @@ pub(super) fn by_sequence(
 ) -> Result<Option<Command>, ReadFailure> {
     let found = entry(reader, Target::Sequence(Sequence(sequence)))?;
     Ok(found.filter(|found| found.header.sequence().0 == sequence).and_then(|found| of(&found)))
+}
+
+/// The stamp that the messages of this log's entry have.
+pub(super) fn stamp(reader: &mut LogReader, sequence: Sequence) -> Option<Stamp> {
+    let header = entry(reader, Target::Sequence(sequence)).ok()??.header;
+    (header.sequence() == sequence).then(|| Stamp { sequence, time: header.timestamp() })
 }
 
 /// Whether the entry is a command, a timer or the result of a call.

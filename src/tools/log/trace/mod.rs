@@ -2,6 +2,7 @@
 //!
 //! `start` finds the first entry with a `term`, and `entry` reads what the engine knows of it. `replay`
 //! then runs the service from the nearest snapshot, and `story` picks what concerns the command.
+//! Where no replay is possible, `stored` shows the messages that the node has kept.
 
 mod backups;
 mod encodings;
@@ -12,10 +13,11 @@ mod party;
 mod replay;
 mod search;
 mod start;
+mod stored;
 mod story;
 mod term;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
@@ -30,6 +32,7 @@ use quorate_io::log_reader::{LogReader, ReadOptions};
 use quorate_machine::service::IdentityName;
 use quorate_machine::testing::Action;
 use quorate_machine::testing::probe::Probe;
+use quorate_runtime::node::player::Start;
 use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
 
@@ -37,7 +40,7 @@ use self::backups::Backups;
 use self::entry::Command;
 use self::event::Event;
 use self::party::Party;
-use self::replay::{Replay, Started, Unavailable};
+use self::replay::{Applied, Replay, Started, Unavailable};
 use self::search::{Search, Wanted};
 use self::story::Story;
 use self::term::Term;
@@ -284,13 +287,8 @@ impl Tracer<'_> {
             );
         }
         // Only a replay can describe any other entry.
-        let mut replay = match self.open_replay(Some(first)) {
-            Ok(replay) => replay,
-            Err(why) => return self.print([no_result(&why.to_string())]),
-        };
-        replay.approach(first)?;
-        let Some(applied) = replay.step()? else {
-            return self.print([no_result("the entry is not known to be committed")]);
+        let Some((replay, applied)) = self.replay_through(first, "entry")? else {
+            return self.show_later(first.0, None);
         };
         self.story.started.extend(applied.finishes);
         let events = self.story.later(&applied, |_| None);
@@ -303,17 +301,43 @@ impl Tracer<'_> {
         self.show_later(command.header.sequence().0, replay)
     }
 
-    /// See [`Replay::open`].
+    /// Replays up to and including an entry. If that is impossible, it shows why, and the stored messages.
+    fn replay_through(
+        &mut self,
+        entry: Sequence,
+        noun: &str,
+    ) -> io::Result<Option<(Replay, Applied)>> {
+        let why = match self.open_replay(Some(entry)) {
+            Ok(mut replay) => match replay.approach(entry).and_then(|()| replay.step()) {
+                Ok(Some(applied)) => return Ok(Some((replay, applied))),
+                Ok(None) => format!("the {noun} is not known to be committed"),
+                Err(failure) => {
+                    self.code = self.code.max(failure.report());
+                    "the replay has failed".to_owned()
+                }
+            },
+            Err(why) => why.to_string(),
+        };
+        self.show_stored(entry, &why).map(|()| None)
+    }
+
+    /// Restores the last snapshot before `entry`. Without one, it starts as early as possible.
     fn open_replay(&self, entry: Option<Sequence>) -> Result<Replay, Unavailable> {
         let path = self.source.path();
         let backup = self.backups.before(entry).filter(|_| path.is_dir()).map(Source::at);
         let service = (self.new_service)();
+        let start = Start {
+            after: entry.map(|entry| Sequence(entry.0.saturating_sub(1))),
+            // A search would otherwise replay the whole log.
+            uses_history: entry.is_some() || self.args.since.is_some(),
+        };
         let mut replay = Replay::open(
             backup.as_ref().unwrap_or(self.source),
             self.story.printer,
             service,
             self.settings,
-            entry,
+            start,
+            self.open_stored(),
         )?;
         let continuation = backup.map(|_| self.open_continuation());
         replay.continuation =
@@ -377,9 +401,8 @@ impl Tracer<'_> {
         self.print(origin.into_iter().chain(described))?;
 
         let mut replay = None;
-        match self.open_replay(Some(sequence)) {
-            Ok(opened) => self.show_result(replay.insert(opened), command, &mut identity)?,
-            Err(why) => self.print([no_result(&why.to_string())])?,
+        if let Some((opened, applied)) = self.replay_through(sequence, "command")? {
+            self.show_result(replay.insert(opened), &applied, command, &mut identity)?;
         }
         let sender = Party::of(command.prefix.session.get(), identity.as_deref(), None);
         self.story.follow_ids(&command.parts, sender);
@@ -409,13 +432,10 @@ impl Tracer<'_> {
     fn show_result(
         &mut self,
         replay: &mut Replay,
+        applied: &Applied,
         command: &Command,
         identity: &mut Option<String>,
     ) -> io::Result<()> {
-        replay.approach(command.header.sequence())?;
-        let Some(applied) = replay.step()? else {
-            return self.print([no_result("the command is not known to be committed")]);
-        };
         if self.args.backup.is_some() && applied.entry.time != command.header.timestamp() {
             return Err(Failure::usage(
                 "--backup has another entry with this number, so it is of another history",
@@ -433,12 +453,14 @@ impl Tracer<'_> {
         if !matches!(applied.entry.action, Action::Commands { .. }) {
             events.push(no_result("the engine did not pass this entry to the service"));
         }
-        events.extend(self.story.results(&applied, true));
+        events.extend(self.story.results(applied, true));
         self.print(events)
     }
 
     fn show_later(&mut self, mut after: u64, mut replay: Option<Replay>) -> io::Result<()> {
         guard::IS_ANSWERED.store(self.code == EXIT_DONE, Relaxed);
+        let mut stored = None;
+        let mut logged = VecDeque::new();
         for shown in 1..=self.args.limit {
             let mut events = Vec::new();
             if let Some(replay) = &mut replay {
@@ -448,7 +470,11 @@ impl Tracer<'_> {
             // A replay ends at the commit position.
             if events.is_empty() && (replay.is_none() || self.source.uncommitted) {
                 replay = None;
-                events = self.next_logged(&mut after)?;
+                if logged.is_empty() {
+                    let stored = stored.get_or_insert_with(|| self.open_stored());
+                    logged.extend(self.next_logged(stored, &mut after, self.args.limit)?);
+                }
+                events = logged.pop_front().unwrap_or_default();
             }
             if events.is_empty() {
                 let values: BTreeSet<_> = self
@@ -493,27 +519,6 @@ impl Tracer<'_> {
             }
         }
         Ok(Vec::new())
-    }
-
-    /// Without a replay, only commands can be searched.
-    fn next_logged(&mut self, after: &mut u64) -> io::Result<Vec<Event>> {
-        let wanted = Wanted::any_of([&self.story.terms[..], &self.story.guesses[..]].concat());
-        let found = if wanted.terms.is_empty() { None } else { self.search(&wanted, *after + 1)? };
-        let Some((command, term)) = found else { return Ok(Vec::new()) };
-        let header = command.header;
-        *after = header.sequence().0;
-        let (mut events, identity) = self.describe(&command);
-        let session = command.prefix.session.get();
-        let mut detail = json!({ "sequence": after, "session": session });
-        if term < self.story.terms.len() {
-            self.story.follow_ids(&command.parts, Party::of(session, identity.as_deref(), None));
-        } else {
-            detail["guess"] = json!(wanted.terms[term].value);
-        }
-        events.insert(0, Event { what: "later entry", time: Some(header.timestamp()), detail });
-        events.extend(command.doubt(self.reader));
-        events.extend(self.story.waits(header.sequence(), header.timestamp()));
-        Ok(events)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Applies the log to the service, because replies and the causes of messages are not stored.
+//! Applies the log to the service, because replies are not stored.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use zerocopy::FromBytes;
 
 use quorate_base::frame::Kind;
+use quorate_base::frame::lineage::Stamp;
 use quorate_base::frame::payload::{TimerFired, call_result};
 use quorate_base::types::{Position, Sequence};
 use quorate_host::config::Settings;
@@ -19,11 +20,12 @@ use quorate_machine::service::built_in::book::BookLimits;
 use quorate_machine::service::{BuiltIn, Rejection, Service};
 use quorate_machine::testing::Entry;
 use quorate_machine::testing::probe::Probe;
-use quorate_runtime::node::player::Player;
+use quorate_runtime::node::player::{Player, Start};
 use quorate_runtime::state_limits;
 use quorate_runtime::terminal::complain;
 
 use super::guard::APPLYING;
+use super::stored::Stored;
 use crate::failure::Failure;
 use crate::log::args::Source;
 use crate::log::printer::Printer;
@@ -33,11 +35,13 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 /// Why a command's result cannot be shown.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Unavailable {
-    #[error("only the program of {0} can show replies and messages; run its subcommand `trace`")]
+    #[error("only the program of {0} can show replies; run its subcommand `trace`")]
     OtherService(String),
     #[error("a single file has no snapshot from which to replay the command")]
     File,
-    #[error("cannot replay the command: {0}; --backup can name an earlier backup")]
+    #[error(
+        "cannot replay the command: {0}; --backup can name an earlier backup, and a larger snapshot.history_bytes keeps more snapshots"
+    )]
     Replay(Box<dyn core::error::Error>),
 }
 
@@ -63,6 +67,7 @@ pub(super) struct Applied {
 
 pub(super) struct Replay {
     player: Player,
+    stored: Stored,
     /// The log that follows the player's, if that is a backup.
     pub(super) continuation: Option<LogReader>,
     /// How the replay has started, for the trace.
@@ -73,13 +78,14 @@ pub(super) struct Replay {
 }
 
 impl Replay {
-    /// Restores the last snapshot before `entry`. Without one, it starts as early as possible.
+    /// Restores the snapshot at `start`. Every step is compared with `stored`.
     pub(super) fn open(
         source: &Source,
         printer: &Printer,
         own: Option<Probe>,
         settings: Option<&Settings>,
-        entry: Option<Sequence>,
+        start: Start,
+        stored: Stored,
     ) -> Result<Self, Unavailable> {
         let path = source.path();
         if path.is_file() {
@@ -95,11 +101,10 @@ impl Replay {
         let name = printer.service.as_deref().unwrap_or("the service");
         let service =
             own.or_else(built_in).ok_or_else(|| Unavailable::OtherService(name.to_owned()))?;
-        let before = entry.map(|entry| Sequence(entry.0.saturating_sub(1)));
         let reader = source
             .open_with(ReadOptions::default())
             .map_err(|error| Unavailable::Replay(error.into()))?;
-        let player = Player::over(path, reader, service, settings.map(state_limits), before, true);
+        let player = Player::over(path, reader, service, settings.map(state_limits), start, true);
         let player = player.map_err(Unavailable::Replay)?;
         let is_guess = description.is_none() && settings.is_none();
         let basis = json!({
@@ -109,6 +114,7 @@ impl Replay {
         let start = player.reader.before().position;
         Ok(Self {
             player,
+            stored,
             continuation: None,
             basis,
             start,
@@ -163,6 +169,7 @@ impl Replay {
             self.player.reader = reader;
             return self.step();
         };
+        self.compare_messages(&entry)?;
         if entry.sequence.0.is_multiple_of(256) && self.reported.elapsed() >= PROGRESS_INTERVAL {
             self.report_progress(entry.sequence);
         }
@@ -171,6 +178,24 @@ impl Replay {
         let call_result = result.map(|command| (command, rejection));
         let timers = first_timer..self.player.instance.state.effects().timers.next_schedule();
         Ok(Some(Applied { entry, finishes, call_result, first_event, timers }))
+    }
+
+    /// A node keeps only its newest replay hashes, so they cannot show that an old entry had another result.
+    fn compare_messages(&mut self, entry: &Entry) -> Result<(), Failure> {
+        let Entry { sequence, time, .. } = *entry;
+        let Some(stored) = self.stored.of(Stamp { sequence, time }) else { return Ok(()) };
+        let mut stored: Vec<_> =
+            stored.iter().map(|it| (it.stream, it.number, &it.bytes)).collect();
+        let mut replayed: Vec<_> =
+            entry.messages.iter().map(|it| (it.stream, it.number, &it.bytes)).collect();
+        stored.sort_unstable();
+        replayed.sort_unstable();
+        if stored == replayed {
+            return Ok(());
+        }
+        Err(Failure::failed(format_args!(
+            "the replay of entry {sequence} publishes other messages than the node has stored; use the build and settings that the node had then"
+        )))
     }
 
     fn report_progress(&mut self, entry: Sequence) {

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use quorate_base::frame::output::StreamName;
 use quorate_base::types::{Nanos, Sequence, Timestamp};
 use quorate_machine::service::{IdentityName, MessageKind, Published, Rejection};
 use quorate_machine::testing::{Action, Entry, Rejected};
@@ -54,7 +55,7 @@ impl<'a> Story<'a> {
         sender: Party<'_>,
     ) -> bool {
         self.is_in_reply(entry, sender)
-            || entry.messages.iter().any(|message| self.is_published_in(message))
+            || entry.messages.iter().any(|it| self.is_published_in(it.stream, &it.bytes))
             || entry
                 .emitted
                 .iter()
@@ -133,10 +134,18 @@ impl<'a> Story<'a> {
         self.mentions(bytes, party, || self.printer.value(kind, bytes))
     }
 
-    fn is_published_in(&self, Published { stream, bytes, .. }: &Published) -> bool {
+    pub(super) fn published(&self, stream: StreamName, number: u64, bytes: &[u8]) -> Event {
+        let value = self.printer.published(stream, bytes);
+        Event::new(
+            "published",
+            json!({ "stream": stream.as_str(), "number": number, "value": value }),
+        )
+    }
+
+    pub(super) fn is_published_in(&self, stream: StreamName, bytes: &[u8]) -> bool {
         let owner = stream.owner();
         self.mentions(bytes, Party::or_anyone(owner.as_ref().map(IdentityName::as_str)), || {
-            self.printer.published(*stream, bytes)
+            self.printer.published(stream, bytes)
         })
     }
 
@@ -251,11 +260,10 @@ impl<'a> Story<'a> {
                 self.guesses.extend(Term::guessed_from(&reply));
             }
         }
-        for message in entry.messages.iter().filter(|it| is_own || self.is_published_in(it)) {
-            let Published { stream, number, bytes, .. } = message;
-            let value = self.printer.published(*stream, bytes);
-            let detail = json!({ "stream": stream.as_str(), "number": number, "value": value });
-            events.push(Event::new("published", detail));
+        for Published { stream, number, bytes, .. } in &entry.messages {
+            if is_own || self.is_published_in(*stream, bytes) {
+                events.push(self.published(*stream, *number, bytes));
+            }
         }
         for (number, bytes) in (*first_event..).zip(&entry.emitted) {
             if is_own || self.is_in(MessageKind::Event, bytes, Party::Anyone) {

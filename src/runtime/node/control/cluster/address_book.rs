@@ -39,6 +39,7 @@ pub(crate) const FINALIZING_MARKER: &str = "needs-newer-quorate-finalizing-level
 /// Marker files and folders that a data directory may hold, in addition to [`crate::node::OWN_NAMES`].
 pub const MARKER_NAMES: &[&str] = &[
     quorate_journal::output::OUTPUT_FOLDER,
+    quorate_journal::snapshot::history::HISTORY_FOLDER,
     crate::node::recovery::divergence::DIVERGED_MARKER,
     crate::node::recovery::forced_state::OVERWRITE_MARKER,
     READDRESS_MARKER,
