@@ -122,7 +122,7 @@ fn retained_command_has_the_result_of_the_whole_log_or_its_stored_messages() {
     assert_eq!(result(&trace(&group, OLD)), result(old));
 
     change_stored_messages(&group);
-    let last = first_entry(old).to_string().parse::<u64>().unwrap() + 1199;
+    let last = first_entry(old).parse::<u64>().unwrap() + 1199;
     let line = format!("trace --hurry group/node-0 --entry {last} -n 0");
     let parts = ["no result", "published", "other messages"];
     assert!(!shows(&parts, || printed(PAYMENTS.command(), &group, &line)).contains("\napplied"));

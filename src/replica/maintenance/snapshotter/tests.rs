@@ -341,6 +341,21 @@ fn one_snapshot_is_taken_per_interval_and_old_ones_are_deleted() {
 }
 
 #[test]
+fn superseded_snapshot_is_kept_only_once_older_releases_cannot_return() {
+    let mut world = World::new();
+    let mut worker = world.worker(0, 1);
+    worker.keep_history(true);
+    let level = Capability::SnapshotHistory.level();
+    for (request, level, kept) in [(1, level - 1, 1), (2, level - 1, 1), (3, level, 2)] {
+        world.rig.node().shared.feature_level.store(level, Ordering::Relaxed);
+        world.commands(1);
+        worker.ask(request);
+        run(&mut worker);
+        assert_eq!(snapshots(&history::WithHistory(&world.rig.disk)).unwrap().len(), kept);
+    }
+}
+
+#[test]
 fn nothing_uncommitted_and_nothing_that_is_not_on_the_disk_gets_into_a_snapshot() {
     let mut world = World::new();
     let committed = world.rig.tail().position;
