@@ -157,6 +157,24 @@ fn assert_refused(storage: impl Storage + Clone + Send + Sync + 'static) {
 }
 
 #[test]
+fn state_is_recovered_from_a_programs_own_storage() {
+    let group = LEDGER.found(1, SMALL);
+    let start = || open(&group, 0, (Host, Scrambled(Host, 255)));
+    let engine = start();
+    LEDGER.ok(&group, 0, &["send"], OPEN);
+    // The service rejects this command, but the log keeps it.
+    let marker = [0xF1; 64];
+    let _ = engine.execute(&marker, PATIENCE);
+    engine.stop();
+    let segment = std::fs::read(group.data(0).join("0000000000000000.qlog")).unwrap();
+    let has = |bytes: [u8; 64]| segment.windows(64).any(|window| window == bytes);
+    assert!(has(marker.map(u8::wrapping_neg)) && !has(marker), "the storage wrote the log");
+    let _ = std::fs::remove_dir_all(group.hot(0));
+    assert!(!group.hot(0).exists(), "only the storage has the log now");
+    assert_eq!(start().query(&[1], PATIENCE).unwrap().reply, [1, 42]);
+}
+
+#[test]
 fn messages_reach_one_member_or_all_and_need_no_quorum() {
     let group = LEDGER.found(4, &[SMALL, STEADY].concat());
     let mut engines: Vec<_> = (0..4).map(|node| open(&group, node, Host)).collect();
