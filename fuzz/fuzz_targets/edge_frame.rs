@@ -11,7 +11,8 @@ fuzz_target!(|bytes: &[u8]| {
         let mut again = Vec::new();
         frame.append(&mut again);
         assert_eq!(again, &rest[..length]);
-        assert!(length <= EDGE_FRAME_BYTES_MAX);
+        let is_piece = matches!(frame, EdgeFrame::Log(_) | EdgeFrame::Snapshot(_));
+        assert!(is_piece || length <= EDGE_FRAME_BYTES_MAX);
         rest = &rest[length..];
     }
 });

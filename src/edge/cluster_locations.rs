@@ -6,6 +6,7 @@
 //! * Assignment records are submitted one at a time. Each names its leadership and the record it replaces.
 //! * The node resigns when it sees an assignment from a newer leadership, and then stops all modules.
 //! * A location has at most one connection, and an older edge instance cannot displace a newer one.
+//! * Neither the restore window nor an operator moves a location to an edge that reports a lack of its code.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,6 +14,8 @@ use super::cluster_side::{ClusterInput, ClusterOutput, ClusterRecord, ClusterRul
 use super::message::{HandoffMessage, LinkId};
 use super::negotiation::Verdict;
 use super::profile::Profile;
+use super::readiness::{RESTORE_WAIT_NS, Readiness};
+use super::report::{Commit, EdgeReport};
 use super::token::{Epoch, Side, Token};
 use super::watch::{BEAT_NS, RETRY_NS, SILENCE_NS};
 use quorate_base::frame::controls::Who;
@@ -86,6 +89,8 @@ pub struct ClusterLocations {
     /// Places with a record for the log, which takes one at a time.
     waiting: VecDeque<usize>,
     logging: Option<PendingRecord>,
+    /// The commits that this node has checked out.
+    checkouts: Vec<Commit>,
     out: VecDeque<LocationsOutput>,
 }
 
@@ -121,6 +126,11 @@ struct Place {
     /// The end of the wait for the edge after a cold start.
     loaded_at: Nanos,
     asks: Option<Asks>,
+    commit: Commit,
+    readiness: Readiness,
+    is_window_open: bool,
+    /// An operator's `restore` waits for the edge's code until this time.
+    restore: Option<(Nanos, Who)>,
 }
 
 /// A pending request for the guards to fence the edge.
@@ -181,6 +191,10 @@ impl Place {
             clear_at: now.plus(FORMER_NS),
             loaded_at: now.plus(BOOT_NS),
             asks: None,
+            commit: Commit::default(),
+            readiness: Readiness::default(),
+            is_window_open: false,
+            restore: None,
         };
         if kept.assigned.sequence == kept.sequence {
             place.cluster_side.handle(ClusterInput::Cleared); // a new location has no former owner
@@ -192,8 +206,34 @@ impl Place {
     fn edited(&mut self, location: &LocationRecord) {
         self.timeout_ns = u64::from(location.timeout.get()) * Nanos::MILLISECOND;
         self.guards = location.guards().count();
+        self.commit = location.commit;
         self.cluster_side.handle(ClusterInput::Ruled(rules(location)));
         self.cluster_side.handle(ClusterInput::Pinned(location.held == 1));
+    }
+
+    fn is_ready(&self) -> bool {
+        self.link.is_some() && self.readiness.is_ready(&self.commit)
+    }
+
+    /// Passes the restore window and a waiting `restore` on, unless they would stop working modules for
+    /// an edge that cannot start its own.
+    fn allow_restore(&mut self, now: Nanos) {
+        let is_allowed = self.is_ready() || !self.cluster_side.holds();
+        self.cluster_side.handle(ClusterInput::Window(self.is_window_open && is_allowed));
+        if let Some((until, by)) = self.restore.take_if(|_| is_allowed)
+            && now < until
+        {
+            self.by = by;
+            self.cluster_side.handle(ClusterInput::Wanted(Side::Edge));
+        }
+    }
+
+    /// Whether the cluster should take over, because the edge's modules cannot start.
+    fn is_stalled(&self, now: Nanos) -> bool {
+        self.cluster_side.settled() == Some(Side::Edge)
+            && self.cluster_side.may_fail_over()
+            && !self.is_ready()
+            && self.readiness.is_stalled(now, self.timeout_ns)
     }
 
     /// How long the edge must be silent before the cluster takes over.
@@ -323,6 +363,7 @@ impl ClusterLocations {
         }
         let before = (place.link.replace(link), core::mem::replace(&mut place.life, life));
         (place.last_received, place.beat_at, place.heartbeat_sent_at) = (now, now, 0);
+        place.readiness = Readiness::default();
         self.links.insert(link, number);
         if let (Some(old), old_life) = before {
             self.links.remove(&old);
@@ -370,11 +411,52 @@ impl ClusterLocations {
         }
     }
 
+    /// The edge on this connection has been invited to report, so it is not ready until it has.
+    pub fn expect_reports(&mut self, link: LinkId) {
+        if let Some(place) = self.links.get(&link).and_then(|number| self.places.get_mut(number)) {
+            place.readiness.is_invited = true;
+        }
+    }
+
+    /// Handles an edge's report.
+    pub fn hear_report(&mut self, now: Nanos, link: LinkId, report: EdgeReport) {
+        if let Some(&number) = self.links.get(&link)
+            && let Some(place) = self.places.get_mut(&number)
+        {
+            place.readiness.hear(now, report);
+            self.go_on(now, number);
+        }
+    }
+
+    /// Sets the commits from which this node could start modules.
+    pub fn checked_out(&mut self, commits: Vec<Commit>) {
+        self.checkouts = commits;
+    }
+
+    /// The connection to the edge of a place.
+    #[must_use]
+    pub fn link(&self, number: usize) -> Option<LinkId> {
+        self.places.get(&number)?.link
+    }
+
+    /// The last report on that connection.
+    #[must_use]
+    pub fn report(&self, number: usize) -> Option<&EdgeReport> {
+        self.places.get(&number)?.readiness.report.as_ref()
+    }
+
+    /// Whether the edge of a place is connected, and has the recorded commit, needs none or cannot report.
+    #[must_use]
+    pub fn is_ready(&self, number: usize) -> bool {
+        self.places.get(&number).is_some_and(Place::is_ready)
+    }
+
     /// Handles the loss of a connection.
     pub fn broken(&mut self, now: Nanos, link: LinkId) {
         if let Some(number) = self.links.remove(&link) {
             if let Some(place) = self.places.get_mut(&number) {
                 place.link = None;
+                place.readiness = Readiness::default();
             }
             self.handle_input(now, number, ClusterInput::Broken);
         }
@@ -410,7 +492,10 @@ impl ClusterLocations {
 
     /// Reports that the restore window of a place opened or closed.
     pub fn window(&mut self, now: Nanos, number: usize, open: bool) {
-        self.handle_input(now, number, ClusterInput::Window(open));
+        if let Some(place) = self.places.get_mut(&number) {
+            place.is_window_open = open;
+            self.go_on(now, number);
+        }
     }
 
     /// Handles an operator's request for a location.
@@ -435,10 +520,16 @@ impl ClusterLocations {
             (LocationRequest::Void, Some(_)) => {
                 return Err("its edge is connected; use `take-over` without --void");
             }
-            (LocationRequest::Give(side), _) => ClusterInput::Wanted(side),
+            (LocationRequest::Give(Side::Edge), Some(_)) => {
+                place.restore = Some((now.plus(RESTORE_WAIT_NS), by));
+                self.go_on(now, number);
+                return Ok(());
+            }
+            (LocationRequest::Give(Side::Master), _) => ClusterInput::Wanted(Side::Master),
             (LocationRequest::Void, None) => ClusterInput::Forced,
             (LocationRequest::Seen, _) => ClusterInput::Seen,
         };
+        place.restore.take_if(|_| request != LocationRequest::Seen);
         place.by = by;
         self.handle_input(now, number, input);
         Ok(())
@@ -497,6 +588,14 @@ impl ClusterLocations {
     }
 
     fn look(&mut self, now: Nanos, number: usize) {
+        // Each heartbeat leads here, so this needs no timer.
+        if let Some(place) = self.places.get_mut(&number)
+            && place.is_stalled(now)
+            && self.checkouts.contains(&place.commit)
+        {
+            place.by = Who::new(b"the leader (edge lacks code)");
+            self.handle_input(now, number, ClusterInput::Wanted(Side::Master));
+        }
         if self.places.get(&number).is_some_and(|place| now >= place.clear_at()) {
             self.handle_input(now, number, ClusterInput::Cleared);
         }
@@ -545,6 +644,7 @@ impl ClusterLocations {
     /// Drains the outputs of a place's state machine.
     fn go_on(&mut self, now: Nanos, number: usize) {
         let Some(place) = self.places.get_mut(&number) else { return };
+        place.allow_restore(now);
         while let Some(output) = place.cluster_side.poll() {
             match output {
                 ClusterOutput::Log(record) => {

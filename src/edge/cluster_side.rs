@@ -378,7 +378,7 @@ impl ClusterSide {
             return Some(self.log(ClusterRecord { incidents, ..self.released() }));
         }
         let wanted = self.wanted == Some(Side::Master);
-        let due = self.silent && (wanted || self.rules.failover && !self.pinned);
+        let due = self.silent && (wanted || self.may_fail_over());
         if self.loading || self.holds() || !due {
             return None;
         }
@@ -395,6 +395,11 @@ impl ClusterSide {
             }
             None => Some(self.log(ClusterRecord { alone: true, ..record })),
         }
+    }
+
+    /// Whether the cluster may take the location without an operator.
+    pub(super) const fn may_fail_over(&self) -> bool {
+        self.rules.failover && !self.pinned
     }
 
     /// The inputs of the ownership decision.
@@ -421,7 +426,7 @@ impl ClusterSide {
     }
 
     /// Whether the cluster owns the location, by agreement or by failover.
-    const fn holds(&self) -> bool {
+    pub(super) const fn holds(&self) -> bool {
         self.record.cluster_owns()
     }
 

@@ -26,6 +26,7 @@ mod calls;
 mod client;
 mod cluster_locations;
 mod cluster_side;
+mod code;
 mod copier;
 mod guard;
 mod guard_wire;
@@ -37,7 +38,9 @@ mod negotiation;
 mod profile;
 #[cfg(test)]
 mod random;
+mod readiness;
 mod reception;
+mod report;
 mod site;
 mod snapshot_wire;
 mod supervisor;
@@ -61,6 +64,7 @@ pub use cluster_locations::{
     ClusterLocations, FORMER_NS, LiveStatus, LocationRequest, LocationsOutput,
 };
 pub use cluster_side::{ClusterInput, ClusterOutput, ClusterRecord, ClusterRules, ClusterSide};
+pub use code::{EdgeCode, ModuleStart};
 pub use copier::Copier;
 pub use guard::{Admission, Guard, Refusal};
 pub use guard_wire::{
@@ -72,7 +76,9 @@ pub use log_wire::{Here, LOG_START_BYTES, LogFrame, LogPiece, LogWant, WantFrame
 pub use message::{HandoffMessage, LinkId};
 pub use negotiation::{Hello, LeaderReport, Rule, Situation, Verdict};
 pub use profile::{Assignment, Profile};
+pub use readiness::RESTORE_WAIT_NS;
 pub use reception::{Refused, Route, Routing, Step};
+pub use report::{Checkout, CheckoutState, Commit, EdgeReport};
 pub use site::{Site, SiteInput, SiteOutput, SiteRecord};
 pub use snapshot_wire::SnapshotMessage;
 pub use supervisor::{Job, ModuleState, Supervisor, SupervisorOutput, Terms};

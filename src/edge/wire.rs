@@ -12,6 +12,7 @@ use super::log_wire::{LOG_FRAME_BYTES_MAX, LogFrame, LogPiece, LogWant, WantFram
 use super::message::HandoffMessage;
 use super::negotiation::{Hello, LeaderReport};
 use super::profile::{Assignment, Profile};
+use super::report::EdgeReport;
 use super::snapshot_wire::SnapshotMessage;
 use super::task::{
     EndFrame, TASK_TEXT_BYTES_MAX, Task, TaskFrame, TaskReport, answer_flags, append_answer,
@@ -54,6 +55,8 @@ const FACTS: u8 = 18;
 const WANT: u8 = 19;
 const LOG: u8 = 20;
 const SNAPSHOT: u8 = 21;
+const INVITE: u8 = 22;
+const REPORT: u8 = 23;
 
 /// The header of every frame. Most frame types consist of nothing else. In a record frame, the
 /// record follows as it is encoded in its log entry.
@@ -161,6 +164,10 @@ pub enum EdgeFrame {
     Log(Box<LogPiece>),
     /// From either side: a step in the transfer of a snapshot.
     Snapshot(SnapshotMessage),
+    /// From the node: the edge may send reports on this connection.
+    Invite,
+    /// From the edge: the state of its code and of its copy.
+    Report(Box<EdgeReport>),
 }
 
 /// An invalid frame. Holds the name of the bad field.
@@ -207,9 +214,9 @@ fn owner_of(facts: u8) -> Result<Option<Side>, EdgeFrameError> {
 }
 
 impl EdgeFrame {
-    /// Appends the encoded frame to `to`.
-    pub fn append(&self, to: &mut Vec<u8>) {
-        let (kind, facts, number) = match self {
+    /// The `kind`, `facts` and `number` fields of the header.
+    fn header_fields(&self) -> (u8, u8, u64) {
+        match self {
             Self::Knock(edge_hello) => (EDGE_HELLO, 0, edge_hello.life),
             Self::Welcome(leadership) => (WELCOME, 0, *leadership),
             Self::Turned(Rejected::Elsewhere) => (TURNED, 0, 0),
@@ -260,7 +267,17 @@ impl EdgeFrame {
                 (SNAPSHOT, facts, at)
             }
             Self::Log(piece) => (LOG, piece.begins.into(), piece.from.0),
-        };
+            Self::Invite => (INVITE, 0, 0),
+            Self::Report(report) => {
+                let (facts, copied) = report.facts();
+                (REPORT, facts, copied)
+            }
+        }
+    }
+
+    /// Appends the encoded frame to `to`.
+    pub fn append(&self, to: &mut Vec<u8>) {
+        let (kind, facts, number) = self.header_fields();
         let (begin, length, number) = (to.len(), U16::new(0), number.into());
         let profile = match self {
             Self::Word(HandoffMessage::Offer(next)) => next.profile.number().into(),
@@ -287,6 +304,7 @@ impl EdgeFrame {
             Self::Want(want) => want.append(head, to),
             Self::Snapshot(message) => message.append(head, to),
             Self::Log(piece) => piece.append(head, to),
+            Self::Report(report) => report.append(head, to),
             _ => to.extend_from_slice(head.as_bytes()),
         }
         let length = (to.len() - begin) as u16;
@@ -303,7 +321,7 @@ impl EdgeFrame {
         let (least, has_more) = match head.kind {
             EDGE_HELLO => (size_of::<EdgeHelloFrame>(), false),
             CLIENT_HELLO => (size_of::<ClientHelloFrame>(), false),
-            RECORD => (size_of::<HandoffFrame>(), true),
+            RECORD | REPORT => (size_of::<HandoffFrame>(), true),
             ANSWER => (size_of::<EndFrame>(), true),
             TASK => (size_of::<TaskFrame>(), true),
             CALL => (size_of::<CallFrame>(), true),
@@ -354,6 +372,9 @@ impl EdgeFrame {
             SNAPSHOT => {
                 Self::Snapshot(SnapshotMessage::read(&head, &all[size_of::<HandoffFrame>()..])?)
             }
+            REPORT => {
+                Self::Report(Box::new(EdgeReport::read(&head, &all[size_of::<HandoffFrame>()..])?))
+            }
             _ => Self::read_message(&head)?,
         };
         Ok(Some((frame, whole)))
@@ -367,6 +388,7 @@ impl EdgeFrame {
         let epoch = Epoch(number);
         let frame = match head.kind {
             WELCOME => Self::Welcome(number),
+            INVITE => Self::Invite,
             TURNED if facts == 1 => Self::Turned(Rejected::Refused),
             TURNED => Self::Turned(Rejected::Elsewhere),
             BEAT => Self::Word(HandoffMessage::Beat(number)),
@@ -408,7 +430,10 @@ mod tests {
     use zerocopy::FromZeros;
 
     use super::*;
-    use crate::{Act, Claim, Here, LOG_START_BYTES, Ownership, Pointed, TaskEnd, Token};
+    use crate::{
+        Act, Checkout, CheckoutState, Claim, Here, LOG_START_BYTES, Ownership, Pointed, TaskEnd,
+        Token,
+    };
     use quorate_base::frame::locations::{Body, ModuleRecord, Ordered, Text};
     use quorate_base::types::{Chain, Position};
 
@@ -495,7 +520,23 @@ mod tests {
         }));
         all.extend(of_clients());
         all.extend(of_the_log());
+        all.extend(of_reports());
         all
+    }
+
+    fn of_reports() -> [EdgeFrame; 3] {
+        let report = EdgeReport {
+            checkout: Checkout {
+                commit: text("ab"),
+                state: CheckoutState::Present,
+                error: "no".into(),
+            },
+            running: vec![text("cd"), text("ef")],
+            without_code: 1,
+            awaiting_reload: 2,
+            copied: Some(Position(0)),
+        };
+        [EdgeFrame::Invite, EdgeFrame::Report(Box::default()), EdgeFrame::Report(Box::new(report))]
     }
 
     fn of_the_log() -> Vec<EdgeFrame> {
@@ -592,6 +633,6 @@ mod tests {
                 rest = &rest[read.1..];
             }
         }
-        assert!(kinds.into_iter().eq(EDGE_HELLO..=LOG), "each kind has one");
+        assert!(kinds.into_iter().eq(EDGE_HELLO..=REPORT), "each kind has one");
     }
 }

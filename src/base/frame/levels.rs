@@ -84,6 +84,8 @@ pub enum Capability {
     MarkedTieBreaker,
     /// A dialled FIX session has declared cancel types, and its kill switch needs evidence.
     DialledEvidence,
+    /// A location records its reloads, and its edge reports its code.
+    EdgeReports,
 }
 
 impl Capability {
@@ -99,6 +101,7 @@ impl Capability {
             | Self::HistoryFacts
             | Self::SnapshotHistory
             | Self::DialledEvidence
+            | Self::EdgeReports
             | Self::MarkedTieBreaker => LEVEL_8,
         }
     }

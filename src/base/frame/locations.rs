@@ -4,6 +4,7 @@
 //! A record is only ever made by [`Record::read`], which refuses whatever this version would not have written.
 
 mod ledger;
+mod reload;
 mod settings;
 mod text;
 
@@ -14,6 +15,7 @@ use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub use self::ledger::{LedgerRecord, SpanRecord};
+use self::reload::RELOAD_VERSION;
 use self::settings::SETTINGS_VERSION;
 pub use self::text::{RecordId, Text, is_id};
 use super::controls::Who;
@@ -23,7 +25,7 @@ use crate::limits::{
 };
 use crate::types::{Sequence, Timestamp};
 
-/// The version of every record, except that a module with settings has version 2.
+/// The version of every record, except that a module with settings has version 2, and a location with a reload ID version 3.
 pub const RECORD_VERSION: u8 = 1;
 
 /// What a record is about.
@@ -100,7 +102,7 @@ impl RecordKind {
 pub struct RecordHead {
     /// [`RecordKind`]; 0: this is no record.
     pub kind: u8,
-    /// [`RECORD_VERSION`], or 2 for a module with [settings](Record::module_settings).
+    /// [`RECORD_VERSION`], 2 for a module with [settings](Record::module_settings), or 3 for a location with a reload ID.
     pub version: u8,
     /// 1: it is removed.
     pub removes: u8,
@@ -121,6 +123,13 @@ impl RecordHead {
     const fn has_settings(&self) -> bool {
         self.version == SETTINGS_VERSION
             && self.kind == RecordKind::Module as u8
+            && self.removes == 0
+    }
+
+    /// Whether the record is a location with a reload ID.
+    const fn has_reload_id(&self) -> bool {
+        self.version == RELOAD_VERSION
+            && self.kind == RecordKind::Location as u8
             && self.removes == 0
     }
 
@@ -159,7 +168,7 @@ pub struct LocationRecord {
     pub profile: u8,
     /// Who gets it when its edge connects and nobody has it: 0 the edge, 1 the group.
     pub neither: u8,
-    /// Reserved, 0.
+    /// In version 3, the ID of the last reload of the code, which is not 0. Otherwise 0.
     pub reserved: [u8; 4],
     /// The version of the code there.
     pub commit: Text<64>,
@@ -375,7 +384,8 @@ impl Record {
         record.head.by[..by.bytes().len()].copy_from_slice(by.bytes());
         record.head.id = id;
         record.body[..body.len()].copy_from_slice(body);
-        Self::read(record.payload())
+        // The version depends on the reload ID.
+        Self::read(record.with_reload_id(record.reload_id()).payload())
     }
 
     /// As an entry has it.
@@ -388,7 +398,10 @@ impl Record {
         let kind = RecordKind::of(head.kind).ok_or(RecordError("kind"))?;
         let whole = head.body_bytes();
         let rules = [
-            ("version", head.version == RECORD_VERSION || head.has_settings()),
+            (
+                "version",
+                head.version == RECORD_VERSION || head.has_settings() || head.has_reload_id(),
+            ),
             ("removes", head.removes <= u8::from(kind != RecordKind::Assignment)),
             ("reserved", head.reserved == [0; 5]),
             ("by", is_padded(&head.by)),
@@ -399,7 +412,7 @@ impl Record {
         let mut record = Self { head, body: [0; BODY_BYTES] };
         record.body[..whole].copy_from_slice(body);
         match record.body() {
-            Some(Body::Location(location)) => location.check(),
+            Some(Body::Location(location)) => location.check(head.has_reload_id()),
             Some(Body::System(system)) => system.check(),
             Some(Body::Module(module)) => module.check().and(record.check_settings()),
             Some(Body::Assignment(assignment)) => assignment.check(),
@@ -505,7 +518,7 @@ fn broken(rules: &[(&'static str, bool)]) -> Result<(), RecordError> {
 }
 
 impl LocationRecord {
-    fn check(&self) -> Result<(), RecordError> {
+    fn check(&self, has_reload_id: bool) -> Result<(), RecordError> {
         let window = !self.window_start.is_empty();
         let whole = [!self.window_zone.is_empty(), self.window_length.get() != 0] == [window; 2];
         let guards = self.guards().count();
@@ -521,7 +534,7 @@ impl LocationRecord {
             ("held", self.held <= 1),
             ("profile", self.profile <= 2),
             ("neither", self.neither <= 1),
-            ("reserved", self.reserved == [0; 4]),
+            ("reserved", (self.reserved != [0; 4]) == has_reload_id),
             ("commit", self.commit.is_clean()),
             ("admins", self.admins.iter().all(Text::is_clean)),
             ("admins", self.admins[admins..].iter().all(Text::is_empty)),

@@ -9,7 +9,9 @@ use clap::Subcommand;
 use jiff::Timestamp;
 use quorate_base::error::{EXIT_DONE, EXIT_FINDINGS};
 use quorate_base::text::{escape, read_to_string};
+use quorate_edge::RESTORE_WAIT_NS;
 use quorate_host::config::units;
+use quorate_runtime::admin::protocol::edges::ReportedCode;
 use quorate_runtime::admin::protocol::views::{RecordAnswer, RecordKeys, read_or_default};
 use quorate_runtime::location_views::{
     Clients, EdgeStatus, Incidents, Window, parse_module_settings, view,
@@ -39,7 +41,7 @@ pub(crate) struct Args {
     node: NodeFlags,
     #[command(subcommand)]
     act: LocationAct,
-    /// Seconds to wait for a change to complete; 10 by default
+    /// Seconds to wait for a change to complete; 10 by default, and 30 for `restore`
     #[arg(long, value_name = "SECONDS", global = true, value_parser = units::seconds)]
     wait: Option<u64>,
     /// Print the result as JSON
@@ -71,7 +73,7 @@ enum LocationAct {
         #[arg(long)]
         void: bool,
     },
-    /// Move a location back to its edge, which must be connected
+    /// Move a location back to its edge, which must be connected and have the recorded commit
     Restore {
         /// Location ID
         id: String,
@@ -352,7 +354,11 @@ fn text(value: Option<&str>) -> Option<Value> {
 pub(crate) fn run(args: &Args) -> Outcome {
     const WAIT_S: u64 = 10;
 
-    let wait_s = args.wait.unwrap_or(WAIT_S);
+    let code_wait_s = match args.act {
+        LocationAct::Restore { .. } => Duration::from_nanos(RESTORE_WAIT_NS).as_secs(),
+        _ => 0,
+    };
+    let wait_s = args.wait.unwrap_or(WAIT_S + code_wait_s);
     let limit_s = match &args.act {
         // It runs until the operator ends it.
         LocationAct::ModuleCommand(ModuleCommand::Debug { .. }) => None,
@@ -426,6 +432,7 @@ fn find(caller: &LocationCaller, kind: &str, id: &str) -> Result<Value, Location
             found["openings"] = json!(openings(&view(&window), Timestamp::now()));
         }
         found["edge"] = edge;
+        found["edge_code"] = json!(caller.edge(id).ok().flatten().and_then(|edge| edge.code));
         found["refusals"] = refusals;
         found["next_secret"] =
             read_or_default::<RecordKeys>(&caller.find("secret", id)?).verifier.into();
@@ -487,6 +494,8 @@ fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
             }
             Value::Object(_) if key == "in_charge" => charge_text(value),
             Value::Object(_) if key == "edge" => edge_text(&view(value)),
+            Value::Object(_) if key == "edge_code" => code_text(view(value)),
+            Value::Null if key == "edge_code" => "unknown".into(),
             Value::Object(_) if key == "clients" => clients_text(&view(value)),
             Value::Object(counts) if key == "refusals" => {
                 let counts: Vec<_> =
@@ -516,6 +525,20 @@ fn show(out: &mut dyn Write, record: &Map<String, Value>) -> io::Result<()> {
 fn clients_text(Clients { edge, revoked }: &Clients) -> String {
     let revoked = if revoked.is_empty() { "none".into() } else { revoked.join(", ") };
     format!("at {}; revoked: {revoked}", edge.as_deref().unwrap_or("-"))
+}
+
+/// The code that the edge has reported.
+fn code_text(code: ReportedCode) -> String {
+    let mut parts = vec![match code.checked_out {
+        Some(commit) => format!("has {commit}"),
+        None if code.ready => "needs no checkout".into(),
+        None => "lacks the recorded commit".into(),
+    }];
+    if !code.running.is_empty() {
+        parts.push(format!("runs {}", code.running.join(", ")));
+    }
+    parts.extend(code.problem);
+    parts.join("; ")
 }
 
 /// The edge's connection state, as the leader sees it.

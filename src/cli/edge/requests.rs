@@ -10,11 +10,14 @@ use quorate_base::error::{EXIT_DONE, EXIT_FAILURE, EXIT_FINDINGS};
 use quorate_base::text::escape;
 use quorate_edge::Act;
 use quorate_host::config::units;
+use quorate_runtime::admin::protocol::edges::Edge;
 use quorate_runtime::location_views::{
     Module, ModuleReport, ModuleStatus, ProcessStatus, Stored, view,
 };
 use quorate_runtime::terminal::{complain, with_stdout};
-use quorate_runtime::{ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd};
+use quorate_runtime::{
+    ClientEnd, LocationCaller, LocationError, LocationRequest, RequestEnd, location_order,
+};
 use serde_json::{Map, Value, json};
 
 use crate::cluster::node::stop_on_signals;
@@ -214,12 +217,42 @@ fn repository(
     let told = caller.request(request, then.within.time())?;
     let mut ends = vec![(location.clone(), told.clone())];
     if let RequestEnd::Done(commit) = told.end {
-        caller.edit(("location", location), json!({"commit": commit}))?;
+        let set = Map::from_iter([("commit".to_owned(), commit.into())]);
+        let after = caller.entry("location", location)?;
+        let mut order = location_order("edit", ("location", location), after, set);
+        order["reload"] = then.reload.into();
+        caller.change(&order, &mut |_| {})?;
         if then.reload {
             ends.extend(all(caller, "location", location, Act::Reload, &then.within)?);
+            let is_done = ends.iter().all(|(_, told)| told.end.is_done());
+            if let Ok(Some(edge)) = caller.edge(location)
+                && let Some(note) = reload_note(&edge, is_done)
+            {
+                complain(&format!("note: {note}"));
+            }
         }
     }
     Ok(ends)
+}
+
+/// What the operator must know if a reload may not have reached the edge.
+fn reload_note(edge: &Edge, is_done: bool) -> Option<&'static str> {
+    if edge.connected {
+        (!is_done && edge.code.is_none()).then_some(
+            "the edge cannot catch up on a reload before release 0.1.6 and feature level 8; \
+             repeat this command",
+        )
+    } else if edge.reload_id == 0 {
+        Some(
+            "the edge is not connected, and cannot catch up below feature level 8; repeat this \
+             command when it returns",
+        )
+    } else {
+        Some(
+            "the edge is not connected, and reloads when it returns; if its release is older than \
+             0.1.6, repeat this command then",
+        )
+    }
 }
 
 /// Whether it is done, was not, or nobody knows.
@@ -265,12 +298,14 @@ fn tell(ends: &[(String, ClientEnd)], as_json: bool) -> u8 {
 pub(crate) fn print_modules(out: &mut dyn Write, modules: &[Value]) -> io::Result<()> {
     for ModuleReport { module, how } in modules.iter().map(view::<ModuleReport<ProcessStatus>>) {
         let is_unmanaged = how.as_ref().is_some_and(|how| how.unmanaged_code);
+        let commit = how.as_ref().and_then(|how| how.commit.clone());
         let unknown = || ModuleStatus { state: "state unknown".into(), ..ModuleStatus::default() };
         let how = how.map_or_else(unknown, |how| how.module);
         let mut parts = vec![how.state];
         if let Some(ms) = how.for_ms {
             parts.push(format!("for {} s, restarts {}", ms / 1000, how.restarts));
         }
+        parts.extend(commit.map(|commit| format!("commit {commit}")));
         if is_unmanaged {
             parts.push("unmanaged code (started without `repository`)".into());
         }

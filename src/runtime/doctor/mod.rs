@@ -7,6 +7,7 @@ mod catch_up;
 mod clock_sync;
 mod cpu_quota;
 mod diagnose;
+mod edge_code;
 pub mod host;
 mod local;
 mod probe;
@@ -71,6 +72,7 @@ pub fn examine(settings: &Settings, options: &DoctorOptions) -> io::Result<Repor
     checks.extend(local::subscribers(settings, status.as_ref()));
     if admin_answers {
         checks.extend(local::module_code(settings, status.as_ref()));
+        checks.extend(edge_code::checks(settings));
         checks.extend(session_names::check(settings));
         checks.extend(status.iter().flat_map(service_events::checks));
         checks.extend(revocations::checks(settings));

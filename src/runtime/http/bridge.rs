@@ -16,6 +16,7 @@ use tokio::time::{sleep, timeout};
 use crate::admin::authorization::Role;
 use crate::admin::members::Members;
 use crate::admin::operators::LoginRules;
+use crate::admin::protocol::edges::Edge;
 use crate::admin::protocol::{Request, codec};
 use crate::admin::status::Status;
 use crate::admin::vitals::{Phase, Vitals};
@@ -59,6 +60,8 @@ pub(crate) struct Sample {
     pub(crate) members: Members,
     /// The ownership of each location.
     pub(crate) locations: Vec<Assigned>,
+    /// Empty unless this node leads.
+    pub(crate) edges: Vec<Edge>,
     pub(crate) fix_sessions: Arc<[Row]>,
     /// For each dialled session, whether it is unreconciled.
     pub(crate) fix_unreconciled: Arc<[(IdentityName, bool)]>,

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::bridge::Sample;
 use super::exposition::{Page, seconds};
+use crate::admin::protocol::edges::Edge;
 use crate::admin::sites::Site;
 use crate::admin::status::{Capacity, Clock, Identity, Role, Status, VoterStatus};
 use crate::admin::upgrade::UpgradeState;
@@ -414,4 +415,24 @@ fn locations(page: &mut Page, sample: &Sample) {
     .value(sample.status.missing_code.len());
     page.metric("location_incidents", "The sum of all locations' incidents.")
         .value(all.iter().map(|location| u64::from(location.incidents)).sum::<u64>());
+    let mut by_location = |name, help, value: fn(&Edge) -> Option<u64>| {
+        let series =
+            sample.edges.iter().filter_map(|edge| Some((edge.location.as_str(), value(edge)?)));
+        page.metric(name, help).by("location", series);
+    };
+    by_location(
+        "edge_connected",
+        "On the leader: 1 while the location's edge is connected.",
+        |edge| Some(edge.connected.into()),
+    );
+    by_location(
+        "edge_copy_lag_bytes",
+        "On the leader: the committed log that a connected edge has not copied.",
+        |edge| edge.copy_lag_bytes,
+    );
+    by_location(
+        "edge_code_outdated",
+        "On the leader: 1 while an edge reports missing code or a pending reload.",
+        |edge| Some(edge.code.as_ref()?.problem.is_some().into()),
+    );
 }

@@ -63,6 +63,7 @@ fn served() -> String {
         status: serde_json::from_value(status).unwrap(),
         members: serde_json::from_value(members).unwrap(),
         locations: Vec::new(),
+        edges: serde_json::from_value(json!([{ "copy_lag_bytes": 0, "code": {} }])).unwrap(),
         fix_unreconciled: [("alice".parse().unwrap(), true)].into(),
         fix_sessions: [Row::new("alice".parse().unwrap())].into(),
         margins: [Measured {

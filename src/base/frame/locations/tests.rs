@@ -127,3 +127,19 @@ fn what_cannot_be_is_refused_by_field() {
     assert_eq!(Text::<4>::new("12345"), None);
     assert_eq!((Text::<9>::new("a\nb"), Text::<9>::new("a\0")), (None, None));
 }
+
+#[test]
+fn only_a_location_of_version_3_has_a_reload_id() {
+    let plain = all()[0];
+    let reloaded = plain.with_reload_id(7);
+    assert_eq!(Record::read(reloaded.payload()).map(|record| record.reload_id()), Ok(7));
+    assert_eq!(reloaded.with_reload_id(0), plain);
+    let edited = Record::new(text("a"), Ordered::default(), &reloaded.body().unwrap());
+    assert_eq!(edited.map(|record| record.reload_id()), Ok(7));
+    for (record, version) in [(plain, 3), (reloaded, 1)] {
+        let mut bytes = record.payload().to_vec();
+        bytes[1] = version;
+        assert_eq!(Record::read(&bytes), Err(RecordError("reserved")));
+    }
+    assert!(all()[1..].iter().all(|other| other.with_reload_id(7) == *other));
+}

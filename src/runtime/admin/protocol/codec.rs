@@ -180,6 +180,7 @@ fn encode_response(response: &Response) -> Value {
         Response::Started => json!({"asked": true}),
         Response::LocationProposed { warnings } => json!({"asked": true, "warnings": warnings}),
         Response::LocationChanged(entry) => json!({"entry": entry.0}),
+        Response::Edges(edges) => to_json(edges),
         Response::Locations(list) => to_json(list),
         Response::LocationRecord(lookup) => to_json(lookup),
         Response::Frame(frame) => to_json(frame),

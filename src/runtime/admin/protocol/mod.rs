@@ -26,6 +26,7 @@
 
 mod argument;
 pub mod codec;
+pub mod edges;
 pub mod locations;
 mod request;
 pub mod response;

@@ -245,6 +245,8 @@ requests! {
 
     /// One record, or else all of them.
     Locations(kind: Option<String>, id: Option<String>) = "locations [KIND ID]", View, Any;
+    /// What the leader knows about the edge of one location, or of all.
+    Edges(location: Option<String>) = "edges [LOCATION]", View, Any;
     /// Programs build this JSON themselves. Any node can tell that a repeated change is done.
     Location(change: Value) = "location JSON", Operate, Any, audited;
     Task(task: Value) = "task JSON", Operate, Leader, audited;

@@ -5,6 +5,7 @@ use core::fmt::Display;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::edges::Edges;
 use super::locations::{Fields, LocationList, Lookup};
 use super::request::{Hex, Setting};
 use super::views::Verbatim;
@@ -91,6 +92,7 @@ pub enum Response {
     /// This entry has already made the change.
     LocationChanged(Sequence),
     Locations(LocationList),
+    Edges(Edges),
     LocationRecord(Box<Lookup<Fields>>),
     Frame(RemoteFrame),
     Stages(Trace),

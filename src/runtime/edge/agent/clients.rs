@@ -169,6 +169,7 @@ impl EdgeAgent<'_> {
                 | ListenerEvent::Served(..)
                 | ListenerEvent::Copied(..)
                 | ListenerEvent::Ledger(..)
+                | ListenerEvent::Report(..)
                 | ListenerEvent::Broken(_) => {}
             }
         }

@@ -136,6 +136,11 @@ impl LogFetcher {
         Ok(Some((thread, desk)))
     }
 
+    /// The end of the copy, or position 0 while it cannot be written.
+    pub(super) fn position(&self) -> Position {
+        self.copied.unwrap_or_default().come
+    }
+
     /// Takes the writer's reports, and returns the messages for the operator.
     fn hear(&mut self) -> Vec<String> {
         let mut texts = Vec::new();

@@ -3,6 +3,7 @@
 
 pub(crate) mod calls;
 mod clients;
+mod code;
 mod data_copy;
 mod dial_report;
 mod ledger;
@@ -37,7 +38,8 @@ use super::net::connector::{Attempt, Handshake};
 use super::net::panels::PanelPort;
 use super::net::secret::{LocationSecret, SignaturePurpose};
 use super::supervisor::{
-    Answer, OwnModules, SupervisorCommand, SupervisorEvent, SupervisorHandle, SupervisorOptions,
+    Answer, LastStart, OwnModules, SupervisorCommand, SupervisorEvent, SupervisorHandle,
+    SupervisorOptions,
 };
 use crate::edge::net::secret::random_id;
 use crate::edge::supervisor::called;
@@ -48,8 +50,8 @@ use quorate_base::link::Wake;
 use quorate_base::prng::Prng;
 use quorate_base::types::{Nanos, NodeId};
 use quorate_edge::{
-    Agent, AgentOutput, EdgeFrame, EdgeHello, End, Ledger, Request, Response, SILENCE_NS, Task,
-    TaskReport, Token, next_life,
+    Agent, AgentOutput, EdgeCode, EdgeFrame, EdgeHello, End, Ledger, Request, Response, SILENCE_NS,
+    Task, TaskReport, Token, next_life,
 };
 use quorate_host::names::{Endpoint, Family, MemberAddresses};
 use quorate_host::security::certificates::Trust;
@@ -120,6 +122,7 @@ struct EdgeAgent<'a> {
     doubted: HashSet<NodeId>,
     dial_report: DialReport,
     records: EdgeRecords,
+    code: EdgeCode,
     ledger: Ledger,
     supervisor: Option<SupervisorHandle>,
     /// The number of the last command to the supervisor, and the token in it.
@@ -242,6 +245,7 @@ fn run_agent(
         refused: None,
         doubted: HashSet::new(),
         dial_report: DialReport::default(),
+        code: EdgeCode::new(options.drivers.is_some(), records.known()),
         records,
         ledger: read_ledger(options, tell),
         supervisor,
@@ -297,6 +301,7 @@ impl EdgeAgent<'_> {
             }
             self.look_at_calls(now);
             self.copy_log(now);
+            self.follow_code(now);
             self.note(now, self.agent.site().drives());
             if let Some((why, until)) = &self.leaves
                 && (self.agent.site().drives().is_none() || now >= *until)
@@ -374,6 +379,7 @@ impl EdgeAgent<'_> {
             match news {
                 SupervisorEvent::Stopped { number, .. } if self.driven == (number, None) => {
                     (self.tell)("all modules have stopped");
+                    self.code.started(Vec::new());
                     self.agent.drives(None);
                 }
                 SupervisorEvent::Refused { token, seen, .. } => {
@@ -398,10 +404,14 @@ impl EdgeAgent<'_> {
                         self.answer_caller(by, end);
                     }
                 }
-                SupervisorEvent::MissingCode { problems } => {
-                    for text in problems {
+                SupervisorEvent::Checkouts(checkouts) => {
+                    for text in checkouts.problems() {
                         (self.tell)(&text);
                     }
+                    self.code.checked_out(checkouts.0.into_values().next().unwrap_or_default());
+                }
+                SupervisorEvent::Starts { modules } => {
+                    self.code.started(modules.iter().filter_map(LastStart::read).collect());
                 }
                 SupervisorEvent::Told { text } => (self.tell)(&text),
                 _ => {}
@@ -520,6 +530,7 @@ impl EdgeAgent<'_> {
             match line.flush().and_then(|()| line.hear()) {
                 Ok(Some(EdgeFrame::Word(word))) => self.agent.hear(now, word),
                 Ok(None) => return,
+                Ok(Some(EdgeFrame::Invite)) => self.code.invited(),
                 Ok(Some(EdgeFrame::List(count))) => self.records.begin(count),
                 Ok(Some(EdgeFrame::Record(record))) => self.learn(&record),
                 Ok(Some(EdgeFrame::Task(asker, request))) => self.take_task(now, asker, &request),
@@ -572,14 +583,15 @@ impl EdgeAgent<'_> {
     /// Takes one of the location's records from the leader.
     fn learn(&mut self, record: &Record) {
         match self.records.take(&self.options.data_dir, record) {
-            Ok(true) => self.drive_anew(),
-            Ok(false) => {}
+            Ok(true) => {}
+            Ok(false) => return,
             // The records are in effect, but will be missing after a restart.
             Err(error) => {
                 (self.tell)(&format!("{}: {error}", self.options.data_dir.display()));
-                self.drive_anew();
             }
         }
+        self.code.recorded(self.records.known(), self.driven.0 + 1);
+        self.drive_anew();
     }
 
     fn lost(&mut self, now: Nanos, error: &io::Error) {
@@ -626,6 +638,7 @@ impl EdgeAgent<'_> {
                     self.agent.connected(now);
                     self.calls.connected(leadership);
                     self.records.connected();
+                    self.code.connected();
                     self.copy_anew(now);
                     self.tell_place(now);
                     self.tell_ledger(now);

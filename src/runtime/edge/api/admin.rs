@@ -15,11 +15,13 @@ use super::views::{
     Clients, Incidents, Ledger, Location, LocationList, Ownership, Secret, Stored, to_json, view,
 };
 use crate::admin::channel::AdminChannel;
+use crate::admin::protocol::edges::{Edge, Edges};
 use crate::admin::protocol::views::{RecordAnswer, Warnings, read_or_default};
 use crate::admin::protocol::{Request, Route};
 use crate::edge::net::secret::draw_location_secret;
 use crate::edge::net::secret::random_id;
 use quorate_base::text::escape;
+use quorate_edge::RESTORE_WAIT_NS;
 
 /// The interval between checks for the result of a change.
 const LOOK_INTERVAL: Duration = Duration::from_millis(5);
@@ -126,18 +128,45 @@ impl LocationCaller {
         let order = location_order(what, (kind, id), self.entry(kind, id)?, Map::new());
         self.ask(&Request::Location(order), Route::Leader)?;
         let begin = Instant::now();
+        let mut obstacle = None;
+        let mut ask_at = begin + ORDER_INTERVAL;
         loop {
             let found = self.find(kind, id)?;
             if view::<Stored<Location>>(&found).in_charge.is_some_and(is_done) {
                 return Ok(found);
             }
+            if what == "restore" && Instant::now() >= ask_at {
+                ask_at = Instant::now() + ORDER_INTERVAL;
+                let has_lapsed = begin.elapsed() >= Duration::from_nanos(RESTORE_WAIT_NS);
+                obstacle = self.missing_code(id);
+                if let Some(why) = obstacle.take_if(|_| has_lapsed) {
+                    return Err(LocationError::Refused(format!(
+                        "the cluster keeps the location, because {why}"
+                    )));
+                }
+            }
             if begin.elapsed() >= self.patience {
                 let text = "the request was accepted but has not completed; check `quorate \
                      location show`";
-                return Err(LocationError::Unsure(text.into()));
+                let cause = obstacle.map(|why| format!("; {why}")).unwrap_or_default();
+                return Err(LocationError::Unsure(format!("{text}{cause}")));
             }
             sleep(LOOK_INTERVAL);
         }
+    }
+
+    /// What the leader knows about a location's edge. `None` if it has never had one.
+    #[doc(hidden)]
+    pub fn edge(&self, location: &str) -> Result<Option<Edge>, LocationError> {
+        let answer = self.ask(&Request::Edges(Some(location.into())), Route::Leader)?;
+        Ok(view::<Edges>(&answer).edges.pop())
+    }
+
+    /// Why a location's edge is not ready, if it has reported that.
+    fn missing_code(&self, location: &str) -> Option<String> {
+        let code = self.edge(location).ok()??.code.filter(|code| !code.ready)?;
+        let why = code.problem.unwrap_or_else(|| "its checkout has not finished".into());
+        Some(format!("the edge lacks the recorded commit: {why}"))
     }
 
     /// Returns one location, or all that have open incidents. Each element has `id`, the number of

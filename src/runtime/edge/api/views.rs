@@ -4,6 +4,7 @@
 //! default missing ones, so they work with older and newer nodes.
 #![allow(missing_docs)] // not in the documented API; most fields are the flags of the same name
 
+use std::num::NonZeroU32;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -88,6 +89,8 @@ pub struct ProcessStatus {
     pub module: ModuleStatus,
     /// The location has a recorded commit, but the process was started without a `repository`.
     pub unmanaged_code: bool,
+    /// The commit, while the process runs from a checkout.
+    pub commit: Option<String>,
 }
 
 /// A supervisor's reply to an output request.
@@ -109,9 +112,16 @@ pub fn record_json(record: &Record) -> Value {
         id: &'a str,
         #[serde(flatten)]
         fields: Fields,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reload_id: Option<NonZeroU32>,
     }
     let (kind, id) = (record.kind().map(RecordKind::name), record.head().id.as_str());
-    to_json(&Named { kind, id, fields: Fields::of(record) })
+    to_json(&Named {
+        kind,
+        id,
+        fields: Fields::of(record),
+        reload_id: NonZeroU32::new(record.reload_id()),
+    })
 }
 
 /// Returns all locations, systems and modules as `quorate location list --json` prints them.

@@ -10,7 +10,7 @@ use crate::edge::supervisor::{DesiredState, SupervisorCommand, SupervisorEvent};
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::locations::{Record, RecordId, RecordKind};
 use quorate_base::types::Nanos;
-use quorate_edge::{Epoch, FORMER_NS, LinkId, LocationsOutput, Token};
+use quorate_edge::{CheckoutState, Epoch, FORMER_NS, LinkId, LocationsOutput, Token};
 use quorate_machine::session::Locations;
 
 /// All records of a location: its own, and those of its clients, systems and modules. An empty `id`
@@ -170,13 +170,18 @@ impl LocationHandler {
                 }
                 SupervisorEvent::Call { number, call } => self.call_from_here(now, number, &call),
                 SupervisorEvent::Told { text } => events.module_report(&text),
-                SupervisorEvent::MissingCode { problems } => {
+                SupervisorEvent::Checkouts(checkouts) => {
+                    let present =
+                        checkouts.0.values().filter(|it| it.state == CheckoutState::Present);
+                    self.masters.checked_out(present.map(|it| it.commit).collect());
+                    let problems = checkouts.problems();
                     for text in problems.iter().filter(|text| !self.missing_code.contains(text)) {
                         events.module_warning(text);
                     }
                     self.missing_code = problems;
                 }
-                SupervisorEvent::Began { .. }
+                SupervisorEvent::Starts { .. }
+                | SupervisorEvent::Began { .. }
                 | SupervisorEvent::State { .. }
                 | SupervisorEvent::Gone { .. } => {}
             }
@@ -219,6 +224,9 @@ impl LocationHandler {
             }
             readable = records.iter().map(Record::without_module_settings).collect();
         }
+        if !self.reporting.contains_key(&link) {
+            readable = readable.iter().map(|record| record.with_reload_id(0)).collect();
+        }
         let order = ListenerCommand::Tell(link, readable);
         if self.listener.as_ref().is_some_and(|listener| listener.order(order)) {
             self.reported.insert(link, records);
@@ -243,6 +251,7 @@ impl LocationHandler {
         self.copied.remove(&link);
         self.awaiting_snapshots.retain(|other| *other != link);
         self.old_edges.remove(&link);
+        self.reporting.remove(&link);
         self.trusted.remove(&link);
         self.tasks.broken(link);
     }

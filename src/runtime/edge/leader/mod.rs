@@ -11,6 +11,7 @@ pub(crate) mod log_server;
 pub(crate) mod module_changes;
 pub(crate) mod ownership;
 mod releases;
+mod reports;
 mod state;
 pub(crate) mod tasks;
 mod unassigned;
@@ -27,9 +28,10 @@ use super::api::fields as location_fields;
 use super::api::fields::{FieldError, warnings};
 use crate::admin::protocol::{Answer, Refusal, Response};
 use crate::edge::api::views::{Fields, LocationList, Lookup, Stored};
+use crate::edge::net::secret::random_id;
 use crate::telemetry::event_sink::EventSink;
 use quorate_base::frame::controls::Who;
-use quorate_base::frame::levels::MODULE_SETTINGS_LEVEL;
+use quorate_base::frame::levels::{Capability, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::{
     Body, Kept, Ordered, Record, RecordError, RecordId, RecordKind, is_id,
 };
@@ -116,6 +118,7 @@ impl LocationHandler {
             driven: (0, BTreeMap::new()),
             missing_code: Vec::new(),
             awaiting_snapshots: Vec::new(),
+            reporting: BTreeMap::new(),
             tasks: Tasks::default(),
             ledgers: Ledgers::new(),
             booted: false,
@@ -266,6 +269,16 @@ impl ChangeCommand {
     }
 }
 
+/// A counter would not do, because it would repeat its values after a restore.
+fn next_reload_id(last: u32) -> u32 {
+    loop {
+        let id = random_id() as u32;
+        if id != 0 && id != last {
+            return id;
+        }
+    }
+}
+
 fn kind_of(name: &str) -> Option<RecordKind> {
     RecordKind::ALL.into_iter().find(|kind| kind.name() == name)
 }
@@ -288,7 +301,13 @@ impl LocationHandler {
             {
                 Err(Refusal::declined(CommandError::FeatureLevel))
             }
-            Ok(Outcome::Wanted(record, mut warnings)) => {
+            Ok(Outcome::Wanted(mut record, mut warnings)) => {
+                // The key is outside `set`, so that an older leader ignores it.
+                if order["reload"] == true
+                    && Capability::EdgeReports.is_enabled_at(core.feature_level)
+                {
+                    *record = record.with_reload_id(next_reload_id(record.reload_id()));
+                }
                 warnings.extend(self.settings_warning(&record));
                 // The core takes one record at a time. The caller repeats a change that it drops.
                 core.propose(&record);

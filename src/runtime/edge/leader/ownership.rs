@@ -91,7 +91,7 @@ impl LocationHandler {
     }
 
     /// Handles events from the edge listener.
-    fn poll_edges(&mut self, now: Nanos, events: &mut EventSink) {
+    fn poll_edges(&mut self, now: Nanos, feature_level: u64, events: &mut EventSink) {
         while let Some(news) =
             self.listener.as_ref().and_then(|listener| listener.news.try_recv().ok())
         {
@@ -120,6 +120,7 @@ impl LocationHandler {
                         self.record_release(link, level);
                         self.trusted.extend(trusted.map(|authority| (link, authority)));
                         self.tell_edge(link, &id, events);
+                        self.invite_reports(feature_level);
                         self.tasks.connected(link, id, life, leadership);
                     } else {
                         self.order(ListenerCommand::Turn(link));
@@ -131,6 +132,7 @@ impl LocationHandler {
                         events.edge_rejected(id, from, as_what, REJECTION_REASON);
                     }
                 }
+                ListenerEvent::Report(link, report) => self.masters.hear_report(now, link, *report),
                 ListenerEvent::Word(link, word) => self.masters.hear(now, link, word),
                 ListenerEvent::Answer(link, answer) => self.tasks.answered(now, link, answer),
                 ListenerEvent::Call(link, call) => {
@@ -251,10 +253,11 @@ impl LocationHandler {
         }
         self.booted |= !core.leads && hears_leader;
         self.drive_unassigned(now, events);
-        self.poll_edges(now, events);
+        self.poll_edges(now, core.feature_level, events);
         self.look_at_changes(now, core, events);
         self.keep_places(now, core);
         self.announce_snapshots(core.feature_level);
+        self.invite_reports(core.feature_level);
         self.poll_supervisor(now, events);
         self.look_at_windows(now);
         self.look_at_tasks(now);

@@ -3,7 +3,7 @@
 use super::state::{LocationHandler, OldEdge};
 use crate::edge::net::listener::ListenerCommand;
 use crate::telemetry::event_sink::EventSink;
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::levels::{Capability, LEVEL_5, LEVEL_7, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::{RecordId, RecordKind};
 use quorate_base::types::Nanos;
 use quorate_edge::{LinkId, SnapshotMessage, TIMEOUT_MIN_NS};
@@ -13,6 +13,9 @@ impl LocationHandler {
     pub(super) fn record_release(&mut self, link: LinkId, level: u64) {
         if level >= LEVEL_7 {
             self.awaiting_snapshots.push(link);
+        }
+        if Capability::EdgeReports.is_enabled_at(level) {
+            self.reporting.insert(link, false);
         }
         if level < LEVEL_5 {
             self.old_edges.insert(link, OldEdge { level, is_reported: false });

@@ -41,6 +41,8 @@ pub(crate) struct LocationHandler {
     pub(crate) missing_code: Vec<String>,
     /// The edges that can take snapshots, and have yet to be told that they may ask.
     pub(crate) awaiting_snapshots: Vec<LinkId>,
+    /// The edges that can read reload IDs and send reports, and whether each has been invited to.
+    pub(crate) reporting: BTreeMap<LinkId, bool>,
     pub(crate) tasks: Tasks,
     /// The periods in which each side acted alone.
     pub(crate) ledgers: Ledgers,

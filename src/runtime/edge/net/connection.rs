@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::fd::{AsFd, AsRawFd, RawFd};
 
-use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, MODULE_SETTINGS_LEVEL};
+use quorate_base::frame::levels::{LEVEL_5, LEVEL_7, LEVEL_8, MODULE_SETTINGS_LEVEL};
 use quorate_base::frame::locations::RecordId;
 use quorate_base::limits::LOCATION_RECORDS_MAX;
 use quorate_edge::{EDGE_FRAME_BYTES_MAX, EdgeFrame};
@@ -26,6 +26,8 @@ const LEVEL_5_PROTOCOL: &[u8] = b"quorate-edge/level-5";
 const TRUST_PROTOCOL: &str = "quorate-edge/trusts-";
 /// Each name is also offered with this ending, by a release that supports feature level 7.
 const LEVEL_7_ENDING: &[u8] = b"+7";
+/// The same for feature level 8.
+const LEVEL_8_ENDING: &[u8] = b"+8";
 /// The most authorities that are named in a handshake.
 const AUTHORITIES_MAX: usize = 16;
 
@@ -35,7 +37,11 @@ pub(crate) fn protocols(authorities: &[u64]) -> Vec<Vec<u8>> {
     let newest = authorities.iter().rev().take(AUTHORITIES_MAX);
     let trusted = newest.map(|it| format!("{TRUST_PROTOCOL}{it:016x}").into_bytes());
     let names = trusted.chain([LEVEL_5_PROTOCOL.to_vec(), SETTINGS_PROTOCOL.to_vec()]);
-    names.flat_map(|name| [[&name[..], LEVEL_7_ENDING].concat(), name]).collect()
+    names
+        .flat_map(|name| {
+            [[&name[..], LEVEL_8_ENDING].concat(), [&name[..], LEVEL_7_ENDING].concat(), name]
+        })
+        .collect()
 }
 
 pub(crate) struct EdgeConnection {
@@ -57,6 +63,7 @@ impl EdgeConnection {
     /// cannot be told from one of level 3.
     pub(crate) fn feature_level(&self) -> u64 {
         match self.stream.protocol() {
+            Some(name) if name.ends_with(LEVEL_8_ENDING) => LEVEL_8,
             Some(name) if name.ends_with(LEVEL_7_ENDING) => LEVEL_7,
             Some(LEVEL_5_PROTOCOL) => LEVEL_5,
             Some(SETTINGS_PROTOCOL) => MODULE_SETTINGS_LEVEL,
@@ -68,6 +75,7 @@ impl EdgeConnection {
     /// The fingerprint of the node's newest authority, if the handshake has shown that the peer trusts it.
     pub(crate) fn trusted_authority(&self) -> Option<u64> {
         let name = self.stream.protocol()?;
+        let name = name.strip_suffix(LEVEL_8_ENDING).unwrap_or(name);
         let name = core::str::from_utf8(name.strip_suffix(LEVEL_7_ENDING).unwrap_or(name)).ok()?;
         u64::from_str_radix(name.strip_prefix(TRUST_PROTOCOL)?, 16).ok()
     }

@@ -27,9 +27,9 @@ use quorate_base::link::Wake;
 use quorate_base::types::{Nanos, Position};
 use quorate_edge::CallId;
 use quorate_edge::{
-    Ask, Change, ClientHello, EdgeFrame, EdgeFrameError, EdgeHello, HandoffMessage, Instance,
-    LinkId, LogPiece, ModuleCall, Pointed, Pointer, Rejected, Request, Response, SILENCE_NS,
-    SnapshotMessage, Task, TaskReport,
+    Ask, Change, ClientHello, EdgeFrame, EdgeFrameError, EdgeHello, EdgeReport, HandoffMessage,
+    Instance, LinkId, LogPiece, ModuleCall, Pointed, Pointer, Rejected, Request, Response,
+    SILENCE_NS, SnapshotMessage, Task, TaskReport,
 };
 use quorate_host::environment::tls::TlsStream;
 use quorate_host::security::certificates::Credentials;
@@ -85,6 +85,8 @@ pub(crate) enum ListenerEvent {
     Copied(LinkId, [Position; 2]),
     /// An edge reports the periods in which it acted alone.
     Ledger(LinkId, Box<LedgerRecord>),
+    /// An edge reports its code and its copy.
+    Report(LinkId, Box<EdgeReport>),
     /// The connection has closed.
     Broken(LinkId),
 }
@@ -125,6 +127,8 @@ pub(crate) enum ListenerCommand {
     /// Sends an edge the log chunk that it requested.
     Log(LinkId, Box<LogPiece>),
     Snapshot(LinkId, SnapshotMessage),
+    /// Asks an edge for its reports.
+    Invite(LinkId),
     Close(LinkId),
     /// Uses this TLS configuration for new connections.
     Renew(Arc<ServerConfig>),
@@ -254,6 +258,7 @@ impl Peer {
         let news = match (frame, &mut self.state) {
             (EdgeFrame::Word(word), State::Edge(_)) => ListenerEvent::Word(link, word),
             (EdgeFrame::Answer(answer), State::Edge(_)) => ListenerEvent::Answer(link, answer),
+            (EdgeFrame::Report(report), State::Edge(_)) => ListenerEvent::Report(link, report),
             (EdgeFrame::Call(call), State::Edge(_)) => ListenerEvent::Call(link, call),
             (EdgeFrame::Pointer(Pointer { why: Pointed::Served, place, .. }), State::Edge(_)) => {
                 ListenerEvent::Served(link, place)
@@ -506,6 +511,7 @@ impl EdgeListener {
             ListenerCommand::Snapshot(link, message) => {
                 (link, vec![EdgeFrame::Snapshot(message)], true)
             }
+            ListenerCommand::Invite(link) => (link, vec![EdgeFrame::Invite], true),
             ListenerCommand::Close(link) => (link, vec![], false),
             ListenerCommand::Renew(server) => {
                 self.server = server;

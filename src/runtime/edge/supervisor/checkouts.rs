@@ -12,11 +12,11 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 
 use super::drivers::DriversError;
-use super::message::{Answer, SupervisorEvent};
+use super::message::{Answer, CheckoutResults, SupervisorEvent};
 use super::process::SupervisorOptions;
 use super::repository::{GitError, Repository, Watcher, checkout_path};
 use quorate_base::link::Wake;
-use quorate_edge::Act;
+use quorate_edge::{Act, Checkout, CheckoutState, Commit};
 
 const JOBS_MAX: usize = 64;
 /// How often a failed checkout is tried again, and a deleted one is noticed.
@@ -59,6 +59,7 @@ impl Checkouts {
             owner,
             ended,
             reported: RefCell::default(),
+            is_needed: Cell::new(true),
             is_preparing: Cell::new(false),
             is_asked: Arc::clone(&is_asked),
         };
@@ -93,7 +94,9 @@ struct Worker {
     news: Sender<SupervisorEvent>,
     owner: Arc<dyn Wake>,
     ended: Arc<AtomicBool>,
-    reported: RefCell<Vec<String>>,
+    reported: RefCell<CheckoutResults>,
+    /// Whether a driver uses the repository, as of the last round.
+    is_needed: Cell<bool>,
     is_preparing: Cell<bool>,
     is_asked: Arc<AtomicBool>,
 }
@@ -107,29 +110,48 @@ impl Watcher for Worker {
 
     /// A silent Git server must not hide that code is missing.
     fn still_waiting(&self) {
-        let mut commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        commits.retain(|_, commit| {
-            !checkout_path(&self.options.folder, commit).is_ok_and(|it| it.exists())
-        });
-        if commits.len() != self.reported.borrow().len() {
-            self.report(
-                commits
-                    .iter()
-                    .map(|(location, commit)| describe(location, commit, "Git has not finished"))
-                    .collect(),
-            );
+        let commits = self.commits.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut results = self.results_for(&commits);
+        for (location, commit) in commits {
+            let error = if self.exists(&commit) { "" } else { "Git has not finished" };
+            let result = self.result(&commit, error);
+            // The error of an earlier round says more.
+            if results.0.get(&location).is_none_or(|known| known.state != result.state) {
+                results.0.insert(location, result);
+            }
         }
+        self.report(results);
     }
 }
 
-fn describe(location: &str, commit: &str, why: &str) -> String {
-    format!("cannot check out commit {commit} of location {location:?}: {why}")
-}
-
 impl Worker {
-    fn report(&self, problems: Vec<String>) {
-        if self.reported.replace(problems.clone()) != problems {
-            self.tell(SupervisorEvent::MissingCode { problems });
+    fn exists(&self, commit: &str) -> bool {
+        checkout_path(&self.options.folder, commit).is_ok_and(|path| path.exists())
+    }
+
+    fn result(&self, commit: &str, error: &str) -> Checkout {
+        let state = if !self.is_needed.get() {
+            CheckoutState::Unneeded
+        } else if self.exists(commit) {
+            CheckoutState::Present
+        } else {
+            CheckoutState::Missing
+        };
+        Checkout { commit: Commit::new(commit).unwrap_or_default(), state, error: error.into() }
+    }
+
+    /// The reported results that are about these commits.
+    fn results_for(&self, commits: &Commits) -> CheckoutResults {
+        let mut results = self.reported.borrow().clone();
+        results.0.retain(|location, result| {
+            commits.get(location).is_some_and(|commit| commit == result.commit.as_str())
+        });
+        results
+    }
+
+    fn report(&self, results: CheckoutResults) {
+        if self.reported.replace(results.clone()) != results {
+            self.tell(SupervisorEvent::Checkouts(results));
         }
     }
 
@@ -150,6 +172,8 @@ impl Worker {
                 retry_at = Instant::now() + RETRY;
             }
             if commits != prepared || Instant::now() >= retry_at {
+                // The checkout of a commit that is no longer recorded is about to be deleted.
+                self.report(self.results_for(&commits));
                 self.is_preparing.set(true);
                 self.report(self.prepare(&commits));
                 self.is_preparing.set(false);
@@ -177,22 +201,26 @@ impl Worker {
         }
     }
 
-    /// Returns a message for each location whose code is missing.
-    fn prepare(&self, commits: &Commits) -> Vec<String> {
+    /// Checks each commit out.
+    fn prepare(&self, commits: &Commits) -> CheckoutResults {
         let repository = match Repository::open(&self.options, self) {
             // Such a host runs no programs as modules.
             Err(GitError::Drivers(DriversError::NoFile)) => {
-                return Vec::new();
+                return CheckoutResults::default();
             }
             repository => repository,
         };
+        self.is_needed.set(match &repository {
+            Ok(repository) => repository.is_used,
+            Err(why) => !matches!(why, GitError::NoRepository),
+        });
         if let Ok(repository) = &repository {
             let path = |commit: &String| checkout_path(&self.options.folder, commit).ok();
             // First, because the disk may be full. A failure only costs space until the next round.
             let _ = repository.prune(&commits.values().filter_map(path).collect::<Vec<_>>());
         }
         let mut failures = BTreeMap::new();
-        let problem = |(location, commit): (&String, &String)| {
+        let result = |(location, commit): (&String, &String)| {
             let failure = failures.entry(commit.clone()).or_insert_with(|| match &repository {
                 Ok(repository) => repository
                     .prepare(commit)
@@ -201,9 +229,9 @@ impl Worker {
                     .map(|why| why.to_string()),
                 Err(why) => Some(why.to_string()),
             });
-            Some(describe(location, commit, failure.as_ref()?))
+            (location.clone(), self.result(commit, failure.as_deref().unwrap_or_default()))
         };
-        commits.iter().filter_map(problem).collect()
+        CheckoutResults(commits.iter().map(result).collect())
     }
 
     fn tell(&self, event: SupervisorEvent) {

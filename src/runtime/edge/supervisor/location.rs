@@ -7,7 +7,7 @@ use std::process::ExitStatus;
 
 use super::calls::Caller;
 use super::drivers::{Capability, Driver};
-use super::message::{Answer, DesiredState, ModuleSpec, SupervisorEvent};
+use super::message::{Answer, DesiredState, LastStart, ModuleSpec, SupervisorEvent};
 use super::module::{ModuleEnvironment, ProtocolLine, Requester, Running, StartError, prepared};
 use super::output_buffer::OutputBuffer;
 use super::process::{SharedState, remove_token};
@@ -35,6 +35,8 @@ pub(super) struct LocationState {
     owes: bool,
     /// Keeps a patched checkout while this node runs the location.
     pub(super) patched: Option<File>,
+    /// What the edge was last told about its modules.
+    reported: Option<Vec<LastStart>>,
 }
 
 pub(super) struct Module {
@@ -58,8 +60,7 @@ pub(super) struct Module {
     pub(super) update_by: Option<Nanos>,
     /// Keeps the checkout from which it was started from being deleted.
     checkout: Option<File>,
-    /// Its last start failed for lack of the checkout.
-    awaits_code: bool,
+    pub(super) last_start: Option<LastStart>,
 }
 
 pub(super) enum Process {
@@ -92,6 +93,10 @@ impl Module {
         Ok((moved, Some(lock.ok_or_else(|| StartError::NoCode(commit.into()))?)))
     }
 
+    fn awaits_code(&self) -> bool {
+        self.last_start.as_ref().is_some_and(|start| start.lacks_code)
+    }
+
     fn new(now: Nanos, order: ModuleSpec) -> Self {
         Self {
             order,
@@ -107,7 +112,7 @@ impl Module {
             reloads: Vec::new(),
             update_by: None,
             checkout: None,
-            awaits_code: false,
+            last_start: None,
         }
     }
 }
@@ -217,11 +222,34 @@ impl LocationState {
         while let Some(output) = self.schedule.supervisor.poll() {
             self.obey(now, output, common);
         }
+        self.report_starts(common);
         if self.owes && self.checks.is_empty() {
             self.owes = false;
             remove_token(&common.options.folder, &self.schedule.want.location);
             let DesiredState { place, number, .. } = self.schedule.want;
             common.tell(&SupervisorEvent::Stopped { place, number });
+        }
+    }
+
+    /// Forgets the code of the modules that have ended, and tells an edge of any change.
+    fn report_starts(&mut self, common: &mut SharedState) {
+        for (id, module) in &mut self.modules {
+            if matches!(module.process, Process::Runs(..)) {
+                continue;
+            }
+            if self.schedule.token.is_none() || self.schedule.spec(id).is_none() {
+                module.last_start = None;
+            } else if let Some(start) = &mut module.last_start {
+                start.running = None;
+            }
+        }
+        let starts = self.modules.values().filter_map(|module| module.last_start.as_ref());
+        if !self.schedule.want.is_on_node
+            && self.reported.as_ref().is_none_or(|reported| starts.clone().ne(reported))
+        {
+            let modules: Vec<_> = starts.cloned().collect();
+            self.reported = Some(modules.clone());
+            common.tell(&SupervisorEvent::Starts { modules });
         }
     }
 
@@ -231,9 +259,9 @@ impl LocationState {
             checkout_path(&common.options.folder, &self.schedule.want.commit)
                 .is_ok_and(|path| path.exists() && !path.join(PATCHED).exists())
         };
-        if self.modules.values().any(|module| module.awaits_code) && is_there() {
+        if self.modules.values().any(Module::awaits_code) && is_there() {
             for (id, module) in &mut self.modules {
-                if std::mem::take(&mut module.awaits_code) {
+                if module.last_start.take_if(|start| start.lacks_code).is_some() {
                     self.schedule.restart(now, id);
                 }
             }
@@ -280,7 +308,12 @@ impl LocationState {
     ) -> Result<Driver, StartError> {
         let module = self.modules.get_mut(id).ok_or(StartError::Removed)?;
         let found = module.driver(&self.schedule.want.commit, common);
-        module.awaits_code = matches!(found, Err(StartError::NoCode(_)));
+        module.last_start = Some(LastStart {
+            id: id.to_string(),
+            command: self.schedule.want.number,
+            running: matches!(found, Ok((_, Some(_)))).then(|| self.schedule.want.commit.clone()),
+            lacks_code: matches!(found, Err(StartError::NoCode(_))),
+        });
         let (driver, checkout) = found?;
         module.checkout = checkout;
         let running = around(&self.schedule, common, |around| {

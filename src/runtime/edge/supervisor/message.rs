@@ -13,7 +13,7 @@ use quorate_base::frame::locations::{Body, Record};
 use quorate_base::frame::locations::{ModuleRecord, RecordId};
 use quorate_base::text::escape;
 use quorate_edge::{Act, ModuleCall, TASK_TEXT_BYTES_MAX, Task, TaskEnd, is_task_text};
-use quorate_edge::{CallId, End, Response, TaskReport, Token};
+use quorate_edge::{CallId, Checkout, Commit, End, ModuleStart, Response, TaskReport, Token};
 
 /// The error for a task that was cancelled before a module received it.
 pub(crate) const CANCELLED: &str = "cancelled before a module received it";
@@ -263,6 +263,42 @@ impl DesiredState {
     }
 }
 
+/// The last attempt to start a module. [`ModuleStart`] describes the fields.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub(crate) struct LastStart {
+    pub(super) id: String,
+    pub(super) command: u64,
+    pub(super) running: Option<String>,
+    pub(super) lacks_code: bool,
+}
+
+impl LastStart {
+    pub(crate) fn read(&self) -> Option<ModuleStart> {
+        Some(ModuleStart {
+            id: RecordId::new(&self.id)?,
+            command: self.command,
+            running: self.running.as_deref().and_then(Commit::new),
+            lacks_code: self.lacks_code,
+        })
+    }
+}
+
+/// The result for each location's recorded commit, once there is one.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct CheckoutResults(pub(crate) BTreeMap<String, Checkout>);
+
+impl CheckoutResults {
+    /// A message for each location whose recorded commit this host cannot check out.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let failed = self.0.iter().filter(|(_, checkout)| !checkout.error.is_empty());
+        failed
+            .map(|(location, Checkout { commit, error, .. })| {
+                format!("cannot check out commit {commit} of location {location:?}: {error}")
+            })
+            .collect()
+    }
+}
+
 /// An event from the supervisor to its parent.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
@@ -283,8 +319,11 @@ pub(crate) enum SupervisorEvent {
     State { group: u32, publisher: Publisher, text: String },
     /// All processes of this group have exited.
     Gone { group: u32 },
-    /// A message for each location whose recorded commit this host cannot check out.
-    MissingCode { problems: Vec<String> },
+    /// The state of the recorded commits on this host. It comes from a thread of the parent.
+    #[serde(skip)]
+    Checkouts(CheckoutResults),
+    /// The modules of an edge that run, or that the supervisor has tried to start.
+    Starts { modules: Vec<LastStart> },
     /// A message for the operator.
     Told { text: String },
 }

@@ -79,7 +79,7 @@ pub(super) trait Watcher {
 pub(super) struct Repository<'a> {
     clone: PathBuf,
     /// A driver names the clone.
-    is_used: bool,
+    pub(super) is_used: bool,
     folder: PathBuf,
     watcher: &'a dyn Watcher,
 }

@@ -105,6 +105,7 @@ impl LocationState {
                 line: cut(module.said.last(), LINE_BYTES_MAX),
                 says: cut(&module.says, WORD_BYTES_MAX),
             },
+            commit: module.last_start.as_ref().and_then(|start| start.running.clone()),
             unmanaged_code: has_commit
                 && matches!(&module.process, Process::Runs(_, it) if it.repository.is_none()),
         });

@@ -11,6 +11,7 @@ use tokio::sync::Mutex;
 use super::events::RecentEvents;
 use crate::admin::authorization::Role;
 use crate::admin::group::{GroupStatus, MemberRow};
+use crate::admin::protocol::edges::{Edge, Edges};
 use crate::admin::protocol::views::{
     CounterStatus, RecordAnswer, RecordKeys, Verbatim, read_or_default,
 };
@@ -58,6 +59,9 @@ struct ConsoleLocation {
     held: Value,
     profile: Value,
     timeout_ms: Value,
+    commit: Value,
+    /// `None` if the location has never had an edge, or the leader does not answer.
+    edge: Option<Edge>,
     in_charge: Option<Verbatim<IncidentCount>>,
     /// Present only if the location's ledger was read.
     #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
@@ -127,7 +131,8 @@ impl ConsoleState {
         let survey = cached(&self.survey, Survey::take(bridge)).await?;
         let mut state = survey.public.clone();
         state["members"] = json!(survey.members);
-        let located = cached(&self.locations, locations(bridge)).await?;
+        let has_leader = survey.members.iter().any(|member| is_live_leader(&member.row));
+        let located = cached(&self.locations, locations(bridge, has_leader)).await?;
         state["locations"] = json!(located.as_slice());
         state["output"] =
             Value::clone(&*cached(&self.output, super::streams::collect(bridge)).await?);
@@ -161,9 +166,7 @@ impl Survey {
         let group = bridge.ask_and_wait(&viewer, &Request::Group.to_string()).await?;
         let group: GroupStatus = read_or_default(&group);
         // A leader that has just died must not hold up the page. Only a member that answered has a version.
-        let answers =
-            |row: &MemberRow| row.role == Some(status::Role::Leader) && row.version.is_some();
-        let leader = if group.members.iter().any(answers) {
+        let leader = if group.members.iter().any(is_live_leader) {
             bridge.ask_and_wait(&viewer, &Route::Leader.line(&Request::Status)).await?
         } else {
             Value::Null
@@ -201,10 +204,19 @@ impl Survey {
     }
 }
 
-async fn locations(bridge: &Bridge) -> Result<Vec<ConsoleLocation>, BridgeError> {
+async fn locations(bridge: &Bridge, has_leader: bool) -> Result<Vec<ConsoleLocation>, BridgeError> {
     let viewer = viewer();
     let records = bridge.ask(&viewer, &Request::Locations(None, None).to_string()).await?;
     let LocationList { mut locations } = read_or_default(&records);
+    // A request to a dead leader would delay the whole page.
+    if has_leader && !locations.is_empty() {
+        let answer = bridge.ask_and_wait(&viewer, &Route::Leader.line(&Request::Edges(None))).await;
+        let Edges { edges } = read_or_default(&answer.unwrap_or_default());
+        for location in &mut locations {
+            location.edge =
+                edges.iter().find(|edge| location.id.as_ref() == Some(&edge.location)).cloned();
+        }
+    }
     let with_incidents = locations
         .iter_mut()
         .filter(|one| one.in_charge.as_ref().and_then(|owner| owner.incidents) != Some(0));
@@ -229,6 +241,10 @@ fn without_error_texts(mut member: MemberRow) -> MemberRow {
         *problem = codec::without_cause(problem);
     }
     member
+}
+
+fn is_live_leader(row: &MemberRow) -> bool {
+    row.role == Some(status::Role::Leader) && row.version.is_some()
 }
 
 fn viewer() -> Caller {

@@ -78,6 +78,7 @@ impl ControlThread {
                     status,
                     members,
                     locations,
+                    edges: self.locations.edges(self.commit_position()),
                     fix_sessions,
                     fix_unreconciled,
                     margins,
@@ -421,6 +422,9 @@ impl ControlThread {
 
             Request::Locations(kind, id) => {
                 Ok(self.locations.records(now, kind.as_deref().zip(id.as_deref())))
+            }
+            Request::Edges(only) => {
+                self.locations.list_edges(self.commit_position(), only.as_deref())
             }
             Request::Location(change) => {
                 self.locations.change_location(self.core.port(controller), &change, who, now)

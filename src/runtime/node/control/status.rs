@@ -16,7 +16,7 @@ use crate::telemetry::event_sink::EventCode;
 use quorate_base::frame::members::ListedMember;
 use quorate_base::generations::Superseded;
 use quorate_base::link::{CoreRole, Layout, SharedWords};
-use quorate_base::types::{Generation, Nanos};
+use quorate_base::types::{Generation, Nanos, Position};
 use quorate_control::controller::Advice;
 use quorate_control::event::Event;
 use quorate_control::message;
@@ -111,6 +111,10 @@ impl ControlThread {
             capacities: limits::status(&self.controller, load(&words.feature_level)),
             missing_code: self.locations.missing_code.clone(),
         }
+    }
+
+    pub(super) fn commit_position(&self) -> Position {
+        Position(self.shared.words().commit.load(Ordering::Relaxed))
     }
 
     /// Whether the node is current.

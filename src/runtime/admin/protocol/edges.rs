@@ -1,0 +1,48 @@
+//! The answer to the admin command `edges`: what the leader knows about each location's edge.
+
+use serde::{Deserialize, Serialize};
+
+/// The locations that have had an edge.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Edges {
+    /// One element for each location.
+    pub edges: Vec<Edge>,
+}
+
+/// The edge of one location.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Edge {
+    /// The location's ID.
+    pub location: String,
+    /// Whether the edge is connected to the leader.
+    pub connected: bool,
+    /// The location's last recorded reload, or 0.
+    pub reload_id: u32,
+    /// The committed bytes that its copy lacks. `None` if it is disconnected or keeps no copy.
+    pub copy_lag_bytes: Option<u64>,
+    /// `None` if the edge is disconnected or cannot report.
+    pub code: Option<ReportedCode>,
+}
+
+/// The code that an edge has reported.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReportedCode {
+    /// The edge has the recorded commit, or needs none.
+    pub ready: bool,
+    /// The commit from which it would start a module.
+    pub checked_out: Option<String>,
+    /// The commits from which its modules run.
+    pub running: Vec<String>,
+    /// The number of modules that cannot start for lack of code.
+    pub without_code: u16,
+    /// The number of modules that were started before the last reload.
+    pub awaiting_reload: u16,
+    /// What needs an operator's attention, if it lasts.
+    pub problem: Option<String>,
+}
