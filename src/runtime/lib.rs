@@ -75,7 +75,7 @@ pub use quorate_host::{config, environment, idle};
 pub use telemetry::event_page::EventPage;
 pub use telemetry::event_reader::EventReader;
 pub use telemetry::liveness;
-pub use telemetry::slow_files::SlowRecord;
+pub use telemetry::slow_files::{Held, SlowRecord};
 pub use telemetry::{counters, event_sink as events, stages};
 
 #[doc(hidden)]

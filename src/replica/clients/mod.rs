@@ -55,7 +55,6 @@ use super::counters::Counters;
 use super::leader::held_commands::HeldCommands;
 use super::leader::quorum;
 use super::leader::unapplied;
-use super::leader::waiting::Unread;
 use super::settings::CoreSettings;
 use quorate_base::frame::Kind;
 use quorate_base::frame::levels::{Capability, LEVEL_5, RUNS_LEVEL};
@@ -199,7 +198,8 @@ pub(super) struct Ingress {
     pub(super) events_due: Option<u64>,
     /// When the client was last told that its commands still wait.
     pub(super) reassured_at: Nanos,
-    pub(super) unread: Unread,
+    /// The end of the requests that were seen to wait.
+    pub(super) unread_end: Position,
 }
 
 #[derive(Clone, Copy, Debug)]

@@ -4,7 +4,7 @@
 
 use super::event_shares::{Queue, Sender, Shares};
 use super::held_commands::HeldCommands;
-use super::waiting::WaitingList;
+use super::waiting::{WaitingList, place_of};
 use crate::core::{Core, Now, Work};
 use crate::waits::Cause;
 use quorate_base::limits::LANE_WINDOW_BYTES_DEFAULT;
@@ -27,7 +27,7 @@ pub(super) struct EventRoom {
     open_end: u64,
     /// The entry of the newest command. The end of the log will not do, because results keep moving it.
     sent_end: u64,
-    waiting: WaitingList,
+    pub(super) waiting: WaitingList,
     pub(super) timers_wait: bool,
 }
 
@@ -40,6 +40,11 @@ impl EventRoom {
             waiting: WaitingList::new(channels),
             timers_wait: false,
         }
+    }
+
+    /// What a sender without room waits for. A queue that is nearly empty limits only the entries in flight.
+    pub(super) fn cause(&self) -> Cause {
+        if self.shares.is_crowded() { Cause::Events } else { Cause::Backlog }
     }
 }
 
@@ -109,7 +114,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     #[cold]
     pub(super) fn keeps_waiting_command(&mut self, now: Now, channel: ChannelIndex) -> bool {
         self.as_leader.event_room.waiting.join(channel);
-        self.note_unread(now, channel, Cause::Events);
+        self.note_unread(now, channel, self.as_leader.event_room.cause());
         let end = self.clients.channels.end(channel);
         let consumed = end.consumed();
         let received = end.receiver().received().0;
@@ -151,6 +156,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let freed = self.as_leader.event_room.shares.finished().saturating_sub(finished);
         ingress.events_due = Some(events + freed.div_ceil(senders as u64));
         let next = ClientSequence(ingress.appended.0 + 1);
+        self.as_leader.holds.expect_resend(place_of(channel), now.at);
         // After this refusal, the client sends everything unanswered on a new channel.
         self.notify_client(channel, AnswerKind::BackPressure, next)
     }
@@ -200,7 +206,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
                     self.as_leader.event_room.waiting.join(channel);
                 }
             } else if has_room || held.is_review_due(now.at) {
-                self.as_leader.turns.expect_late_entry();
+                self.note_unread(now, channel, self.as_leader.event_room.cause());
                 woken[count] = channel;
                 count += 1;
             } else {
@@ -226,5 +232,21 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         matches!(self.work, Work::Leader(_))
             && self.has_waiting_sender()
             && self.as_leader.event_room.shares.is_crowded()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wait_beside_an_empty_queue_is_not_blamed_on_events() {
+        let mut room = EventRoom::new(1);
+        let queue = Queue { capacity: 1 << 19, applied: 2000, ..Queue::default() };
+        room.shares.look(Nanos(0), queue);
+        assert!(room.shares.open_entries() < 2100, "a young log limits the entries in flight");
+        assert_eq!(room.cause(), Cause::Backlog);
+        room.shares.look(Nanos(0), Queue { waiting: 1 << 18, emitted: 1 << 18, ..queue });
+        assert_eq!(room.cause(), Cause::Events);
     }
 }

@@ -29,7 +29,7 @@ mod requests;
 mod session_ends;
 mod turns;
 pub(super) mod unapplied;
-pub(crate) mod waiting;
+mod waiting;
 
 use zerocopy::IntoBytes;
 use zerocopy::little_endian::{U16, U32, U64};
@@ -45,6 +45,7 @@ use super::cluster::members::pace;
 use super::core::{Core, Deadlines, Now, Work};
 use super::follower::matching;
 use super::settings::{CoreSettings, PEERS_MAX};
+use crate::waits::Holds;
 use quorate_base::frame::Kind;
 use quorate_base::frame::controls::GroupControl;
 use quorate_base::frame::lineage::UncertainTail;
@@ -77,6 +78,7 @@ pub(super) struct LeaderPart {
     outgoing: Outgoing,
     event_room: EventRoom,
     pub(super) turns: Turns,
+    holds: Holds,
     /// The next term start must say that committed entries may be lost.
     pub(super) may_lack_committed: bool,
 }
@@ -89,6 +91,7 @@ impl LeaderPart {
             outgoing: Outgoing::default(),
             event_room: EventRoom::new(settings.lanes_max),
             turns: Turns::new(settings.lanes_max),
+            holds: Holds::new(settings.lanes_max + 1),
             may_lack_committed: false,
         }
     }

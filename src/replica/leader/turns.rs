@@ -7,7 +7,7 @@ use super::admission::{Admission, LogView, Quota};
 use super::requests::{BURSTS_MAX, BYTES_MAX, NotAppended};
 use super::waiting::WaitingList;
 use crate::core::{Core, Now, Work};
-use crate::waits::{Cause, LateEntry};
+use crate::waits::Cause;
 use quorate_base::types::Sequence;
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
@@ -22,8 +22,6 @@ pub(crate) struct Turns {
     admission: Admission,
     /// Unless this is set, nothing waits and nothing is limited. The hot path reads no other field.
     is_active: bool,
-    /// A channel has ended another kind of wait, which the next cycle must record.
-    expects_late_entry: bool,
     quota: Quota,
     /// The last sequence number in the window.
     end: u64,
@@ -33,7 +31,6 @@ pub(crate) struct Turns {
     serving: Serving,
     /// The place in `waiting` that was last considered for a reassurance.
     cursor: usize,
-    late: LateEntry,
     /// Records of expired commands cost the service nothing, so they do not count as entries.
     expiries_applied: u64,
     expiries_unapplied: u64,
@@ -52,14 +49,12 @@ impl Turns {
         Self {
             admission: Admission::default(),
             is_active: false,
-            expects_late_entry: false,
             quota: Quota::UNLIMITED,
             end: u64::MAX,
             waiting: WaitingList::new(channels),
             used: 0,
             serving: Serving::No,
             cursor: 0,
-            late: LateEntry::default(),
             expiries_applied: 0,
             expiries_unapplied: 0,
         }
@@ -69,7 +64,6 @@ impl Turns {
     pub(super) fn begin_term(&mut self) {
         while self.waiting.pop().is_some() {}
         self.used = 0;
-        self.late = LateEntry::default();
         self.expiries_unapplied = 0;
         self.admission.begin_term();
     }
@@ -91,11 +85,6 @@ impl Turns {
 
     fn without_expiries(&self, applied: Sequence) -> Sequence {
         Sequence(applied.0.saturating_sub(self.expiries_applied))
-    }
-
-    pub(super) fn expect_late_entry(&mut self) {
-        self.is_active = true;
-        self.expects_late_entry = true;
     }
 }
 
@@ -124,11 +113,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     /// Returns how many of a channel's commands may enter the log now, up to `room`.
     #[cold]
     #[inline(never)]
-    pub(super) fn admit_in_turn(
-        &mut self,
-        channel: ChannelIndex,
-        room: u64,
-    ) -> Result<u64, NotAppended> {
+    pub(super) fn admit_in_turn(&mut self, room: u64) -> Result<u64, NotAppended> {
         let turn = self.as_leader.turns.quota.turn;
         let allowed = if self.as_leader.turns.serving == Serving::No {
             match self.room_without_turn() {
@@ -141,12 +126,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             self.as_leader.turns.serving = Serving::Admitted;
             turn.saturating_sub(self.as_leader.turns.used).max(1)
         };
-        let consumed = self.clients.channels.end(channel).consumed();
-        if let Some((cause, since)) = self.clients.ingress[channel.0 as usize].unread.wait(consumed)
-        {
-            let sequence = self.log.tail().sequence.0 + 1;
-            self.as_leader.turns.late = LateEntry { sequence, cause, since };
-        }
         Ok(room.min(allowed))
     }
 
@@ -199,9 +178,7 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let log = LogView { applied, commit: self.commit.0, tail: tail.position };
         turns.quota = turns.admission.look(now.at, log);
         turns.end = start.saturating_add(turns.quota.window);
-        turns.is_active = core::mem::take(&mut turns.expects_late_entry)
-            || turns.quota != Quota::UNLIMITED
-            || !turns.waiting.is_empty();
+        turns.is_active = turns.quota != Quota::UNLIMITED || !turns.waiting.is_empty();
     }
 
     /// Takes one burst from the first waiting channel, and ends its turn if that is due.
@@ -209,8 +186,12 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
         let before = self.log.tail().sequence.0;
         let consumed = self.clients.channels.end(channel).consumed();
         self.as_leader.turns.serving = Serving::Offered;
-        let taken =
-            if self.is_channel_open(channel) { self.take_front(now, channel) } else { Some(1) };
+        let taken = if self.is_channel_open(channel) {
+            self.note_unread(now, channel, Cause::Overload);
+            self.take_front(now, channel)
+        } else {
+            Some(1)
+        };
         if taken.is_none() {
             self.clients.channels.put_back(channel);
         }
@@ -236,10 +217,5 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
     pub(crate) fn is_overloaded(&self) -> bool {
         self.room_without_turn() == 0
             && matches!(&self.work, Work::Leader(leading) if !leading.over)
-    }
-
-    /// The newest entry that had to wait in its channel.
-    pub(crate) fn late_entry(&self) -> LateEntry {
-        self.as_leader.turns.late
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use crate::core::{Core, Now};
-use crate::waits::Cause;
-use quorate_base::types::{Nanos, Position};
+use crate::core::{Core, Now, Work};
+use crate::waits::{Cause, Hold};
+use quorate_base::types::{Nanos, SessionId};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_stream::channel::message::AnswerHeader;
@@ -13,6 +13,14 @@ use quorate_stream::transport::network::Network;
 
 /// A waiting client hears this often that it is not forgotten. It would reconnect after a second, ns.
 const REASSURE_NS: u64 = 250 * Nanos::MILLISECOND;
+/// The most holds that are reviewed between two duty cycles.
+const REVIEWS: usize = 16;
+/// The place of the timers among the holds. The channels follow.
+const TIMERS: usize = 0;
+
+pub(super) fn place_of(channel: ChannelIndex) -> usize {
+    channel.0 as usize + 1
+}
 
 /// A queue that holds each channel at most once. A channel may have closed since it joined.
 #[derive(Debug)]
@@ -55,43 +63,67 @@ impl WaitingList {
     }
 }
 
-/// Bounds the wait of a channel's first command, without a time for each command.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Unread {
-    cause: Cause,
-    /// No unread command has waited since before this.
-    since: Nanos,
-    /// The commands from this position on arrived after this time.
-    mark: (Position, Nanos),
-    /// The end of the commands that were seen to wait.
-    end: Position,
-}
-
-impl Unread {
-    fn note(&mut self, now: Nanos, cause: Cause, consumed: Position, received: Position) {
-        if consumed >= self.mark.0 {
-            self.since = if consumed >= self.end { now } else { self.mark.1 };
-            self.mark = (received, now);
-            self.cause = cause;
-        }
-        // A command that has waited for the handler then waits only briefly for its turn.
-        if cause == Cause::Events {
-            self.cause = cause;
-        }
-        self.end = received;
-    }
-
-    /// Why the command at `consumed` has waited, and since when at most.
-    pub(super) fn wait(&self, consumed: Position) -> Option<(Cause, Nanos)> {
-        (consumed < self.end).then_some((self.cause, self.since))
-    }
-}
-
 impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
+    /// Notes that the channel's commands have waited until now, or begin to.
     pub(super) fn note_unread(&mut self, now: Now, channel: ChannelIndex, cause: Cause) {
+        let was_held = self.is_held(channel);
+        let ingress = &mut self.clients.ingress[channel.0 as usize];
+        ingress.unread_end = self.clients.channels.end(channel).receiver().received().0;
+        let session = ingress.session;
+        let hold = self.hold_at(now.at, session, cause);
+        self.as_leader.holds.note(place_of(channel), hold, was_held);
+    }
+
+    fn hold_at(&self, now: Nanos, session: SessionId, cause: Cause) -> Hold {
+        Hold {
+            session,
+            identity: self.state.identities().of_session(session).map(|(name, _)| name),
+            cause,
+            term: self.fence.term.0.into(),
+            entry: self.log.tail().sequence.0 + 1,
+            since: now,
+            until: now,
+        }
+    }
+
+    fn is_held(&self, channel: ChannelIndex) -> bool {
+        let index = channel.0 as usize;
+        let ingress = &self.clients.ingress[index];
+        if ingress.held.are_dropped() {
+            return self.as_leader.event_room.waiting.is_listed[index];
+        }
         let end = self.clients.channels.end(channel);
-        let unread = &mut self.clients.ingress[channel.0 as usize].unread;
-        unread.note(now.at, cause, end.consumed(), end.receiver().received().0);
+        end.consumed() < ingress.unread_end && end.has_message()
+    }
+
+    /// Call it between duty cycles. `accept` gets each hold that has ended or grown, with the number
+    /// of lost reports, and returns false to get it again later.
+    #[inline]
+    pub fn report_holds(&mut self, now: Nanos, accept: &mut dyn FnMut(Hold, u64) -> bool) {
+        if !self.as_leader.holds.is_idle() || self.as_leader.event_room.timers_wait {
+            self.review_holds(now);
+            self.as_leader.holds.drain(accept);
+        }
+    }
+
+    #[cold]
+    fn review_holds(&mut self, now: Nanos) {
+        let leads = matches!(&self.work, Work::Leader(leading) if !leading.over);
+        let timers_wait = leads && self.as_leader.event_room.timers_wait;
+        if timers_wait {
+            let hold = self.hold_at(now, SessionId(0), self.as_leader.event_room.cause());
+            self.as_leader.holds.note(TIMERS, hold, true);
+        }
+        for _ in 0..REVIEWS.min(self.as_leader.holds.open_count()) {
+            let Some((place, hold)) = self.as_leader.holds.next_to_review() else { break };
+            let is_held = if place == TIMERS {
+                timers_wait
+            } else {
+                let channel = self.clients.channels.find(hold.session);
+                leads && channel.is_some_and(|it| place_of(it) == place && self.is_held(it))
+            };
+            self.as_leader.holds.review(now, is_held);
+        }
     }
 
     pub(super) fn is_channel_open(&self, channel: ChannelIndex) -> bool {
@@ -114,25 +146,5 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             // A client without room for it has other answers to receive.
             let _ = self.clients.channels.answer(channel, AnswerHeader::still_waiting(), &[]);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn bound_of_a_steady_wait_is_at_most_twice_that_wait() {
-        let mut unread = Unread::default();
-        // Each byte arrives at the time of its position, and is read 100 ns later.
-        for now in 1..1000_u64 {
-            let consumed = Position(now.saturating_sub(100));
-            unread.note(Nanos(now), Cause::Overload, consumed, Position(now));
-            let (_, since) = unread.wait(consumed).unwrap();
-            assert!(now <= 100 || (100..=200).contains(&(now - since.0)), "{now} {since:?}");
-        }
-        assert_eq!(unread.wait(Position(999)), None);
-        unread.note(Nanos(5000), Cause::Events, Position(999), Position(1000));
-        assert_eq!(unread.wait(Position(999)), Some((Cause::Events, Nanos(5000))));
     }
 }

@@ -47,9 +47,14 @@ fn within(world: &mut World, cycles: usize, mut done: impl FnMut(&mut World) -> 
 
 /// A new session opens and gets a reply, each within the time of 40 commands.
 fn assert_prompt(world: &mut World, mut poll_flood: impl FnMut(Nanos)) {
-    within(world, 100, |world| {
+    let mut held = None;
+    within(world, 200, |world| {
         poll_flood(world.now);
-        world.nodes[0].core.late_entry().sequence > 60
+        world.nodes[0].core.report_holds(world.now, &mut |hold, _| {
+            held = Some(hold);
+            true
+        });
+        held.is_some_and(|hold| hold.until.since(hold.since) >= 100 * Nanos::MILLISECOND)
     });
     let mut calm = other_client(world);
     for _ in 0..3 {
@@ -61,7 +66,7 @@ fn assert_prompt(world: &mut World, mut poll_flood: impl FnMut(Nanos)) {
         calm.send(b"cancel").unwrap();
     }
     assert!(world.nodes[0].core.is_overloaded());
-    assert_eq!(world.nodes[0].core.late_entry().cause, Cause::Overload);
+    assert_eq!(held.unwrap().cause, Cause::Overload);
 }
 
 #[test]

@@ -9,6 +9,7 @@
 //! *stall* is a time in which the core could not notice progress. It takes the blame for a wait only
 //! if that wait ended soon after it.
 
+mod holds;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -17,8 +18,9 @@ mod window;
 use core::cmp::Reverse;
 use std::collections::VecDeque;
 
+pub use self::holds::Hold;
+pub(crate) use self::holds::Holds;
 pub use self::record::{Cause, SlowBatch};
-pub(crate) use self::window::LateEntry;
 use self::window::{Followers, Progress};
 pub use self::window::{LastCycle, Opening, Window};
 use crate::apply::batch::Step;
@@ -258,10 +260,6 @@ impl Waits {
     fn admit(&mut self, progress: &Progress, cycle: &LastCycle, unread: &Stall) {
         let opens_term = self.seen.is_none();
         let mut known = self.seen.map_or(self.opening.applied, |seen| seen.tail_sequence);
-        let LateEntry { sequence, cause, since } = progress.late;
-        let held = Stall { cause, from: since, to: self.opening.at, entries: [0; 2] };
-        // A stall that fills most of the wait is the better explanation.
-        let unread = if sequence > known && held.ns() > 2 * unread.ns() { &held } else { unread };
         if !opens_term && unread.ns() == 0 {
             // These have come and gone within the resolution.
             known = known.max(cycle.applied_before);

@@ -187,16 +187,3 @@ fn cycle_that_is_full_of_quick_entries_is_a_backlog() {
     leader.cycle([30; 3], 9 * MS, MS, applying(7, MS / 3, MS));
     assert_eq!(leader.found(), [(1, Cause::Backlog, 9)]);
 }
-
-#[test]
-fn wait_in_a_channel_is_named_for_that_entry_only() {
-    for cause in [Cause::Overload, Cause::Events] {
-        let mut leader = Leader::new();
-        let since = leader.now;
-        leader.quick([0; 3], 40 * MS);
-        leader.progress.late = LateEntry { sequence: 1, cause, since };
-        leader.quick([1; 3], MS);
-        leader.quick([2; 3], MS);
-        assert_eq!(leader.found(), [(1, cause, 40)]);
-    }
-}

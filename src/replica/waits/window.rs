@@ -2,7 +2,7 @@
 
 use core::sync::atomic::Ordering::Relaxed;
 
-use super::{Cause, RESOLUTION_NS};
+use super::RESOLUTION_NS;
 use crate::apply::batch::Step;
 use crate::core::{Core, Work};
 use quorate_base::limits::NODES_MAX;
@@ -35,14 +35,6 @@ impl LastCycle {
     }
 }
 
-/// An entry whose command waited unread in its channel, from `since` at the earliest.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct LateEntry {
-    pub(crate) sequence: u64,
-    pub(crate) cause: Cause,
-    pub(crate) since: Nanos,
-}
-
 /// A leader's positions.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Progress {
@@ -55,7 +47,6 @@ pub(super) struct Progress {
     pub(super) commit: Position,
     pub(super) applied_sequence: u64,
     pub(super) is_output_full: bool,
-    pub(super) late: LateEntry,
     /// The other voters, and what each has acknowledged.
     pub(super) voters: Followers,
     pub(super) promised: [Position; NODES_MAX],
@@ -159,7 +150,6 @@ impl<N: Network, M: SegmentMemory, S: Service> Core<N, M, S> {
             commit: self.commit.0,
             applied_sequence: self.state.sequence().0,
             is_output_full: self.applier.output.was_full(),
-            late: self.late_entry(),
             ..Progress::default()
         };
         let peers = leading.others.iter().zip(&self.settings.peers);

@@ -1,4 +1,4 @@
-//! The files in which a leader keeps its slow batches.
+//! The files in which a leader keeps its slow batches and its holds.
 //!
 //! Each file is a ring for one order of magnitude, so that many short waits never displace a long one.
 //! Nothing is synced, and a record that a crash has torn fails its checksum.
@@ -13,27 +13,45 @@ use std::time::UNIX_EPOCH;
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout};
 
 use quorate_base::frame::crc::crc32c;
+use quorate_base::frame::output::IdentityName;
 use quorate_base::types::{GroupId, Nanos, NodeId, Timestamp};
 use quorate_io::disk::host_files::EVENTS_NAME;
 use quorate_io::disk::links;
 use quorate_io::disk::ownership::Owner;
 use quorate_io::disk::set_aside;
 use quorate_io::log_reader::{LogReader, ReadOptions, Target};
-use quorate_replica::waits::SlowBatch;
+use quorate_replica::waits::{Hold, SlowBatch};
 
-/// Each file, and the shortest wait in it. Earlier releases ignore names that start with a dot.
-const FILES: [(&str, u64); 3] = [
-    (".slow-1ms", 0),
-    (".slow-10ms", 10 * Nanos::MILLISECOND),
-    (".slow-100ms", 100 * Nanos::MILLISECOND),
+/// Each file, the version of its records, and the lengths of its waits. Earlier releases ignore names
+/// that start with a dot.
+static FILES: [(&str, u16, Range<u64>); FILE_COUNT] = [
+    (".slow-1ms", BATCH_VERSION, 0..10 * MS),
+    (".slow-10ms", BATCH_VERSION, 10 * MS..100 * MS),
+    (".slow-100ms", BATCH_VERSION, 100 * MS..u64::MAX),
+    (".slow-held-1ms", HOLD_VERSION, 0..100 * MS),
+    (".slow-held-100ms", HOLD_VERSION, 100 * MS..u64::MAX),
 ];
+const FILE_COUNT: usize = 5;
+const MS: u64 = Nanos::MILLISECOND;
 const RECORDS_MAX: u64 = 10_000;
 const RECORD_BYTES: usize = size_of::<SlowRecord>();
-const VERSION: u16 = 1;
+const BATCH_VERSION: u16 = 1;
+/// A hold has the size of a batch, so that release 0.1.5 can skip it in the answer of a node.
+const HOLD_VERSION: u16 = 2;
 
 const _: () = assert!(RECORD_BYTES == 208 && cfg!(target_endian = "little"));
 
-/// A stored batch.
+/// Whom a leader has held back. All records of one hold have the same value.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Held {
+    /// 0 stands for the timers.
+    pub session: u64,
+    pub identity: Option<IdentityName>,
+    /// The start by the leader's monotonic clock, which a step of the wall clock does not move.
+    since: u64,
+}
+
+/// A stored batch or hold.
 #[derive(Clone, Copy, Debug, Default, FromBytes, IntoBytes, Immutable, KnownLayout)]
 #[repr(C)]
 pub struct SlowRecord {
@@ -49,6 +67,47 @@ pub struct SlowRecord {
 }
 
 impl SlowRecord {
+    pub(crate) fn of_batch(batch: SlowBatch) -> Self {
+        Self { version: BATCH_VERSION, batch, ..Self::default() }
+    }
+
+    /// Stores a hold as a batch that was unread `until` that time.
+    #[must_use]
+    pub fn of_hold(hold: &Hold, until: Timestamp) -> Self {
+        let mut batch = SlowBatch {
+            first: hold.entry,
+            last: hold.entry,
+            term: hold.term,
+            received: until.0,
+            durable_ns: SlowBatch::UNREACHED,
+            quorum_ns: SlowBatch::UNREACHED,
+            applied_ns: SlowBatch::UNREACHED,
+            unread_ns: hold.until.since(hold.since),
+            unread_cause: hold.cause as u64,
+            slow_entries: [hold.session.0, hold.since.0],
+            ..SlowBatch::default()
+        };
+        if let Some(identity) = hold.identity {
+            batch.followers = zerocopy::transmute!(identity.to_bytes());
+        }
+        Self { version: HOLD_VERSION, batch, ..Self::default() }
+    }
+
+    /// `None` for a batch.
+    #[must_use]
+    pub fn held(&self) -> Option<Held> {
+        let [session, since] = self.batch.slow_entries;
+        (self.version == HOLD_VERSION).then(|| {
+            let identity = IdentityName::from_bytes(zerocopy::transmute!(self.batch.followers));
+            Held { session, identity, since }
+        })
+    }
+
+    fn file(&self) -> Option<usize> {
+        let ns = self.batch.longest_ns();
+        FILES.iter().position(|(_, version, range)| *version == self.version && range.contains(&ns))
+    }
+
     fn computed_checksum(&self) -> u32 {
         crc32c(0, &self.as_bytes()[size_of::<u32>()..])
     }
@@ -57,13 +116,13 @@ impl SlowRecord {
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Vec<Self> {
         let all = bytes.chunks(RECORD_BYTES).filter_map(|bytes| Self::read_from_bytes(bytes).ok());
-        all.filter(|it| it.version == VERSION && it.checksum == it.computed_checksum()).collect()
+        all.filter(|it| it.file().is_some() && it.checksum == it.computed_checksum()).collect()
     }
 
     /// Whether `directory` is a node's, or holds copies of the files.
     #[must_use]
     pub fn may_be_in(directory: &Path) -> bool {
-        let mut names = FILES.iter().map(|(name, _)| *name).chain([EVENTS_NAME]);
+        let mut names = FILES.iter().map(|(name, ..)| *name).chain([EVENTS_NAME]);
         // Reading will report a lack of permission.
         directory.is_dir() && names.any(|name| directory.join(name).try_exists().unwrap_or(true))
     }
@@ -72,7 +131,7 @@ impl SlowRecord {
     /// The oldest one of each file is always included, for [`SlowRecord::overwritten`].
     pub fn read(directory: &Path, period: &Range<u64>) -> io::Result<Vec<Self>> {
         let mut all = Vec::new();
-        for (name, _) in FILES {
+        for (name, ..) in &FILES {
             match links::open(directory.join(name)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 file => {
@@ -123,10 +182,10 @@ impl SlowRecord {
 
     /// For each full file among one node's `records`: the time before which it has lost waits, and a bound on their length.
     pub fn overwritten(records: &[Self]) -> impl Iterator<Item = (u64, u64)> {
-        (0..FILES.len()).filter_map(|index| {
-            let own = records.iter().filter(|it| file_of(&it.batch) == index);
+        (0..FILE_COUNT).filter_map(|index| {
+            let own = records.iter().filter(|it| it.file() == Some(index));
             let oldest = own.min_by_key(|it| it.number).filter(|it| it.number > 0)?;
-            Some((oldest.batch.ended(), FILES.get(index + 1).map_or(u64::MAX, |(_, ns)| *ns)))
+            Some((oldest.batch.ended(), FILES[index].2.end))
         })
     }
 
@@ -137,31 +196,26 @@ impl SlowRecord {
     }
 }
 
-fn file_of(batch: &SlowBatch) -> usize {
-    FILES.iter().rposition(|(_, ns)| batch.longest_ns() >= *ns).unwrap_or(0)
-}
-
 /// Writes the files of one node.
 pub(crate) struct SlowFiles {
     directory: PathBuf,
     /// The fields of the next record that do not depend on its batch.
     next: SlowRecord,
     /// The number of each file's next record, once that file has been read.
-    numbers: [Option<u64>; FILES.len()],
+    numbers: [Option<u64>; FILE_COUNT],
 }
 
 impl SlowFiles {
     pub(crate) fn new(directory: &Path, group: GroupId, node: NodeId) -> Self {
-        let next =
-            SlowRecord { version: VERSION, node: node.0, group: group.0, ..SlowRecord::default() };
+        let next = SlowRecord { node: node.0, group: group.0, ..SlowRecord::default() };
         Self { directory: directory.to_owned(), next, numbers: Default::default() }
     }
 
-    /// Adds batches, which follow `missed` lost ones. Those that cannot be written count as lost too.
-    pub(crate) fn append(&mut self, batches: &[SlowBatch], missed: u64) {
+    /// Adds records, which follow `missed` lost ones. Those that cannot be written count as lost too.
+    pub(crate) fn append(&mut self, records: &[SlowRecord], missed: u64) {
         self.next.missed += missed;
-        for index in 0..FILES.len() {
-            let own: Vec<_> = batches.iter().filter(|batch| file_of(batch) == index).collect();
+        for index in 0..FILE_COUNT {
+            let own: Vec<_> = records.iter().filter(|it| it.file() == Some(index)).collect();
             if !own.is_empty() && self.write(index, &own).is_err() {
                 self.next.missed += own.len() as u64;
             }
@@ -169,7 +223,7 @@ impl SlowFiles {
     }
 
     /// Opens the file each time, because an operator may delete it.
-    fn write(&mut self, index: usize, batches: &[&SlowBatch]) -> io::Result<()> {
+    fn write(&mut self, index: usize, records: &[&SlowRecord]) -> io::Result<()> {
         let path = self.directory.join(FILES[index].0);
         let owner = Owner::of_node(&self.directory);
         let file = owner.open(File::options().read(true).write(true), &path, 0o666)?;
@@ -178,8 +232,8 @@ impl SlowFiles {
             self.numbers[index] = stored.iter().map(|it| it.number.wrapping_add(1)).max();
         }
         let number = self.numbers[index].get_or_insert(0);
-        for batch in batches {
-            let mut record = SlowRecord { number: *number, batch: **batch, ..self.next };
+        for &&SlowRecord { version, batch, .. } in records {
+            let mut record = SlowRecord { version, number: *number, batch, ..self.next };
             record.checksum = record.computed_checksum();
             file.write_all_at(record.as_bytes(), *number % RECORDS_MAX * RECORD_BYTES as u64)?;
             *number = number.wrapping_add(1);
@@ -193,8 +247,20 @@ impl SlowFiles {
 mod tests {
     use super::*;
 
-    fn batch(first: u64, ms: u64) -> SlowBatch {
-        SlowBatch { first, unread_ns: ms * Nanos::MILLISECOND, ..SlowBatch::default() }
+    fn batch(first: u64, ms: u64) -> SlowRecord {
+        SlowRecord::of_batch(SlowBatch { first, unread_ns: ms * MS, ..SlowBatch::default() })
+    }
+
+    #[test]
+    fn hold_keeps_its_sender_and_stays_out_of_the_files_of_batches() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut hold = Hold { identity: "alice".parse().ok(), until: Nanos(MS), ..Hold::default() };
+        hold.session.0 = 7;
+        let mut files = SlowFiles::new(directory.path(), GroupId(1), NodeId(2));
+        files.append(&[SlowRecord::of_hold(&hold, Timestamp(MS))], 0);
+        let kept = SlowRecord::read(directory.path(), &(0..1)).unwrap();
+        assert_eq!(kept[0].held(), Some(Held { session: 7, identity: hold.identity, since: 0 }));
+        assert!(!directory.path().join(".slow-1ms").exists());
     }
 
     #[test]

@@ -9,17 +9,35 @@ use serde::{Deserialize, Serialize};
 
 use quorate_base::types::GroupId;
 use quorate_replica::waits::{Cause, SLOW_BATCH_NS};
-use quorate_runtime::SlowRecord;
+use quorate_runtime::{Held, SlowRecord};
 
 use super::svg::{Axis, Chart, Line, escape};
 use crate::failure::Failure;
-use crate::slow::{Recorders, awaited, is_of_one_session, milliseconds};
+use crate::slow::{Recorders, awaited, milliseconds};
 
 const QUICK: &str = "under 1 ms";
 const GENERATOR: &str = "generator";
 /// The wait of other entries counts only if it alone covers a latency divided by this.
 const OUTAGE_DIVISOR: u64 = 8;
 const HEADINGS: [&str; 5] = ["tail by cause", "samples", "slowest", "entry", "waited for"];
+
+/// How the leader knows the sender of a command.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Sender {
+    Session(u64),
+    /// A gateway does not reveal the session that it opens with its trader's identity.
+    Identity(String),
+}
+
+impl Sender {
+    fn is(&self, held: Held) -> bool {
+        match self {
+            Self::Session(session) => held.session == *session,
+            Self::Identity(name) => held.identity.is_some_and(|it| it.as_str() == name),
+        }
+    }
+}
 
 /// The slowest command of one slice of a run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,6 +47,7 @@ pub struct Sample {
     latency_ns: u64,
     /// A gateway does not reveal it.
     entry: Option<u64>,
+    sender: Option<Sender>,
     /// The part of the latency that the cause accounts for.
     explained_ns: u64,
     cause: String,
@@ -49,10 +68,15 @@ impl Sample {
             due_ns,
             latency_ns,
             entry,
+            sender: None,
             explained_ns,
             cause: cause.into(),
             waited_for: waited_for.into(),
         }
+    }
+
+    pub(super) fn sent_by(self, sender: Option<Sender>) -> Self {
+        Self { sender, ..self }
     }
 
     fn period(&self) -> Range<u64> {
@@ -69,29 +93,30 @@ impl Sample {
             self.entry.is_none_or(|entry| it.batch.first <= entry)
                 || it.batch.cause() == Cause::Election
         };
-        let mut near: Vec<_> =
-            records.iter().filter(|it| !shared(it).is_empty() && is_ahead(it)).collect();
         let is_own = |it: &SlowRecord| sent.range(it.batch.first..=it.batch.last).next().is_some();
-        let own_holds: BTreeSet<_> = near
-            .iter()
-            .filter(|it| is_of_one_session(it) && is_own(it))
-            .map(|it| it.batch.cause())
-            .collect();
-        // Many short waits of other entries show that the cluster was serving, not what held this command.
-        near.retain(|&it| {
-            if is_of_one_session(it) {
-                own_holds.contains(&it.batch.cause())
-            } else {
-                is_own(it) || covered_ns([shared(it)]) >= self.latency_ns / OUTAGE_DIVISOR
+        let shared_ns = |it: &SlowRecord| covered_ns([shared(it)]);
+        let mut near: Vec<_> = records.iter().filter(|it| !shared(it).is_empty()).collect();
+        let may_be_held = self.sender.is_none() && near.iter().any(|it| it.held().is_some());
+        near.retain(|&it| match it.held() {
+            Some(held) => self.sender.as_ref().is_some_and(|sender| sender.is(held)),
+            // Many short waits of other entries show that the cluster was serving, not what held this command.
+            None => {
+                is_ahead(it) && (is_own(it) || shared_ns(it) >= self.latency_ns / OUTAGE_DIVISOR)
             }
         });
+        let half_ns = self.latency_ns / 2;
+        let held_ns = covered_ns(near.iter().copied().filter(|it| it.held().is_some()).map(shared));
+        if near.iter().any(|it| it.held().is_none() && shared_ns(it) > half_ns) {
+            // A hold goes on during an outage, which is then the better explanation.
+            near.retain(|it| it.held().is_none());
+        } else if held_ns > half_ns {
+            // The short waits in the log do not delay a command that is kept out of it.
+            near.retain(|it| it.held().is_some());
+        }
         let of = |cause: Cause| near.iter().copied().filter(move |it| it.batch.cause() == cause);
         let by_cause = Cause::ALL.map(|cause| (cause, covered_ns(of(cause).map(shared))));
         let large = by_cause.into_iter().filter(|(_, ns)| *ns > self.latency_ns / 3);
-        // While the leader holds a session back, nothing else delays its commands.
-        let best = large.max_by_key(|(cause, ns)| {
-            (own_holds.contains(cause) && *ns > self.latency_ns / 2, *ns)
-        });
+        let best = large.max_by_key(|(_, ns)| *ns);
         let recorded_ns = covered_ns(near.iter().copied().map(shared));
         // A generator that shares its CPU pauses often, but that matters only while no node waits.
         let rival_ns = if self.cause == GENERATOR {
@@ -100,11 +125,14 @@ impl Sample {
             self.explained_ns
         };
         if let Some((cause, explained_ns)) = best.filter(|_| recorded_ns > rival_ns)
-            && let Some(record) = of(cause).max_by_key(|it| covered_ns([shared(it)]))
+            && let Some(record) = of(cause).max_by_key(|it| shared_ns(it))
         {
             self.explained_ns = explained_ns;
             self.cause = record.batch.cause().name().into();
             self.waited_for = awaited(record);
+        } else if self.explained_ns == 0 && may_be_held {
+            self.waited_for =
+                "the leader held a session; --credential shows whether it is this one".into();
         } else if self.explained_ns == 0 {
             self.waited_for = "no measured wait explains it".into();
         }
@@ -204,6 +232,9 @@ pub(super) fn to_html(samples: &[Sample]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::types::{Nanos, SessionId, Timestamp};
+    use quorate_replica::waits::Hold;
+
     use super::*;
 
     const MS: u64 = SLOW_BATCH_NS;
@@ -241,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn waits_of_other_sessions_do_not_explain_a_held_command() {
+    fn hold_explains_only_the_commands_of_its_sender_and_no_outage() {
         let record = |entry| {
             let mut record = SlowRecord::default();
             record.batch.first = entry;
@@ -251,13 +282,25 @@ mod tests {
             record
         };
         let mut records: Vec<_> = (0..100_u64).map(record).collect();
-        records[90].batch.unread_ns = 80 * MS;
-        records[90].batch.unread_cause = Cause::Events as u64;
-        records.sort_by_key(|it| it.batch.began());
-        for (entry, cause) in [(Some(90), "events"), (Some(91), "unknown"), (None, "unknown")] {
-            let mut sample = Sample::new(0, 92 * MS, entry, 0);
-            sample.explain(&records, &entry.into_iter().collect());
-            assert_eq!(sample.cause, cause, "{sample:?}");
+        let hold = Hold {
+            session: SessionId(7),
+            identity: "alice".parse().ok(),
+            cause: Cause::Events,
+            until: Nanos(80 * MS),
+            ..Hold::default()
+        };
+        records.insert(0, SlowRecord::of_hold(&hold, Timestamp(80 * MS)));
+        let cause = |records: &[SlowRecord], sender, own_entries: u64| {
+            let mut sample = Sample::new(0, 92 * MS, None, 0).sent_by(sender);
+            sample.explain(records, &(0..own_entries).collect());
+            sample.cause
+        };
+        assert_eq!(cause(&records, Some(Sender::Session(7)), 100), "events");
+        assert_eq!(cause(&records, Some(Sender::Identity("alice".into())), 0), "events");
+        for other in [Some(Sender::Session(8)), Some(Sender::Identity("bob".into())), None] {
+            assert_eq!(cause(&records, other, 0), "unknown");
         }
+        records[9].batch.waits_ns[Cause::Disk as usize] = 70 * MS;
+        assert_eq!(cause(&records, Some(Sender::Session(7)), 0), "disk");
     }
 }

@@ -12,7 +12,7 @@ use quorate_replica::waits::Cause;
 use quorate_runtime::SlowRecord;
 use quorate_runtime::terminal::complain;
 
-use super::{Recorders, sentence, to_json};
+use super::{Recorders, hold_sentence, sentence, to_json};
 use crate::failure::{Failure, Outcome, with_output};
 use crate::log::parse::time;
 use crate::log::render::{json_line, time_text};
@@ -94,9 +94,12 @@ fn print(out: &mut dyn Write, args: &Args, records: &[SlowRecord]) -> io::Result
     for cause in causes {
         let own: Vec<_> = records.iter().filter(|it| it.batch.cause() == cause).collect();
         if !own.is_empty() && !args.json {
+            let holds = own.iter().filter(|it| it.held().is_some()).count() as u64;
             let sizes = own.iter().map(|it| it.batch.last.saturating_sub(it.batch.first));
-            let entries = sizes.fold(own.len() as u64, u64::saturating_add);
-            writeln!(out, "{}: {}", cause.name(), counted(entries, "entry"))?;
+            let entries = sizes.fold(own.len() as u64 - holds, u64::saturating_add);
+            let counts = [(entries, "entry"), (holds, "hold")].into_iter().filter(|it| it.0 > 0);
+            let counts: Vec<_> = counts.map(|(count, noun)| counted(count, noun)).collect();
+            writeln!(out, "{}: {}", cause.name(), counts.join(", "))?;
         }
         for record in own.into_iter().take(args.limit) {
             if args.json {
@@ -104,6 +107,11 @@ fn print(out: &mut dyn Write, args: &Args, records: &[SlowRecord]) -> io::Result
                 continue;
             }
             let batch = &record.batch;
+            if let Some(held) = record.held() {
+                let time = time_text(Timestamp(batch.began()));
+                writeln!(out, "  {time}  {}", hold_sentence(record, held, batch.unread_ns))?;
+                continue;
+            }
             let time = time_text(Timestamp(batch.received));
             let text = sentence(record, batch.measured_ns());
             write!(out, "  {time}  entry {} {text}", batch.first)?;

@@ -1,7 +1,8 @@
-//! Collects the slow batches that leaders have recorded, and puts them into words.
+//! Collects the slow batches and the holds that leaders have recorded, and puts them into words.
 
 pub mod list;
 
+use std::cmp::Reverse;
 use std::fs;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -11,13 +12,13 @@ use serde_json::{Value, json};
 use quorate_base::text::escape;
 use quorate_base::types::{GroupId, Timestamp};
 use quorate_replica::waits::{Cause, SlowBatch};
-use quorate_runtime::SlowRecord;
 use quorate_runtime::admin::client::AdminClient;
 use quorate_runtime::admin::operator_file::OperatorFile;
 use quorate_runtime::admin::protocol::Request;
 use quorate_runtime::admin::protocol::response::Exported;
 use quorate_runtime::admin::remote_list;
 use quorate_runtime::terminal::complain;
+use quorate_runtime::{Held, SlowRecord};
 
 use crate::failure::Failure;
 use crate::log::render::time_text;
@@ -135,8 +136,17 @@ impl Recorders {
                 "warning: a full disk or an overloaded host has kept {missed} slow batches from being recorded"
             ));
         }
+        drop_outgrown(&mut all.records);
         Ok(all)
     }
+}
+
+/// Keeps only the longest record of each hold, and puts all in the order of their beginnings.
+fn drop_outgrown(records: &mut Vec<SlowRecord>) {
+    let hold = |it: &SlowRecord| it.held().map(|held| (it.group, it.batch.term, held));
+    records.sort_by_cached_key(|it| hold(it).map(|hold| (hold, Reverse(it.batch.unread_ns))));
+    records.dedup_by(|next, kept| next.held().is_some() && hold(next) == hold(kept));
+    records.sort_by_key(|it| (it.batch.began(), it.batch.first));
 }
 
 fn is_set_aside(path: &Path) -> bool {
@@ -190,9 +200,16 @@ pub(crate) fn awaited(record: &SlowRecord) -> String {
     describe(record, record.batch.cause())
 }
 
-/// Whether the leader made one session wait, while it may have served the others.
-pub(crate) fn is_of_one_session(record: &SlowRecord) -> bool {
-    matches!(record.batch.cause(), Cause::Overload | Cause::Events)
+/// A sentence on the first `ns` of a hold.
+pub(crate) fn hold_sentence(record: &SlowRecord, held: Held, ns: u64) -> String {
+    let who = match held {
+        Held { session: 0, .. } => "the timers".to_owned(),
+        Held { session, identity: None, .. } => format!("session {session}"),
+        Held { session, identity: Some(name), .. } => {
+            format!("session {session} ({})", name.as_str())
+        }
+    };
+    format!("{who} waited {} for {}", milliseconds(ns), awaited(record))
 }
 
 fn describe(SlowRecord { node, batch, .. }: &SlowRecord, cause: Cause) -> String {
@@ -245,7 +262,7 @@ pub(crate) fn to_json(record: &SlowRecord) -> Value {
     let batch = &record.batch;
     let stage = |ns: u64| (ns != SlowBatch::UNREACHED).then_some(ns);
     let waits = Cause::ALL.map(Cause::name).into_iter().zip(batch.waits_ns);
-    json!({
+    let mut all = json!({
         "cause": batch.cause().name(),
         "waited_for": awaited(record),
         "time": time_text(Timestamp(batch.received)),
@@ -261,19 +278,40 @@ pub(crate) fn to_json(record: &SlowRecord) -> Value {
         "waits_ns": waits.filter(|(_, ns)| *ns > 0).collect::<Value>(),
         "followers": followers(batch),
         "slow_entries": (batch.slow_entries != [0; 2]).then_some(batch.slow_entries),
-    })
+    });
+    if let Some(held) = record.held() {
+        all["time"] = json!(time_text(Timestamp(batch.began())));
+        all["followers"] = json!([]);
+        all["slow_entries"] = Value::Null;
+        all["session"] = json!(held.session);
+        all["identity"] = json!(held.identity.map(|name| name.as_str().to_owned()));
+    }
+    all
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_base::types::{Nanos, SessionId};
+    use quorate_replica::waits::Hold;
+
     use super::*;
+
+    #[test]
+    fn hold_that_was_recorded_while_it_grew_counts_once() {
+        let mut records = Vec::from([(1, 10), (2, 20), (1, 30)].map(|(session, ns)| {
+            let hold = Hold { session: SessionId(session), until: Nanos(ns), ..Hold::default() };
+            SlowRecord::of_hold(&hold, Timestamp(ns))
+        }));
+        drop_outgrown(&mut records);
+        assert!(records.iter().map(|it| it.batch.unread_ns).eq([30, 20]));
+    }
 
     #[test]
     fn waits_before_and_in_the_log_keep_their_own_causes() {
         let mut record = SlowRecord::default();
         record.batch.waits_ns[Cause::Disk as usize] = 9_000_000;
         record.batch.unread_ns = 8_000_000;
-        for (number, words) in [(Cause::Events as u64, "room in"), (99, "an unknown cause")] {
+        for (number, words) in [(Cause::Cpu as u64, "the CPU"), (99, "an unknown cause")] {
             record.batch.unread_cause = number;
             let text = sentence(&record, 9_000_000);
             assert!(text.starts_with(&format!("waited up to 8.0 ms for {words}")), "{text}");

@@ -1,4 +1,4 @@
-//! Carries the core thread's windows to the control thread, and the slow batches among them to their files.
+//! Carries the core thread's windows and holds to the control thread, and their records to the files.
 
 use std::io;
 use std::mem::{replace, take};
@@ -9,7 +9,7 @@ use std::time::Instant;
 use crossbeam_channel::{Receiver, Sender, bounded};
 
 use super::longest_cycle::Cycle;
-use crate::telemetry::slow_files::SlowFiles;
+use crate::telemetry::slow_files::{SlowFiles, SlowRecord};
 use quorate_base::types::Nanos;
 use quorate_host::config::Settings;
 use quorate_host::line_writer::{FLUSH_TIMEOUT, LineWriter, STACK_BYTES};
@@ -18,11 +18,13 @@ use quorate_io::process::cpu::{RunQueue, ThreadNumber};
 use quorate_journal::SegmentMemory;
 use quorate_machine::service::Service;
 use quorate_replica::Core;
-use quorate_replica::waits::{LastCycle, Opening, SlowBatch, Waits, Window};
+use quorate_replica::waits::{Hold, LastCycle, Opening, Waits, Window};
 use quorate_stream::transport::network::Network;
 
 /// The most windows that wait for the control thread. They cover at least 0.4 seconds.
 const WINDOWS_MAX: usize = 2048;
+/// The most holds that wait for it.
+const HOLDS_MAX: usize = 512;
 /// The most batches in one write.
 const BATCHES_MAX: usize = 2048;
 /// The shortest time between two writes.
@@ -37,14 +39,16 @@ pub(crate) fn slow_batches(
     wall: WallOffset,
 ) -> io::Result<(BatchWatch, BatchWriter)> {
     let (sender, receiver) = bounded(WINDOWS_MAX);
+    let (hold_sender, holds) = bounded(HOLDS_MAX);
     let mut files = SlowFiles::new(&settings.node.data_dir, settings.group.id, settings.node.id);
-    let write = move |(batches, missed): &(Vec<SlowBatch>, u64)| {
+    let write = move |(batches, missed): &(Vec<SlowRecord>, u64)| {
         files.append(batches, *missed);
         Ok(())
     };
     let writer = LineWriter::spawn_for("quorate-slow", Some(STACK_BYTES), write)?;
     let writer = BatchWriter {
         queue: receiver,
+        holds,
         waits: Waits::default(),
         core_number,
         run_queue: None,
@@ -54,20 +58,21 @@ pub(crate) fn slow_batches(
         writer,
         due: Nanos(0),
     };
-    Ok((BatchWatch { opening: Opening::default(), queue: sender }, writer))
+    Ok((BatchWatch { opening: Opening::default(), queue: sender, holds: hold_sender }, writer))
 }
 
 /// The core thread's side.
 pub(crate) struct BatchWatch {
     pub(super) opening: Opening,
     queue: Sender<Window>,
+    holds: Sender<(Hold, u64)>,
 }
 
 impl BatchWatch {
     /// See [`Core::end_window`].
     pub(super) fn look(
         &mut self,
-        core: &Core<impl Network, impl SegmentMemory, impl Service>,
+        core: &mut Core<impl Network, impl SegmentMemory, impl Service>,
         cycle: &Cycle,
         ran_ns: u64,
         deadline: Option<Nanos>,
@@ -86,20 +91,22 @@ impl BatchWatch {
             // `Waits` notices a lost window.
             let _ = self.queue.try_send(window);
         });
+        core.report_holds(next, &mut |hold, missed| self.holds.try_send((hold, missed)).is_ok());
     }
 }
 
 /// The control thread's side. It polls, so that the core never has to wake a thread.
 pub(crate) struct BatchWriter {
     queue: Receiver<Window>,
+    holds: Receiver<(Hold, u64)>,
     waits: Waits,
     core_number: Arc<AtomicU32>,
     run_queue: Option<RunQueue>,
     /// The core's total wait for a CPU at the last reading.
     waited_ns: u64,
     wall: WallOffset,
-    found: Vec<SlowBatch>,
-    writer: LineWriter<(Vec<SlowBatch>, u64)>,
+    found: Vec<SlowRecord>,
+    writer: LineWriter<(Vec<SlowRecord>, u64)>,
     due: Nanos,
 }
 
@@ -127,8 +134,8 @@ impl BatchWriter {
         let waited_ns = total_ns.saturating_sub(replace(&mut self.waited_ns, total_ns));
         self.waits.digest(&windows, waited_ns, &mut |mut batch| {
             batch.received = self.wall.timestamp(Nanos(batch.received)).0;
-            if !self.found.last_mut().is_some_and(|kept| kept.absorb(&batch)) {
-                self.found.push(batch);
+            if !self.found.last_mut().is_some_and(|kept| kept.batch.absorb(&batch)) {
+                self.found.push(SlowRecord::of_batch(batch));
             }
         });
         self.waits.missed += self.found.len().saturating_sub(BATCHES_MAX) as u64;
@@ -136,6 +143,10 @@ impl BatchWriter {
     }
 
     fn write(&mut self) {
+        for (hold, missed) in self.holds.try_iter().take(HOLDS_MAX) {
+            self.found.push(SlowRecord::of_hold(&hold, self.wall.timestamp(hold.until)));
+            self.waits.missed += missed;
+        }
         if !self.found.is_empty() {
             self.writer.push((take(&mut self.found), take(&mut self.waits.missed)));
         }

@@ -12,6 +12,7 @@ use quorate_client::Outcome;
 use quorate_io::clock::SystemClock;
 
 use super::link::{Link, Replies, Reply};
+use crate::bench::tail::Sender;
 use crate::failure::Failure;
 
 /// No order is queued while this much waits for the socket. It also bounds an inbound message.
@@ -45,6 +46,8 @@ pub(super) trait Protocol {
 }
 
 pub(super) struct Gateway {
+    /// The trader's, if a credential names it.
+    pub(super) identity: Option<String>,
     socket: TcpStream,
     protocol: Box<dyn Protocol>,
     input: Vec<u8>,
@@ -68,6 +71,7 @@ impl Gateway {
     ) -> Result<Self, Failure> {
         let operation = format!("logging on to {}", escape::text(address));
         let mut gateway = Self {
+            identity: None,
             socket: dial(address, timeout).map_err(Failure::host(&operation))?,
             protocol,
             input: vec![0; BUFFER_BYTES],
@@ -182,6 +186,10 @@ fn unless_blocked(result: io::Result<usize>) -> io::Result<Option<usize>> {
 }
 
 impl Link for Gateway {
+    fn sender(&self) -> Option<Sender> {
+        self.identity.clone().map(Sender::Identity)
+    }
+
     fn send(&mut self, order: &[u8], _: bool, _: Nanos) -> Result<bool, Failure> {
         let has_room = self.orders.len() < self.in_flight_max && self.output.len() < BUFFER_BYTES;
         if has_room {

@@ -65,6 +65,7 @@ impl Generator {
         let pace = tally.pace;
         let mut effort = Effort::default();
         let channels = self.channels();
+        let senders = self.links.iter().map(|link| link.sender()).collect();
         let begin = SystemTime::now() + Duration::from_nanos(pace.warm_up_ns);
         let start = SystemClock.now();
         let mut now_ns = 0;
@@ -100,6 +101,7 @@ impl Generator {
         let rejection = self.replies.first_rejection.take();
         Ok(Measured {
             tally,
+            senders,
             begin,
             effort,
             reconnects: self.channels() - channels,

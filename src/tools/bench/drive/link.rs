@@ -11,6 +11,7 @@ use quorate_io::clock::SystemClock;
 use quorate_machine::service::Rejection;
 use quorate_runtime::{ClientConfig, ConnectError, UdpClient};
 
+use crate::bench::tail::Sender;
 use crate::codec::Codec;
 use crate::failure::Failure;
 
@@ -40,6 +41,7 @@ pub(super) struct Replies {
 }
 
 pub(super) trait Link {
+    fn sender(&self) -> Option<Sender>;
     /// Queues a command that was due at `due`. Returns false if there is no room for it yet.
     fn send(&mut self, command: &[u8], is_batch: bool, due: Nanos) -> Result<bool, Failure>;
     /// Transmits the queued commands, unless they are to wait for more. Returns whether it did.
@@ -90,6 +92,10 @@ pub(super) fn connect(
 }
 
 impl Link for Session {
+    fn sender(&self) -> Option<Sender> {
+        self.udp.client.session().map(|session| Sender::Session(session.0))
+    }
+
     fn send(&mut self, command: &[u8], is_batch: bool, due: Nanos) -> Result<bool, Failure> {
         let deadline = self.max_age.map(|max_age| {
             // Whole milliseconds, so that commands can share runs.

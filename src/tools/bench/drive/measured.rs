@@ -12,7 +12,7 @@ use super::tally::{Counts, Tally};
 use crate::bench::distribution::{Distribution, Unit};
 use crate::bench::output::{Recorded, Round, When, since_epoch};
 use crate::bench::report::{RATE_REACHED_MIN, row};
-use crate::bench::tail::{Sample, covered_ns};
+use crate::bench::tail::{Sample, Sender, covered_ns};
 
 const UNIT: Unit = Unit::Microseconds;
 /// A turn of the generator that takes longer than this is a pause.
@@ -62,6 +62,8 @@ impl Effort {
 
 pub struct Measured {
     pub(super) tally: Tally,
+    /// One for each of its sessions.
+    pub(super) senders: Vec<Option<Sender>>,
     /// The end of the warm-up.
     pub(super) begin: SystemTime,
     pub(super) effort: Effort,
@@ -140,6 +142,7 @@ impl Measured {
                 (slowest.entry > 0).then_some(slowest.entry),
                 paused_ns,
             )
+            .sent_by(self.senders[slowest.session].clone())
         })
     }
 
@@ -236,9 +239,17 @@ mod tests {
             effort.add(reply_us * 1_000, is_busy);
         }
         let begin = SystemTime::UNIX_EPOCH;
-        Measured { tally, begin, effort, reconnects: 0, aborted: None, rejection: None }
-            .faults(true)
-            .concat()
+        Measured {
+            tally,
+            senders: vec![None],
+            begin,
+            effort,
+            reconnects: 0,
+            aborted: None,
+            rejection: None,
+        }
+        .faults(true)
+        .concat()
     }
 
     #[test]

@@ -129,6 +129,7 @@ fn gateway(
 ) -> Result<Generator, Failure> {
     let credential =
         args.credential.as_ref().map(Credential::load).transpose().map_err(Failure::usage)?;
+    let identity = credential.as_ref().map(|it| it.name().as_str().to_owned());
     let (syntax, protocol): (_, Box<dyn Protocol>) = match credential {
         Some(credential) if args.ouch.is_some() => {
             (Syntax::Ouch, Box::new(OuchSession(credential)))
@@ -149,13 +150,9 @@ fn gateway(
     let mut generator = Generator::new(args.commands.load(&mut || Ok(syntax), counter)?, timeout);
     let address = args.fix.as_deref().or(args.ouch.as_deref()).unwrap_or_default();
     let in_flight_max = args.in_flight.unwrap_or(PIPELINE_MAX);
-    generator.links.push(Box::new(Gateway::connect(
-        address,
-        protocol,
-        in_flight_max,
-        timeout,
-        stop,
-    )?));
+    let mut gateway = Gateway::connect(address, protocol, in_flight_max, timeout, stop)?;
+    gateway.identity = identity;
+    generator.links.push(Box::new(gateway));
     Ok(generator)
 }
 

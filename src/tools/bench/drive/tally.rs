@@ -48,6 +48,8 @@ impl Timetable {
 
 #[derive(Clone, Copy, Default)]
 pub(super) struct Slowest {
+    /// The place of its session in the run.
+    pub(super) session: usize,
     pub(super) due_ns: u64,
     pub(super) latency_ns: u64,
     /// 0 if it is unknown.
@@ -183,7 +185,7 @@ impl Tally {
         let grace_ns = if self.timetable.is_some() { Nanos::SECOND } else { 0 };
         let is_timely = (self.pace.warm_up_ns..self.pace.end_ns() + grace_ns).contains(&now_ns);
         self.replies += u64::from(is_timely && outcome != Outcome::Unknown);
-        if self.record(number, 1, entry, now_ns) {
+        if self.record(session, number, 1, entry, now_ns) {
             *match outcome {
                 Outcome::Applied => &mut self.counts.applied,
                 Outcome::Rejected { code } => self.counts.rejected.entry(code).or_default(),
@@ -209,22 +211,24 @@ impl Tally {
         let [first, due] = [self.pace.warm_up_ns, now_ns].map(|ns| self.pace.due_before(ns));
         let stride = self.sessions.len() as u64;
         let between = |from: u64, to: u64| to.saturating_sub(from).div_ceil(stride);
-        for Progress { unanswered, unsent } in std::mem::take(&mut self.sessions) {
+        for (session, progress) in std::mem::take(&mut self.sessions).into_iter().enumerate() {
+            let Progress { unanswered, unsent } = progress;
             let oldest = unanswered + between(unanswered, first) * stride;
             let (waiting, sent) = (between(oldest, due), between(oldest, unsent));
             self.counts.unanswered += sent;
             self.counts.unsent += waiting - sent;
             let step = waiting.div_ceil(ABANDONED_SAMPLES_MAX).max(1);
             for index in (0..waiting).step_by(step as usize) {
-                self.record(oldest + index * stride, step.min(waiting - index), 0, now_ns);
+                self.record(session, oldest + index * stride, step.min(waiting - index), 0, now_ns);
             }
         }
     }
 
     fn finish_replay(&mut self, now_ns: u64) {
-        for Progress { unanswered: mut number, unsent } in std::mem::take(&mut self.sessions) {
+        for (session, progress) in std::mem::take(&mut self.sessions).into_iter().enumerate() {
+            let Progress { unanswered: mut number, unsent } = progress;
             while self.due_ns(number) < now_ns {
-                let is_measured = self.record(number, 1, 0, now_ns);
+                let is_measured = self.record(session, number, 1, 0, now_ns);
                 self.counts.unanswered += u64::from(is_measured && number < unsent);
                 self.counts.unsent += u64::from(is_measured && number >= unsent);
                 number = self.after(number);
@@ -233,7 +237,7 @@ impl Tally {
     }
 
     /// Records a command's wait `count` times. Returns `false` instead if it is part of the warm-up.
-    fn record(&mut self, number: u64, count: u64, entry: u64, now_ns: u64) -> bool {
+    fn record(&mut self, session: usize, number: u64, count: u64, entry: u64, now_ns: u64) -> bool {
         let due_ns = self.due_ns(number);
         let Some(offset_ns) = due_ns.checked_sub(self.pace.warm_up_ns) else { return false };
         let interval = &mut self.intervals[(offset_ns / self.pace.interval_ns()) as usize];
@@ -241,7 +245,7 @@ impl Tally {
         interval.record_many_ns(latency_ns, count);
         let slowest = &mut self.slowest[(offset_ns * SLICES / self.pace.measure_ns) as usize];
         if latency_ns > slowest.latency_ns {
-            *slowest = Slowest { due_ns, latency_ns, entry };
+            *slowest = Slowest { session, due_ns, latency_ns, entry };
         }
         true
     }

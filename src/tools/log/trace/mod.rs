@@ -411,7 +411,7 @@ impl Tracer<'_> {
         let collected =
             self.args.recorders.collect(Some(path), Some(self.reader.group()), &period)?;
         self.story.slow = collected.records;
-        let mut waits = self.story.waits(sequence, time);
+        let mut waits = self.story.waits(sequence, time, Some(command.prefix.session.get()));
         if waits.is_empty() && collected.nodes > 0 && collected.overwritten.is_empty() {
             let nodes = counted(collected.nodes, "node");
             let text = format!(

@@ -71,7 +71,8 @@ impl Tracer<'_> {
                 vec![heading(next.stamp, cause.as_ref(), guess.map(|it| &it.terms[0]))];
             events.extend(cause.iter().flat_map(|command| self.describe(command).0));
             events.extend(messages);
-            events.extend(self.story.waits(sequence, time));
+            let session = cause.map(|command| command.prefix.session.get());
+            events.extend(self.story.waits(sequence, time, session));
             entries.push(events);
         }
         if let Some((command, term)) = command {
@@ -98,7 +99,8 @@ impl Tracer<'_> {
         events.insert(0, heading(stamp, Some(command), guess));
         events.extend(self.stored_of(stored, stamp));
         events.extend(command.doubt(self.reader));
-        events.extend(self.story.waits(stamp.sequence, stamp.time));
+        let session = Some(command.prefix.session.get());
+        events.extend(self.story.waits(stamp.sequence, stamp.time, session));
         events
     }
 

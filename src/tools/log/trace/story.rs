@@ -6,7 +6,7 @@ use quorate_base::frame::output::StreamName;
 use quorate_base::types::{Nanos, Sequence, Timestamp};
 use quorate_machine::service::{IdentityName, MessageKind, Published, Rejection};
 use quorate_machine::testing::{Action, Entry, Rejected};
-use quorate_replica::waits::Cause;
+use quorate_replica::waits::{Cause, SLOW_BATCH_NS};
 use quorate_runtime::SlowRecord;
 
 use super::event::Event;
@@ -167,7 +167,7 @@ impl<'a> Story<'a> {
             self.guesses.insert(index, aside.terms.swap_remove(0));
             if is_shown(&events) {
                 events[0].detail["guess"] = json!(self.guesses[index].value);
-                events.extend(self.waits(applied.entry.sequence, applied.entry.time));
+                events.extend(self.waits_of(applied));
                 return events;
             }
         }
@@ -221,7 +221,7 @@ impl<'a> Story<'a> {
         let mut events = vec![Event { what: "later entry", time: Some(entry.time), detail }];
         events.extend(self.commands(commands, sender.as_deref()));
         events.extend(self.results(applied, is_own || is_caused));
-        events.extend(self.waits(entry.sequence, entry.time));
+        events.extend(self.waits_of(applied));
         events
     }
 
@@ -276,29 +276,56 @@ impl<'a> Story<'a> {
         events
     }
 
-    /// What the leaders have recorded of an entry's wait, and of an outage just before it.
+    fn waits_of(&self, Applied { entry, finishes, .. }: &Applied) -> Vec<Event> {
+        let timers = matches!(finishes, Some(Started::Timer(..))).then_some(0);
+        self.waits(entry.sequence, entry.time, entry.session.map(|it| it.0).or(timers))
+    }
+
+    /// The longest hold of a session up to `time`. Commands that its client has kept arrive a little later.
+    fn hold(&self, session: u64, time: u64) -> Option<Event> {
+        let gap_ns = |it: &SlowRecord| time.saturating_sub(it.batch.ended());
+        let held_ns = |it: &SlowRecord| time.min(it.batch.ended()).saturating_sub(it.batch.began());
+        let own = self.slow.iter().filter(|it| it.held().is_some_and(|it| it.session == session));
+        let near = own.filter(|it| gap_ns(it) <= held_ns(it).min(Nanos::SECOND));
+        let record = near.filter(|it| held_ns(it) >= SLOW_BATCH_NS).max_by_key(|it| held_ns(it))?;
+        let ending = match gap_ns(record) {
+            ..SLOW_BATCH_NS => "this entry".to_owned(),
+            ns => format!("{} before this entry", slow::milliseconds(ns)),
+        };
+        let text = slow::hold_sentence(record, record.held()?, held_ns(record));
+        let mut detail = slow::to_json(record);
+        detail["unread_ns"] = held_ns(record).into();
+        detail["text"] =
+            format!("{text}, until {ending}, whose own part of that is unknown").into();
+        Some(Event::new("held", detail))
+    }
+
+    /// What the leaders have recorded of an entry's wait, of a hold of its session, and of an outage just before it.
     pub(super) fn waits(
         &self,
         Sequence(entry): Sequence,
         Timestamp(time): Timestamp,
+        session: Option<u64>,
     ) -> Vec<Event> {
-        let mut events = Vec::new();
+        let mut events = Vec::from_iter(session.and_then(|session| self.hold(session, time)));
+        let is_held = !events.is_empty();
+        let batches = || self.slow.iter().filter(|it| it.held().is_none());
         let mut longest_ns = 0;
         // After a truncation or a restore, another entry may have had the same number. Only a new leader
         // has entries that are older than their batch.
-        let holds = |it: &&SlowRecord| {
+        let has_entry = |it: &&SlowRecord| {
             (it.batch.first..=it.batch.last).contains(&entry)
                 && time <= it.batch.ended().saturating_add(OUTAGE_NS)
                 && (time.saturating_add(OUTAGE_NS) >= it.batch.began()
                     || it.batch.cause() == Cause::Election)
         };
-        for record in self.slow.iter().filter(holds) {
+        for record in batches().filter(has_entry) {
             // The entry's timestamp is the start of the cycle that read it.
             let waited_ns = record.batch.ended().saturating_sub(time.max(record.batch.received));
             longest_ns = longest_ns.max(record.batch.longest_ns());
             let mut detail = slow::to_json(record);
             detail["waited_ns"] = waited_ns.into();
-            let earlier = if record.batch.unread_ns == 0 {
+            let earlier = if record.batch.unread_ns == 0 && !is_held {
                 "; any wait before the leader read it is unknown"
             } else {
                 ""
@@ -311,15 +338,12 @@ impl<'a> Story<'a> {
                 && batch.longest_ns() >= OUTAGE_NS.max(longest_ns.saturating_mul(2))
                 && time.abs_diff(batch.ended()) <= batch.longest_ns().min(Nanos::SECOND / 2)
         };
-        if let Some(record) =
-            self.slow.iter().filter(precedes).max_by_key(|it| it.batch.longest_ns())
-        {
+        if let Some(record) = batches().filter(precedes).max_by_key(|it| it.batch.longest_ns()) {
             let mut detail = slow::to_json(record);
             let length = slow::milliseconds(record.batch.longest_ns());
             let awaited = slow::awaited(record);
-            let who = if slow::is_of_one_session(record) { "a session" } else { "the cluster" };
             detail["text"] = format!(
-                "{who} waited {length} for {awaited}; whether that delayed this command is unknown"
+                "the cluster waited {length} for {awaited}; whether that delayed this command is unknown"
             )
             .into();
             events.push(Event::new("just before", detail));
